@@ -1,6 +1,7 @@
-//! Tests of very many requests, locks and clients at once, over real sockets: none is lost, and bystanders notice nothing.
+//! Load tests with very many concurrent requests, locks and clients over real sockets. No request
+//! may be lost, and other clients must be unaffected.
 //!
-//! `RM_LOCKS` says how many locks: with 300,000 the optimised build takes half a minute.
+//! `RM_LOCKS` sets the number of locks. With 300,000, an optimized build takes half a minute.
 
 use std::time::{Duration, Instant};
 
@@ -12,19 +13,20 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
-/// Each of these tests has the machine for itself.
+/// Serializes these tests, so that each has the whole machine.
 static MACHINE: Mutex<()> = Mutex::const_new(());
 
-/// Shorter than any of these tests takes, so that a renewal that waits behind other work loses a lock.
+/// A lease that is shorter than any of these tests, so that a renewal that queues behind other work
+/// causes a lost lock.
 const LEASE: Duration = Duration::from_secs(4);
 
-/// So many locks of one client.
+/// Returns the number of locks per client.
 fn locks() -> usize {
     let said = std::env::var("RM_LOCKS");
     said.map_or(100_000, |count| count.parse().expect("a number of locks"))
 }
 
-/// Reads so many locks at once, and returns the guards.
+/// Acquires `count` read locks concurrently and returns the guards.
 async fn read(client: &Client, count: usize) -> Vec<OwnedReadGuard> {
     let mut reads = JoinSet::new();
     for n in 0..count {
@@ -32,10 +34,10 @@ async fn read(client: &Client, count: usize) -> Vec<OwnedReadGuard> {
         reads.spawn(async move { lock.read_owned().await.expect("granted") });
     }
     let guards = tokio::time::timeout(MANY, reads.join_all()).await;
-    guards.expect("all are read")
+    guards.expect("all read locks are granted")
 }
 
-/// Restarts the server at the same address, with what it has on disk.
+/// Restarts the server with the same address and data directory.
 async fn restart(cluster: &mut Cluster) {
     cluster.server.stop().await;
     let builder = Node::builder()
@@ -43,11 +45,11 @@ async fn restart(cluster: &mut Cluster) {
         .listen(&*cluster.endpoint)
         .data_dir(cluster.dir.path())
         .lease(LEASE);
-    cluster.server = builder.start().await.expect("started again");
+    cluster.server = builder.start().await.expect("the server restarts");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_for_very_many_locks_at_once_are_served_and_cost_no_lease() {
+async fn many_concurrent_requests_are_served_without_losing_a_lease() {
     let _machine = MACHINE.lock().await;
     let cluster = Cluster::new(LEASE).await;
     let client = cluster.client("greedy").await;
@@ -60,7 +62,7 @@ async fn requests_for_very_many_locks_at_once_are_served_and_cost_no_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn very_many_locks_let_go_at_once_keep_nobody_waiting() {
+async fn releasing_many_locks_together_does_not_delay_other_clients() {
     let _machine = MACHINE.lock().await;
     let cluster = Cluster::new(LEASE).await;
     let client = cluster.client("greedy").await;
@@ -75,28 +77,28 @@ async fn very_many_locks_let_go_at_once_keep_nobody_waiting() {
         }
     };
     let emptied = tokio::time::timeout(MANY, is_empty).await;
-    emptied.expect("all loans are back");
+    emptied.expect("all loans are returned");
     assert_no_panics();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_with_very_many_cached_locks_keeps_those_in_use_when_its_server_restarts() {
+async fn client_with_many_cached_locks_keeps_held_ones_across_server_restart() {
     let _machine = MACHINE.lock().await;
     let mut cluster = Cluster::new(LEASE).await;
     let client = cluster.client("greedy").await;
     drop(read(&client, locks()).await);
     let held = client.rw_lock("held").write_owned().await.expect("free");
     restart(&mut cluster).await;
-    until("it is connected", || client.is_connected()).await;
-    // Granted only when the server has heard of all that is lent.
+    until("the client is connected", || client.is_connected()).await;
+    // The server grants this lock only after it has recovered all outstanding loans.
     let other = cluster.client("other").await;
     let lock = other.rw_lock("another");
-    drop(within("the server lends", async { lock.write().await }).await);
+    drop(within("the server grants the lock", async { lock.write().await }).await);
     assert!(held.is_valid());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn values_of_60_kb_go_to_a_reader_of_3_000_locks_at_once() {
+async fn reader_of_3_000_locks_receives_60_kb_values_concurrently() {
     let _machine = MACHINE.lock().await;
     const BYTES: usize = 60 << 10;
     let cluster = Cluster::with(LEASE, |builder| builder.value_bytes_max(BYTES)).await;
@@ -108,7 +110,9 @@ async fn values_of_60_kb_go_to_a_reader_of_3_000_locks_at_once() {
         let lock = writer.rw_lock(format!("v/{n}"));
         writes.spawn(async move {
             let guard = lock.write().await.expect("granted");
-            guard.set_value(vec![b'v'; BYTES]).expect("it is held");
+            guard
+                .set_value(vec![b'v'; BYTES])
+                .expect("the lock is held");
         });
     }
     writes.join_all().await;
@@ -116,22 +120,22 @@ async fn values_of_60_kb_go_to_a_reader_of_3_000_locks_at_once() {
     let held = reader.rw_lock("held").write_owned().await.expect("free");
     let guards = read(&reader, 3_000).await;
     for guard in guards {
-        let value = guard.value().expect("it is held").expect("written");
+        let value = guard.value().expect("the lock is held").expect("written");
         assert!(value.bytes.len() == BYTES && !value.is_doubtful());
     }
     assert!(held.is_valid());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_clients_of_one_lock_have_their_turn_without_a_pause() {
+async fn thousand_clients_acquire_one_lock_in_turn_without_stalls() {
     let _machine = MACHINE.lock().await;
-    // Two for each connection, and some.
+    // Each connection needs two file descriptors, plus some overhead.
     let most = getrlimit(Resource::Nofile);
     let raised = Rlimit {
         current: most.maximum,
         maximum: most.maximum,
     };
-    setrlimit(Resource::Nofile, raised).expect("up to the maximum");
+    setrlimit(Resource::Nofile, raised).expect("the soft limit can be raised to the hard limit");
 
     let cluster = Cluster::new(LEASE).await;
     let mut clients = Vec::new();
@@ -144,7 +148,7 @@ async fn a_thousand_clients_of_one_lock_have_their_turn_without_a_pause() {
         turns.spawn(async move {
             let guard = lock.write().await.expect("granted");
             let granted = Instant::now();
-            let count = guard.value().expect("it is held");
+            let count = guard.value().expect("the lock is held");
             let count = count.map_or(0, |value| {
                 assert!(!value.is_doubtful());
                 String::from_utf8_lossy(&value.bytes)
@@ -153,18 +157,18 @@ async fn a_thousand_clients_of_one_lock_have_their_turn_without_a_pause() {
             });
             guard
                 .set_value((count + 1).to_string())
-                .expect("it is held");
+                .expect("the lock is held");
             granted
         });
     }
     let mut granted = tokio::time::timeout(MANY, turns.join_all())
         .await
-        .expect("all had it");
+        .expect("every client gets the lock");
     granted.sort_unstable();
     let pause = granted.windows(2).map(|pair| pair[1] - pair[0]).max();
     assert!(
         pause < Some(Duration::from_secs(1)),
-        "nobody had it for {pause:?}"
+        "no grant for {pause:?}"
     );
     let last = cluster
         .server
@@ -172,6 +176,6 @@ async fn a_thousand_clients_of_one_lock_have_their_turn_without_a_pause() {
         .read_owned()
         .await
         .expect("granted");
-    let value = last.value().expect("it is held").expect("written");
+    let value = last.value().expect("the lock is held").expect("written");
     assert_eq!(*value.bytes, *b"1000");
 }

@@ -1,7 +1,7 @@
-//! Tests of the server's workers: as many run as have work.
+//! Tests that the server runs only as many worker threads as it has work for.
 //!
-//! All nodes of a process share their workers, so these tests have a program of their own, and take turns. With one processor there is one
-//! worker, and nothing to find.
+//! All nodes in a process share the workers, so these tests have their own binary and run one at a
+//! time. With a single CPU there is only one worker, and the tests pass trivially.
 
 #![cfg(target_os = "linux")]
 
@@ -19,9 +19,10 @@ const LEASE: Duration = Duration::from_secs(60);
 
 static TURN: Mutex<()> = Mutex::const_new(());
 
-/// Returns a figure of each worker, which `figure` finds in that file of the thread's folder.
+/// Returns one number per worker, which `figure` extracts from `file` in the thread's `/proc`
+/// directory.
 fn of_each_worker(file: &str, figure: impl Fn(&str) -> Option<u64>) -> Vec<u64> {
-    let threads = fs::read_dir("/proc/self/task").expect("this process");
+    let threads = fs::read_dir("/proc/self/task").expect("the list of threads");
     let is_worker = |folder: &PathBuf| {
         fs::read_to_string(folder.join("comm")).is_ok_and(|name| name == "rm-serve\n")
     };
@@ -29,14 +30,14 @@ fn of_each_worker(file: &str, figure: impl Fn(&str) -> Option<u64>) -> Vec<u64> 
         .flatten()
         .map(|thread| thread.path())
         .filter(is_worker);
-    // A thread for the disk has the same name, and may have ended.
+    // Disk I/O threads have the same name, and may have exited by now.
     let texts = workers.filter_map(|folder| fs::read_to_string(folder.join(file)).ok());
     let figures: Vec<_> = texts.map(|text| figure(&text).expect(file)).collect();
     assert!(!figures.is_empty(), "no thread is named `rm-serve`");
     figures
 }
 
-/// The number of times that the workers have gone to sleep.
+/// Returns the number of times that the workers have gone to sleep.
 fn sleeps() -> u64 {
     let sleeps = of_each_worker("status", |status| {
         let (_, rest) = status.split_once("\nvoluntary_ctxt_switches:")?;
@@ -45,7 +46,7 @@ fn sleeps() -> u64 {
     sleeps.iter().sum()
 }
 
-/// The processor time of each worker, in ticks of 10 ms.
+/// Returns the CPU time of each worker, in ticks of 10 ms.
 fn ticks() -> Vec<u64> {
     of_each_worker("stat", |stat| {
         let (_, rest) = stat.rsplit_once(") ")?;
@@ -56,7 +57,7 @@ fn ticks() -> Vec<u64> {
     })
 }
 
-/// Takes locks that nobody has used, one after the other.
+/// Acquires previously unused locks, one after the other.
 async fn take_new(client: &Client, prefix: usize, numbers: Range<u64>) {
     for number in numbers {
         let lock = client.rw_lock(format!("{prefix}/{number}"));
@@ -65,17 +66,18 @@ async fn take_new(client: &Client, prefix: usize, numbers: Range<u64>) {
 }
 
 #[tokio::test]
-async fn a_request_that_comes_alone_wakes_one_worker() {
+async fn single_request_wakes_only_one_worker() {
     const REQUESTS: u64 = 1_000;
     let _turn = TURN.lock().await;
-    // A worker that polls would hide the wake-up of a second.
+    // Busy polling would hide the wake-up of a second worker.
     rm_net::set_busy_poll(false);
     let cluster = Cluster::new(LEASE).await;
     let client = cluster.client("a").await;
     let before = sleeps();
     take_new(&client, 0, 0..REQUESTS).await;
     let sleeps = sleeps().saturating_sub(before);
-    // Timers have their share. A second worker for each request would double the number.
+    // Allow some wake-ups for timers. Waking a second worker for each request would double the
+    // count.
     assert!(
         sleeps < REQUESTS * 5 / 4,
         "{sleeps} sleeps for {REQUESTS} requests"
@@ -86,9 +88,9 @@ async fn a_request_that_comes_alone_wakes_one_worker() {
 async fn many_clients_are_served_by_several_workers() {
     const CLIENTS: usize = 16;
     const ROUND: u64 = 50;
-    /// The processor time from which a worker counts as working.
+    /// The CPU time above which a worker counts as active.
     const TICKS_MIN: u64 = 5;
-    /// Far more than it takes two workers to get there.
+    /// Far more rounds than two workers need to reach `TICKS_MIN`.
     const ROUNDS_MAX: u64 = 200;
     let _turn = TURN.lock().await;
     rm_net::set_busy_poll(true);
@@ -112,5 +114,5 @@ async fn many_clients_are_served_by_several_workers() {
             return;
         }
     }
-    panic!("too few workers work; ticks of each: {used:?}");
+    panic!("too few active workers; ticks per worker: {used:?}");
 }

@@ -1,4 +1,5 @@
-//! A test of `rmctl lock` behind a cable that is cut: its command is dead before the server lends the lock to anybody else.
+//! Tests of `rmctl lock` after a connection loss: the command must be dead before the server grants
+//! the lock to another client.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -9,10 +10,11 @@ use rm_test_support::cli::{Daemon, rmctl};
 use rm_test_support::process::Running;
 use rm_test_support::proxy::{Cable, Proxy};
 
-/// A command that does not care for SIGTERM: only SIGKILL, by the local clock, ends it. All its processes have a pipe.
+/// A command that ignores SIGTERM, so only the SIGKILL that the local timer triggers can stop it.
+/// All of its processes hold a pipe open.
 const STUBBORN: &str = "trap '' TERM; exec 9>\"$PIPE\"; echo in; while :; do sleep 1000; done";
 
-/// Cuts the cable of a holder while another waits for the lock.
+/// Disrupts the holder's connection while another client waits for the lock.
 async fn cut(cable: Cable) {
     let daemon = Daemon::start_with_lease("2s");
     let proxy = Proxy::to(&daemon.address).await;
@@ -22,11 +24,12 @@ async fn cut(cable: Cable) {
     let mut command = rmctl(&["lock", "x", "--", "sh", "-c", STUBBORN]);
     command.env("RM_ENDPOINTS", &proxy.endpoint);
     command.env("PIPE", &pipe);
-    // Its end is the end of the last process that the command started; rmctl itself does not have it.
+    // The pipe reaches EOF when the last process of the command exits. `rmctl` itself does not hold
+    // the pipe open.
     let dead = tokio::task::spawn_blocking(move || {
         let mut said = Vec::new();
         let mut pipe = File::open(pipe).expect("a pipe");
-        pipe.read_to_end(&mut said).expect("an end");
+        pipe.read_to_end(&mut said).expect("the pipe reaches EOF");
         Instant::now()
     });
     let holder = tokio::task::spawn_blocking(move || {
@@ -34,7 +37,7 @@ async fn cut(cable: Cable) {
         assert_eq!(holder.lines.next().as_deref(), Some("in"));
         holder
     });
-    let mut holder = holder.await.expect("it holds");
+    let mut holder = holder.await.expect("the holder acquires the lock");
     let next = daemon.rmctl(&["lock", "x", "--", "echo", "in"]);
     proxy.set(cable);
     let lent = tokio::task::spawn_blocking(move || {
@@ -45,30 +48,34 @@ async fn cut(cable: Cable) {
         at
     });
     let (dead, lent) = (
-        dead.await.expect("it died"),
-        lent.await.expect("it came in"),
+        dead.await.expect("the command exits"),
+        lent.await.expect("the waiter acquires the lock"),
     );
-    assert!(dead < lent, "it lived {:?} beside the next", dead - lent);
+    assert!(
+        dead < lent,
+        "the command overlapped with the next holder for {:?}",
+        dead - lent
+    );
     let ended = tokio::task::spawn_blocking(move || holder.end().code());
-    assert_eq!(ended.await.expect("it ended"), Some(113));
+    assert_eq!(ended.await.expect("rmctl exits"), Some(113));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn when_nothing_comes_through_the_command_is_dead_before_the_next_one_has_the_lock() {
+async fn command_dies_before_next_grant_when_all_traffic_stalls() {
     cut(Cable::Held).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn when_no_answers_come_the_command_is_dead_before_the_next_one_has_the_lock() {
+async fn command_dies_before_next_grant_when_responses_stall() {
     cut(Cable::Deaf).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn when_no_renewals_arrive_the_command_is_dead_before_the_next_one_has_the_lock() {
+async fn command_dies_before_next_grant_when_renewals_stall() {
     cut(Cable::Mute).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn when_connections_break_the_command_is_dead_before_the_next_one_has_the_lock() {
+async fn command_dies_before_next_grant_when_connections_break() {
     cut(Cable::Cut).await;
 }

@@ -1,4 +1,4 @@
-//! Tests of `rmctl counter`: a number that shell scripts count on.
+//! Tests of `rmctl counter`, a shared counter for shell scripts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +14,7 @@ fn number(daemon: &Daemon, args: &[&str]) -> String {
 }
 
 #[test]
-fn a_script_reads_adds_sets_and_raises() {
+fn counter_supports_read_add_set_and_at_least() {
     let daemon = Daemon::start();
     assert_eq!(number(&daemon, &[]), "0");
     assert_eq!(number(&daemon, &["--add", "5"]), "5");
@@ -28,7 +28,7 @@ fn a_script_reads_adds_sets_and_raises() {
 }
 
 #[test]
-fn scripts_that_count_at_once_get_each_number_once() {
+fn concurrent_increments_return_unique_values() {
     let daemon = Daemon::start();
     let all: Vec<_> = (0..8)
         .map(|_| Running::start(daemon.rmctl(&["counter", "orders", "--add", "1"])))
@@ -41,7 +41,7 @@ fn scripts_that_count_at_once_get_each_number_once() {
 }
 
 #[test]
-fn after_a_restart_the_number_is_in_doubt_and_the_command_says_what_to_do() {
+fn counter_is_in_doubt_after_restart_and_error_gives_remedy() {
     let mut daemon = Daemon::start_with_lease("1s");
     number(&daemon, &["--add", "5"]);
     daemon.kill_and_start_again("1s");
@@ -55,7 +55,7 @@ fn after_a_restart_the_number_is_in_doubt_and_the_command_says_what_to_do() {
 }
 
 #[test]
-fn another_width_is_named() {
+fn width_mismatch_error_reports_actual_width() {
     let daemon = Daemon::start();
     number(&daemon, &["--bits", "32", "--set", "4294967295"]);
     let other = daemon.run(&["counter", "orders"]);
@@ -65,7 +65,7 @@ fn another_width_is_named() {
 }
 
 #[test]
-fn a_script_subtracts_and_deletes() {
+fn counter_supports_subtract_and_delete() {
     let daemon = Daemon::start();
     number(&daemon, &["--set", "5"]);
     assert_eq!(number(&daemon, &["--sub", "2"]), "3");

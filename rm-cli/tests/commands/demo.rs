@@ -1,4 +1,5 @@
-//! Tests of the demonstration with real processes: its verdict is good with the locks, bad without, and nothing stays behind.
+//! Tests of `rmctl demo` with real processes. The verdict is `ok` with locks and `violated` without
+//! them, and the demo leaves no files or processes behind.
 
 use rm_test_support::cli::{objects, rmctl};
 use rm_test_support::process::{Running, code, finish, stderr};
@@ -6,12 +7,12 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 #[test]
-fn with_the_locks_the_verdict_is_ok_and_the_books_balance() {
+fn verdict_is_ok_and_ledgers_balance_with_locks() {
     let output = finish(rmctl(&["demo", "--seconds", "2", "--json"]));
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
     let verdicts = objects(&output);
     let [verdict] = &verdicts[..] else {
-        panic!("one object on standard output: {verdicts:?}")
+        panic!("expected one JSON object on standard output: {verdicts:?}")
     };
     assert_eq!(verdict["verdict"], "ok");
     for none in ["violations", "failures", "books"] {
@@ -33,28 +34,29 @@ fn without_the_locks_the_verdict_is_violated() {
 }
 
 #[test]
-fn a_signal_ends_it_and_its_files_go() {
+fn signal_stops_demo_and_removes_its_files() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut command = rmctl(&["demo", "--seconds", "60"]);
     command.env("TMPDIR", dir.path());
     let mut demo = Running::start(command);
-    // The line of the first second: by then all of them write.
+    // Wait for the first progress line, which appears after one second. By then all processes are
+    // writing.
     assert!(demo.errors.find(" reads ").is_some());
     demo.signal(Signal::INT);
-    // All output ends when the last of its processes has.
+    // The output reaches EOF when the demo's last process has exited.
     assert_eq!(demo.end().code(), Some(128 + 2));
     let left = std::fs::read_dir(dir.path()).expect("a directory").count();
     assert_eq!(left, 0);
 }
 
 #[test]
-fn when_it_is_killed_its_processes_end_too() {
+fn killing_demo_stops_its_child_processes() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut command = rmctl(&["demo", "--seconds", "60"]);
     command.env("TMPDIR", dir.path());
     let mut demo = Running::start(command);
     assert!(demo.errors.find(" reads ").is_some());
     demo.signal(Signal::KILL);
-    // They have its standard error: that it ends means that they did.
+    // The child processes inherit the demo's standard error, so EOF means that they have exited.
     assert_eq!(demo.end().code(), None);
 }

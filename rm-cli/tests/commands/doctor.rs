@@ -9,14 +9,14 @@ use rm_test_support::cli::{Daemon, objects, rmctl};
 use rm_test_support::process::{code, finish, stderr, stdout};
 use rustix::process::{Signal, geteuid};
 
-/// An address where nobody listens: a port that was free a moment ago.
+/// Returns an address without a listener, using a port that was free a moment ago.
 fn nowhere() -> String {
     let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
     port.expect("a port").to_string()
 }
 
 #[test]
-fn one_server_on_this_machine_is_well() {
+fn single_local_server_is_healthy() {
     let daemon = Daemon::start();
     let output = daemon.run(&["--json", "doctor", "--watch", "0.5"]);
     assert_eq!(
@@ -40,7 +40,7 @@ fn one_server_on_this_machine_is_well() {
         "data dir",
         "version",
     ] {
-        assert!(is_there(check), "nothing of {check}");
+        assert!(is_there(check), "no finding for {check}");
     }
     for finding in &findings {
         let is_ok = finding["level"] == "ok";
@@ -51,7 +51,7 @@ fn one_server_on_this_machine_is_well() {
 
 #[cfg(feature = "objects")]
 #[test]
-fn a_server_that_keeps_objects_is_asked_for_transactions_that_take_long() {
+fn object_server_is_checked_for_slow_transactions() {
     let daemon = Daemon::start_with(&["--objects"]);
     let findings = objects(&daemon.run(&["--json", "doctor", "--watch", "0"]));
     let of_objects = findings
@@ -61,7 +61,7 @@ fn a_server_that_keeps_objects_is_asked_for_transactions_that_take_long() {
 }
 
 #[test]
-fn a_dead_endpoint_fails_and_the_advice_says_what_to_do() {
+fn dead_endpoint_fails_with_advice() {
     let dead = nowhere();
     let output = finish(rmctl(&["--endpoints", &dead, "doctor", "--watch", "0"]));
     assert_eq!(code(&output), Some(1));
@@ -71,12 +71,14 @@ fn a_dead_endpoint_fails_and_the_advice_says_what_to_do() {
 }
 
 #[test]
-fn a_socket_that_this_user_may_not_open_is_not_said_to_be_dead() {
+fn socket_permission_error_is_not_reported_as_dead_server() {
     let dir = tempfile::tempdir().expect("a directory");
-    std::fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).expect("its mode");
+    std::fs::set_permissions(dir.path(), Permissions::from_mode(0o755))
+        .expect("permissions are set");
     let socket = format!("unix:{}", dir.path().join("s").display());
     let _daemon = Daemon::start_with(&["--listen", &socket, "--socket-mode", "000"]);
-    // Root may open everything: then somebody else asks, who needs a program that he can reach.
+    // Root can open any socket, so in that case run as another user. That user needs an accessible
+    // copy of the binary.
     let program = dir.path().join("rmctl");
     let as_other = |args: &[&str]| {
         let mut command = rmctl(args);
@@ -102,7 +104,7 @@ fn a_socket_that_this_user_may_not_open_is_not_said_to_be_dead() {
 }
 
 #[test]
-fn rules_that_do_not_let_one_look_are_not_said_to_be_a_dead_server() {
+fn denied_inspection_is_not_reported_as_dead_server() {
     let dir = tempfile::tempdir().expect("a directory");
     let rules = dir.path().join("rules.toml");
     let text = "[[allow]]\nwho = [\"*\"]\nwhat = [\"read\"]\n";
@@ -115,7 +117,7 @@ fn rules_that_do_not_let_one_look_are_not_said_to_be_a_dead_server() {
 }
 
 #[test]
-fn a_server_that_is_paused_fails_beside_one_that_is_not() {
+fn paused_server_fails_while_running_server_passes() {
     let (good, paused) = (Daemon::start(), Daemon::start());
     paused.signal(Signal::STOP);
     let both = format!("{},{}", good.address, paused.address);
@@ -133,7 +135,7 @@ fn a_server_that_is_paused_fails_beside_one_that_is_not() {
         let reach = findings
             .into_iter()
             .find(|finding| finding["check"] == "reach" && finding["subject"] == address);
-        reach.expect("a line about it")["level"].clone()
+        reach.expect("a finding for the endpoint")["level"].clone()
     };
     assert_eq!(of(&good.address), "ok");
     assert_eq!(of(&paused.address), "fail");
@@ -141,12 +143,12 @@ fn a_server_that_is_paused_fails_beside_one_that_is_not() {
 }
 
 #[test]
-fn two_servers_that_stand_alone_are_told_apart_from_a_cluster() {
+fn two_standalone_servers_are_distinguished_from_a_cluster() {
     let one = Daemon::start_with(&["--name", "one"]);
     let two = Daemon::start_with(&["--name", "two"]);
     let both = format!("{},{}", one.address, two.address);
     let output = finish(rmctl(&["--endpoints", &both, "doctor", "--watch", "0"]));
     assert_eq!(code(&output), Some(1));
     let text = stdout(&output);
-    assert!(text.contains("one and two stand alone"), "{text}");
+    assert!(text.contains("one and two are standalone"), "{text}");
 }

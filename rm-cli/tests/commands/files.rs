@@ -1,4 +1,5 @@
-//! Tests of `rmctl lock --file`: locks on files of this host, beside flock, without a server.
+//! Tests of `rmctl lock --file`, which locks local files without a server and interoperates with
+//! `flock`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -45,10 +46,10 @@ fn two_scripts_and_flock_exclude_each_other_without_a_server() {
             .arg("true")
             .status()
     };
-    assert!(!flock("-s").expect("it runs").success());
+    assert!(!flock("-s").expect("flock runs").success());
     running.close_stdin();
     running.end();
-    assert!(flock("-x").expect("it runs").success());
+    assert!(flock("-x").expect("flock runs").success());
     let mut other = Command::new("flock");
     other.arg("-s").arg(&path).args(["-c", HOLD]);
     let _other = start(other);
@@ -62,7 +63,7 @@ fn two_scripts_and_flock_exclude_each_other_without_a_server() {
 }
 
 #[test]
-fn when_rmctl_is_killed_the_file_is_free_once_its_command_is_dead() {
+fn file_is_unlocked_after_killed_rmctls_command_exits() {
     let (_folder, path) = file();
     let mut running = start(lock(&[], &path, &["sh", "-c", "echo runs; sleep 1000"]));
     running.child.kill().expect("killed");
@@ -71,7 +72,7 @@ fn when_rmctl_is_killed_the_file_is_free_once_its_command_is_dead() {
 }
 
 #[test]
-fn the_exit_code_is_that_of_the_command_and_a_missing_folder_is_named() {
+fn exit_code_is_forwarded_and_missing_directory_is_reported() {
     let (_folder, path) = file();
     assert_eq!(
         code(&finish(lock(&[], &path, &["sh", "-c", "exit 7"]))),
@@ -83,12 +84,12 @@ fn the_exit_code_is_that_of_the_command_and_a_missing_folder_is_named() {
 }
 
 #[test]
-fn a_file_that_is_named_twice_is_locked_once() {
+fn duplicate_file_is_locked_once() {
     let (folder, path) = file();
     let again = folder.path().join(".").join("job");
     let again = again.to_str().expect("text");
     let flags = ["-w", "10", again];
-    for _ in ["it is made", "it is there"] {
+    for _ in ["the file is created", "the file exists"] {
         let done = finish(lock(&flags, &path, &["true"]));
         assert_eq!(code(&done), Some(0), "{}", stderr(&done));
     }

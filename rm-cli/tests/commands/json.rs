@@ -1,4 +1,5 @@
-//! Tests of `--json`, which prints what `rmctl schema` says; and of what else follows from the flags: completions, manual pages.
+//! Tests that `--json` output matches `rmctl schema`, and tests of the completions and manual pages
+//! that are generated from the flags.
 
 use rm_test_support::cli::schema::{check, schemas};
 use rm_test_support::cli::{Daemon, objects, rmctl};
@@ -6,7 +7,7 @@ use rm_test_support::process::{Running, code, finish, stderr, stdout};
 use serde_json::Value;
 
 #[test]
-fn each_command_prints_what_its_schema_says() {
+fn output_of_each_command_matches_its_schema() {
     let daemon = Daemon::start_with(&["--name", "n1"]);
     let _holder = daemon.hold(&["-s", "--label", "nightly", "x"], "read line");
     let waits = ["lock", "--label", "resize", "x", "--", "true"];
@@ -43,7 +44,7 @@ fn each_command_prints_what_its_schema_says() {
 }
 
 #[test]
-fn a_hold_tells_of_its_beginning_and_its_end_as_documented() {
+fn hold_events_match_schema() {
     let daemon = Daemon::start();
     let mut hold = Running::start(daemon.rmctl(&["--json", "hold", "x", "y"]));
     let schemas = schemas("hold");
@@ -57,9 +58,9 @@ fn a_hold_tells_of_its_beginning_and_its_end_as_documented() {
 }
 
 #[test]
-fn a_drain_tells_how_it_goes_as_documented() {
+fn drain_progress_events_match_schema() {
     let daemon = Daemon::start_with(&["--name", "n1"]);
-    // So that it takes a while, and tells how it goes.
+    // A holder delays the drain, so that it reports progress.
     let _holder = daemon.hold(&["x"], "read line");
     let output = daemon.run(&["--json", "drain", "--timeout", "500ms", "n1"]);
     let schemas = schemas("drain");
@@ -71,7 +72,7 @@ fn a_drain_tells_how_it_goes_as_documented() {
 }
 
 #[test]
-fn errors_and_notices_are_as_documented() {
+fn errors_and_notices_match_schema() {
     let schemas = schemas("");
     let daemon = Daemon::start();
     let _holder = daemon.hold(&["nightly"], "read line");
@@ -83,27 +84,29 @@ fn errors_and_notices_are_as_documented() {
     ] {
         let errors = stderr(&daemon.run(args));
         let mut lines = errors.lines();
-        let line = lines.next().unwrap_or_else(|| panic!("{args:?} complains"));
+        let line = lines
+            .next()
+            .unwrap_or_else(|| panic!("{args:?} should print an error"));
         let object: Value = serde_json::from_str(line).expect("an object");
         check("stderr", &schemas, &object);
     }
 }
 
 #[test]
-fn the_schema_of_one_command_can_be_asked_for_and_an_unknown_one_is_refused() {
+fn schema_accepts_known_command_and_rejects_unknown_one() {
     let output = finish(rmctl(&["schema", "ls"]));
     assert_eq!(objects(&output).len(), 1);
     let output = finish(rmctl(&["schema", "nonsense"]));
     assert_eq!(code(&output), Some(64));
     assert!(
-        stderr(&output).contains("these do: hold"),
+        stderr(&output).contains("commands with JSON output: hold"),
         "{}",
         stderr(&output)
     );
 }
 
 #[test]
-fn shells_get_a_script_that_knows_the_commands() {
+fn completion_scripts_list_public_commands() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let output = finish(rmctl(&["completions", shell]));
         assert_eq!(code(&output), Some(0), "{shell}");
@@ -120,19 +123,19 @@ fn shells_get_a_script_that_knows_the_commands() {
 }
 
 #[test]
-fn there_is_a_manual_page_for_each_command_and_for_the_daemon() {
+fn man_pages_cover_each_command_and_the_daemon() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().to_str().expect("text");
     assert_eq!(code(&finish(rmctl(&["man", path]))), Some(0));
     let page = |name: &str| std::fs::read_to_string(dir.path().join(name)).expect(name);
     assert!(page("rmctl.1").contains("rmctl"));
-    assert!(page("rmctl-why.1").contains("who waits for whom"));
+    assert!(page("rmctl-why.1").contains("Explain why requests for a lock are waiting"));
     assert!(page("rmd.1").contains("drain"));
     assert!(!dir.path().join("rmctl-__exec.1").exists());
     let refused = finish(rmctl(&["man", "/nowhere/at/all"]));
     assert_eq!(code(&refused), Some(71));
     assert!(
-        stderr(&refused).contains("name a directory"),
+        stderr(&refused).contains("specify an existing, writable directory"),
         "{}",
         stderr(&refused)
     );

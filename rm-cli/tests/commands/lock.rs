@@ -1,4 +1,5 @@
-//! Tests of `rmctl lock` with real processes: exit codes, environment, signals, and what happens when things die.
+//! Tests of `rmctl lock` with real processes: exit codes, environment variables, signals and
+//! crashes.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -8,21 +9,21 @@ use rm_test_support::process::{PATIENCE, Running, code, finish, stderr, stdout};
 use rustix::process::Signal;
 
 #[test]
-fn the_commands_exit_code_is_passed_on() {
+fn command_exit_code_is_forwarded() {
     let daemon = Daemon::start();
     let output = daemon.run(&["lock", "x", "--", "sh", "-c", "exit 7"]);
     assert_eq!(code(&output), Some(7), "{}", stderr(&output));
 }
 
 #[test]
-fn a_command_ended_by_a_signal_gives_128_and_its_number() {
+fn command_killed_by_signal_exits_with_128_plus_signal() {
     let daemon = Daemon::start();
     let output = daemon.run(&["lock", "x", "--", "sh", "-c", "kill -USR1 $$"]);
     assert_eq!(code(&output), Some(128 + 10));
 }
 
 #[test]
-fn without_a_wait_a_held_lock_is_a_conflict_and_the_holder_is_named() {
+fn nonblocking_conflict_reports_the_holder() {
     let daemon = Daemon::start();
     let _holder = daemon.hold(&["--label", "night report", "x"], "read line");
     let output = daemon.run(&["lock", "-n", "x", "--", "true"]);
@@ -37,7 +38,7 @@ fn without_a_wait_a_held_lock_is_a_conflict_and_the_holder_is_named() {
 }
 
 #[test]
-fn a_wait_that_is_over_is_a_conflict() {
+fn wait_timeout_is_a_conflict() {
     let daemon = Daemon::start();
     let _holder = daemon.hold(&["x"], "read line");
     for wait in ["0", "50ms", "0.05"] {
@@ -47,7 +48,7 @@ fn a_wait_that_is_over_is_a_conflict() {
 }
 
 #[test]
-fn without_a_server_the_code_is_75_and_the_error_says_what_to_do() {
+fn missing_server_exits_with_75_and_gives_remedy() {
     // A port that was free a moment ago.
     let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
     let address = port.expect("a port").to_string();
@@ -60,7 +61,7 @@ fn without_a_server_the_code_is_75_and_the_error_says_what_to_do() {
     );
 }
 
-/// Waits until what a command prints has that in it.
+/// Reruns a command until its output contains `part`.
 fn until_told(daemon: &Daemon, args: &[&str], part: &str) {
     let start = Instant::now();
     loop {
@@ -73,7 +74,7 @@ fn until_told(daemon: &Daemon, args: &[&str], part: &str) {
 }
 
 #[test]
-fn a_server_that_was_told_to_stop_is_leaving_for_everybody() {
+fn stopping_server_is_leaving_in_status_and_members() {
     let daemon = Daemon::start_with(&["--drain-timeout", "1h"]);
     let _holder = daemon.hold(&["held"], "read line");
     daemon.signal(Signal::TERM);
@@ -82,7 +83,7 @@ fn a_server_that_was_told_to_stop_is_leaving_for_everybody() {
 }
 
 #[test]
-fn a_free_lock_of_a_server_that_leaves_is_not_busy_and_one_that_is_held_is() {
+fn stopping_server_reports_only_held_locks_as_busy() {
     let root = Daemon::start();
     let alone = Daemon::start_with(&["--drain-timeout", "1h"]);
     let relay = Daemon::start_with(&["--drain-timeout", "1h", "--creditor", &root.address]);
@@ -93,16 +94,20 @@ fn a_free_lock_of_a_server_that_leaves_is_not_busy_and_one_that_is_held_is() {
         let lock = |name| daemon.run(&["lock", "-n", "-E", "42", name, "--", "true"]);
         let free = lock("free");
         assert_eq!(code(&free), Some(75), "{}", stderr(&free));
-        assert!(stderr(&free).contains("is leaving"), "{}", stderr(&free));
+        assert!(
+            stderr(&free).contains("is shutting down and grants no new locks"),
+            "{}",
+            stderr(&free)
+        );
         assert_eq!(code(&lock("held")), Some(42));
     }
 }
 
 #[test]
-fn a_log_is_told_once_why_a_lock_waits_for_a_server_that_crashed() {
+fn wait_after_server_crash_is_explained_on_stderr() {
     let mut daemon = Daemon::start_with_lease("60s");
     let mut holder = daemon.hold(&["x"], "read line");
-    // Nobody can say any more that it is free.
+    // Kill the holder, so that no client can report that the lock is free.
     holder.child.kill().expect("killed");
     daemon.kill_and_start_again("60s");
     let waiting = Running::start(daemon.rmctl(&["lock", "x", "--", "true"]));
@@ -112,7 +117,7 @@ fn a_log_is_told_once_why_a_lock_waits_for_a_server_that_crashed() {
 }
 
 #[test]
-fn errors_are_json_where_json_is_wanted() {
+fn errors_are_json_with_json_flag() {
     let daemon = Daemon::start();
     let _holder = daemon.hold(&["x"], "read line");
     for (args, part) in [
@@ -139,7 +144,7 @@ fn errors_are_json_where_json_is_wanted() {
 }
 
 #[test]
-fn a_name_that_is_none_is_a_usage_error_that_says_why() {
+fn invalid_name_is_a_usage_error_with_reason() {
     let daemon = Daemon::start();
     let (fits, too_long) = ("n".repeat(255), "n".repeat(256));
     assert_eq!(code(&daemon.run(&["lock", &fits, "--", "true"])), Some(0));
@@ -151,7 +156,7 @@ fn a_name_that_is_none_is_a_usage_error_that_says_why() {
 }
 
 #[test]
-fn a_command_that_cannot_run_gives_the_codes_of_shells() {
+fn unrunnable_command_uses_shell_exit_codes() {
     let daemon = Daemon::start();
     let not_a_program = daemon.dir.path().join("text");
     std::fs::write(&not_a_program, "no program").expect("written");
@@ -163,7 +168,7 @@ fn a_command_that_cannot_run_gives_the_codes_of_shells() {
 }
 
 #[test]
-fn the_environment_tells_the_lock_the_mode_and_a_token_that_rises() {
+fn environment_has_lock_mode_and_increasing_fencing_token() {
     let daemon = Daemon::start();
     let script = "echo $RM_LOCK $RM_MODE $RM_FENCE";
     let mut fences = Vec::new();
@@ -178,7 +183,7 @@ fn the_environment_tells_the_lock_the_mode_and_a_token_that_rises() {
 }
 
 #[test]
-fn several_locks_are_sorted_taken_once_and_have_a_line_each() {
+fn multiple_locks_are_sorted_deduplicated_and_listed_one_per_line() {
     let daemon = Daemon::start();
     let script = "echo \"$RM_LOCK\"; echo \"$RM_FENCE\" | wc -l";
     let output = daemon.run(&["lock", "b", "a", "b", "c", "--", "sh", "-c", script]);
@@ -188,7 +193,7 @@ fn several_locks_are_sorted_taken_once_and_have_a_line_each() {
 }
 
 #[test]
-fn of_several_locks_none_is_held_where_one_cannot_be_had() {
+fn no_lock_stays_held_if_one_of_several_is_busy() {
     let daemon = Daemon::start();
     let _holder = daemon.hold(&["b"], "read line");
     let output = daemon.run(&["lock", "-n", "a", "b", "--", "true"]);
@@ -224,7 +229,7 @@ fn readers_share_and_a_writer_does_not() {
 }
 
 #[test]
-fn the_command_has_our_standard_input() {
+fn command_inherits_standard_input() {
     let daemon = Daemon::start();
     let mut cat = Running::start(daemon.rmctl(&["lock", "x", "--", "cat"]));
     let stdin = cat.child.stdin.as_mut().expect("piped");
@@ -235,9 +240,10 @@ fn the_command_has_our_standard_input() {
 }
 
 #[test]
-fn signals_are_passed_on_to_the_command() {
+fn signals_are_forwarded_to_the_command() {
     let daemon = Daemon::start();
-    // It waits without a child, which a signal to the group would end too.
+    // The script waits without a child process, because a signal to the process group would also
+    // kill the child.
     let script = "trap 'echo told; exit 5' TERM; echo ready; while :; do read line; done";
     let mut holder = daemon.hold(&["x"], script);
     assert_eq!(holder.lines.next().as_deref(), Some("ready"));
@@ -254,7 +260,10 @@ fn a_signal_ends_the_wait_for_a_lock_and_withdraws_the_request() {
     let waits = |daemon: &Daemon| stdout(&daemon.run(&["show", "x"])).contains("waits");
     let start = Instant::now();
     while !waits(&daemon) {
-        assert!(start.elapsed() < PATIENCE, "it never waits");
+        assert!(
+            start.elapsed() < PATIENCE,
+            "the request never starts waiting"
+        );
     }
     waiter.signal(Signal::TERM);
     assert_eq!(waiter.end().code(), Some(128 + 15));
@@ -273,11 +282,11 @@ fn the_lock_is_free_as_soon_as_the_command_has_ended() {
 
 #[cfg(any(target_os = "linux", target_os = "android", target_os = "freebsd"))]
 #[test]
-fn when_rmctl_is_killed_its_command_dies_and_the_lock_comes_free_after_the_lease() {
+fn killing_rmctl_kills_command_and_frees_lock_after_lease() {
     let daemon = Daemon::start_with_lease("1s");
     let mut holder = daemon.hold(&["x"], "exec sleep 1000");
     holder.signal(Signal::KILL);
-    // The command has our pipe: its end is the end of the command.
+    // The command inherits our pipe, so EOF means that the command has exited.
     assert_eq!(holder.lines.next(), None);
     holder.end();
     let output = daemon.run(&["lock", "x", "--", "true"]);
@@ -285,7 +294,7 @@ fn when_rmctl_is_killed_its_command_dies_and_the_lock_comes_free_after_the_lease
 }
 
 #[test]
-fn a_lost_lock_ends_the_command_first_gently_and_before_the_server_may_lend_again() {
+fn lost_lock_sends_sigterm_then_sigkill_before_server_can_regrant() {
     let lease = Duration::from_secs(3);
     let daemon = Daemon::start_with_lease("3s");
     let script = "trap 'echo told' TERM; echo ready; while :; do sleep 1000; done";
@@ -295,23 +304,24 @@ fn a_lost_lock_ends_the_command_first_gently_and_before_the_server_may_lend_agai
     daemon.signal(Signal::STOP);
     assert_eq!(holder.lines.next().as_deref(), Some("told"));
     let told = silent.elapsed();
-    // It says so after it has done it.
+    // `rmctl` prints this message after it has sent the signal.
     assert!(holder.errors.find("killing the command").is_some());
     let killed = silent.elapsed();
     assert_eq!(holder.lines.next(), None);
     assert_eq!(holder.end().code(), Some(113));
-    // The server waits for the lease, by the slowest of clocks, from the last renewal it has answered.
+    // The server waits for a full lease after the last renewal that it answered, allowing for the
+    // slowest permitted clock.
     assert!(killed < lease.mul_f64(1.02), "killed after {killed:?}");
     assert!(
         told < killed,
-        "told after {told:?}, killed after {killed:?}"
+        "SIGTERM after {told:?}, SIGKILL after {killed:?}"
     );
 }
 
 #[test]
-fn with_on_lost_term_the_command_is_told_and_not_killed() {
+fn on_lost_term_sends_sigterm_but_not_sigkill() {
     let daemon = Daemon::start_with_lease("1s");
-    // A trap ends the wait for a line, in some shells.
+    // In some shells, a trap interrupts `read`.
     let script = "trap 'echo told' TERM; echo ready; until read line; do :; done; echo $line";
     let mut holder = daemon.hold(&["--on-lost", "term", "x"], script);
     assert_eq!(holder.lines.next().as_deref(), Some("ready"));
@@ -324,7 +334,7 @@ fn with_on_lost_term_the_command_is_told_and_not_killed() {
 }
 
 #[test]
-fn with_on_lost_notify_the_command_goes_on_and_the_code_tells() {
+fn on_lost_notify_keeps_command_running_and_sets_exit_code() {
     let daemon = Daemon::start_with_lease("1s");
     let mut holder = daemon.hold(&["--on-lost", "notify", "x"], "read line; echo $line");
     daemon.signal(Signal::STOP);
@@ -336,7 +346,7 @@ fn with_on_lost_notify_the_command_goes_on_and_the_code_tells() {
 }
 
 #[test]
-fn a_lock_of_six_modes_lets_in_who_fits_beside_its_holder() {
+fn six_mode_lock_admits_only_compatible_modes() {
     let daemon = Daemon::start();
     let _holder = daemon.hold(&["--mode", "pw", "--label", "resize", "vg0"], "read line");
     for (mode, exit) in [("cr", 0), ("NL", 0), ("pr", 1), ("cw", 1), ("ex", 1)] {
@@ -359,7 +369,7 @@ fn a_lock_of_six_modes_lets_in_who_fits_beside_its_holder() {
 }
 
 #[test]
-fn a_lock_of_six_modes_is_another_one_than_the_read_write_lock_of_that_name() {
+fn six_mode_lock_is_independent_of_rw_lock_with_same_name() {
     let daemon = Daemon::start();
     let _holder = daemon.hold(&["--mode", "ex", "x"], "read line");
     assert_eq!(

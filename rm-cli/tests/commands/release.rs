@@ -1,11 +1,12 @@
-//! Tests of `rmctl release` with real processes: who loses what, who is told, who gets in, and what is written down.
+//! Tests of `rmctl release` with real processes: revocation, notification of holders, the next
+//! grant and the audit log.
 
 use rm_test_support::cli::{Daemon, objects};
 use rm_test_support::process::{Lines, PATIENCE, Running, code, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
 
-/// A script that says its fencing token, then waits for its input to end.
+/// A script that prints its fencing token and then waits for EOF on its input.
 const TELL: &str = "echo $RM_FENCE; read line";
 
 fn fence(holder: &Running) -> u64 {
@@ -14,7 +15,7 @@ fn fence(holder: &Running) -> u64 {
 }
 
 #[test]
-fn a_polite_release_tells_the_holder_why_and_the_next_one_gets_in() {
+fn cooperative_release_notifies_holder_and_frees_the_lock() {
     let daemon = Daemon::start();
     let mut holder = daemon.hold(&["x"], TELL);
     let old = fence(&holder);
@@ -34,9 +35,9 @@ fn a_polite_release_tells_the_holder_why_and_the_next_one_gets_in() {
         (&"polite".into(), &true.into())
     );
     assert_eq!(told["loans"][0]["end"], "returned", "{told}");
-    // The holder's command is ended, and people read who took the lock away, and why.
+    // The holder's command is stopped, and the message shows who revoked the lock and why.
     let line = holder.errors.find("the lock is lost");
-    let line = line.expect("rmctl says that the lock is lost");
+    let line = line.expect("rmctl reports the lost lock");
     assert!(line.contains("released by force"), "{line}");
     assert!(line.contains("stuck since noon"), "{line}");
     assert_eq!(holder.end().code(), Some(113));
@@ -47,7 +48,7 @@ fn a_polite_release_tells_the_holder_why_and_the_next_one_gets_in() {
 }
 
 #[test]
-fn a_paused_holder_is_silent_politely_and_passed_over_at_once_with_now() {
+fn paused_holder_blocks_cooperative_release_but_not_release_now() {
     let daemon = Daemon::start_with_lease("1m");
     let mut holder = daemon.hold(&["x"], TELL);
     let old = fence(&holder);
@@ -58,18 +59,21 @@ fn a_paused_holder_is_silent_politely_and_passed_over_at_once_with_now() {
     assert_eq!(told["loans"][0]["end"], "silent", "{told}");
     assert_eq!(told["free"], false);
     let left = told["loans"][0]["believed_ms"].as_u64().expect("a number");
-    assert!((1..=62_000).contains(&left), "{left} ms of a minute");
+    assert!(
+        (1..=62_000).contains(&left),
+        "{left} ms left of a one-minute lease"
+    );
     let busy = daemon.run(&["lock", "-n", "x", "--", "true"]);
-    assert_eq!(code(&busy), Some(1), "it is still lent");
+    assert_eq!(code(&busy), Some(1), "the lock should still be held");
 
     let text = stdout(&daemon.run(&["release", "--force", "--now", "--reason", "r", "x"]));
-    assert!(text.contains("not promised"), "{text}");
+    assert!(text.contains("may still be running"), "{text}");
     let next = daemon.run(&["lock", "-n", "x", "--", "sh", "-c", "echo $RM_FENCE"]);
     assert_eq!(code(&next), Some(0), "{}", stderr(&next));
     let new: u64 = stdout(&next).trim().parse().expect("a number");
     assert!(
         new > old,
-        "the token of the former holder is not older: {new} after {old}"
+        "the fencing token did not increase: {new} after {old}"
     );
     holder.signal(Signal::CONT);
     assert!(holder.errors.find("released by force").is_some());
@@ -77,7 +81,7 @@ fn a_paused_holder_is_silent_politely_and_passed_over_at_once_with_now() {
 }
 
 #[test]
-fn readers_lose_it_all_together() {
+fn release_revokes_all_readers() {
     let daemon = Daemon::start();
     let mut readers = [(); 3].map(|()| daemon.hold(&["-s", "x"], "read line"));
     let output = daemon.run(&["--json", "release", "--force", "--reason", "r", "x"]);
@@ -85,7 +89,7 @@ fn readers_lose_it_all_together() {
     let told = objects(&output).remove(0);
     let loans = told["loans"].as_array().expect("a list");
     assert_eq!(loans.len(), 3);
-    // Named, though their sessions may have ended by now.
+    // The nodes are identified by name, although their sessions may have ended by now.
     let is_named = |loan: &Value| loan["node"].as_str().is_some_and(|node| node.contains('/'));
     assert!(loans.iter().all(is_named), "{told}");
     for reader in &mut readers {
@@ -94,15 +98,15 @@ fn readers_lose_it_all_together() {
 }
 
 #[test]
-fn of_what_nobody_has_it_is_said_that_nobody_lost_anything() {
+fn releasing_a_free_lock_reports_nothing_revoked() {
     let daemon = Daemon::start();
     let output = daemon.run(&["release", "--force", "--reason", "r", "x"]);
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
-    assert!(stdout(&output).contains("nobody lost anything"));
+    assert!(stdout(&output).contains("nothing was revoked"));
 }
 
 #[test]
-fn without_force_or_a_reason_nothing_happens() {
+fn release_requires_force_and_reason() {
     let daemon = Daemon::start();
     let _holder = daemon.hold(&["x"], "read line");
     for args in [
@@ -119,19 +123,19 @@ fn without_force_or_a_reason_nothing_happens() {
 }
 
 #[test]
-fn a_release_is_in_the_servers_log_with_who_and_why_whatever_else_is_logged() {
+fn release_is_audited_with_user_and_reason_at_any_log_level() {
     let mut daemon = Daemon::start_heard(&[]);
     let log = Lines::of(daemon.child.stderr.take().expect("piped"));
     let _holder = daemon.hold(&["x"], "read line");
     let mut command = daemon.rmctl(&["release", "--force", "--reason", "night shift", "x"]);
     command.env("USER", "ada");
     assert_eq!(code(&rm_test_support::process::finish(command)), Some(0));
-    let ordered = log.find("rm::audit").expect("a line of the audit");
+    let ordered = log.find("rm::audit").expect("an audit log line");
     for part in [
         "WARN",
         "ada@",
         "night shift",
-        "release x of type 1 politely",
+        "release x of type 1 cooperatively",
     ] {
         assert!(ordered.contains(part), "no {part} in {ordered}");
     }
@@ -140,7 +144,7 @@ fn a_release_is_in_the_servers_log_with_who_and_why_whatever_else_is_logged() {
 }
 
 #[test]
-fn a_server_in_the_middle_of_a_tree_passes_the_order_on_to_the_root() {
+fn relay_forwards_release_to_the_root() {
     let root = Daemon::start();
     let rack = Daemon::start_with(&["--creditor", &root.address, "--name", "rack"]);
     let mut holder = rack.hold(&["x"], "read line");
@@ -154,7 +158,7 @@ fn a_server_in_the_middle_of_a_tree_passes_the_order_on_to_the_root() {
 }
 
 #[test]
-fn members_of_a_server_alone_are_itself() {
+fn standalone_server_is_its_only_member() {
     let daemon = Daemon::start_with(&["--name", "solo", "--lease", "7s"]);
     let view = &objects(&daemon.run(&["--json", "members"]))[0];
     assert_eq!(view["members"].as_array().expect("a list").len(), 1);
@@ -171,7 +175,7 @@ fn members_of_a_server_alone_are_itself() {
 }
 
 #[test]
-fn status_tells_of_each_endpoint_and_complains_of_those_that_do_not_answer() {
+fn status_lists_each_endpoint_and_reports_unreachable_ones() {
     let (one, two) = (Daemon::start(), Daemon::start());
     let both = format!("{},{}", one.address, two.address);
     let output = one.run(&["--json", "--endpoints", &both, "status"]);
@@ -196,20 +200,23 @@ fn status_tells_of_each_endpoint_and_complains_of_those_that_do_not_answer() {
 }
 
 #[test]
-fn drain_waits_for_the_holder_and_then_the_server_has_gone() {
+fn drain_waits_for_holder_and_then_stops_the_server() {
     let daemon = Daemon::start_with(&["--name", "solo"]);
     let mut holder = daemon.hold(&["x"], "read line");
     let mut drain = Running::start(daemon.rmctl(&["--json", "drain", "solo", "--timeout", "1m"]));
-    let line = drain.lines.next().expect("it has begun");
+    let line = drain.lines.next().expect("the drain starts");
     let begun: Value = serde_json::from_str(&line).expect("an object");
     assert_eq!(
         (&begun["event"], &begun["loans"]),
         (&"draining".into(), &1.into())
     );
-    // It takes nobody new meanwhile.
+    // The server grants no new locks while it drains.
     let start = std::time::Instant::now();
     while code(&daemon.run(&["lock", "-w", "0.2", "y", "--", "true"])) == Some(0) {
-        assert!(start.elapsed() < PATIENCE, "it goes on granting");
+        assert!(
+            start.elapsed() < PATIENCE,
+            "the server keeps granting locks"
+        );
     }
     holder.close_stdin();
     assert!(
@@ -224,7 +231,7 @@ fn drain_waits_for_the_holder_and_then_the_server_has_gone() {
 }
 
 #[test]
-fn a_server_with_nothing_to_hand_over_answers_before_it_goes() {
+fn idle_server_answers_drain_before_exiting() {
     for _ in 0..4 {
         let daemon = Daemon::start_with(&["--name", "solo"]);
         let output = daemon.run(&["--json", "drain", "solo", "--timeout", "1m"]);
@@ -238,7 +245,7 @@ fn a_server_with_nothing_to_hand_over_answers_before_it_goes() {
 }
 
 #[test]
-fn a_drain_whose_time_is_over_says_so() {
+fn drain_reports_timeout() {
     let daemon = Daemon::start_with(&["--name", "solo"]);
     let _holder = daemon.hold(&["x"], "read line");
     let output = daemon.run(&["--json", "drain", "solo", "--timeout", "1s"]);
@@ -251,7 +258,7 @@ fn a_drain_whose_time_is_over_says_so() {
 }
 
 #[test]
-fn a_drain_of_a_server_that_is_none_names_those_that_are() {
+fn draining_unknown_server_lists_the_members() {
     let daemon = Daemon::start_with(&["--name", "solo"]);
     let output = daemon.run(&["drain", "other"]);
     assert_eq!(code(&output), Some(75));

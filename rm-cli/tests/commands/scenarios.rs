@@ -1,8 +1,9 @@
-//! Tests of the six classic scenarios between processes, a barrier and a restart: who reads and who writes are `rmctl hold`, each
-//! a process of its own, and the server is in this one, so that its book can be read.
+//! Multi-process tests of the six classic scenarios, a barrier and a restart. Each reader and
+//! writer is a separate `rmctl hold` process. The server runs in the test process, so that the
+//! tests can inspect its ledger.
 //!
-//! What happens is read off the server's book and off what `rmctl` prints, never off the time that passed. The same
-//! scenarios, with every message counted, are in `rm-tests` (`docs/CONFORMANCE.md` lists them).
+//! The tests observe the server's ledger and the output of `rmctl`, and never rely on elapsed time.
+//! `rm-tests` runs the same scenarios and counts every message (`docs/CONFORMANCE.md` lists them).
 
 use std::process::Command;
 use std::thread;
@@ -22,7 +23,7 @@ use tokio::runtime::Runtime;
 const NAME: &str = "volumes/42";
 const READ: RwCredit = RwCredit::READ;
 
-/// A server in this process, and its book of the lock.
+/// An in-process server and its ledger for the lock.
 struct Server {
     runtime: Runtime,
     node: Node,
@@ -41,9 +42,12 @@ impl Server {
         let builder = Node::builder().name("server").listen("127.0.0.1:0");
         let builder = builder.data_dir(dir.path()).lease(lease);
         let node = runtime.block_on(builder.start()).expect("started");
-        let key = ResourceKey::new(NAME.as_bytes()).expect("a good name");
-        // Whoever has the handle keeps the book: it does not vanish when it is idle.
-        let lock = node.domain().resource(&key).expect("there is room");
+        let key = ResourceKey::new(NAME.as_bytes()).expect("a valid name");
+        // The handle keeps the ledger from being evicted when it is idle.
+        let lock = node
+            .domain()
+            .resource(&key)
+            .expect("the domain has capacity");
         Self {
             runtime,
             node,
@@ -54,17 +58,17 @@ impl Server {
 
     fn rmctl(&self, args: &[&str]) -> Command {
         let mut command = rmctl(args);
-        let address = self.node.local_addr().expect("it listens");
+        let address = self.node.local_addr().expect("the server is listening");
         command.env("RM_ENDPOINTS", address.to_string());
         command
     }
 
-    /// Starts a process that wants to read.
+    /// Starts a process that requests a read lock.
     fn reader(&self, label: &str) -> Holder {
         self.start_holder(&["--json", "hold", "-s", "--label", label, NAME])
     }
 
-    /// Starts a process that wants to write.
+    /// Starts a process that requests a write lock.
     fn writer(&self, label: &str) -> Holder {
         self.start_holder(&["--json", "hold", "-x", "--label", label, NAME])
     }
@@ -73,34 +77,35 @@ impl Server {
         Holder(Running::start(self.rmctl(args)))
     }
 
-    /// All there is of the lock.
+    /// Returns the lock's total credit.
     fn capital(&self) -> RwCredit {
         *self.lock.capital()
     }
 
-    /// Returns what the processes have, in the order in which they came; and what the server has left. The book must balance.
+    /// Returns the loans to the processes, in order of arrival, and the server's remaining credit.
+    /// Panics if the ledger does not balance.
     fn books(&self) -> (Vec<RwCredit>, RwCredit) {
         self.lock.with_owner(|owner| {
             owner.check();
-            assert_eq!(owner.holds().count(), 0, "the server itself uses nothing");
+            assert_eq!(owner.holds().count(), 0, "the server itself holds nothing");
             let loans: Vec<_> = owner.loans().map(|(_, loan)| *loan).collect();
             (loans, *owner.cached())
         })
     }
 
-    /// Asserts that one process has everything: that of a writer.
+    /// Asserts that one process has borrowed all credit, as a writer needs to.
     #[track_caller]
     fn assert_one_has_all(&self) {
         assert_eq!(self.books(), (vec![self.capital()], RwCredit::empty()));
     }
 
-    /// Waits until so many requests wait at the server.
+    /// Waits until `count` requests are waiting at the server.
     #[track_caller]
     fn until_waiting(&self, count: u64) {
         until("the requests wait", || self.node.totals().waiting == count);
     }
 
-    /// Returns whom `rmctl show` calls a holder, and who waits by its word: their labels, sorted.
+    /// Returns the sorted labels of the holders and of the waiters that `rmctl show` reports.
     fn shown(&self) -> (Vec<String>, Vec<String>) {
         let output = finish(self.rmctl(&["--json", "show", NAME]));
         assert_eq!(code(&output), Some(0), "{}", stderr(&output));
@@ -108,7 +113,7 @@ impl Server {
         let entries = shown["entries"].as_array().expect("a list");
         let labels = |kind: &str| {
             let some = entries.iter().filter(|entry| entry["kind"] == kind);
-            let labels = some.map(|entry| entry["label"].as_str().expect("a text").to_owned());
+            let labels = some.map(|entry| entry["label"].as_str().expect("a string").to_owned());
             let mut labels: Vec<_> = labels.collect();
             labels.sort_unstable();
             labels
@@ -122,10 +127,10 @@ impl Server {
         assert_eq!((shown_holds, shown_waits), (owned(holds), owned(waits)));
     }
 
-    /// Asserts that all credit comes back, and that the server stops with nothing lent.
+    /// Asserts that all credit is returned and that the server stops without outstanding loans.
     #[track_caller]
     fn end(self) {
-        until("all credit is back", || self.node.totals().loans == 0);
+        until("all credit is returned", || self.node.totals().loans == 0);
         assert_eq!(self.books(), (Vec::new(), self.capital()));
         assert_eq!(self.node.totals().waiting, 0);
         let report = self.runtime.block_on(self.node.stop());
@@ -133,11 +138,11 @@ impl Server {
     }
 }
 
-/// A process that wants the lock, or has it.
+/// A process that waits for the lock or holds it.
 struct Holder(Running);
 
 impl Holder {
-    /// Waits until it says that it holds. Returns its fencing token.
+    /// Waits until the process reports that it holds the lock, and returns its fencing token.
     #[track_caller]
     fn held(&self) -> u64 {
         let line = self.0.lines.next().expect("a line");
@@ -146,7 +151,7 @@ impl Holder {
         event["locks"][0]["fence"].as_u64().expect("a token")
     }
 
-    /// Ends its input, and waits until it says that it let go, and for its end.
+    /// Closes the process's input, and waits for it to report the release and exit.
     #[track_caller]
     fn release(mut self) {
         self.0.close_stdin();
@@ -155,12 +160,12 @@ impl Holder {
     }
 }
 
-/// Waits for what must come to be.
+/// Waits until `condition` holds, and panics on timeout.
 #[track_caller]
 fn until(what: &str, condition: impl Fn() -> bool) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < PATIENCE, "never: {what}");
+        assert!(start.elapsed() < PATIENCE, "timed out waiting until {what}");
         thread::yield_now();
     }
 }
@@ -169,10 +174,11 @@ fn owned(labels: &[&str]) -> Vec<String> {
     labels.iter().copied().map(String::from).collect()
 }
 
-/// Returns what a reader gets, or keeps, of so much where others read too: its share, and a sixteenth of the rest.
+/// Returns the credit that a reader gets or keeps out of `free` when there are other readers: one
+/// share plus a sixteenth of the rest.
 fn share_and_slice(free: RwCredit) -> RwCredit {
     let slice = free.less(&READ).slice(16);
-    READ.join(&slice).expect("part of what is free")
+    READ.join(&slice).expect("part of the free credit")
 }
 
 #[test]
@@ -180,7 +186,7 @@ fn read_when_free() {
     let server = Server::start();
     let reader = server.reader("r1");
     assert!(reader.held() > 0);
-    // Alone, it gets everything along.
+    // The only reader is lent all credit.
     server.assert_one_has_all();
     server.assert_shown(&["r1"], &[]);
     reader.release();
@@ -269,10 +275,10 @@ fn write_when_another_process_writes() {
     server.end();
 }
 
-/// The writer asked first, so the reader waits for it although shares are free: nobody uses what the first reader's
-/// process has beyond its share.
+/// The writer asked first, so the reader waits behind it even though shares are unused: the first
+/// reader's process uses only one share of the credit that it has borrowed.
 #[test]
-fn a_reader_waits_behind_a_writer_of_another_process_that_waits() {
+fn reader_waits_behind_waiting_writer_of_another_process() {
     let server = Server::start();
     let early = server.reader("early");
     let early_fence = early.held();
@@ -294,9 +300,9 @@ fn a_reader_waits_behind_a_writer_of_another_process_that_waits() {
     server.end();
 }
 
-/// K14 of the known faults: a server that starts again must not lend what is still trusted.
+/// Known fault K14: a restarted server must not lend credit whose lease is still valid.
 #[test]
-fn a_server_that_starts_again_counts_all_as_lent_until_the_leases_of_its_former_life_ended() {
+fn restarted_server_treats_all_credit_as_lent_until_old_leases_expire() {
     let lease = Duration::from_secs(1);
     let former = Server::start_on(tempfile::tempdir().expect("a directory"), lease);
     let mut holder = former.writer("former");

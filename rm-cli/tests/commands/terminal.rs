@@ -1,6 +1,8 @@
-//! Tests of `rmctl lock` on a terminal: the command has it, and Ctrl-C and Ctrl-Z mean the command.
+//! Tests of `rmctl lock` on a terminal. The command owns the terminal, and Ctrl-C and Ctrl-Z apply
+//! to the command.
 //!
-//! A pseudo-terminal stands for the person. `setsid --ctty` (of util-linux) makes it `rmctl`'s own.
+//! A pseudo-terminal simulates the user. `setsid --ctty` from util-linux makes it the controlling
+//! terminal of `rmctl`.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
@@ -9,7 +11,7 @@ use rm_test_support::cli::{Daemon, RMCTL};
 use rm_test_support::process::{ChildGuard, Lines, program};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
-/// A person before a terminal on which `rmctl lock x -- sh -c script` runs.
+/// A simulated user at a terminal that runs `rmctl lock x -- sh -c script`.
 struct Person {
     keys: File,
     screen: Lines,
@@ -40,7 +42,7 @@ impl Person {
             .stdout(terminal())
             .stderr(terminal());
         let child = ChildGuard::spawn(&mut command).expect("util-linux has setsid");
-        // Else the terminal would stay open as long as the command does.
+        // `command` holds handles to the terminal, which would otherwise keep it open.
         drop(command);
         let keys = File::from(master);
         let screen = Lines::of(keys.try_clone().expect("cloned"));
@@ -61,7 +63,7 @@ impl Person {
 
     fn code(&mut self) -> Option<i32> {
         while self.screen.next().is_some() {}
-        self.child.wait().expect("waited for").code()
+        self.child.wait().expect("wait succeeds").code()
     }
 }
 
@@ -69,7 +71,7 @@ const CTRL_C: &[u8] = b"\x03";
 const CTRL_Z: &[u8] = b"\x1a";
 
 #[test]
-fn the_command_reads_what_the_person_types() {
+fn command_reads_terminal_input() {
     let daemon = Daemon::start();
     let mut person = Person::starts(&daemon, "echo name?; read name; echo hello $name");
     assert!(person.sees("name?"));
@@ -87,7 +89,7 @@ fn ctrl_c_ends_the_command() {
     assert_eq!(person.code(), Some(128 + 2));
 }
 
-/// Nobody could wake a job that stops without a shell above it.
+/// Without a parent shell, nothing could resume a stopped job.
 #[test]
 fn ctrl_z_without_a_shell_does_not_leave_the_command_stopped() {
     let daemon = Daemon::start();

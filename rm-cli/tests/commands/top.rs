@@ -12,14 +12,14 @@ use rustix::process::Signal;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 
-/// How a program leaves the alternate screen, and how it shows the cursor again.
+/// The escape sequences that leave the alternate screen and show the cursor.
 const LEAVES: &str = "\u{1b}[?1049l";
 const SHOWS_CURSOR: &str = "\u{1b}[?25h";
 
-/// Everything that was drawn so far.
+/// All terminal output so far.
 type Drawn = Arc<(Mutex<String>, Condvar)>;
 
-/// A person before a terminal of 80 columns and 24 lines on which `rmctl top` runs.
+/// A simulated user at an 80x24 terminal that runs `rmctl top`.
 struct Person {
     keys: File,
     drawn: Drawn,
@@ -56,14 +56,14 @@ impl Person {
             .stdout(terminal())
             .stderr(terminal());
         let child = ChildGuard::spawn(&mut command).expect("util-linux has setsid");
-        // Else the terminal would stay open as long as the command does.
+        // `command` holds handles to the terminal, which would otherwise keep it open.
         drop(command);
         let keys = File::from(master);
         let drawn = Drawn::default();
         let (mut source, drawing) = (keys.try_clone().expect("cloned"), Arc::clone(&drawn));
         std::thread::spawn(move || {
             let mut bytes = [0; 4096];
-            // At the end of a terminal stands an error.
+            // A closed pseudo-terminal reports an error instead of EOF.
             while let Ok(count @ 1..) = source.read(&mut bytes) {
                 let text = String::from_utf8_lossy(&bytes[..count]).into_owned();
                 drawing.0.lock().expect("sound").push_str(&text);
@@ -77,7 +77,7 @@ impl Person {
         self.keys.write_all(keys.as_bytes()).expect("typed");
     }
 
-    /// Waits until that was drawn.
+    /// Waits until `text` has been drawn.
     fn sees(&self, text: &str) {
         let (drawn, more) = &*self.drawn;
         let is_missing = |drawn: &mut String| !drawn.contains(text);
@@ -89,11 +89,11 @@ impl Person {
     }
 
     fn code(&mut self) -> Option<i32> {
-        self.child.wait().expect("waited for").code()
+        self.child.wait().expect("wait succeeds").code()
     }
 }
 
-/// A lock that is held, and somebody who waits for it.
+/// Starts a server with one lock that has a holder and a waiter.
 fn busy() -> (Daemon, [Running; 2]) {
     let daemon = Daemon::start();
     let holder = daemon.hold(&["--label", "nightly", "volumes/42"], "read line");
@@ -103,13 +103,13 @@ fn busy() -> (Daemon, [Running; 2]) {
 }
 
 #[test]
-fn a_person_sees_locks_and_waits_asks_why_and_quits() {
+fn user_sees_locks_and_waiters_opens_why_and_quits() {
     let (daemon, _parties) = busy();
     let mut person = Person::starts(&daemon);
     person.sees("volumes/42");
     person.sees("resize");
     person.types("\r");
-    // Words only: where nothing changes, nothing is drawn, not even the space between two.
+    // Match single words only. Unchanged cells are not redrawn, including the spaces between words.
     person.sees("--reason");
     person.types("x");
     person.types("q");
@@ -119,7 +119,7 @@ fn a_person_sees_locks_and_waits_asks_why_and_quits() {
 }
 
 #[test]
-fn a_signal_puts_the_terminal_back() {
+fn signal_restores_the_terminal() {
     let (daemon, _parties) = busy();
     let mut person = Person::starts(&daemon);
     person.sees("volumes/42");
@@ -129,7 +129,7 @@ fn a_signal_puts_the_terminal_back() {
 }
 
 #[test]
-fn a_server_that_dies_is_told_of_and_the_view_goes_on() {
+fn server_crash_is_reported_and_top_keeps_running() {
     let (mut daemon, _parties) = busy();
     let mut person = Person::starts(&daemon);
     person.sees("volumes/42");
@@ -140,7 +140,7 @@ fn a_server_that_dies_is_told_of_and_the_view_goes_on() {
 }
 
 #[test]
-fn without_a_terminal_it_is_refused_politely_and_a_snapshot_is_not() {
+fn live_view_requires_a_terminal_but_snapshot_does_not() {
     let (daemon, _parties) = busy();
     let refused = daemon.run(&["top"]);
     assert_eq!(code(&refused), Some(64));

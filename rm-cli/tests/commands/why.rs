@@ -1,4 +1,5 @@
-//! Tests of `rmctl why`, `tree`, `watch` and `wait` with real processes: who waits for whom, and until when.
+//! Tests of `rmctl why`, `tree`, `watch` and `wait` with real processes: which requests are
+//! blocked, by which holders, and for how long.
 
 use std::future::IntoFuture as _;
 use std::process::Output;
@@ -10,7 +11,7 @@ use rm_test_support::process::{PATIENCE, Running, code, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
 
-/// Asks `rmctl` again and again until its one object is as wanted.
+/// Reruns `rmctl` until the JSON object that it prints satisfies `is_it`.
 fn until(daemon: &Daemon, args: &[&str], is_it: impl Fn(&Value) -> bool) -> Value {
     let start = Instant::now();
     loop {
@@ -21,7 +22,7 @@ fn until(daemon: &Daemon, args: &[&str], is_it: impl Fn(&Value) -> bool) -> Valu
         }
         assert!(
             start.elapsed() < PATIENCE,
-            "never: {}{}",
+            "timed out; last output: {}{}",
             stdout(&output),
             stderr(&output)
         );
@@ -32,7 +33,7 @@ fn count(value: &Value) -> usize {
     value.as_array().map_or(0, Vec::len)
 }
 
-/// `rmctl lock`, which has to wait.
+/// Starts an `rmctl lock` that is expected to block.
 fn asks(daemon: &Daemon, lock: &[&str]) -> Running {
     let mut args = vec!["lock"];
     args.extend_from_slice(lock);
@@ -40,7 +41,7 @@ fn asks(daemon: &Daemon, lock: &[&str]) -> Running {
     Running::start(daemon.rmctl(&args))
 }
 
-/// A report that waits behind a writer that waits for a reader.
+/// A scenario in which a report job waits behind a writer, which waits for a reader.
 struct Night {
     daemon: Daemon,
     _parties: [Running; 3],
@@ -66,16 +67,16 @@ fn ok(output: &Output) -> String {
 }
 
 #[test]
-fn why_tells_the_chain_from_the_youngest_over_the_barrier_to_the_holder() {
+fn why_shows_chain_from_newest_request_through_barrier_to_holder() {
     let night = night();
     let text = ok(&night.daemon.run(&["why", "volumes/42"]));
     let lines: Vec<_> = text.lines().collect();
-    assert_eq!(lines[0], "volumes/42 (rw-lock): 2 requests wait");
+    assert_eq!(lines[0], "volumes/42 (rw-lock): 2 requests waiting");
     assert!(lines[1].starts_with("nightly on "), "{text}");
-    assert!(lines[1].contains("asked to give way"), "{text}");
+    assert!(lines[1].contains("asked to release it"), "{text}");
     assert!(lines[2].starts_with("└─ resize job 7 on "), "{text}");
     assert!(lines[3].starts_with("   └─ report on "), "{text}");
-    assert!(lines[3].ends_with("behind that"), "{text}");
+    assert!(lines[3].ends_with("queued behind it"), "{text}");
     assert!(lines[5].starts_with("report on "), "{text}");
     assert!(lines[5].contains("waits behind resize job 7 on"), "{text}");
     assert!(lines[5].contains("which waits for nightly on"), "{text}");
@@ -91,7 +92,7 @@ fn why_tells_the_chain_from_the_youngest_over_the_barrier_to_the_holder() {
 }
 
 #[test]
-fn why_tells_of_the_request_that_is_asked_about_and_says_so_if_there_is_none() {
+fn why_for_selects_a_request_and_fails_if_none_matches() {
     let night = night();
     let told = &objects(
         &night
@@ -101,22 +102,18 @@ fn why_tells_of_the_request_that_is_asked_about_and_says_so_if_there_is_none() {
     assert_eq!(told["chain"], serde_json::json!([0]));
     let none = night.daemon.run(&["why", "--for", "nobody", "volumes/42"]);
     assert_eq!(code(&none), Some(1));
-    assert!(
-        stderr(&none).contains("leave out --for"),
-        "{}",
-        stderr(&none)
-    );
+    assert!(stderr(&none).contains("omit --for"), "{}", stderr(&none));
 }
 
 #[test]
-fn where_nobody_waits_why_says_who_holds_and_where_nobody_holds_it_says_that() {
+fn why_reports_holders_without_waiters_and_free_locks() {
     let daemon = Daemon::start();
     let _holder = daemon.hold(&["nightly"], "read line");
     let text = ok(&daemon.run(&["why", "nightly"]));
-    assert!(text.contains("nobody waits; it is held"), "{text}");
+    assert!(text.contains("no waiters; it is held"), "{text}");
     assert!(text.contains("holds it to write"), "{text}");
     let output = daemon.run(&["why", "nigthly"]);
-    assert!(ok(&output).contains("nobody holds it, nobody waits"));
+    assert!(ok(&output).contains("no holders, no waiters"));
     assert!(
         stderr(&output).contains("did you mean nightly?"),
         "{}",
@@ -125,7 +122,7 @@ fn where_nobody_waits_why_says_who_holds_and_where_nobody_holds_it_says_that() {
 }
 
 #[test]
-fn a_holder_below_a_middle_is_named_with_the_way_to_it_wherever_one_asks() {
+fn holder_below_relay_is_shown_with_its_route_from_any_server() {
     let root = Daemon::start();
     let rack = Daemon::start_with(&["--creditor", &root.address, "--name", "rack"]);
     let _holder = rack.hold(&["--label", "deep", "x"], "read line");
@@ -157,7 +154,7 @@ fn a_holder_below_a_middle_is_named_with_the_way_to_it_wherever_one_asks() {
 }
 
 #[test]
-fn a_holder_that_does_not_answer_hides_nobody_else_below_its_relay() {
+fn unresponsive_holder_does_not_hide_other_holders_below_its_relay() {
     let root = Daemon::start_with_lease("1m");
     let rack = Daemon::start_with(&["--creditor", &root.address, "--name", "rack"]);
     let silent = rack.hold(&["-s", "--label", "silent", "x"], "read line");
@@ -176,7 +173,7 @@ fn a_holder_that_does_not_answer_hides_nobody_else_below_its_relay() {
 }
 
 #[test]
-fn of_a_holder_that_does_not_answer_why_says_so_and_not_that_it_cannot_be_reached() {
+fn why_reports_paused_holder_as_unresponsive_not_unreachable() {
     let daemon = Daemon::start_with_lease("1m");
     let holder = daemon.hold(&["x"], "read line");
     holder.signal(Signal::STOP);
@@ -185,16 +182,16 @@ fn of_a_holder_that_does_not_answer_why_says_so_and_not_that_it_cannot_be_reache
         count(&told["waits"]) == 1
     });
     assert_eq!(told["holders"][0]["kind"], "silent", "{told}");
-    // It may be busy, and renew.
+    // The holder may only be busy and could still renew its lease.
     assert!(told["holders"][0]["lease_left_ms"].is_null(), "{told}");
     let text = ok(&daemon.run(&["why", "x"]));
     assert!(text.contains("is busy, stopped or cut off"), "{text}");
-    assert!(!text.contains("cannot be reached"), "{text}");
+    assert!(!text.contains("is unreachable"), "{text}");
     holder.signal(Signal::CONT);
 }
 
 #[test]
-fn a_circle_over_two_names_is_called_a_deadlock() {
+fn cycle_over_two_locks_is_reported_as_deadlock() {
     let daemon = Daemon::start();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let client = |name: &str| {
@@ -224,16 +221,16 @@ fn a_circle_over_two_names_is_called_a_deadlock() {
         "{text}"
     );
     assert!(
-        text.contains("end one of those that wait in a circle"),
+        text.contains("stop one of the waiters in the cycle"),
         "{text}"
     );
 }
 
 #[test]
-fn a_holder_that_waits_for_another_name_is_followed_there() {
+fn why_follows_a_holder_that_waits_for_another_lock() {
     let daemon = Daemon::start();
     let _other = daemon.hold(&["--label", "other", "y"], "read line");
-    // One `rmctl` within another: they are one task by their label.
+    // One `rmctl` runs inside another. Their shared label identifies them as one task.
     let script = format!(
         "{} lock --label job y -- true",
         *rm_test_support::cli::RMCTL
@@ -250,7 +247,7 @@ fn a_holder_that_waits_for_another_name_is_followed_there() {
 }
 
 #[test]
-fn watch_tells_each_change_and_ends_when_it_is_told_to() {
+fn watch_reports_each_change_and_honors_until() {
     let daemon = Daemon::start();
     let args = ["--json", "watch", "--interval", "50ms", "x"];
     let watch = Running::start(daemon.rmctl(&args));
@@ -278,7 +275,7 @@ fn watch_tells_each_change_and_ends_when_it_is_told_to() {
 }
 
 #[test]
-fn a_server_that_has_just_started_does_not_say_that_a_lock_is_free() {
+fn recently_started_server_does_not_report_lock_as_free() {
     let mut daemon = Daemon::start_with_lease("1m");
     let holder = daemon.hold(&["x"], "read line");
     holder.signal(Signal::STOP);
@@ -287,14 +284,14 @@ fn a_server_that_has_just_started_does_not_say_that_a_lock_is_free() {
     assert_eq!(code(&late), Some(42), "{}", stdout(&late));
     assert!(stderr(&late).contains("just started"), "{}", stderr(&late));
     let why = ok(&daemon.run(&["why", "x"]));
-    assert!(why.contains("nobody is known to hold it"), "{why}");
+    assert!(why.contains("no known holders"), "{why}");
     let told = &objects(&daemon.run(&["--json", "why", "x"]))[0];
     assert_eq!(count(&told["doubts"]), 1, "{told}");
     holder.signal(Signal::CONT);
 }
 
 #[test]
-fn wait_ends_when_the_lock_is_free_and_takes_nothing() {
+fn wait_exits_when_lock_is_free_without_acquiring_it() {
     let daemon = Daemon::start();
     assert!(ok(&daemon.run(&["wait", "x"])).contains("x is free"));
     let mut holder = daemon.hold(&["--label", "job", "x"], "read line");

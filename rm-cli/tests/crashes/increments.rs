@@ -1,7 +1,8 @@
-//! Tests of exclusion between many processes that add to one file under `rmctl lock`: no increment is lost, also while holders
-//! are killed.
+//! Tests of mutual exclusion between processes that increment a number in one file under
+//! `rmctl lock`. No increment may be lost, even if holders are killed.
 //!
-//! `RM_LONG=1` runs 1,000 increments a process instead of 125, or 25 where holders are killed.
+//! `RM_LONG=1` runs 1,000 increments per process instead of 125 (25 in the test that kills
+//! holders).
 
 use std::path::Path;
 use std::thread;
@@ -12,7 +13,7 @@ use rustix::process::Signal;
 
 const PROCESSES: u64 = 8;
 
-/// Returns how many increments each process makes: `usual` ones, or 1,000 in the long form.
+/// Returns the number of increments per process: `usual`, or 1,000 if `RM_LONG` is set.
 fn increments(usual: u64) -> u64 {
     match std::env::var_os("RM_LONG") {
         Some(_) => 1_000,
@@ -47,7 +48,8 @@ fn eight_processes_lose_no_increment() {
     assert_eq!(number(&file), PROCESSES * each);
 }
 
-/// The command says that it runs, so it holds the lock; then `rmctl` is killed, at a moment that nobody chose.
+/// Once the command reports that it is running, and therefore holds the lock, `rmctl` is killed at
+/// an arbitrary point.
 #[test]
 fn eight_processes_lose_no_increment_while_holders_are_killed() {
     let daemon = Daemon::start_with_lease("1s");
@@ -74,7 +76,7 @@ fn eight_processes_lose_no_increment_while_holders_are_killed() {
             });
         }
     });
-    // What a killed one did before it died stays.
+    // A killed holder may have completed its increment before it died.
     let done = PROCESSES * each;
     assert!(
         (done..=done + PROCESSES).contains(&number(&file)),
@@ -83,9 +85,10 @@ fn eight_processes_lose_no_increment_while_holders_are_killed() {
     );
 }
 
-/// The check bites: without the lock, increments are lost or tokens do not rise.
+/// Verifies that the check can fail: without the lock, increments are lost or fencing tokens do not
+/// increase.
 #[test]
-fn without_the_lock_increments_are_found_to_collide() {
+fn collision_is_detected_without_the_lock() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("number");
     std::fs::write(&file, "5 100\n").expect("written");

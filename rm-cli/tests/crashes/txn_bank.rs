@@ -1,15 +1,17 @@
-//! Tests of money that moves between accounts at several servers while these are killed, one by one and all at once: none is lost
-//! and none is made, and each transfer is there once or not at all, as its client heard.
+//! Tests of bank transfers between accounts on several servers while the servers are killed,
+//! individually and together. Money must be conserved, and each transfer must be applied once or
+//! not at all, matching the outcome that its client received.
 //!
-//! Each transfer also writes a mark at the servers of its two accounts, and an entry in a ledger. Nobody but its mover writes
-//! these, and it expects no version of them: so a transfer that is carried out twice, or late, shows in the marks; one that is
-//! lost, in the ledger.
+//! Each transfer also writes a marker on the servers of its two accounts, and a ledger entry. Only
+//! the client that makes the transfer writes these objects, and it sets no version precondition on
+//! them. A duplicated or late transfer therefore shows up in the markers, and a lost one in the
+//! ledger.
 //!
-//! Each transfer adds its amount to a counter of its mover. Meanwhile one record moves between two
+//! Each transfer adds its amount to a per-client counter. Meanwhile one record moves between two
 //! servers by deletion and creation, and every snapshot must find it exactly once.
 //!
-//! A failure prints `RM_SEED=n`, which draws the same moves and kills again. `RM_LONG=n` goes on for `n` minutes a test instead of
-//! a quarter.
+//! A failure prints `RM_SEED=n`, which reproduces the same choice of transfers and kills.
+//! `RM_LONG=n` runs each test for `n` minutes instead of 15 seconds.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -27,18 +29,18 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 const MOVERS: usize = 8;
-/// The accounts of each server.
+/// The number of accounts per server.
 const ACCOUNTS: usize = 4;
-/// The balance of each account at first.
+/// The initial balance of each account.
 const MONEY: i64 = 1_000;
-/// The pause before a question that was asked in vain is asked again.
+/// The delay before a failed query is retried.
 const AGAIN: Duration = Duration::from_millis(20);
-/// Nothing is under way any more so long after the last kill.
+/// The time limit for all transactions to finish after the last kill.
 const SETTLED: Duration = Duration::from_secs(10);
-/// Objects of one read.
+/// The maximum number of objects per read.
 const READ_AT_ONCE: usize = 512;
 
-/// The time that money moves in each test.
+/// Returns how long each test runs transfers.
 fn duration() -> Duration {
     let minutes = std::env::var("RM_LONG").ok();
     let minutes = minutes.map(|text| text.parse().expect("RM_LONG is a number of minutes"));
@@ -58,7 +60,7 @@ fn address(dir: &Path, node: usize) -> String {
 }
 
 fn object(node: usize, key: &str) -> Object {
-    Object::new(&format!("n{node}"), key.as_bytes()).expect("a good name")
+    Object::new(&format!("n{node}"), key.as_bytes()).expect("a valid name")
 }
 
 fn account(node: usize, number: usize) -> Object {
@@ -70,7 +72,7 @@ fn number(seen: &Seen) -> i64 {
     text.map_or(0, |text| text.parse().expect("a number"))
 }
 
-/// Servers that keep objects and know each other.
+/// A group of object servers that are configured as each other's peers.
 struct Bank {
     dir: TempDir,
     servers: Vec<Option<Running>>,
@@ -100,11 +102,11 @@ impl Bank {
     }
 
     fn kill(&mut self, node: usize) {
-        // Dropped, it is killed and waited for.
+        // Dropping the process kills it and waits for it.
         self.servers[node] = None;
     }
 
-    /// Kills servers and starts them again until `until`. Returns how many were killed.
+    /// Kills and restarts servers until `until`. Returns the number of kills.
     async fn trouble(mut self, mut random: Rng, until: Instant) -> (Self, usize) {
         let mut kills = 0;
         while Instant::now() < until {
@@ -124,7 +126,7 @@ impl Bank {
         (self, kills)
     }
 
-    /// `rmctl txn ls`, until no server has anything under way.
+    /// Polls `rmctl txn ls` until no server has a pending transaction.
     async fn until_nothing_is_pending(&self) {
         let start = Instant::now();
         loop {
@@ -134,26 +136,26 @@ impl Bank {
                 return;
             }
             let seen = (stdout(&output), stderr(&output));
-            assert!(start.elapsed() < SETTLED, "still under way: {seen:?}");
+            assert!(start.elapsed() < SETTLED, "still pending: {seen:?}");
             sleep(AGAIN).await;
         }
     }
 }
 
-/// The transfers of a mover, as it knows them.
+/// A client's own record of its transfers.
 #[derive(Default)]
 struct Book {
-    /// Those that were done: what they took from whom, for whom.
+    /// The committed transfers: source, destination and amount.
     done: BTreeMap<u64, (Object, Object, i64)>,
-    /// Those that were not, and why.
+    /// The failed transfers and their reasons.
     refused: BTreeMap<u64, String>,
-    /// The last one that was done at each server.
+    /// The last committed transfer at each server.
     marks: BTreeMap<usize, u64>,
-    /// Those of which only a later question told what became of them.
+    /// The number of transfers whose outcome had to be queried afterwards.
     asked: usize,
 }
 
-/// A client that moves money.
+/// A client that makes transfers.
 struct Mover {
     client: Client,
     name: usize,
@@ -177,7 +179,7 @@ impl Mover {
 
     async fn work(mut self, is_over: Arc<AtomicBool>) -> Self {
         let mut transfer = 0;
-        // Relaxed: nothing else is read that it would order.
+        // `Relaxed` is enough, because the flag does not order any other read.
         while !is_over.load(Ordering::Relaxed) {
             transfer += 1;
             self.transfer(transfer).await;
@@ -185,7 +187,7 @@ impl Mover {
         self
     }
 
-    /// Moves money between two accounts, which mostly are at two servers.
+    /// Transfers money between two accounts, which are usually on different servers.
     async fn transfer(&mut self, transfer: u64) {
         let places = [0; 2].map(|_| self.random.usize(..self.nodes));
         let [from, to] = places.map(|node| account(node, self.random.usize(..ACCOUNTS)));
@@ -201,7 +203,11 @@ impl Mover {
             let last = self.book.marks.get(place).copied().unwrap_or(0);
             let now = number(mark).cast_unsigned();
             let why = self.book.refused.get(&now);
-            assert_eq!(now, last, "{}: refused, by {why:?}", mark.object);
+            assert_eq!(
+                now, last,
+                "{}: was reported as failed with {why:?}",
+                mark.object
+            );
         }
         let amount = self.random.i64(1..10);
         let mut change = self.client.transaction().label("transfer");
@@ -224,10 +230,11 @@ impl Mover {
         }
     }
 
-    /// Carries it out, or gives it up half-way.
+    /// Commits the transaction. Some commits are canceled midway at random.
     ///
     /// # Errors
-    /// The reason, if it was not done.
+    ///
+    /// Returns the reason if the transaction was not committed.
     async fn carry_out(&mut self, change: Transaction) -> Result<(), String> {
         let id = change.id();
         let patience = match self.random.u8(..8) {
@@ -241,7 +248,7 @@ impl Mover {
                 let was_done = was_done(&self.client, id).await;
                 was_done
                     .then_some(())
-                    .ok_or_else(|| format!("what was heard of {id} later"))
+                    .ok_or_else(|| format!("a later query reported {id} as not committed"))
             }
             Ok(Err(CommitError::Invalid { text } | CommitError::NotAllowed { text })) => {
                 panic!("{text}")
@@ -250,7 +257,7 @@ impl Mover {
         }
     }
 
-    /// Compares the ledger with what it heard.
+    /// Compares the stored ledger with the outcomes that this client received.
     async fn check(&self) {
         let Book { done, refused, .. } = &self.book;
         let turnover = self
@@ -278,7 +285,7 @@ impl Mover {
     }
 }
 
-/// Asks until somebody knows what became of a transaction.
+/// Polls until the transaction's outcome is known. Returns `true` if it committed.
 async fn was_done(client: &Client, id: TransactionId) -> bool {
     let start = Instant::now();
     loop {
@@ -291,16 +298,17 @@ async fn was_done(client: &Client, id: TransactionId) -> bool {
     }
 }
 
-/// All accounts of that many servers.
+/// Returns all accounts on `nodes` servers.
 fn accounts(nodes: usize) -> Vec<Object> {
     let all = (0..nodes).flat_map(|node| (0..ACCOUNTS).map(move |number| account(node, number)));
     all.collect()
 }
 
-/// Looks at all accounts again and again: at each moment they have the same sum. Returns how often it saw them.
+/// Repeatedly takes a snapshot of all accounts and checks that the sum is constant. Returns the
+/// number of snapshots.
 async fn audit(client: Client, nodes: usize, is_over: Arc<AtomicBool>) -> usize {
     let accounts = accounts(nodes);
-    let total = MONEY * i64::try_from(accounts.len()).expect("a few");
+    let total = MONEY * i64::try_from(accounts.len()).expect("the count fits");
     let mut looks = 0;
     while !is_over.load(Ordering::Relaxed) {
         if let Ok(seen) = client.snapshot(&accounts).await {
@@ -364,7 +372,7 @@ async fn money_survives(nodes: usize) {
     let (bank, kills) = bank.trouble(random, Instant::now() + duration()).await;
     is_over.store(true, Ordering::Relaxed);
     let movers = timeout(2 * PATIENCE, movers.join_all()).await;
-    let movers = movers.expect("each transfer has an end");
+    let movers = movers.expect("every transfer finishes");
     let looks = auditor.await.expect("the sum was always the same");
     couriers.join_all().await;
     bank.until_nothing_is_pending().await;
@@ -387,18 +395,18 @@ async fn money_survives(nodes: usize) {
     );
     let (asked, sum) = (count(|book| book.asked), found.values().sum::<i64>());
     eprintln!(
-        "{nodes} servers, {kills} kills: {done} transfers done, {refused} not, {asked} asked about later; the sum was {sum} each of \
-         {looks} times"
+        "{nodes} servers, {kills} kills: {done} transfers committed, {refused} failed, \
+         {asked} queried later; the sum was {sum} in all {looks} snapshots"
     );
-    assert!(done > 0 && looks > 0, "there was work");
+    assert!(done > 0 && looks > 0, "the test made no progress");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn money_at_two_servers_that_are_killed_is_neither_lost_nor_made() {
+async fn money_is_conserved_when_two_servers_crash() {
     money_survives(2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn money_at_three_servers_that_are_killed_is_neither_lost_nor_made() {
+async fn money_is_conserved_when_three_servers_crash() {
     money_survives(3).await;
 }

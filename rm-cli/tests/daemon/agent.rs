@@ -1,4 +1,4 @@
-//! Tests of a host's agent as a real process: who finds it, what it keeps, and what its death takes with it.
+//! Tests of the host agent as a real process: discovery, caching and the effects of a crash.
 
 use rm_test_support::cli::Daemon;
 use rm_test_support::cli::agent::{Agent, agent};
@@ -6,7 +6,7 @@ use rm_test_support::process::{Running, code, finish, send, stderr};
 use rustix::process::Signal;
 
 #[test]
-fn commands_find_the_agent_and_take_what_it_has_while_the_server_is_silent() {
+fn commands_find_the_agent_and_use_its_cache_while_server_is_unresponsive() {
     let server = Daemon::start_with_lease("60s");
     let agent = Agent::of(&server, "60s");
     let output = agent.run(&["lock", "-s", "x", "--", "true"]);
@@ -16,7 +16,7 @@ fn commands_find_the_agent_and_take_what_it_has_while_the_server_is_silent() {
     let other = agent.run(&["lock", "-s", "-w", "0.2", "other", "--", "true"]);
     server.signal(Signal::CONT);
     assert_eq!(code(&again), Some(0), "{}", stderr(&again));
-    assert_eq!(code(&other), Some(1), "that one is not cached");
+    assert_eq!(code(&other), Some(1), "the other lock is not cached");
 }
 
 #[test]
@@ -44,11 +44,11 @@ fn objects_are_found_at_the_server_behind_the_agent() {
 }
 
 #[test]
-fn an_endpoint_that_is_given_wins_over_the_agent() {
+fn explicit_endpoint_overrides_the_agent() {
     let server = Daemon::start();
     let agent = Agent::of(&server, "15s");
     let mut command = agent.rmctl(&["lock", "-w", "0.2", "x", "--", "true"]);
-    // Nobody listens there.
+    // Nothing listens on this path.
     command.env("RM_ENDPOINTS", "unix:/nowhere/agent.sock");
     let output = finish(command);
     assert_eq!(code(&output), Some(75));
@@ -56,7 +56,7 @@ fn an_endpoint_that_is_given_wins_over_the_agent() {
 }
 
 #[test]
-fn when_the_agent_dies_its_clients_lose_what_they_hold_and_its_successor_serves() {
+fn agent_crash_loses_held_locks_and_restarted_agent_serves_again() {
     let server = Daemon::start_with_lease("2s");
     let mut agent = Agent::of(&server, "2s");
     let held = agent.rmctl(&["lock", "x", "--", "sh", "-c", "echo in; exec sleep 1000"]);
@@ -64,7 +64,7 @@ fn when_the_agent_dies_its_clients_lose_what_they_hold_and_its_successor_serves(
     assert_eq!(held.lines.next().as_deref(), Some("in"));
     agent.kill();
     assert_eq!(held.end().code(), Some(113));
-    // Its socket is still there, and nobody answers.
+    // The socket file still exists, but nothing listens on it.
     let output = agent.run(&["lock", "-w", "0.2", "x", "--", "true"]);
     assert_eq!(code(&output), Some(75), "{}", stderr(&output));
     agent.start_again(&server, "2s", &[]);
@@ -73,7 +73,7 @@ fn when_the_agent_dies_its_clients_lose_what_they_hold_and_its_successor_serves(
 }
 
 #[test]
-fn an_agent_of_nothing_and_one_of_itself_are_refused() {
+fn agent_rejects_missing_creditor_and_itself_as_creditor() {
     let dir = tempfile::tempdir().expect("a directory");
     let output = finish(agent(&dir));
     assert_eq!(code(&output), Some(64));
@@ -91,15 +91,19 @@ fn an_agent_of_nothing_and_one_of_itself_are_refused() {
 }
 
 #[test]
-fn the_agents_socket_goes_with_it_and_is_its_users_alone() {
+fn agent_socket_is_private_and_removed_on_exit() {
     use std::os::unix::fs::PermissionsExt as _;
     let server = Daemon::start();
     let mut agent = Agent::of(&server, "15s");
     let path = agent.runtime_dir.path().join("rm/agent.sock");
     assert_eq!(agent.address, format!("unix:{}", path.display()));
-    let mode = path.metadata().expect("it is there").permissions().mode();
+    let mode = path
+        .metadata()
+        .expect("the socket exists")
+        .permissions()
+        .mode();
     assert_eq!(mode & 0o777, 0o600);
     send(&agent.child, Signal::TERM);
-    agent.child.wait().expect("waited for");
+    agent.child.wait().expect("wait succeeds");
     assert!(!path.exists());
 }

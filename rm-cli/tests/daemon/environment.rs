@@ -1,5 +1,5 @@
-//! Tests of the surroundings that scripts, units and containers bring along: variables, files that move, limits, a log that
-//! nobody reads.
+//! Tests of the environments that scripts, systemd units and containers create: variables, moved
+//! files, limits and an unread log.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -13,7 +13,7 @@ use rustix::process::{Signal, test_kill_process};
 use serde_json::Value;
 
 #[test]
-fn variables_with_nothing_in_them_are_not_set() {
+fn empty_variables_count_as_unset() {
     let daemon = Daemon::start();
     let mut command = daemon.rmctl(&["status"]);
     for name in [
@@ -43,7 +43,7 @@ fn variables_with_nothing_in_them_are_not_set() {
 }
 
 #[test]
-fn space_and_line_ends_around_addresses_do_no_harm() {
+fn whitespace_around_addresses_is_ignored() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut command = rmd(dir.path());
     command
@@ -54,7 +54,7 @@ fn space_and_line_ends_around_addresses_do_no_harm() {
 }
 
 #[test]
-fn what_check_config_passes_can_start() {
+fn check_config_rejects_settings_that_prevent_startup() {
     let dir = tempfile::tempdir().expect("a directory");
     let many = vec!["127.0.0.1:0"; 17].join(",");
     for settings in [
@@ -82,7 +82,7 @@ fn what_check_config_passes_can_start() {
 }
 
 #[test]
-fn a_file_in_another_encoding_is_to_be_saved_as_utf_8() {
+fn non_utf_8_config_error_advises_saving_as_utf_8() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("rmd.toml");
     let text: Vec<u8> = "\u{feff}name = \"a\"\n"
@@ -95,14 +95,14 @@ fn a_file_in_another_encoding_is_to_be_saved_as_utf_8() {
     let output = finish(command);
     assert_eq!(code(&output), Some(78));
     assert!(
-        stderr(&output).contains("save it as UTF-8"),
+        stderr(&output).contains("save the file as UTF-8"),
         "{}",
         stderr(&output)
     );
 }
 
 #[test]
-fn the_command_runs_though_a_file_of_rmctl_was_moved_while_it_waited() {
+fn command_runs_although_ca_file_moved_during_the_wait() {
     let dir = tempfile::tempdir().expect("a directory");
     let (rules, gone) = (dir.path().join("ca.pem"), dir.path().join("gone.pem"));
     let certificate = SelfSigned::new(&["localhost"], Some("localhost"));
@@ -126,12 +126,12 @@ fn until_somebody_waits(server: &Daemon, name: &str) {
         let line: Value = serde_json::from_str(&line).expect("an object");
         line["state"] == "wanted"
     };
-    while !is_wanted(shown.lines.next().expect("it is told of")) {}
+    while !is_wanted(shown.lines.next().expect("watch prints an event")) {}
 }
 
 #[test]
-fn a_server_whose_log_nobody_reads_goes_on() {
-    // All that a pipe holds, and a server that logs more than that.
+fn server_keeps_serving_when_its_log_is_not_read() {
+    // Nearly fill the pipe, and make the server log more than the pipe can hold.
     let (unread, log) = rustix::pipe::pipe().expect("a pipe");
     let mut log = File::from(log);
     let dir = tempfile::tempdir().expect("a directory");
@@ -147,9 +147,10 @@ fn a_server_whose_log_nobody_reads_goes_on() {
         ])
         .arg(dir.path())
         .stderr(log.try_clone().expect("a copy"));
-    log.write_all(&vec![b'.'; 60_000]).expect("there is room");
+    log.write_all(&vec![b'.'; 60_000])
+        .expect("the pipe has capacity");
     drop(log);
-    let mut server = Listening::start(&mut command).expect("it listens");
+    let mut server = Listening::start(&mut command).expect("the server is listening");
     for turn in 0..20 {
         let mut command = rmctl(&["lock", "x", "--", "true"]);
         command.env("RM_ENDPOINTS", &server.address);
@@ -161,14 +162,14 @@ fn a_server_whose_log_nobody_reads_goes_on() {
 }
 
 #[test]
-fn what_the_command_started_dies_with_rmctl() {
+fn descendants_of_the_command_die_with_rmctl() {
     let server = Daemon::start();
     let mut running = server.hold(&["x"], "sleep 1000 & echo $!; wait");
-    let started = running.lines.next().expect("its number");
+    let started = running.lines.next().expect("the process ID");
     let started = rustix::process::Pid::from_raw(started.parse().expect("a number")).expect("one");
     assert!(test_kill_process(started).is_ok());
     running.signal(Signal::KILL);
-    // Its output has an end when the last process that could write has ended.
+    // The output reaches EOF when the last process that could write to it has exited.
     running.end();
     assert_ne!(pid(&running.child), started);
 }
@@ -180,7 +181,7 @@ fn without_proc_the_command_runs() {
         .stderr(Stdio::null())
         .status();
     if !can.is_ok_and(|status| status.success()) {
-        eprintln!("not tested: nobody may make a file system without /proc here");
+        eprintln!("skipped: this user cannot create a mount namespace without /proc");
         return;
     }
     let server = Daemon::start();
@@ -199,13 +200,13 @@ fn without_proc_the_command_runs() {
 }
 
 #[test]
-fn as_the_first_process_of_a_container_it_passes_signals_on_and_ends_as_its_command_does() {
+fn rmctl_as_pid_1_forwards_signals_and_exit_code() {
     let isolated = ["--pid", "--fork", "--kill-child"];
     let mut can = Command::new("unshare");
     let can = can.args(isolated).arg("true").stderr(Stdio::null());
     let can = can.status();
     if !can.is_ok_and(|status| status.success()) {
-        eprintln!("not tested: nobody may number processes anew here");
+        eprintln!("skipped: this user cannot create a PID namespace");
         return;
     }
     let server = Daemon::start();
@@ -214,7 +215,7 @@ fn as_the_first_process_of_a_container_it_passes_signals_on_and_ends_as_its_comm
         .args(isolated)
         .arg(&*RMCTL)
         .args(["lock", "a", "--"]);
-    // The number of its parent there is 1, and the signal is for that one.
+    // In the namespace, the command's parent has PID 1 and receives the signal.
     let script = "trap 'exit 5' TERM; kill -TERM $PPID; while :; do sleep 0.1; done";
     command.args(["sh", "-c", script]);
     command.env("RM_ENDPOINTS", &server.address);

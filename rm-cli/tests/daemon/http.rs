@@ -1,4 +1,5 @@
-//! Tests of the HTTP interface of `rmd`, with a real daemon and real sockets: what it serves, and what it refuses.
+//! Tests of the HTTP interface of `rmd` with a real daemon and real sockets: the pages that it
+//! serves and the requests that it rejects.
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
@@ -11,10 +12,10 @@ use rm_test_support::process::{Lines, PATIENCE, Running, code, pid, stderr};
 use rustix::process::{Resource, Rlimit, Signal, prlimit};
 use serde_json::Value;
 
-/// The pause between two looks at what comes about by itself.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Asks again and again until the answer is as wanted.
+/// Polls `path` until the response satisfies `wanted`.
 fn until(address: &str, path: &str, wanted: impl Fn(&http::Answer) -> bool) -> http::Answer {
     let end = Instant::now() + PATIENCE;
     loop {
@@ -22,7 +23,7 @@ fn until(address: &str, path: &str, wanted: impl Fn(&http::Answer) -> bool) -> h
         if wanted(&answer) {
             return answer;
         }
-        assert!(Instant::now() < end, "it stays at {answer:?}");
+        assert!(Instant::now() < end, "the response is still {answer:?}");
         std::thread::sleep(LOOK);
     }
 }
@@ -37,7 +38,7 @@ fn keys(object: &Value) -> BTreeSet<String> {
 }
 
 #[test]
-fn the_page_is_whole_and_runs_no_script_but_its_own() {
+fn page_is_self_contained_and_runs_only_its_own_script() {
     let (_daemon, page) = http::daemon(&[]);
     let html = get(&page, "/");
     assert_eq!(html.status, 200);
@@ -55,13 +56,13 @@ fn the_page_is_whole_and_runs_no_script_but_its_own() {
                 .contains("content-security-policy: default-src 'none'")
         );
     }
-    // Neither in the page nor asked for by it.
+    // The page has no inline scripts and loads no external resources.
     assert!(!html.body.contains("http://") && !html.body.contains("https://"));
     assert!(!html.body.contains("<script>") && !html.body.contains("onclick"));
 }
 
 #[test]
-fn the_status_is_what_rmctl_prints_with_the_members() {
+fn status_matches_rmctl_status_plus_members() {
     let (daemon, page) = http::daemon(&["--name", "n1"]);
     let status = get(&page, "/status").json();
     let printed = objects(&daemon.run(&["status", "--json"])).remove(0);
@@ -75,7 +76,7 @@ fn the_status_is_what_rmctl_prints_with_the_members() {
 }
 
 #[test]
-fn a_resource_tells_who_holds_it_and_who_waits_for_whom() {
+fn resource_shows_holders_waiters_and_blockers() {
     let (daemon, page) = http::daemon(&[]);
     let _holder = daemon.hold(&["--label", "backup", "a b"], "sleep 600");
     let mut waiter = daemon.rmctl(&["lock", "--label", "resize", "a b", "--", "true"]);
@@ -100,7 +101,7 @@ fn a_resource_tells_who_holds_it_and_who_waits_for_whom() {
 }
 
 #[test]
-fn who_waits_is_told_with_the_longest_wait_first_and_why() {
+fn waits_are_sorted_longest_first_and_explained() {
     let (daemon, page) = http::daemon(&[]);
     let _holder = daemon.hold(&["--label", "backup", "a"], "exec sleep 600");
     let count = |count: usize| {
@@ -135,7 +136,7 @@ fn who_waits_is_told_with_the_longest_wait_first_and_why() {
 }
 
 #[test]
-fn a_list_goes_on_where_it_ended_and_finds_names_of_any_bytes() {
+fn resource_list_paginates_and_accepts_binary_names() {
     let (daemon, page) = http::daemon(&[]);
     let names = ["x1", "x2", "x3", "y"];
     let _holds: Vec<_> = names.map(|name| daemon.hold(&[name], "sleep 600")).into();
@@ -153,7 +154,7 @@ fn a_list_goes_on_where_it_ended_and_finds_names_of_any_bytes() {
 }
 
 #[test]
-fn metrics_are_lines_of_a_name_labels_and_a_number() {
+fn metrics_use_the_prometheus_text_format() {
     let (daemon, page) = http::daemon(&["--lease", "9s"]);
     let _holder = daemon.hold(&["a"], "sleep 600");
     let answer = get(&page, "/metrics");
@@ -173,7 +174,10 @@ fn metrics_are_lines_of_a_name_labels_and_a_number() {
             name.starts_with("rm") || name.starts_with("process_"),
             "{line}"
         );
-        assert!(!name.contains("\"a\""), "no resource is a label: {line}");
+        assert!(
+            !name.contains("\"a\""),
+            "resource names must not be labels: {line}"
+        );
     }
     for line in [
         "rmd_lease_seconds 9",
@@ -190,7 +194,7 @@ fn metrics_are_lines_of_a_name_labels_and_a_number() {
 }
 
 #[test]
-fn while_what_was_lent_before_may_be_in_use_it_is_alive_and_not_ready() {
+fn server_is_live_but_not_ready_during_grace_period() {
     let (mut daemon, page) = http::daemon(&["--lease", "60s"]);
     assert_eq!(get(&page, "/readyz").status, 200);
     let _holder = daemon.hold(&["a"], "sleep 600");
@@ -199,25 +203,25 @@ fn while_what_was_lent_before_may_be_in_use_it_is_alive_and_not_ready() {
     let answer = get(&page, "/readyz");
     assert_eq!(answer.status, 503);
     let reason = answer.json()["reasons"][0].as_str().unwrap().to_owned();
-    assert!(reason.contains("may still be in use"), "{reason}");
+    assert!(reason.contains("may be in use for another"), "{reason}");
     assert_eq!(get(&page, "/healthz").status, 200);
 }
 
 #[test]
-fn while_it_drains_it_is_not_ready_and_a_second_signal_ends_it_at_once() {
+fn draining_server_is_not_ready_and_second_signal_stops_it() {
     let (mut daemon, page) = http::daemon(&["--drain-timeout", "1h"]);
     let _holder = daemon.hold(&["a"], "sleep 600");
     daemon.signal(Signal::TERM);
     let answer = until(&page, "/readyz", |answer| answer.status == 503);
-    assert!(answer.body.contains("told to stop"), "{}", answer.body);
+    assert!(answer.body.contains("is shutting down"), "{}", answer.body);
     daemon.signal(Signal::TERM);
-    let stopped: Value = serde_json::from_str(&daemon.line().expect("it stops")).unwrap();
+    let stopped: Value = serde_json::from_str(&daemon.line().expect("the server stops")).unwrap();
     assert_eq!(stopped["event"], "stopped");
     assert!(daemon.child.wait().expect("ended").success());
 }
 
 #[test]
-fn with_few_files_left_clients_are_refused_and_operators_are_let_in_and_told() {
+fn near_file_limit_clients_are_refused_but_operators_are_admitted() {
     let mut daemon = Daemon::start_heard(&["--http", "127.0.0.1:0"]);
     let page = http::page(&daemon);
     let log = Lines::of(daemon.child.stderr.take().expect("piped"));
@@ -226,7 +230,8 @@ fn with_few_files_left_clients_are_refused_and_operators_are_let_in_and_told() {
         current: Some(64),
         maximum: Some(64),
     };
-    prlimit(Some(pid(&daemon.child)), Resource::Nofile, few).expect("it is a child");
+    prlimit(Some(pid(&daemon.child)), Resource::Nofile, few)
+        .expect("the server is our child process");
     let mut holders = Vec::new();
     let refused = loop {
         let name = format!("x{}", holders.len());
@@ -234,12 +239,12 @@ fn with_few_files_left_clients_are_refused_and_operators_are_let_in_and_told() {
         let holder = Running::start(daemon.rmctl(&command));
         match holder.lines.next() {
             Some(_) => holders.push(holder),
-            None => break holder.errors.next().expect("it says why"),
+            None => break holder.errors.next().expect("an error message"),
         }
-        assert!(holders.len() < 64, "each has a file");
+        assert!(holders.len() < 64, "each client uses a file descriptor");
     };
     assert!(refused.contains("may open 64 files"), "{refused}");
-    assert!(log.find("too few files may be open").is_some());
+    assert!(log.find("session refused: too many open files").is_some());
     let status = daemon.run(&["status"]);
     assert_eq!(code(&status), Some(0), "{}", stderr(&status));
     let ready = get(&page, "/readyz");
@@ -252,7 +257,7 @@ fn with_few_files_left_clients_are_refused_and_operators_are_let_in_and_told() {
 }
 
 #[test]
-fn where_there_are_rules_nothing_is_changed_by_those_of_whom_nobody_knows_who_they_are() {
+fn anonymous_changes_are_forbidden_when_rules_are_configured() {
     let dir = tempfile::tempdir().expect("a directory");
     let rules = dir.path().join("rules.toml");
     std::fs::write(&rules, "[[allow]]\nwho = [\"*\"]\nwhat = [\"inspect\"]\n").expect("written");
@@ -263,7 +268,7 @@ fn where_there_are_rules_nothing_is_changed_by_those_of_whom_nobody_knows_who_th
 }
 
 #[test]
-fn the_log_filter_changes_at_run_time_and_nonsense_changes_nothing() {
+fn log_filter_changes_at_run_time_and_invalid_filter_is_rejected() {
     let (_daemon, page) = http::daemon(&[]);
     assert_eq!(get(&page, "/log").body, "off\n");
     let changed = request(&page, "PUT", "/log", "", "rm_net=debug,info");
@@ -278,9 +283,9 @@ fn the_log_filter_changes_at_run_time_and_nonsense_changes_nothing() {
 }
 
 #[test]
-fn pages_of_strangers_neither_read_nor_change() {
+fn foreign_web_pages_cannot_read_or_modify() {
     let (_daemon, page) = http::daemon(&[]);
-    // A name of theirs that they have pointed here.
+    // DNS rebinding: a foreign host name that resolves to this server.
     let rebound = request(&page, "GET", "/status", "Host: evil.example\r\n", "");
     assert_eq!(rebound.status, 421);
     let forged = request(
@@ -291,7 +296,7 @@ fn pages_of_strangers_neither_read_nor_change() {
         "off",
     );
     assert_eq!(forged.status, 403);
-    assert_eq!(get(&page, "/log").body, "off\n", "as the test started it");
+    assert_eq!(get(&page, "/log").body, "off\n", "the filter is unchanged");
     let answer = request(
         &page,
         "GET",
@@ -307,7 +312,7 @@ fn pages_of_strangers_neither_read_nor_change() {
 }
 
 #[test]
-fn what_is_not_understood_is_refused_in_a_sentence() {
+fn invalid_requests_get_an_error_and_a_hint() {
     let (_daemon, page) = http::daemon(&[]);
     for (path, status) in [
         ("/nothing", 404),
@@ -335,7 +340,7 @@ fn what_is_not_understood_is_refused_in_a_sentence() {
 }
 
 #[test]
-fn what_is_too_large_is_refused_and_the_server_goes_on() {
+fn oversized_requests_are_rejected_and_server_keeps_serving() {
     let (_daemon, page) = http::daemon(&[]);
     let long = "x".repeat(64 * 1_024);
     assert_eq!(
@@ -357,33 +362,34 @@ fn what_is_too_large_is_refused_and_the_server_goes_on() {
 }
 
 #[test]
-fn whoever_takes_all_connections_is_in_the_way_of_http_and_of_no_lock() {
+fn exhausting_http_connections_does_not_block_locks() {
     let (daemon, page) = http::daemon(&[]);
     let idle: Vec<_> = (0..70)
-        .map(|_| TcpStream::connect(&page).expect("it listens"))
+        .map(|_| TcpStream::connect(&page).expect("the server is listening"))
         .collect();
     let output = daemon.run(&["lock", "-w", "30", "a", "--", "true"]);
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
-    // They say nothing: so they go, though they would stay, and whoever looks after the server is heard again.
+    // The server closes the idle connections, although the clients keep them open, and then serves
+    // health checks again.
     let until = Instant::now() + Duration::from_secs(20);
     let is_heard = || {
-        let mut stream = TcpStream::connect(&page).expect("it listens");
+        let mut stream = TcpStream::connect(&page).expect("the server is listening");
         let (mut answer, wait) = (String::new(), Duration::from_secs(20));
         stream.set_read_timeout(Some(wait)).expect("set");
         let said = format!("GET /healthz HTTP/1.1\r\nHost: {page}\r\nConnection: close\r\n\r\n");
-        // Refused, it may be closed before all of it is sent.
+        // A refused connection may be closed before the whole request is sent.
         let _ = stream.write_all(said.as_bytes());
         let _ = stream.read_to_string(&mut answer);
         answer.starts_with("HTTP/1.1 200")
     };
     while !is_heard() {
-        assert!(Instant::now() < until, "never: an answer");
+        assert!(Instant::now() < until, "timed out waiting for a response");
     }
     drop(idle);
 }
 
 #[test]
-fn without_insecure_only_this_machine_is_served() {
+fn non_loopback_http_address_requires_insecure() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut command = rm_test_support::cli::rmd(dir.path());
     command.args(["--http", "0.0.0.0:0"]);

@@ -1,8 +1,8 @@
 //! Tests of a server's metrics about its clients, and of the alerts on them.
 //!
-//! `promtool` is the one on the path, or what `RM_PROMTOOL` names. Where there is none, its test says so and passes, but not under
-//! `CI`.
-#![allow(clippy::print_stderr, reason = "a test that is skipped says so")]
+//! `promtool` is found through `RM_PROMTOOL` or `PATH`. If it is missing, its test prints a notice
+//! and passes, unless `CI` is set.
+#![allow(clippy::print_stderr, reason = "a skipped test prints a notice")]
 
 use std::env;
 use std::path::Path;
@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use rm_test_support::cli::http::{self, get};
 use rm_test_support::process::{PATIENCE, Running, code, finish};
 
-/// The pause between two looks at what comes about by itself.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// The value of a metric, by its name and labels.
+/// Returns the value of a metric, given its name and labels.
 fn value(page: &str, metric: &str) -> f64 {
     let text = get(page, "/metrics").body;
     let line = text
@@ -25,7 +25,7 @@ fn value(page: &str, metric: &str) -> f64 {
     value.unwrap_or_else(|| panic!("no {metric} in {text}"))
 }
 
-/// Waits until a metric has that value.
+/// Waits until a metric has the value `wanted`.
 fn until(page: &str, metric: &str, wanted: f64) {
     let end = Instant::now() + PATIENCE;
     loop {
@@ -39,14 +39,14 @@ fn until(page: &str, metric: &str, wanted: f64) {
 }
 
 #[test]
-fn a_client_that_dies_with_a_lock_is_a_lost_lease_and_one_that_gives_it_back_is_none() {
+fn crashed_holder_counts_as_lost_lease_but_clean_release_does_not() {
     let (daemon, page) = http::daemon(&["--lease", "1s"]);
     assert_eq!(code(&daemon.run(&["lock", "other", "--", "true"])), Some(0));
     let mut holder = daemon.hold(&["a"], "exec sleep 600");
     until(&page, "rmd_leases_lost_total", 0.0);
     holder.child.kill().expect("killed");
     until(&page, "rmd_leases_lost_total", 1.0);
-    // Both are over.
+    // Both sessions have ended.
     until(&page, "rmd_sessions", 0.0);
     until(&page, "rmd_leases_lost_total", 1.0);
 }
@@ -57,7 +57,7 @@ fn a_forced_release_and_the_wait_that_it_ends_are_counted() {
     let _holder = daemon.hold(&["a"], "exec sleep 600");
     let mut waiter = Running::start(daemon.rmctl(&["lock", "a", "--", "true"]));
     until(&page, "rm_lock_waiting{type=\"rw-lock\"}", 1.0);
-    // The second was not granted yet.
+    // The second request has not been granted yet.
     until(&page, "rmd_wait_seconds_count", 1.0);
     until(&page, "rmd_wait_seconds_sum", 0.0);
     let release = ["release", "--force", "--reason", "a test", "a"];
@@ -70,7 +70,7 @@ fn a_forced_release_and_the_wait_that_it_ends_are_counted() {
 }
 
 #[test]
-fn prometheus_understands_the_metrics_and_its_alerts_fire_when_they_should() {
+fn promtool_accepts_metrics_and_alert_rules() {
     let promtool = env::var("RM_PROMTOOL").unwrap_or_else(|_| "promtool".into());
     if Command::new(&promtool).arg("--version").output().is_err() {
         let how = "no promtool: install prometheus (Debian), or set RM_PROMTOOL";
@@ -85,7 +85,7 @@ fn prometheus_understands_the_metrics_and_its_alerts_fire_when_they_should() {
     let mut check = Running::start(check);
     let metrics = get(&page, "/metrics").body;
     let mut input = check.child.stdin.take().expect("piped");
-    std::io::Write::write_all(&mut input, metrics.as_bytes()).expect("it reads");
+    std::io::Write::write_all(&mut input, metrics.as_bytes()).expect("promtool reads its input");
     drop(input);
     let complaint = check.errors.next();
     assert!(check.end().success(), "{complaint:?}");
@@ -109,7 +109,7 @@ fn prometheus_understands_the_metrics_and_its_alerts_fire_when_they_should() {
 
 #[cfg(feature = "objects")]
 #[test]
-fn what_becomes_of_transactions_is_counted() {
+fn transaction_outcomes_are_counted() {
     let (daemon, page) = http::daemon(&["--name", "n1", "--objects"]);
     for change in [&["n1:a=1"][..], &["n1:a=2", "--if", "n1:a@0"]] {
         daemon.run(&[&["txn", "put"], change].concat());

@@ -1,4 +1,4 @@
-//! Tests of `rmd`, and of what `rmctl` tells about it, with real processes.
+//! Tests of `rmd`, and of the `rmctl` commands that inspect it, with real processes.
 
 use std::io::Read as _;
 use std::net::TcpListener;
@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 #[test]
-fn a_port_in_use_is_71_and_the_error_says_what_to_do() {
+fn port_in_use_exits_with_71_and_gives_remedy() {
     let dir = tempfile::tempdir().expect("a directory");
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = taken.local_addr().expect("an address").to_string();
@@ -25,7 +25,7 @@ fn a_port_in_use_is_71_and_the_error_says_what_to_do() {
 }
 
 #[test]
-fn a_data_directory_that_cannot_be_written_is_73() {
+fn unwritable_data_directory_exits_with_73() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("file");
     std::fs::write(&file, "").expect("written");
@@ -47,7 +47,7 @@ fn a_second_server_on_the_same_directory_is_refused_with_73() {
 }
 
 #[test]
-fn settings_that_make_no_sense_are_78() {
+fn invalid_settings_exit_with_78() {
     let dir = tempfile::tempdir().expect("a directory");
     for (arguments, part) in [
         (&["--lease", "1ms"][..], "lease"),
@@ -73,7 +73,7 @@ fn settings_that_make_no_sense_are_78() {
 }
 
 #[test]
-fn other_machines_are_not_served_unless_told_so() {
+fn non_loopback_address_requires_insecure() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut command = Command::new(&*RMD);
     command
@@ -89,7 +89,7 @@ fn other_machines_are_not_served_unless_told_so() {
 }
 
 #[test]
-fn without_any_place_for_its_data_it_refuses_to_start() {
+fn server_refuses_to_start_without_a_data_directory() {
     let mut command = Command::new(&*RMD);
     command.env_clear().args(["--listen", "127.0.0.1:0"]);
     let output = finish(command);
@@ -102,7 +102,7 @@ fn without_any_place_for_its_data_it_refuses_to_start() {
 }
 
 #[test]
-fn unknown_flags_are_64_for_both_programs() {
+fn unknown_flags_exit_with_64_in_both_programs() {
     let mut command = Command::new(&*RMD);
     command.arg("--nonsense");
     assert_eq!(code(&finish(command)), Some(64));
@@ -120,7 +120,7 @@ fn version_and_help_go_to_standard_output_with_code_0() {
 }
 
 #[test]
-fn a_server_of_another_kind_is_named() {
+fn http_server_at_the_endpoint_is_identified() {
     use std::io::Write as _;
 
     let other = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -142,7 +142,7 @@ fn a_server_of_another_kind_is_named() {
 }
 
 #[test]
-fn a_signal_stops_the_server_in_order_and_it_reports() {
+fn signal_stops_server_cleanly_with_a_report() {
     for signal in [Signal::TERM, Signal::INT] {
         let mut daemon = Daemon::start();
         assert_eq!(code(&daemon.run(&["lock", "x", "--", "true"])), Some(0));
@@ -151,19 +151,19 @@ fn a_signal_stops_the_server_in_order_and_it_reports() {
         let report: Value = serde_json::from_str(&line).expect("an object");
         assert_eq!(report["event"], "stopped");
         assert_eq!(report["clean"], true, "{report}");
-        assert_eq!(daemon.child.wait().expect("waited for").code(), Some(0));
+        assert_eq!(daemon.child.wait().expect("wait succeeds").code(), Some(0));
     }
 }
 
 #[test]
-fn a_server_with_a_creditor_lends_what_it_borrows_and_returns_it_when_it_is_stopped() {
+fn relay_lends_borrowed_credit_and_returns_it_on_shutdown() {
     let root = Daemon::start();
     let mut rack = Daemon::start_with(&["--creditor", &root.address, "--name", "rack"]);
     let mut holder = rack.hold(&["x"], "read line");
     let tried = root.run(&["lock", "-n", "x", "--", "true"]);
-    assert_eq!(code(&tried), Some(1), "two write");
+    assert_eq!(code(&tried), Some(1), "two writers hold the lock");
     let shown = stdout(&root.run(&["show", "x"]));
-    assert!(shown.contains("(by way of rack) holds it"), "{shown}");
+    assert!(shown.contains("(via rack) holds it"), "{shown}");
     let status = &objects(&rack.run(&["--json", "status"]))[0];
     let coordinator = format!("borrows from {}", root.address);
     assert_eq!(status["coordinator"], coordinator.as_str());
@@ -173,25 +173,29 @@ fn a_server_with_a_creditor_lends_what_it_borrows_and_returns_it_when_it_is_stop
     let report: Value = serde_json::from_str(&rack.line().expect("a report")).expect("an object");
     assert_eq!(report["event"], "stopped");
     assert_eq!(report["clean"], true, "{report}");
-    assert_eq!(rack.child.wait().expect("waited for").code(), Some(0));
+    assert_eq!(rack.child.wait().expect("wait succeeds").code(), Some(0));
     let free = root.run(&["lock", "-n", "x", "--", "true"]);
     assert_eq!(code(&free), Some(0), "{}", stderr(&free));
 }
 
-/// Waits until requests wait for the next server.
+/// Waits until the server stops granting locks, so that requests wait for its replacement.
 fn until_it_grants_nothing(daemon: &Daemon) {
     let start = std::time::Instant::now();
     while code(&daemon.run(&["lock", "-w", "0.2", "y", "--", "true"])) == Some(0) {
-        assert!(start.elapsed() < PATIENCE, "it goes on granting");
+        assert!(
+            start.elapsed() < PATIENCE,
+            "the server keeps granting locks"
+        );
     }
 }
 
 #[test]
-fn a_server_that_is_stopped_waits_for_holders_and_the_restart_need_not() {
+fn stopping_server_waits_for_holders_and_stops_cleanly() {
     let daemon = Daemon::start_with(&["--drain-timeout", "1m"]);
     let mut holder = daemon.hold(&["x"], "read line");
     daemon.signal(Signal::TERM);
-    // Requests wait for the next server before the holder is done: so this one waits for that.
+    // The server stops granting locks while the holder is still running, which shows that it is
+    // waiting for the holder.
     until_it_grants_nothing(&daemon);
     holder.close_stdin();
     let line = daemon.line().expect("a report");
@@ -203,7 +207,7 @@ fn a_server_that_is_stopped_waits_for_holders_and_the_restart_need_not() {
 }
 
 #[test]
-fn requests_wait_for_the_server_that_comes_in_place_of_one_that_stops() {
+fn requests_wait_for_the_replacement_of_a_stopping_server() {
     let port = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
     let address = port.expect("a port").to_string();
     let mut daemon = Daemon::start_with(&["--listen", &address, "--drain-timeout", "1h"]);
@@ -211,10 +215,11 @@ fn requests_wait_for_the_server_that_comes_in_place_of_one_that_stops() {
     let mut holder = daemon.hold(&["x"], "read line");
     daemon.signal(Signal::TERM);
     until_it_grants_nothing(&daemon);
-    // It waited for as long as it was told to, and then looked for the reason. Whoever is refused does not.
+    // The command waits for its full timeout and then queries the reason. A rejected request would
+    // not do so.
     let late = daemon.run(&["lock", "-w", "0.2", "y", "--", "true"]);
     assert_eq!(code(&late), Some(75), "{}", stderr(&late));
-    assert!(stderr(&late).contains("the one that is started in its place"));
+    assert!(stderr(&late).contains("its replacement will grant them"));
     let waiter = Running::start(daemon.rmctl(&["lock", "y", "--", "echo", "ran"]));
     holder.close_stdin();
     assert!(daemon.line().expect("a report").contains("stopped"));
@@ -223,11 +228,11 @@ fn requests_wait_for_the_server_that_comes_in_place_of_one_that_stops() {
 }
 
 #[test]
-fn a_server_that_is_stopped_says_what_was_not_back_in_time() {
+fn stopping_server_reports_credit_not_returned_in_time() {
     let mut daemon = Daemon::start_with(&["--drain-timeout", "100ms"]);
     let _holder = daemon.hold(&["x"], "read line");
     daemon.signal(Signal::TERM);
-    let line = daemon.line().expect("what is in the way");
+    let line = daemon.line().expect("a blocker event");
     let still: Value = serde_json::from_str(&line).expect("an object");
     assert_eq!(
         (&still["event"], &still["name"], &still["what"]),
@@ -239,7 +244,7 @@ fn a_server_that_is_stopped_says_what_was_not_back_in_time() {
         (&report["clean"], &report["loans"]),
         (&false.into(), &1.into())
     );
-    assert_eq!(daemon.child.wait().expect("waited for").code(), Some(0));
+    assert_eq!(daemon.child.wait().expect("wait succeeds").code(), Some(0));
 }
 
 #[test]
@@ -258,7 +263,7 @@ fn a_second_signal_stops_the_server_without_waiting() {
 }
 
 #[test]
-fn status_tells_the_lease_and_the_counters() {
+fn status_shows_lease_and_counters() {
     let daemon = Daemon::start_with_lease("7s");
     let output = daemon.run(&["--json", "status"]);
     let status = &objects(&output)[0];
@@ -268,7 +273,7 @@ fn status_tells_the_lease_and_the_counters() {
 }
 
 #[test]
-fn ls_lists_what_is_held_by_prefix_and_exactly() {
+fn ls_filters_by_prefix_and_preserves_binary_names() {
     use std::ffi::OsStr;
     use std::os::unix::ffi::OsStrExt as _;
 
@@ -292,7 +297,7 @@ fn ls_lists_what_is_held_by_prefix_and_exactly() {
 }
 
 #[test]
-fn show_names_who_holds_and_who_waits_with_their_labels() {
+fn show_lists_holders_and_waiters_with_labels() {
     let daemon = Daemon::start();
     let _holder = daemon.hold(&["--label", "the holder", "x"], "read line");
     let arguments = ["lock", "--label", "the waiter", "x", "--", "true"];
@@ -322,7 +327,7 @@ fn show_names_who_holds_and_who_waits_with_their_labels() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn show_tells_of_every_type_that_has_the_name_and_ls_says_the_types() {
+async fn show_covers_every_type_with_the_name_and_ls_shows_types() {
     let daemon = Daemon::start();
     let client = rm_net::Client::connect(&daemon.address).await;
     let client = client.expect("connected");
@@ -332,7 +337,7 @@ async fn show_tells_of_every_type_that_has_the_name_and_ls_says_the_types() {
     let _permits = (four.acquire(2).await, five.acquire(1).await);
     let file = client.byte_range("x");
     let _range = file.write(0..10).await.expect("granted");
-    // None of these is called x.
+    // None of these resources is named `x`.
     let others = ["x#y", "x1", "w"].map(|name| client.rw_lock(name));
     for other in &others {
         drop(other.read().await.expect("granted"));
@@ -372,19 +377,19 @@ async fn show_tells_of_every_type_that_has_the_name_and_ls_says_the_types() {
 }
 
 #[test]
-fn show_of_a_lock_nobody_knows_says_that_it_is_free() {
+fn show_reports_unknown_lock_as_free() {
     let daemon = Daemon::start();
     let output = daemon.run(&["show", "x"]);
     assert_eq!(code(&output), Some(0));
     assert!(
-        stdout(&output).contains("nobody holds it"),
+        stdout(&output).contains("no holders"),
         "{}",
         stdout(&output)
     );
 }
 
 #[test]
-fn hold_says_when_it_holds_and_lets_go_when_its_input_ends() {
+fn hold_reports_acquisition_and_releases_on_eof() {
     let daemon = Daemon::start();
     let mut hold = Running::start(daemon.rmctl(&["--json", "hold", "b", "a"]));
     let line = hold.lines.next().expect("a line");
@@ -414,13 +419,13 @@ fn hold_withdraws_its_request_when_its_input_ends() {
     let _holder = daemon.hold(&["x"], "read line");
     let mut hold = Running::start(daemon.rmctl(&["hold", "-E", "42", "x"]));
     hold.close_stdin();
-    assert!(hold.errors.find("standard input ended").is_some());
+    assert!(hold.errors.find("standard input closed").is_some());
     assert_eq!(hold.end().code(), Some(42));
     assert!(!stdout(&daemon.run(&["show", "x"])).contains("waits"));
 }
 
 #[test]
-fn hold_says_when_the_lock_is_lost() {
+fn hold_reports_a_lost_lock() {
     let daemon = Daemon::start_with_lease("1s");
     let mut hold = Running::start(daemon.rmctl(&["hold", "x"]));
     assert!(hold.lines.find("held x").is_some());
@@ -430,7 +435,7 @@ fn hold_says_when_the_lock_is_lost() {
 }
 
 #[test]
-fn hold_reports_a_loss_that_happened_before_it_was_told_to_release() {
+fn hold_reports_a_loss_that_precedes_the_release_request() {
     let daemon = Daemon::start_with_lease("2s");
     // Each process sees the loss and the request to release together, and could act on either.
     let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
@@ -462,7 +467,7 @@ fn bench_measures_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn after_a_restart_show_and_ls_say_that_more_may_be_held_than_the_server_knows() {
+fn show_and_ls_warn_of_unknown_holders_after_a_restart() {
     let mut daemon = Daemon::start_with_lease("15s");
     let _holder = daemon.hold(&["kept"], "sleep 60");
     assert_eq!(stderr(&daemon.run(&["show", "kept"])), "");
@@ -479,7 +484,7 @@ fn after_a_restart_show_and_ls_say_that_more_may_be_held_than_the_server_knows()
 }
 
 #[test]
-fn after_a_restart_locks_wait_for_no_lease_of_an_operator_who_watched() {
+fn watching_operator_does_not_delay_locks_after_a_restart() {
     let mut daemon = Daemon::start_with_lease("1m");
     let watcher = Running::start(daemon.rmctl(&["watch", "x"]));
     assert!(watcher.lines.next().is_some());
@@ -489,7 +494,7 @@ fn after_a_restart_locks_wait_for_no_lease_of_an_operator_who_watched() {
 }
 
 #[test]
-fn a_list_goes_on_after_its_reader_has_paused_for_longer_than_the_server_waits_for_anybody() {
+fn ls_resumes_after_its_reader_pauses_beyond_the_session_timeout() {
     let daemon = Daemon::start_with_lease("1s");
     let names: Vec<_> = (0..3_000)
         .map(|number| format!("list/{number:04}"))
@@ -499,11 +504,11 @@ fn a_list_goes_on_after_its_reader_has_paused_for_longer_than_the_server_waits_f
     let _holders: Vec<_> = holders.map(|some| daemon.hold(some, "read line")).collect();
     let mut listing = daemon.rmctl(&["--json", "ls", "list/"]);
     let mut listing = listing.stdout(Stdio::piped()).spawn().expect("started");
-    // It cannot write more than a pipe takes, and so asks for nothing.
+    // `rmctl` blocks on the full pipe, so it sends no further queries.
     std::thread::sleep(Duration::from_secs(3));
     let mut text = String::new();
     let mut output = listing.stdout.take().expect("piped");
     output.read_to_string(&mut text).expect("read");
-    assert!(listing.wait().expect("waited for").success());
+    assert!(listing.wait().expect("wait succeeds").success());
     assert_eq!(text.lines().count(), names.len());
 }

@@ -1,4 +1,4 @@
-//! Tests of TLS and Unix sockets by the flags of both programs, as real processes.
+//! Tests of the TLS and Unix socket flags of both programs, with real processes.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -8,7 +8,7 @@ use rm_test_support::cli::{Daemon, RMD, rmctl, rmd};
 use rm_test_support::pki::{Authority, Good, Pki};
 use rm_test_support::process::{Running, code, finish, program, stderr, stdout};
 
-/// The files of a server and of a client that know each other.
+/// Creates certificates for a server and a client that trust each other.
 fn pki() -> Pki {
     let (pki, authority) = (Pki::new(), Authority::new("first"));
     pki.trust("ca.pem", &[&authority]);
@@ -37,7 +37,7 @@ fn daemon(pki: &Pki, more: &[&str]) -> Daemon {
     Daemon::start_with(&args)
 }
 
-/// `rmctl` of the client, by its environment.
+/// Returns an `rmctl` command with the client's TLS settings in its environment.
 fn secured(pki: &Pki, endpoint: &str, args: &[&str]) -> Command {
     let mut command = rmctl(args);
     command
@@ -64,7 +64,7 @@ fn commands_run_under_locks_over_tls() {
 }
 
 #[test]
-fn without_a_certificate_it_is_77_and_the_error_says_what_to_give() {
+fn missing_certificate_exits_with_77_and_names_the_flag() {
     let pki = pki();
     let daemon = daemon(&pki, &[]);
     for args in [&["lock", "x", "--", "true"][..], &["ls"], &["members"]] {
@@ -81,7 +81,7 @@ fn without_a_certificate_it_is_77_and_the_error_says_what_to_give() {
 }
 
 #[test]
-fn plain_text_to_a_tls_port_says_that_tls_is_spoken_there() {
+fn plaintext_connection_to_tls_port_is_diagnosed() {
     let pki = pki();
     let daemon = daemon(&pki, &[]);
     let output = daemon.run(&["lock", "x", "--", "true"]);
@@ -94,7 +94,7 @@ fn plain_text_to_a_tls_port_says_that_tls_is_spoken_there() {
 }
 
 #[test]
-fn a_file_that_is_no_use_is_78_and_named() {
+fn unusable_tls_file_exits_with_78_and_is_named() {
     let pki = pki();
     pki.write("empty.pem", "");
     let mut command = secured(&pki, "127.0.0.1:1", &["ls"]);
@@ -109,14 +109,14 @@ fn a_file_that_is_no_use_is_78_and_named() {
     let output = finish(server);
     assert_eq!(code(&output), Some(78));
     assert!(
-        stderr(&output).contains("is not that of"),
+        stderr(&output).contains("does not match the certificate"),
         "{}",
         stderr(&output)
     );
 }
 
 #[test]
-fn both_programs_say_the_same_of_an_encrypted_key_and_so_does_the_check_of_settings() {
+fn encrypted_key_gives_same_error_in_both_programs_and_check_config() {
     let pki = pki();
     pki.write(
         "locked.key",
@@ -142,7 +142,7 @@ fn both_programs_say_the_same_of_an_encrypted_key_and_so_does_the_check_of_setti
         let told = stderr(&output);
         assert_eq!(code(&output), Some(78), "{told}");
         assert!(
-            told.contains("locked.key is no use: its private key is encrypted"),
+            told.contains("locked.key is unusable: its private key is encrypted"),
             "{told}"
         );
         assert!(told.contains("openssl pkey"), "{told}");
@@ -150,11 +150,11 @@ fn both_programs_say_the_same_of_an_encrypted_key_and_so_does_the_check_of_setti
 }
 
 #[test]
-fn a_key_that_all_can_read_and_a_certificate_that_expired_are_in_the_log_at_the_start() {
+fn world_readable_key_and_expired_certificate_are_logged_at_startup() {
     let (pki, authority) = (Pki::new(), Authority::new("first"));
     pki.issue("late", &authority, &["localhost"], Good::Until2020);
     let key = pki.path("late.key");
-    std::fs::set_permissions(&key, Permissions::from_mode(0o644)).expect("its mode");
+    std::fs::set_permissions(&key, Permissions::from_mode(0o644)).expect("permissions are set");
     let mut server = program(&RMD);
     server.args(["--log", "info", "--listen", "127.0.0.1:0", "--data-dir"]);
     server.arg(pki.path("data"));
@@ -174,7 +174,7 @@ fn a_key_that_all_can_read_and_a_certificate_that_expired_are_in_the_log_at_the_
 }
 
 #[test]
-fn a_client_whose_certificate_expired_is_told_which_and_since_when() {
+fn expired_client_certificate_error_names_file_and_date() {
     let (pki, authority) = (Pki::new(), Authority::new("first"));
     pki.trust("ca.pem", &[&authority]);
     pki.issue("server", &authority, &["127.0.0.1"], Good::Long);
@@ -188,11 +188,14 @@ fn a_client_whose_certificate_expired_is_told_which_and_since_when() {
     let output = finish(secured(&pki, &daemon.address, &["ls"]));
     let told = stderr(&output);
     assert_eq!(code(&output), Some(77), "{told}");
-    assert!(told.contains("client.pem (good until 2020-01-02"), "{told}");
+    assert!(
+        told.contains("client.pem (valid until 2020-01-02"),
+        "{told}"
+    );
 }
 
 #[test]
-fn a_unix_socket_beside_tcp_serves_whoever_may_open_it() {
+fn unix_socket_alongside_tcp_serves_users_with_file_permission() {
     let pki = pki();
     let socket = format!("unix:{}", pki.path("rmd.sock").display());
     let daemon = Daemon::start_with(&["--listen", &socket, "--socket-mode", "660"]);
@@ -205,7 +208,7 @@ fn a_unix_socket_beside_tcp_serves_whoever_may_open_it() {
     let mode = pki
         .path("rmd.sock")
         .metadata()
-        .expect("it is there")
+        .expect("the socket exists")
         .permissions()
         .mode();
     assert_eq!(mode & 0o777, 0o660);
@@ -213,7 +216,7 @@ fn a_unix_socket_beside_tcp_serves_whoever_may_open_it() {
 }
 
 #[test]
-fn plain_text_does_not_leave_the_machine_unless_told_so() {
+fn plaintext_to_remote_host_requires_insecure() {
     let output = finish(rmctl(&["--endpoints", "192.0.2.1:7600", "ls"]));
     assert_eq!(code(&output), Some(77), "{}", stderr(&output));
     assert!(
@@ -225,7 +228,7 @@ fn plain_text_does_not_leave_the_machine_unless_told_so() {
 }
 
 #[test]
-fn a_certificate_by_flag_and_its_key_by_variable_go_together() {
+fn certificate_flag_combines_with_key_variable() {
     let pki = pki();
     let daemon = daemon(&pki, &[]);
     let cert = pki.path("client.pem").display().to_string();

@@ -1,4 +1,5 @@
-//! In a cluster, the locks of one program depend on leases with different servers.
+//! Tests of `libdlm` programs in a cluster, where the locks of one program depend on leases with
+//! different servers.
 
 use std::os::unix::process::ExitStatusExt as _;
 
@@ -11,7 +12,7 @@ use rustix::process::Signal;
 use crate::program::{self, Program, WAIT, eventually};
 
 #[test]
-fn a_program_is_ended_when_the_server_of_some_of_its_locks_is_unreachable() {
+fn program_is_terminated_when_server_of_some_of_its_locks_is_unreachable() {
     program::prepare();
     let Some(etcd) = Etcd::start() else { return };
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");

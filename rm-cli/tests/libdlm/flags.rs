@@ -1,4 +1,5 @@
-//! Every flag that the C interface accepts has its effect, and other flags are refused.
+//! Tests that every flag that the C interface accepts takes effect, and that other flags are
+//! rejected.
 
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ fn lkf_wait_makes_every_lock_and_unlock_function_return_with_the_outcome() {
         assert_eq!(
             program.ask("completions"),
             "0",
-            "the wait replaces the routine"
+            "LKF_WAIT suppresses the completion routine"
         );
     }
 }
@@ -66,7 +67,7 @@ fn lkf_noorder_and_lkf_headque_pass_a_request_that_has_waited_long_at_another_ho
     eventually("the writer blocks new readers", || {
         reader.lock(1, WAIT | NOQUEUE, Mode::Pr) == "busy"
     });
-    // The writer must be older than the default limit of priorities, which is one second.
+    // The writer must have waited longer than the default priority limit, which is one second.
     std::thread::sleep(Duration::from_millis(1200));
     assert_eq!(reader.lock(2, WAIT | HEADQUE, Mode::Pr), "granted");
     assert_eq!(reader.lock(3, HEADQUE, Mode::Ex), "pending");

@@ -1,4 +1,5 @@
-//! A forked child shares its parent's lockspaces, and closing them does not affect the parent.
+//! Tests that a forked child shares its parent's lockspaces, and that closing them does not affect
+//! the parent.
 
 use rm_dlm::Mode;
 use rm_test_support::cli::Daemon;

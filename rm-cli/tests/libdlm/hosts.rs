@@ -1,4 +1,4 @@
-//! The files from which `lvmlockd` learns whether other hosts are in a lockspace.
+//! Tests of the files from which `lvmlockd` learns whether other hosts are in a lockspace.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
-//! A program does not keep running after it has lost a lock.
+//! Tests that a program does not keep running after it has lost a lock.
 
-#![allow(clippy::print_stderr, reason = "a test that is skipped says so")]
+#![allow(clippy::print_stderr, reason = "a skipped test prints a notice")]
 
 use std::os::unix::process::ExitStatusExt as _;
 
@@ -77,14 +77,18 @@ fn a_program_gets_sigterm_in_each_outage() {
 }
 
 #[test]
-fn a_forked_child_that_uses_the_handle_is_ended_too() {
+fn forked_child_that_uses_the_handle_is_terminated_too() {
     let server = short_lease();
     let host = Agent::with(&server, "2s", &["--dlm"]);
     let mut daemon = Program::join(&host);
     daemon.ok("daemonize");
     assert_eq!(daemon.lock(0, WAIT, Mode::Ex), "granted");
     server.signal(Signal::STOP);
-    assert_eq!(daemon.0.lines.next(), None, "its output ends when it exits");
+    assert_eq!(
+        daemon.0.lines.next(),
+        None,
+        "the output reaches EOF when the child exits"
+    );
 }
 
 #[test]
@@ -156,7 +160,11 @@ fn assert_children_are_killed(server: &Daemon, host: &Agent, prelude: &[&str]) {
             daemon.ok(command);
         }
         revoke_disk(server);
-        assert_eq!(daemon.0.lines.next(), None, "its output ends when it exits");
+        assert_eq!(
+            daemon.0.lines.next(),
+            None,
+            "the output reaches EOF when the child exits"
+        );
     }
 }
 

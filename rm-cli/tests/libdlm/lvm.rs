@@ -1,12 +1,14 @@
-//! LVM itself, from Debian's packages, over locks of ours: two hosts share a volume group.
+//! Tests of LVM from Debian's packages running on our locks, with two hosts that share a volume
+//! group.
 //!
-//! A host is a mount namespace with an agent and an unchanged `lvmlockd`; the shared disk is a loop device. The kernel needs no
-//! lock manager, and no device mapper: LVM is told to take locks and to leave devices alone.
+//! Each host is a mount namespace with an agent and an unmodified `lvmlockd`. The shared disk is a
+//! loop device. The kernel needs neither a lock manager nor the device mapper, because LVM is
+//! configured to take locks without touching devices.
 //!
-//! It needs the packages `lvm2` and `lvm2-lockd`, and the rights of root. Where something is missing, the tests say so and are
-//! skipped; in CI the packages have to be there.
+//! The tests need root privileges and the packages `lvm2` and `lvm2-lockd`. If a requirement is
+//! missing, they print a notice and are skipped. In CI, a missing package is a failure.
 
-#![allow(clippy::print_stderr, reason = "a test that is skipped says so")]
+#![allow(clippy::print_stderr, reason = "a skipped test prints a notice")]
 
 use std::env;
 use std::fs;
@@ -19,7 +21,7 @@ use rm_test_support::process::{Running, code, finish, program, stderr, stdout};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-/// The programs that have to be there, with the packages that have them.
+/// The required programs and the packages that provide them.
 const PROGRAMS: [(&str, &str); 4] = [
     ("lvm", "lvm2"),
     ("lvmlockd", "lvm2-lockd"),
@@ -27,14 +29,15 @@ const PROGRAMS: [(&str, &str); 4] = [
     ("unshare", "util-linux"),
 ];
 
-/// A disk that all hosts see.
+/// A disk that all hosts share.
 struct Disk {
     device: String,
     _file: TempDir,
 }
 
 impl Disk {
-    /// `None`: it cannot be had here, which was said.
+    /// Creates the disk. Prints a notice and returns `None` if this machine does not meet the
+    /// requirements.
     fn new() -> Option<Self> {
         for (name, package) in PROGRAMS {
             let found = Command::new("sh")
@@ -43,7 +46,7 @@ impl Disk {
             if !found.is_ok_and(|found| found.status.success()) {
                 assert!(
                     env::var_os("CI").is_none(),
-                    "there is no {name}: install {package}"
+                    "{name} is missing: install {package}"
                 );
                 eprintln!("skipped: no {name}: install {package} (Debian)");
                 return None;
@@ -52,7 +55,7 @@ impl Disk {
         let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().join("disk");
         let file = fs::File::create(&path).expect("made");
-        file.set_len(64 << 20).expect("there is room");
+        file.set_len(64 << 20).expect("the file is resized");
         let mut losetup = Command::new("losetup");
         let made = finish({
             losetup.args(["--find", "--show"]).arg(&path);
@@ -61,7 +64,7 @@ impl Disk {
         let mut unshare = Command::new("unshare");
         unshare.args(["--mount", "true"]);
         if code(&made) != Some(0) || code(&finish(unshare)) != Some(0) {
-            eprintln!("skipped: no rights to make loop devices and to mount: run it as root");
+            eprintln!("skipped: creating loop devices and mounting require root");
             return None;
         }
         Some(Self {
@@ -80,7 +83,7 @@ impl Drop for Disk {
     }
 }
 
-/// A host: its agent, its own `/run`, and its `lvmlockd`.
+/// A simulated host with an agent, a private `/run` and an `lvmlockd`.
 struct Host {
     lvmlockd: Running,
     world: Running,
@@ -116,13 +119,13 @@ impl Host {
         }
     }
 
-    /// Runs a command of LVM.
+    /// Runs an LVM command.
     fn lvm(&self, command: &str) -> Output {
         let mut lvm = inside(&self.world);
         lvm.env("LVM_SYSTEM_DIR", self.settings.path());
         lvm.env("LVM_SUPPRESS_FD_WARNINGS", "1");
         lvm.arg("lvm").args(command.split(' '));
-        // No device is made: that is the device mapper's, which knows nothing of locks.
+        // Do not create devices. That is the device mapper's job, and it does not involve locks.
         lvm.args(["--driverloaded", "n"]);
         let output = finish(lvm);
         println!("host {} $ {command}", self.world.child.id());
@@ -146,7 +149,7 @@ impl Host {
         );
     }
 
-    /// Ends the host as a power failure does.
+    /// Simulates a power failure of the host.
     fn kill(&mut self) {
         self.agent.kill();
         self.lvmlockd.signal(Signal::KILL);
@@ -154,7 +157,7 @@ impl Host {
     }
 }
 
-/// A command in the world of a host.
+/// Returns a command that runs in a host's mount namespace.
 fn inside(world: &Running) -> Command {
     let mut command = program("nsenter");
     command.args(["--mount", "--target", &world.child.id().to_string()]);
@@ -169,11 +172,11 @@ fn start_lvmlockd(world: &Running, agent: &Agent) -> Running {
     lvmlockd.args(["--", "lvmlockd", "--daemon-debug", "--gl-type", "dlm"]);
     let lvmlockd = Running::start(lvmlockd);
     let started = lvmlockd.errors.find("lvmlockd started");
-    assert!(started.is_some(), "it says so");
+    assert!(started.is_some(), "lvmlockd should log its startup");
     lvmlockd
 }
 
-/// Two hosts with a volume group.
+/// Starts two hosts that share a volume group.
 fn two_hosts(server: &Daemon, disk: &Disk, lease: &str) -> (Host, Host) {
     let (one, other) = (
         Host::new(server, disk, lease),
@@ -185,7 +188,7 @@ fn two_hosts(server: &Daemon, disk: &Disk, lease: &str) -> (Host, Host) {
 }
 
 #[test]
-fn two_hosts_share_a_volume_group_and_what_is_active_on_one_is_refused_to_the_other() {
+fn volume_active_on_one_host_is_refused_to_the_other() {
     let Some(disk) = Disk::new() else { return };
     let server = Daemon::start();
     let (mut one, other) = two_hosts(&server, &disk, "15s");
@@ -203,14 +206,14 @@ fn two_hosts_share_a_volume_group_and_what_is_active_on_one_is_refused_to_the_ot
     other.fails("lvremove -y vg0/home", "locked by other host");
     other.succeeds("lvchange -aey vg0/mail");
 
-    // The volume stays active when the program that took its lock is gone.
+    // The volume stays active after the program that locked it has exited.
     one.lvmlockd.signal(Signal::KILL);
     one.lvmlockd.end();
     other.fails("lvchange -aey vg0/home", "locked by other host");
 }
 
 #[test]
-fn volumes_of_a_host_that_died_are_free_when_its_lease_is_over() {
+fn volumes_of_a_dead_host_are_freed_when_its_lease_expires() {
     let Some(disk) = Disk::new() else { return };
     let server = Daemon::start_with_lease("2s");
     let (mut one, other) = two_hosts(&server, &disk, "2s");
@@ -219,7 +222,7 @@ fn volumes_of_a_host_that_died_are_free_when_its_lease_is_over() {
     other.fails("lvchange -aey vg0/home", "locked by other host");
     one.kill();
     let is_free = || code(&other.lvm("lvchange -aey vg0/home")) == Some(0);
-    assert!((0..100).any(|_| is_free()), "the lease is over by then");
+    assert!((0..100).any(|_| is_free()), "the lease should have expired");
 }
 
 #[test]
@@ -232,20 +235,23 @@ fn an_active_volume_stays_locked_when_the_agent_of_its_host_is_stopped() {
     // The second signal skips the wait for holders.
     rm_test_support::process::send(&one.agent.child, Signal::TERM);
     rm_test_support::process::send(&one.agent.child, Signal::INT);
-    let ended = one.agent.child.wait().expect("waited for");
+    let ended = one.agent.child.wait().expect("wait succeeds");
     assert_eq!(ended.code(), Some(113));
     other.fails("lvchange -aey vg0/home", "by other host");
 }
 
 #[test]
-fn a_volume_group_is_removed_when_the_others_have_left_it_and_its_name_can_be_used_again() {
+fn volume_group_can_be_removed_and_recreated_after_other_hosts_leave() {
     let Some(disk) = Disk::new() else { return };
     let server = Daemon::start();
     let (one, other) = two_hosts(&server, &disk, "15s");
     one.fails("vgremove vg0", "not stopped on other hosts");
     other.succeeds("vgchange --lockstop vg0");
     let is_removed = || code(&one.lvm("vgremove vg0")) == Some(0);
-    assert!((0..1000).any(|_| is_removed()), "it hears that it is alone");
+    assert!(
+        (0..1000).any(|_| is_removed()),
+        "the host never learned that it is alone"
+    );
     other.succeeds(&format!("vgcreate --shared vg0 {}", disk.device));
     one.succeeds("vgchange --lockstart vg0");
     one.succeeds("lvcreate -an -Zn -L 8M -n home vg0");

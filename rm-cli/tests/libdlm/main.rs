@@ -1,4 +1,5 @@
-//! Programs that were written for `libdlm`, at the agents of two hosts: what they are answered, and what their end leaves.
+//! Tests of `libdlm` programs against the agents of two hosts: the results of their calls, and the
+//! locks that remain after they exit.
 
 #[cfg(feature = "etcd")]
 mod cluster;
@@ -61,7 +62,7 @@ fn host(server: &Daemon) -> Agent {
     Agent::with(server, "15s", &["--dlm"])
 }
 
-/// A program that holds a lock.
+/// Starts a program that holds a lock.
 fn hold(host: &Agent, path: &Path, name: &str) -> Running {
     let running = Running::start(run_at(host, path, &["hold", name]));
     assert_eq!(running.lines.next().as_deref(), Some("held"));
@@ -77,7 +78,7 @@ fn functions(library: &Path) -> BTreeSet<String> {
 }
 
 #[test]
-fn the_libraries_have_the_functions_of_those_that_they_stand_for() {
+fn libraries_export_the_same_functions_as_libdlm() {
     let expected =
         |count| BTreeSet::from_iter(FUNCTIONS[..count].iter().map(|&name| name.to_owned()));
     assert_eq!(functions(&Library::Threads.path()), expected(26));
@@ -97,7 +98,7 @@ fn every_function_does_what_programs_expect() {
 }
 
 #[test]
-fn a_program_that_is_killed_leaves_its_locks_to_other_hosts_at_once() {
+fn killed_program_releases_its_locks_to_other_hosts_immediately() {
     let server = Daemon::start_with_lease("60s");
     let (one, other) = (host(&server), host(&server));
     let dir = tempfile::tempdir().expect("a directory");
@@ -110,7 +111,7 @@ fn a_program_that_is_killed_leaves_its_locks_to_other_hosts_at_once() {
 }
 
 #[test]
-fn ten_thousand_locks_of_programs_that_are_killed_at_any_moment_go_with_them() {
+fn ten_thousand_locks_are_released_whenever_the_program_is_killed() {
     let server = Daemon::start_with_lease("60s");
     let host = host(&server);
     let dir = tempfile::tempdir().expect("a directory");
@@ -126,7 +127,7 @@ fn ten_thousand_locks_of_programs_that_are_killed_at_any_moment_go_with_them() {
 }
 
 #[test]
-fn a_program_learns_that_its_daemon_is_gone_and_the_next_daemon_serves() {
+fn program_detects_daemon_crash_and_restarted_daemon_serves() {
     let server = Daemon::start_with_lease("2s");
     let mut host = Agent::with(&server, "2s", &["--dlm"]);
     let dir = tempfile::tempdir().expect("a directory");
@@ -140,7 +141,7 @@ fn a_program_learns_that_its_daemon_is_gone_and_the_next_daemon_serves() {
 }
 
 #[test]
-fn a_program_is_ended_before_another_host_can_have_its_locks() {
+fn program_is_terminated_before_another_host_can_acquire_its_locks() {
     let server = Daemon::start_with_lease("2s");
     let host = Agent::with(&server, "2s", &["--dlm"]);
     let dir = tempfile::tempdir().expect("a directory");
@@ -153,7 +154,7 @@ fn a_program_is_ended_before_another_host_can_have_its_locks() {
 }
 
 #[test]
-fn the_operators_command_runs_also_where_the_program_is_gone_and_has_left_a_lock() {
+fn on_lost_command_runs_for_a_lock_that_outlived_its_program() {
     let server = Daemon::start_with_lease("2s");
     let dir = tempfile::tempdir().expect("a directory");
     let told = dir.path().join("told");
@@ -166,11 +167,14 @@ fn the_operators_command_runs_also_where_the_program_is_gone_and_has_left_a_lock
     let mut waits = (0..1000).map(|_| std::thread::sleep(Duration::from_millis(10)));
     let is_told = waits.any(|()| told.exists());
     server.signal(Signal::CONT);
-    assert!(is_told, "an active volume does not end with its program");
+    assert!(
+        is_told,
+        "the on-lost command must run, because an active volume outlives its program"
+    );
 }
 
 #[test]
-fn a_daemon_that_stops_ends_the_programs_that_hold_locks() {
+fn stopping_daemon_kills_programs_that_hold_locks() {
     let server = Daemon::start();
     let host = Agent::with(&server, "15s", &["--dlm", "--drain-timeout", "0"]);
     let dir = tempfile::tempdir().expect("a directory");
@@ -191,14 +195,14 @@ fn a_daemon_that_stops_does_not_wait_for_programs_without_locks() {
     assert_eq!(idle.lines.next().as_deref(), Some("idle"));
     let begun = Instant::now();
     send_signal(&host.child, Signal::TERM);
-    assert!(host.child.wait().expect("it ends").success());
+    assert!(host.child.wait().expect("the agent exits").success());
     assert!(begun.elapsed() < Duration::from_secs(30));
     assert_eq!(idle.lines.next().as_deref(), Some("lost"));
     assert!(idle.end().success());
 }
 
 #[test]
-fn what_is_no_call_is_refused_and_others_are_served() {
+fn malformed_packets_are_rejected_and_other_clients_are_served() {
     let server = Daemon::start();
     let host = host(&server);
     let path = host.runtime_dir.path().join("rm/dlm.sock");
@@ -220,7 +224,7 @@ fn what_is_no_call_is_refused_and_others_are_served() {
 fn call(path: &Path, packet: &[u8]) -> Option<Answer> {
     let daemon: OwnedFd =
         socket(AddressFamily::UNIX, SocketType::SEQPACKET, None).expect("a socket");
-    connect(&daemon, &SocketAddrUnix::new(path).expect("short")).expect("it listens");
+    connect(&daemon, &SocketAddrUnix::new(path).expect("short")).expect("the agent is listening");
     send(&daemon, packet, SendFlags::NOSIGNAL).expect("sent");
     let mut room = [0; PACKET_MAX];
     let len = rustix::io::read(&daemon, &mut room).expect("answered");

@@ -1,4 +1,5 @@
-//! The Debian package and the systemd unit do not make an agent give up locks that are in use.
+//! Tests that the Debian package and the systemd unit do not make an agent give up locks that are
+//! in use.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -14,7 +15,7 @@ use crate::program::{PERSISTENT, Program};
 
 fn packaging(file: &str) -> String {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging");
-    fs::read_to_string(folder.join(file)).expect("it is in the repository")
+    fs::read_to_string(folder.join(file)).expect("the file is in the repository")
 }
 
 /// Runs a maintainer script with the runtime directory of `host` in place of `/run` and `/etc`.

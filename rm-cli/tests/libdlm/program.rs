@@ -27,7 +27,8 @@ fn compile(library: Library) -> (PathBuf, TempDir) {
     (library.compile_file("commands.c", dir.path()), dir)
 }
 
-/// Builds the libraries and the programs, so that this does not happen while a short lease runs.
+/// Builds the libraries and programs in advance, so that the build does not run during a short
+/// lease.
 pub(crate) fn prepare() {
     LazyLock::force(&WITH_THREADS);
     LazyLock::force(&WITHOUT_THREADS);
@@ -113,7 +114,10 @@ pub(crate) fn listed_locks(host: &Agent) -> u64 {
 pub(crate) fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let started = Instant::now();
     while !condition() {
-        assert!(started.elapsed() < PATIENCE, "timed out until {what}");
+        assert!(
+            started.elapsed() < PATIENCE,
+            "timed out waiting until {what}"
+        );
         std::thread::sleep(Duration::from_millis(10));
     }
 }

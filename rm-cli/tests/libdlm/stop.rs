@@ -1,4 +1,4 @@
-//! An agent that stops returns no lock that may still be in use.
+//! Tests that a stopping agent returns no lock that may still be in use.
 
 use std::path::Path;
 
@@ -40,7 +40,7 @@ fn exit_code(agent: &mut Agent) -> Option<i32> {
     eventually("the agent exits", || {
         agent.child.try_wait().is_ok_and(|it| it.is_some())
     });
-    agent.child.wait().expect("it has exited").code()
+    agent.child.wait().expect("the agent has exited").code()
 }
 
 /// Stops an agent that holds a persistent lock, and checks that the lock stays with its host.

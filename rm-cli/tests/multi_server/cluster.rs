@@ -1,4 +1,4 @@
-//! Tests of the operators' commands on a cluster of three servers and a real etcd.
+//! Tests of the operator commands on a cluster of three servers with a real etcd.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use rm_test_support::cli::{Daemon, objects, rmctl};
 use rm_test_support::process::{PATIENCE, Running, code, finish, stderr, stdout};
 use serde_json::Value;
 
-/// Three servers that are members of one cluster, and see each other.
+/// Three servers that are members of one cluster and have each other in their views.
 struct Cluster {
     servers: Vec<Daemon>,
     etcd: Etcd,
@@ -40,7 +40,7 @@ impl Cluster {
         Some(cluster)
     }
 
-    /// Waits until that server sees so many members, and lends.
+    /// Waits until `server` is active and has `count` members in its view.
     fn until_members(&self, server: &Daemon, count: usize) -> Value {
         let start = Instant::now();
         loop {
@@ -55,7 +55,7 @@ impl Cluster {
             let seen = (stdout(&output), stderr(&output));
             assert!(
                 start.elapsed() < PATIENCE,
-                "never {count} members: {seen:?}"
+                "timed out waiting for {count} members: {seen:?}"
             );
         }
     }
@@ -67,7 +67,7 @@ impl Cluster {
 }
 
 #[test]
-fn members_and_status_tell_the_same_at_each_server_and_doctor_finds_nothing_that_fails() {
+fn members_and_status_agree_across_servers_and_doctor_passes() {
     let Some(cluster) = Cluster::start() else {
         return;
     };
@@ -99,7 +99,7 @@ fn members_and_status_tell_the_same_at_each_server_and_doctor_finds_nothing_that
         );
         assert_eq!(line["coordinator_connected"], true);
     }
-    // One address is enough: the others are found by the view.
+    // One address is enough, because `doctor` finds the other members in the view.
     let output = cluster.servers[0].run(&["--json", "doctor", "--watch", "0.5"]);
     assert_eq!(code(&output), Some(0), "{}", stdout(&output));
     let findings = objects(&output);
@@ -115,7 +115,7 @@ fn members_and_status_tell_the_same_at_each_server_and_doctor_finds_nothing_that
 }
 
 #[test]
-fn doctor_says_that_the_coordinator_is_away() {
+fn doctor_reports_unavailable_coordinator() {
     let Some(mut cluster) = Cluster::start() else {
         return;
     };
@@ -134,12 +134,12 @@ fn doctor_says_that_the_coordinator_is_away() {
 }
 
 #[test]
-fn operators_are_answered_for_as_long_as_the_coordinator_is_away() {
+fn operator_queries_work_throughout_a_coordinator_outage() {
     let Some(mut cluster) = Cluster::start() else {
         return;
     };
     cluster.etcd.kill();
-    // After a lease the members have no sessions with each other either.
+    // After one lease period, the sessions between the members have also ended.
     let start = Instant::now();
     while start.elapsed() < Duration::from_secs(9) {
         let status = cluster.servers[0].run(&["status"]);
@@ -148,7 +148,7 @@ fn operators_are_answered_for_as_long_as_the_coordinator_is_away() {
 }
 
 #[test]
-fn a_server_with_another_lease_than_its_cluster_says_so_to_whoever_asks_it() {
+fn lease_mismatch_with_cluster_is_reported_by_every_command() {
     let Some(etcd) = Etcd::start() else {
         return;
     };
@@ -167,7 +167,10 @@ fn a_server_with_another_lease_than_its_cluster_says_so_to_whoever_asks_it() {
     let first = server("a", "3s");
     let start = Instant::now();
     while code(&first.run(&["status"])) != Some(0) {
-        assert!(start.elapsed() < PATIENCE, "it founds the cluster");
+        assert!(
+            start.elapsed() < PATIENCE,
+            "the first server never created the cluster"
+        );
     }
     let other = server("b", "4s");
     let told = |args: &[&str]| {
@@ -192,34 +195,35 @@ fn a_server_with_another_lease_than_its_cluster_says_so_to_whoever_asks_it() {
 }
 
 #[test]
-fn while_the_coordinator_is_away_lock_and_why_say_that_the_servers_are_suspended() {
+fn lock_and_why_report_suspended_servers_during_coordinator_outage() {
     let Some(mut cluster) = Cluster::start() else {
         return;
     };
     cluster.etcd.kill();
     let start = Instant::now();
-    // Each lends until its own membership ends, and any of them may be the root of the lock.
+    // Each server grants locks until its own membership expires, and any server may be the lock's
+    // root.
     for server in &cluster.servers {
         while objects(&server.run(&["--json", "members"]))[0]["standing"] != "suspended" {
-            assert!(start.elapsed() < PATIENCE, "never suspended");
+            assert!(start.elapsed() < PATIENCE, "the server was never suspended");
         }
     }
     let server = &cluster.servers[0];
     let output = server.run(&["lock", "-w", "3", "x", "--", "true"]);
     assert_eq!(code(&output), Some(75));
     let told = stderr(&output);
-    assert!(told.contains("is suspended and lends nothing"), "{told}");
+    assert!(told.contains("is suspended and grants no locks"), "{told}");
     assert!(!told.contains("start a server"), "{told}");
     let told = stdout(&server.run(&["why", "x"]));
-    assert!(told.contains("is suspended and lends nothing"), "{told}");
+    assert!(told.contains("is suspended and grants no locks"), "{told}");
 }
 
 #[test]
-fn the_columns_of_ls_stand_in_line_whichever_server_tells_of_a_lock() {
+fn ls_columns_align_across_servers() {
     let Some(cluster) = Cluster::start() else {
         return;
     };
-    // Enough that each server lends some.
+    // Use enough locks that each server is the root of some.
     let names: Vec<String> = (0..24).map(|number| format!("x{number}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let _holder = cluster.servers[0].hold(&names, "read line");
@@ -237,7 +241,7 @@ fn ls_is_sorted_by_name_over_all_servers() {
     let Some(cluster) = Cluster::start() else {
         return;
     };
-    // Enough that each server lends some.
+    // Use enough locks that each server is the root of some.
     let names: Vec<String> = (10..34).map(|number| format!("x{number}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let _holder = cluster.servers[0].hold(&names, "read line");
@@ -247,7 +251,7 @@ fn ls_is_sorted_by_name_over_all_servers() {
 }
 
 #[test]
-fn a_release_finds_the_root_wherever_it_is_asked() {
+fn release_reaches_the_root_from_any_server() {
     let Some(cluster) = Cluster::start() else {
         return;
     };
@@ -270,11 +274,11 @@ fn a_release_finds_the_root_wherever_it_is_asked() {
 }
 
 #[test]
-fn whoever_is_asked_who_has_a_lock_and_why_it_waits_asks_its_root() {
+fn queries_about_a_lock_reach_its_root_from_any_server() {
     let Some(cluster) = Cluster::start() else {
         return;
     };
-    // Of so many locks each member is the root of some.
+    // Use enough locks that each member is the root of some.
     let names: Vec<_> = (0..6).map(|index| format!("lock/{index}")).collect();
     let locks: Vec<_> = names.iter().map(String::as_str).collect();
     let mut flags = vec!["--label", "nightly"];
@@ -295,12 +299,12 @@ fn whoever_is_asked_who_has_a_lock_and_why_it_waits_asks_its_root() {
 }
 
 #[test]
-fn a_drained_server_leaves_and_a_lock_that_is_held_survives() {
+fn drained_server_leaves_and_held_locks_survive() {
     let Some(mut cluster) = Cluster::start() else {
         return;
     };
     let leaving = cluster.servers.remove(0);
-    // Of so many locks it is the root of some.
+    // Use enough locks that the leaving server is the root of some.
     let names: Vec<_> = (0..8).map(|index| format!("lock/{index}")).collect();
     let locks: Vec<_> = names.iter().map(String::as_str).collect();
     let mut holder = cluster.servers[0].hold(&locks, "read line");
@@ -319,23 +323,23 @@ fn a_drained_server_leaves_and_a_lock_that_is_held_survives() {
     let left: Value = serde_json::from_str(&leaving.line().expect("a report")).expect("an object");
     assert_eq!(left["event"], "stopped");
     cluster.until_members(&cluster.servers[1], 2);
-    // Nobody had to wait for a lease, and nobody got in.
+    // The handover did not wait for a lease, and no other client can acquire the locks.
     let busy = cluster.servers[1].run(&["lock", "-n", "lock/3", "--", "true"]);
     assert_eq!(code(&busy), Some(1), "{}", stderr(&busy));
     holder.close_stdin();
-    assert_ne!(holder.end().code(), Some(113), "it lost its locks");
+    assert_ne!(holder.end().code(), Some(113), "the holder lost its locks");
     let free = cluster.servers[1].run(&["lock", "-w", "20", "lock/3", "--", "true"]);
     assert_eq!(code(&free), Some(0), "{}", stderr(&free));
 }
 
 #[test]
-fn what_a_dead_member_lent_is_not_called_free_until_another_knows_of_it() {
+fn locks_of_dead_member_are_not_reported_free_before_takeover() {
     let Some(mut cluster) = Cluster::start() else {
         return;
     };
     let dead = &mut cluster.servers[2];
     dead.child.kill().expect("killed");
-    dead.child.wait().expect("waited for");
+    dead.child.wait().expect("wait succeeds");
     let server = &cluster.servers[0];
     let doubt = |name: &str| {
         let told = objects(&server.run(&["--json", "why", name])).pop()?;
@@ -345,22 +349,24 @@ fn what_a_dead_member_lent_is_not_called_free_until_another_knows_of_it() {
     let (name, doubt) = names
         .filter_map(|name| doubt(&name).map(|doubt| (name, doubt)))
         .next()
-        .expect("it was the root of some");
-    assert!(doubt.contains("which lends it"), "{doubt}");
+        .expect("the dead member was the root of some locks");
+    assert!(doubt.contains("which serves this lock"), "{doubt}");
     let early = server.run(&["wait", "-w", "0", "-E", "42", &name]);
     assert_eq!(code(&early), Some(42), "{}", stdout(&early));
     let free = server.run(&["wait", "-w", "1m", &name]);
     assert_eq!(code(&free), Some(0), "{}", stderr(&free));
 }
 
-/// The lease of the tests that tell a wait for claims from a wait for the lease.
+/// The lease for tests that distinguish waiting for claims from waiting for the lease to expire.
 const LONG_LEASE: Duration = Duration::from_secs(24);
 
 impl Cluster {
-    /// A cluster with the long lease, whose members owe nothing that was lent before them.
+    /// Starts a cluster with the long lease, and waits until its members have no grace period left
+    /// for earlier loans.
     fn start_for_heirs() -> Option<Self> {
         let cluster = Self::start_with_lease(&format!("{}s", LONG_LEASE.as_secs()))?;
-        // Members that have just joined may wait for leases of those before them: until then they cannot say who has borrowed.
+        // New members may have to wait for their predecessors' leases to expire. Until then they
+        // cannot list all borrowers.
         let first: Vec<_> = (0..24).map(|number| format!("first/{number}")).collect();
         let args: Vec<_> = ["lock"]
             .into_iter()
@@ -371,7 +377,7 @@ impl Cluster {
         Some(cluster)
     }
 
-    /// Holds six locks, of which each member lends some.
+    /// Holds six locks, so that each member is the root of some.
     fn hold_six(&self, from: usize, script: &str) -> Running {
         let names: Vec<_> = (from..from + 6)
             .map(|number| format!("lock/{number}"))
@@ -380,46 +386,49 @@ impl Cluster {
         self.servers[0].hold(&names, script)
     }
 
-    /// Kills the last member, and says when.
+    /// Kills the last member and returns the time of the kill.
     fn kill_last(&mut self) -> Instant {
         self.servers[2].child.kill().expect("killed");
         let killed = Instant::now();
-        self.servers[2].child.wait().expect("waited for");
+        self.servers[2].child.wait().expect("wait succeeds");
         killed
     }
 
-    /// Takes locks that nobody has had, also those of a member that was killed, well before its lease is over.
+    /// Asserts that unused locks, including those rooted at the killed member, are granted well
+    /// before its lease expires.
     fn assert_new_locks_wait_for_no_lease(&self, killed: Instant) {
         for name in (12..24).map(|number| format!("lock/{number}")) {
             let output = self.servers[0].run(&["lock", "-w", "60", &name, "--", "true"]);
             assert_eq!(code(&output), Some(0), "{}", stderr(&output));
         }
-        // The cluster misses the member after 4/15 of the lease; of what it lent most of a lease was left.
+        // The cluster detects the failure after 4/15 of the lease. At that point the member's loans
+        // had most of a lease left.
         let took = killed.elapsed();
         assert!(took < LONG_LEASE * 2 / 3, "{took:?}");
     }
 }
 
 #[test]
-fn new_locks_of_a_member_that_was_killed_wait_for_no_lease_of_an_operator_who_watched() {
+fn takeover_does_not_wait_for_lease_of_a_watching_operator() {
     let Some(mut cluster) = Cluster::start_for_heirs() else {
         return;
     };
     let watcher = Running::start(cluster.servers[2].rmctl(&["watch", "x"]));
     assert!(watcher.lines.next().is_some());
-    // Before this one is lent anything, another member has heard of all who came earlier.
+    // Before this client gets a loan, another member has learned about all earlier clients.
     let _holder = cluster.hold_six(0, "read line");
     let killed = cluster.kill_last();
     cluster.assert_new_locks_wait_for_no_lease(killed);
 }
 
 #[test]
-fn new_locks_of_a_member_that_was_killed_wait_for_no_lease_of_clients_that_live() {
+fn takeover_does_not_wait_for_leases_of_live_clients() {
     let Some(mut cluster) = Cluster::start_for_heirs() else {
         return;
     };
     let mut holder = cluster.hold_six(0, "read line");
-    // It ends when it has noticed that a server is gone, and before the others go on without that.
+    // This client exits after it has noticed the server's failure, but before the other members
+    // take over.
     let mut ends_meanwhile = cluster.hold_six(6, "read line; sleep 1");
     let killed = cluster.kill_last();
     ends_meanwhile.close_stdin();
@@ -428,5 +437,5 @@ fn new_locks_of_a_member_that_was_killed_wait_for_no_lease_of_clients_that_live(
     let busy = cluster.servers[0].run(&["lock", "-n", "lock/0", "--", "true"]);
     assert_eq!(code(&busy), Some(1), "{}", stderr(&busy));
     holder.close_stdin();
-    assert_ne!(holder.end().code(), Some(113), "it lost its locks");
+    assert_ne!(holder.end().code(), Some(113), "the holder lost its locks");
 }

@@ -1,4 +1,4 @@
-//! Tests of the whole cluster on the page of one member, with a real etcd.
+//! Tests of the cluster-wide HTTP pages of one member, with a real etcd.
 
 use std::time::Instant;
 
@@ -8,7 +8,7 @@ use rm_test_support::cli::http::{self, get};
 use rm_test_support::process::{PATIENCE, Running};
 use serde_json::Value;
 
-/// Asks again and again until the answer is as wanted.
+/// Polls `path` until the response satisfies `wanted`.
 fn until(page: &str, path: &str, wanted: impl Fn(&Value) -> bool) -> Value {
     let end = Instant::now() + PATIENCE;
     loop {
@@ -29,7 +29,7 @@ fn names(list: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn each_member_tells_of_the_locks_and_waits_of_all_and_names_who_is_silent() {
+fn each_member_shows_cluster_wide_locks_and_waits_and_names_unresponsive_members() {
     let Some(etcd) = Etcd::start() else {
         return;
     };
@@ -52,7 +52,7 @@ fn each_member_tells_of_the_locks_and_waits_of_all_and_names_who_is_silent() {
             count == 2 && status["ready"] == true
         });
     }
-    // Enough that each lends some.
+    // Use enough locks that each member is the root of some.
     let wanted: Vec<String> = (0..16).map(|number| format!("x{number:02}")).collect();
     let all: Vec<&str> = wanted.iter().map(String::as_str).collect();
     let _holder = first.hold(&all, "exec sleep 600");
@@ -89,7 +89,7 @@ fn each_member_tells_of_the_locks_and_waits_of_all_and_names_who_is_silent() {
 
     let (second, _) = &members[1];
     second.signal(rustix::process::Signal::STOP);
-    // What the first one has stays in the list. It may have taken over the rest by then.
+    // The first member's locks stay in the list. It may have taken over the others by then.
     let told = until(page, path, |told| told["silent"][0] == "b");
     assert!(!names(&told).is_empty(), "{told}");
 }

@@ -1,4 +1,5 @@
-//! The demonstration `examples/volumes.sh`: three nodes create, change and delete volumes, and one of them dies in each phase.
+//! Tests of the demo `examples/volumes.sh`. Three nodes create, resize and delete volumes, and one
+//! node crashes in each phase.
 
 use std::process::{Command, Output};
 use std::time::Instant;
@@ -16,7 +17,7 @@ struct Cluster {
     _etcd: Etcd,
 }
 
-/// The flags of one node.
+/// Returns the flags for one node.
 fn flags<'a>(name: &'a str, coordinator: &'a str) -> [&'a str; 7] {
     let member = ["--coordinator", coordinator, "--name", name];
     let [a, b, c, d] = member;
@@ -37,7 +38,7 @@ impl Cluster {
         Some(cluster)
     }
 
-    /// Waits until each node sees all three.
+    /// Waits until each node has all three nodes in its view.
     fn until_whole(&self) {
         let start = Instant::now();
         let sees_all = |node: &Daemon| {
@@ -50,15 +51,15 @@ impl Cluster {
             code(&output) == Some(0) && members() == Some(NODES.len())
         };
         while !self.nodes.iter().all(sees_all) {
-            assert!(start.elapsed() < PATIENCE, "they never see each other");
+            assert!(start.elapsed() < PATIENCE, "the cluster never formed");
         }
     }
 
-    /// The script, asked at one of the nodes.
+    /// Returns a command that runs the script against node `at`.
     fn volumes(&self, at: usize, args: &[&str]) -> Command {
         let mut command = Command::new(SCRIPT);
         let rmctl = std::path::Path::new(env!("CARGO_BIN_EXE_rmctl"));
-        let dir = rmctl.parent().expect("it is in a directory");
+        let dir = rmctl.parent().expect("rmctl has a parent directory");
         let path = std::env::var("PATH").unwrap_or_default();
         command.args(args);
         command.env("PATH", format!("{}:{path}", dir.display()));
@@ -67,7 +68,8 @@ impl Cluster {
         command
     }
 
-    /// The same, where that node and whoever was asked die in a phase.
+    /// Runs the script, and kills both the node `victim` and the `rmctl` process of the operation
+    /// when it reaches `phase`.
     fn dies(&self, at: usize, args: &[&str], (phase, victim): (&str, usize)) -> Output {
         let dir = tempfile::tempdir().expect("a directory");
         let killer = dir.path().join("kill.sh");
@@ -87,7 +89,8 @@ impl Cluster {
         self.until_whole();
     }
 
-    /// The sizes of a volume, as each node has it; `None`: it has none.
+    /// Returns the size of a volume according to each node, or `None` for a node that has no such
+    /// volume.
     fn sizes(&self, volume: &str) -> Vec<Option<String>> {
         let names = NODES.map(|node| format!("{node}:volumes/{volume}"));
         let mut args = vec!["--json", "txn", "get"];
@@ -106,7 +109,7 @@ impl Cluster {
 }
 
 #[test]
-fn volumes_are_the_same_on_all_nodes_though_one_dies_in_each_phase() {
+fn volumes_stay_consistent_when_a_node_crashes_in_each_phase() {
     let Some(mut cluster) = Cluster::start() else {
         return;
     };
@@ -135,7 +138,7 @@ fn volumes_are_the_same_on_all_nodes_though_one_dies_in_each_phase() {
             .nth(1)
             .and_then(|rest| rest.split(',').next());
         let mut again = cluster.volumes(victim, &args);
-        again.env("AFTER", id.expect("it says what to do"));
+        again.env("AFTER", id.expect("the error suggests --after"));
         let again = finish(again);
         assert_eq!(code(&again), Some(0), "{}", stderr(&again));
         let expected = expected.map(String::from);

@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 
 use crate::{SLACK, hold, joined, proxy_to, spawn_write, wait_until, write};
 
-/// Long enough for a failover on a busy machine.
+/// A lease that is long enough for a failover on a busy machine.
 const LEASE: Duration = Duration::from_secs(10);
 
 /// The members `a`, `b` and `c`, and two clients. Only `c` reaches etcd through a proxy.
@@ -193,7 +193,7 @@ fn a_client_that_pauses_while_its_root_dies_blocks_others_for_a_bounded_time_and
     let start = Instant::now();
     let guards = cluster.write_all(&cluster.rival, &names);
     let (waited, membership) = (start.elapsed(), LEASE * 4 / 15);
-    // The view without the root can take another second.
+    // Installing the view without the root can take another second.
     let bound = (membership + LEASE).mul_f64(1.02) + Duration::from_secs(1) + SLACK;
     assert!((LEASE / 2..bound).contains(&waited), "{waited:?}");
     paused.signal(Signal::CONT);

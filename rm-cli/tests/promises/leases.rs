@@ -17,7 +17,7 @@ const LEASE: Duration = Duration::from_secs(3);
 const MARGIN: Duration = Duration::from_millis(20);
 
 #[tokio::test]
-async fn a_connected_client_renews_and_never_trusts_a_whole_lease() {
+async fn connected_client_renews_and_validity_stays_below_a_full_lease() {
     let cluster = Cluster::new(LEASE).await;
     let guard = write(&cluster.client("a").await, "x").await;
     let (mut previous, mut renewals) = (Duration::MAX, 0);
@@ -52,7 +52,7 @@ async fn a_client_that_is_cut_off_blocks_others_for_one_lease_at_most() {
 }
 
 #[tokio::test]
-async fn requests_wait_and_tries_fail_while_the_server_stays_away() {
+async fn requests_wait_and_tries_fail_while_the_server_is_unreachable() {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let client = connect(&proxy.endpoint, "a").await;

@@ -117,7 +117,7 @@ async fn no_other_client_writes_during_an_upgrade_or_a_downgrade() {
     writer.set_value("a").expect("the guard is valid");
     let reader = writer.downgrade();
     let shared = b.rw_lock("unrelated");
-    // A round trip gives a wrong grant the time to arrive.
+    // A round trip gives an incorrect grant time to arrive.
     drop(granted(shared.read()).await);
     assert!(reader.is_valid() && !rival.is_finished());
 
@@ -267,7 +267,7 @@ async fn conflicting_six_mode_holds_of_different_clients_get_rising_tokens() {
 }
 
 #[tokio::test]
-async fn values_cached_below_a_relay_that_stops_are_doubtful() {
+async fn values_cached_below_a_relay_that_stops_are_possibly_stale() {
     let lease = Duration::from_secs(2);
     let cluster = Cluster::new(lease).await;
     let relay = rm_net::Node::builder().listen("127.0.0.1:0").lease(lease);

@@ -28,7 +28,7 @@ use rm_test_support::proxy::Proxy;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-/// A lease that outlasts every test, so no result can come from its expiry.
+/// A lease that outlasts every test, so that no result depends on its expiry.
 const LONG_LEASE: Duration = Duration::from_secs(120);
 
 /// The scheduling delay that a test adds to a promised upper bound.
@@ -63,7 +63,7 @@ async fn joined<T>(task: JoinHandle<Result<T, AcquireError>>) -> T {
 fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < PATIENCE, "timed out until {what}");
+        assert!(start.elapsed() < PATIENCE, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::{wait_for_waiter, wait_until};
 
-/// Runs `rmctl op run FLAGS test -- COMMAND` to its end.
+/// Runs `rmctl op run FLAGS test -- COMMAND` to completion.
 fn run_operation(server: &Daemon, flags: &[&str], command: &[&str]) -> Output {
     server.run(&[&["op", "run"], flags, &["test", "--"], command].concat())
 }

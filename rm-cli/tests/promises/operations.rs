@@ -1,5 +1,5 @@
-//! Promises about the journal of operations: it lists exactly the work that started and did not
-//! finish, and it leaves users' objects alone.
+//! Promises about the operation journal: it lists exactly the operations that started and did not
+//! finish, and it does not modify users' objects.
 
 use std::future::poll_fn;
 use std::process::Output;
@@ -23,7 +23,7 @@ fn server() -> Daemon {
     Daemon::start_with(&["--name", "n1", "--objects"])
 }
 
-/// Runs `rmctl op run --journal n1 FLAGS test -- COMMAND` to its end.
+/// Runs `rmctl op run --journal n1 FLAGS test -- COMMAND` to completion.
 fn run(server: &Daemon, flags: &[&str], command: &[&str]) -> Output {
     let start = ["op", "run", "--journal", "n1"];
     server.run(&[&start, flags, &["test", "--"], command].concat())
@@ -63,7 +63,12 @@ async fn blocker(client: &Client) -> Option<OperationId> {
     match request(client).await {
         Err(BeginError::LeftBehind { id, .. }) => Some(id),
         other => {
-            granted(other.expect("only an entry refuses it").finish()).await;
+            granted(
+                other
+                    .expect("only a journal entry can block the operation")
+                    .finish(),
+            )
+            .await;
             None
         }
     }
@@ -92,7 +97,10 @@ async fn hooked_server(hook: impl FnOnce() + Send + 'static) -> (Node, String, T
     let builder = Node::builder().name("n1").listen("127.0.0.1:0");
     let builder = builder.data_dir(dir.path()).objects();
     let node = granted(builder.participant("op/", participant).start()).await;
-    let address = node.local_addr().expect("it listens").to_string();
+    let address = node
+        .local_addr()
+        .expect("the server is listening")
+        .to_string();
     (node, address, dir)
 }
 
@@ -110,7 +118,7 @@ async fn drop_begin_after(request: OperationRequest, wakeups: usize) -> bool {
     let Some(begun) = completed.await else {
         return true;
     };
-    granted(begun.expect("it begins").retract()).await;
+    granted(begun.expect("the operation begins").retract()).await;
     false
 }
 

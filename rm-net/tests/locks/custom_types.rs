@@ -1,5 +1,5 @@
-//! A test of the guide to a resource type of one's own (docs/tutorial/resource-type.md): what it shows is compiled and run, in
-//! one process and between several.
+//! Compiles and runs the code of the tutorial on custom resource types
+//! (docs/tutorial/resource-type.md), both in one process and across several.
 
 use std::process::Command;
 
@@ -18,7 +18,7 @@ use crate::pool::Pool;
 use crate::seats::{Seats, Train};
 
 #[test]
-fn a_seat_is_called_back_for_who_waits_for_it_and_no_other() {
+fn only_the_requested_seat_is_recalled() {
     let language = Language::of(Train { seats: 3 })
         .word("window", Seats(0b001))
         .word("aisle", Seats(0b010))
@@ -48,7 +48,7 @@ async fn the_type_works_alone_in_one_process() {
 }
 
 #[tokio::test]
-async fn who_asks_for_any_is_told_which_it_has() {
+async fn request_for_any_gpus_reports_which_were_granted() {
     let node = Node::builder().register(Pool { gpus: 4 }).standalone();
     let key = ResourceKey::new(b"rack-7").expect("a name");
     let rack = node.domain().resource::<Pool>(&key).expect("room");
@@ -59,7 +59,7 @@ async fn who_asks_for_any_is_told_which_it_has() {
 }
 
 #[tokio::test]
-async fn a_journal_that_nobody_uses_is_there_for_either_mode_at_once() {
+async fn unused_journal_is_available_in_every_mode() {
     let journal = Journal { users: 100 };
     let cut = journal.cut();
     let node = Node::builder().register(journal).standalone();
@@ -72,24 +72,24 @@ async fn a_journal_that_nobody_uses_is_there_for_either_mode_at_once() {
 }
 
 #[test]
-fn the_type_works_over_a_daemon_that_registered_it() {
+fn custom_type_works_through_a_daemon_that_registered_it() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut command = Command::new(example("rm-net", "seats_server"));
     command.args(["--json", "--listen", "127.0.0.1:0", "--data-dir"]);
-    let mut server = Listening::start(command.arg(dir.path())).expect("it starts");
+    let mut server = Listening::start(command.arg(dir.path())).expect("the server starts");
     let client = Command::new(example("rm-net", "seats_client"))
         .arg(&server.address)
         .output()
-        .expect("it runs");
+        .expect("the client runs");
     let said = String::from_utf8_lossy(&client.stdout);
     let lines: Vec<_> = said.lines().collect();
     let [first, second, third] = lines[..] else {
-        panic!("three lines: {client:?}");
+        panic!("expected three lines: {client:?}");
     };
     assert!(first.starts_with("seats 1 and 2, token "), "{first}");
     assert!(second.starts_with("seat 2 is held by "), "{second}");
     assert!(third.starts_with("seats 1 to 3, token "), "{third}");
-    server.child.kill().expect("it runs");
+    server.child.kill().expect("the server is running");
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn the_guide_shows_the_code_as_it_is() {
     let code = code.map(without_comments);
     let shown = guide.split("```rust\n").skip(1);
     let shown: Vec<_> = shown.filter_map(|rest| rest.split("```").next()).collect();
-    assert!(shown.len() >= 6, "the guide shows code");
+    assert!(shown.len() >= 6, "the guide has too few code blocks");
     for block in shown {
         let block = without_comments(block);
         let is_there = code.iter().any(|file| file.contains(block.trim()));

@@ -1,4 +1,5 @@
-//! Tests of deadlocks between transactions over real sockets: of those who wait for each other one is denied, and nobody else.
+//! Tests of deadlocks between lock transactions over real sockets. Exactly one transaction in a
+//! cycle is denied, and no others.
 
 use std::time::{Duration, Instant};
 
@@ -9,19 +10,20 @@ use rm_net::{Client, Node};
 use rm_test_support::net::{Cluster, assert_no_panics, connect, until, within};
 use rm_types::AcquireError;
 
-/// Longer than any test waits: nothing here may have to wait for it.
+/// A duration that outlasts every test. No test may depend on its expiry.
 const LONG: Duration = Duration::from_secs(60);
 
 const fn is_victim<T>(outcome: &Result<T, AcquireError>) -> bool {
     matches!(outcome, Err(AcquireError::WouldDeadlock { .. }))
 }
 
-/// Locks `first` at once and `second` as soon as it has been told to, in one transaction; gives both back in the end.
+/// Locks `first`, waits at `both_hold`, and then locks `second`, all in one lock transaction.
+/// Releases both locks, and returns `true` if the second request was denied.
 async fn lock_both(client: &Client, names: [&str; 2], both_hold: &tokio::sync::Barrier) -> bool {
     let transaction = client.lock_transaction();
     let (first, second) = (client.rw_lock(names[0]), client.rw_lock(names[1]));
     let held = first.write().transaction(&transaction).await;
-    let _held = held.expect("nobody has it");
+    let _held = held.expect("the lock is free");
     both_hold.wait().await;
     let outcome = second.write().transaction(&transaction).await;
     let is_denied = is_victim(&outcome);
@@ -29,7 +31,8 @@ async fn lock_both(client: &Client, names: [&str; 2], both_hold: &tokio::sync::B
     is_denied
 }
 
-/// Both lock in opposite order: one is denied within seconds, and the other gets its lock.
+/// Makes two clients lock in opposite order. Asserts that one is denied within seconds and that the
+/// other gets its lock.
 async fn assert_one_victim(one: &Client, other: &Client, names: [&str; 2]) {
     let both_hold = tokio::sync::Barrier::new(2);
     let since = Instant::now();
@@ -40,12 +43,15 @@ async fn assert_one_victim(one: &Client, other: &Client, names: [&str; 2]) {
         )
     };
     let (one, other) = within("the deadlock ends", both).await;
-    assert!(one != other, "one is denied, and not both: {one} {other}");
-    eprintln!("found and ended after {:.2?}", since.elapsed());
+    assert!(one != other, "exactly one must be denied: {one} {other}");
+    eprintln!(
+        "deadlock detected and resolved after {:.2?}",
+        since.elapsed()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_clients_that_lock_in_opposite_order_one_is_denied_and_the_other_gets_its_lock() {
+async fn opposite_lock_order_denies_one_client_and_grants_the_other() {
     let cluster = Cluster::new(LONG).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     assert_one_victim(&a, &b, ["x", "y"]).await;
@@ -54,14 +60,14 @@ async fn of_two_clients_that_lock_in_opposite_order_one_is_denied_and_the_other_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_circle_over_locks_of_four_types_has_one_victim_which_is_told_of_the_others() {
+async fn cycle_over_four_lock_types_has_one_victim_whose_error_describes_it() {
     let cluster = Cluster::new(LONG).await;
     let mut clients = Vec::new();
     for name in ["a", "b", "c", "d"] {
         clients.push(cluster.client(name).await);
     }
     let [a, b, c, d] = &clients[..] else {
-        unreachable!("there are four");
+        unreachable!("there are four clients");
     };
     let work = |client: &Client, label: &str| client.lock_transaction().label(label);
     let (ta, tb, tc, td) = (
@@ -116,20 +122,25 @@ async fn a_circle_over_locks_of_four_types_has_one_victim_which_is_told_of_the_o
     let last = async {
         let outcome = d_lock.read().transaction(&td).await;
         drop(held.3);
-        outcome.expect_err("it is the youngest").to_string()
+        outcome
+            .expect_err("the youngest transaction is denied")
+            .to_string()
     };
     let all = async { tokio::join!(first, second, third, last) };
     let (.., error) = within("the deadlock ends", all).await;
     assert_eq!(
         error,
-        "deadlock: a \"first\" holds rw-lock lock and waits for semaphore units#4; b \"second\" holds semaphore units#4 and waits for byte-range bytes; c \"third\" holds byte-range bytes and waits for dlm volume, which this transaction has: let go of everything it holds, and try again"
+        "deadlock: a \"first\" holds rw-lock lock and waits for semaphore units#4; b \
+         \"second\" holds semaphore units#4 and waits for byte-range bytes; c \"third\" \
+         holds byte-range bytes and waits for dlm volume, which this transaction holds; \
+         release all of its locks and try again"
     );
     drop(held.0);
     assert_no_panics();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conversions_of_two_locks_that_wait_for_each_other_are_a_circle() {
+async fn conversions_of_two_locks_can_form_a_deadlock() {
     let cluster = Cluster::new(LONG).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let both_hold = tokio::sync::Barrier::new(2);
@@ -157,7 +168,7 @@ async fn conversions_of_two_locks_that_wait_for_each_other_are_a_circle() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_names_no_transaction_is_never_denied() {
+async fn cycle_with_a_request_outside_any_transaction_has_no_victim() {
     let cluster = Cluster::new(LONG).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let transaction: Transaction = b.lock_transaction();
@@ -187,7 +198,7 @@ async fn who_names_no_transaction_is_never_denied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transactions_that_lock_in_one_order_have_no_victim_however_long_they_wait() {
+async fn consistent_lock_order_has_no_victim_despite_long_waits() {
     let cluster = Cluster::new(LONG).await;
     let mut tasks = Vec::new();
     for name in ["a", "b", "c", "d", "e", "f"] {
@@ -203,30 +214,36 @@ async fn transactions_that_lock_in_one_order_have_no_victim_however_long_they_wa
                     .await;
                 guards.push(guard?);
             }
-            // Its work: the last of them waits for seconds, and looks.
+            // Simulate work, so that the last transaction waits for seconds and sends deadlock
+            // probes.
             tokio::time::sleep(Duration::from_millis(400)).await;
             Ok::<_, AcquireError>(())
         }));
     }
     for task in tasks {
-        let outcome = within("all are served", task).await.expect("no panic");
-        outcome.expect("nobody is in a circle");
+        let outcome = within("all requests are granted", task)
+            .await
+            .expect("no panic");
+        outcome.expect("there is no deadlock");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_circle_is_found_over_nodes_in_the_middle_of_a_tree() {
+async fn deadlock_is_detected_across_relays() {
     let cluster = Cluster::new(LONG).await;
     let relay = Node::builder()
         .name("relay")
         .listen("127.0.0.1:0")
         .creditor(&*cluster.endpoint);
     let relay = relay.start().await.expect("started");
-    until("it has a session with its creditor", || {
+    until("the relay is connected to its creditor", || {
         relay.is_connected()
     })
     .await;
-    let below = relay.local_addr().expect("it listens").to_string();
+    let below = relay
+        .local_addr()
+        .expect("the relay is listening")
+        .to_string();
     let (a, b) = (connect(&below, "a").await, connect(&below, "b").await);
     let c = cluster.client("c").await;
     assert_one_victim(&a, &c, ["x", "y"]).await;
@@ -235,15 +252,18 @@ async fn a_circle_is_found_over_nodes_in_the_middle_of_a_tree() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn owners_of_the_classic_interface_that_name_transactions_are_told_of_a_deadlock() {
+async fn classic_api_reports_deadlock_between_transactions() {
     let cluster = Cluster::new(LONG).await;
     let client = cluster.client("host").await;
     let manager = Manager::new(client.domain().clone(), |task| drop(tokio::spawn(task)));
-    let space = manager.join("vg0", Join::New).await.expect("it is free");
+    let space = manager
+        .join("vg0", Join::New)
+        .await
+        .expect("the lockspace is free");
     let (one, other) = (space.session(1), space.session(2));
     let lock = async |session: &Session, name: &str, transaction: u64| {
         let call = Call::lock(name, Mode::Ex).transaction(transaction);
-        let id = session.lock(call).expect("a call");
+        let id = session.lock(call).expect("a valid call");
         session.outcome(id).await.status
     };
     assert_eq!(lock(&one, "x", 7).await, Status::Granted);
@@ -251,7 +271,7 @@ async fn owners_of_the_classic_interface_that_name_transactions_are_told_of_a_de
     let waits = async {
         tokio::join!(lock(&one, "y", 7), async {
             let status = lock(&other, "x", 8).await;
-            // A program lets go of everything then.
+            // A real program would now release all of its locks.
             other.purge(2);
             status
         })

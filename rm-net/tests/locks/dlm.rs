@@ -1,15 +1,15 @@
-//! Locks of six modes between clients of one server, over loopback.
+//! Tests of six-mode locks between clients of one server, over loopback.
 
 use std::time::Duration;
 
 use rm_net::dlm::Mode;
 use rm_test_support::net::{Cluster, connect, within};
 
-/// Longer than any test waits.
+/// A lease that outlasts every test.
 const LEASE: Duration = Duration::from_secs(60);
 
 #[tokio::test]
-async fn two_clients_hold_at_once_where_the_classic_table_says_so() {
+async fn concurrent_holds_follow_the_classic_compatibility_table() {
     let cluster = Cluster::new(LEASE).await;
     let one = connect(&cluster.endpoint, "one").await;
     let other = connect(&cluster.endpoint, "other").await;
@@ -17,8 +17,8 @@ async fn two_clients_hold_at_once_where_the_classic_table_says_so() {
         for second in Mode::ALL {
             let name = format!("{first}/{second}");
             let (held, asked) = (one.dlm_lock(&name), other.dlm_lock(&name));
-            let guard = held.lock(first).await.expect("nobody else is there");
-            let beside = within("it is decided", asked.try_lock(second)).await;
+            let guard = held.lock(first).await.expect("the lock is free");
+            let beside = within("the attempt completes", asked.try_lock(second)).await;
             let is_there = beside.is_ok();
             assert_eq!(is_there, first.is_compatible_with(second), "{name}");
             drop(guard);
@@ -27,65 +27,86 @@ async fn two_clients_hold_at_once_where_the_classic_table_says_so() {
 }
 
 #[tokio::test]
-async fn a_value_that_one_client_writes_in_pw_is_read_by_the_other_in_any_mode() {
+async fn value_written_in_pw_is_readable_by_another_client() {
     let cluster = Cluster::new(LEASE).await;
     let one = connect(&cluster.endpoint, "one").await;
     let other = connect(&cluster.endpoint, "other").await;
     let (writes, reads) = (one.dlm_lock("vg0"), other.dlm_lock("vg0"));
-    let reader = reads.lock(Mode::Cr).await.expect("it is free");
+    let reader = reads.lock(Mode::Cr).await.expect("the lock is free");
     for number in 0..20_u8 {
-        let writer = writes.lock(Mode::Pw).await.expect("CR is not in the way");
-        writer.set_value([number]).expect("PW writes");
-        let look = within("it waits for no writer", reader.read_value()).await;
-        let value = look.expect("it is read").expect("it was written");
+        let writer = writes
+            .lock(Mode::Pw)
+            .await
+            .expect("PW is compatible with CR");
+        writer.set_value([number]).expect("PW may write the value");
+        let look = within("the read does not wait for the writer", reader.read_value()).await;
+        let value = look
+            .expect("the read succeeds")
+            .expect("a value was written");
         assert_eq!((&*value.bytes, value.is_doubtful()), (&[number][..], false));
         drop(writer);
-        let look = within("it is read", reader.read_value()).await;
-        let value = look.expect("nobody writes").expect("it was written");
+        let look = within("the read completes", reader.read_value()).await;
+        let value = look
+            .expect("there is no writer")
+            .expect("a value was written");
         assert_eq!((&*value.bytes, value.is_doubtful()), (&[number][..], false));
     }
 }
 
 #[tokio::test]
-async fn a_conversion_waits_for_another_client_and_goes_before_a_new_request() {
+async fn conversion_waits_for_another_client_and_precedes_a_new_request() {
     let cluster = Cluster::new(LEASE).await;
     let one = connect(&cluster.endpoint, "one").await;
     let other = connect(&cluster.endpoint, "other").await;
     let (here, there) = (one.dlm_lock("lv0"), other.dlm_lock("lv0"));
-    let mut guard = here.lock(Mode::Pr).await.expect("it is free");
-    let reader = there.lock(Mode::Pr).await.expect("PR goes with PR");
+    let mut guard = here.lock(Mode::Pr).await.expect("the lock is free");
+    let reader = there
+        .lock(Mode::Pr)
+        .await
+        .expect("PR is compatible with PR");
     let mut late = Box::pin(there.lock_owned(Mode::Ex).timeout(Duration::from_secs(60)));
     let converted = async {
         tokio::select! {
             done = guard.convert(Mode::Pw) => done,
-            _ = &mut late => panic!("the conversion is older than it"),
+            _ = &mut late => panic!("the new request overtook the older conversion"),
         }
     };
     let release = async {
-        let who = reader.wanted().await.expect("it is valid");
+        let who = reader.wanted().await.expect("the guard is valid");
         assert!(["PW", "EX"].contains(&&*who.mode), "{who}");
         drop(reader);
     };
-    let (done, ()) = within("it converts", async { tokio::join!(converted, release) }).await;
-    done.expect("the reader is gone");
+    let (done, ()) = within("the conversion completes", async {
+        tokio::join!(converted, release)
+    })
+    .await;
+    done.expect("the reader has released the lock");
     assert_eq!(guard.mode(), Mode::Pw);
     drop(guard);
-    let late = within("the late one has its turn", late).await;
+    let late = within("the late request is granted", late).await;
     assert_eq!(late.expect("granted").mode(), Mode::Ex);
 }
 
 #[tokio::test]
-async fn of_two_values_that_one_holder_writes_the_last_is_read_whoever_came_in_between() {
+async fn last_written_value_wins_despite_an_intervening_reader() {
     let cluster = Cluster::new(LEASE).await;
     let one = connect(&cluster.endpoint, "one").await;
     let other = connect(&cluster.endpoint, "other").await;
     let (writes, reads) = (one.dlm_lock("vg0"), other.dlm_lock("vg0"));
-    let writer = writes.lock(Mode::Pw).await.expect("it is free");
-    writer.set_value("one").expect("PW writes");
-    drop(reads.lock(Mode::Cr).await.expect("CR goes with PW"));
-    writer.set_value("two").expect("PW writes");
+    let writer = writes.lock(Mode::Pw).await.expect("the lock is free");
+    writer.set_value("one").expect("PW may write the value");
+    drop(
+        reads
+            .lock(Mode::Cr)
+            .await
+            .expect("CR is compatible with PW"),
+    );
+    writer.set_value("two").expect("PW may write the value");
     drop(writer);
-    let reader = reads.lock(Mode::Pr).await.expect("nobody writes");
-    let value = reader.value().expect("it holds").expect("it was written");
+    let reader = reads.lock(Mode::Pr).await.expect("there is no writer");
+    let value = reader
+        .value()
+        .expect("the lock is held")
+        .expect("a value was written");
     assert_eq!(&*value.bytes, b"two");
 }

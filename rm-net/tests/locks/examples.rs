@@ -1,13 +1,14 @@
-//! Tests of the examples of embedding: each is run as a user runs it, shows what it says, and ends by itself.
+//! Tests of the embedding examples. Each example is run as a user would run it, and must print the
+//! expected output and exit.
 
 use std::process::Command;
 
 use rm_test_support::built;
 
-/// Runs an example. Returns what it printed.
+/// Runs an example and returns its standard output.
 fn shown_by(name: &str) -> String {
     let output = Command::new(built::example("rm-net", name)).output();
-    let output = output.expect("it runs");
+    let output = output.expect("the example runs");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{name}: {errors}\n{said}");
@@ -15,7 +16,7 @@ fn shown_by(name: &str) -> String {
 }
 
 #[test]
-fn of_several_candidates_one_leads_whatever_becomes_of_the_leader() {
+fn leader_election_survives_leader_failures() {
     let said = shown_by("leader_election");
     assert!(said.contains("their terms rose"), "{said}");
 }
@@ -26,13 +27,13 @@ fn transfers_that_lock_in_any_order_lose_no_money() {
     assert!(said.contains("in any order: "), "{said}");
     assert!(
         said.contains("0 denied"),
-        "who locks in order is never denied: {said}"
+        "ordered locking must never be denied: {said}"
     );
     assert!(said.contains("the money is all there"), "{said}");
 }
 
 #[test]
-fn instances_keep_a_limit_on_their_calls_together() {
+fn instances_share_one_rate_limit() {
     let said = shown_by("rate_limit");
     assert!(said.contains("120 calls of three instances"), "{said}");
 }

@@ -1,4 +1,5 @@
-//! A client and a server that do not go by the same resource types: whoever asks is told, and nothing else is disturbed.
+//! Tests of a client and a server whose resource types differ. The request fails with an
+//! explanation, and nothing else is affected.
 
 use core::time::Duration;
 use rm_test_support::net::Cluster;
@@ -13,7 +14,8 @@ use crate::seats::{Seats, Train};
 
 const LEASE: Duration = Duration::from_secs(10);
 
-/// Returns why a client whose trains have two seats gets none of a server, while it holds a lock.
+/// Returns the error that a client with two-seat trains gets from the server. Checks that a lock
+/// that the client holds is unaffected.
 async fn refused_by(server: impl FnOnce(NodeBuilder) -> NodeBuilder) -> String {
     let cluster = Cluster::with(LEASE, server).await;
     let builder = Client::builder().endpoint(&cluster.endpoint);
@@ -26,7 +28,7 @@ async fn refused_by(server: impl FnOnce(NodeBuilder) -> NodeBuilder) -> String {
     let refused = Acquire::new(&*train, Ask::new(Seats(0b01))).await;
     let why = match refused {
         Err(why @ AcquireError::Mismatch { .. }) => why.to_string(),
-        other => panic!("no mismatch, but {other:?}"),
+        other => panic!("expected a mismatch, got {other:?}"),
     };
     assert!(writer.is_valid() && client.is_connected());
     drop(writer);
@@ -35,16 +37,16 @@ async fn refused_by(server: impl FnOnce(NodeBuilder) -> NodeBuilder) -> String {
 }
 
 #[tokio::test]
-async fn a_client_that_takes_the_capital_for_less_is_told_both() {
+async fn capital_mismatch_error_shows_both_values() {
     let why = refused_by(|builder| builder.register(Train { seats: 4 })).await;
     assert!(
-        why.contains("IC 104, type train, is Seats(15) there and Seats(3) here"),
+        why.contains("IC 104 (type train) is Seats(15) on the server but Seats(3) on this node"),
         "{why}"
     );
 }
 
 #[tokio::test]
-async fn a_client_of_a_server_that_does_not_know_the_type_is_told_its_name() {
+async fn unknown_type_error_names_the_type() {
     let why = refused_by(|builder| builder).await;
     assert!(
         why.contains("does not know the type train (number 5000)"),
@@ -52,7 +54,7 @@ async fn a_client_of_a_server_that_does_not_know_the_type_is_told_its_name() {
     );
 }
 
-/// Pools, of which those called `small` have a capital of their own.
+/// A pool type in which the pool named `small` has a different capital from the rest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Pools {
     small: u64,
@@ -72,7 +74,8 @@ impl ResourceType for Pools {
     }
 }
 
-/// Returns what a client gets of the small pool and of another one, if it takes the small one for `here` and the server for `there`.
+/// Requests the small pool and another pool, and returns both results. The small pool's capital is
+/// `here` on the client and `there` on the server.
 async fn asked(here: u64, there: u64) -> [Result<(), String>; 2] {
     let cluster = Cluster::with(LEASE, |server| server.register(Pools { small: there })).await;
     let builder = Client::builder().endpoint(&cluster.endpoint);
@@ -90,28 +93,28 @@ async fn asked(here: u64, there: u64) -> [Result<(), String>; 2] {
 }
 
 #[tokio::test]
-async fn a_capital_that_differs_for_one_name_is_told_there_and_other_names_are_served() {
+async fn capital_mismatch_for_one_name_does_not_affect_other_names() {
     let [small, large] = asked(4, 2).await;
-    let why = small.expect_err("they differ");
+    let why = small.expect_err("the capitals differ");
     assert!(
-        why.contains("small, type pool, is 2 there and 4 here"),
+        why.contains("small (type pool) is 2 on the server but 4 on this node"),
         "{why}"
     );
     assert_eq!(large, Ok(()));
 }
 
 #[tokio::test]
-async fn a_client_that_takes_one_name_for_a_usual_one_is_told_too() {
+async fn mismatch_is_detected_when_client_assumes_the_default_capital() {
     let [small, large] = asked(USUAL, 2).await;
-    let why = small.expect_err("they differ");
+    let why = small.expect_err("the capitals differ");
     assert!(
-        why.contains("small, type pool, is 2 there and 8 here"),
+        why.contains("small (type pool) is 2 on the server but 8 on this node"),
         "{why}"
     );
     assert_eq!(large, Ok(()));
 }
 
 #[tokio::test]
-async fn names_with_a_capital_of_their_own_are_served_where_both_agree() {
+async fn per_name_capital_works_when_both_sides_agree() {
     assert_eq!(asked(2, 2).await, [Ok(()), Ok(())]);
 }

@@ -1,5 +1,5 @@
-//! Tests of the other types over real sockets: semaphores, range locks, identifiers, sequences and counters, shared by clients that may be
-//! lost, and by a server that may start anew.
+//! Tests of the other resource types over real sockets: semaphores, byte-range locks, ID ranges,
+//! sequences and counters. Clients may be lost, and the server may restart.
 
 use std::collections::BTreeSet;
 use std::future::IntoFuture as _;
@@ -16,13 +16,13 @@ use rm_test_support::proxy::{Cable, Proxy};
 use rm_types::AcquireError;
 use rustix::process::Signal;
 
-/// Longer than any test waits: nothing here may have to wait for it.
+/// A duration that outlasts every test. No test may depend on its expiry.
 const LONG: Duration = Duration::from_secs(60);
-/// For those who wait for its end.
+/// A lease for tests that wait for it to expire.
 const SHORT: Duration = Duration::from_secs(2);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_together_never_have_more_units_than_a_semaphore_has() {
+async fn clients_never_exceed_the_units_of_a_semaphore() {
     const UNITS: u64 = 5;
     let cluster = Cluster::new(LONG).await;
     let in_use = Arc::new(AtomicU64::new(0));
@@ -39,7 +39,10 @@ async fn clients_together_never_have_more_units_than_a_semaphore_has() {
                     tokio::task::yield_now().await;
                     in_use.fetch_sub(units, Ordering::SeqCst);
                     drop(permit);
-                    assert!(before + units <= UNITS, "{before} and {units} more");
+                    assert!(
+                        before + units <= UNITS,
+                        "{before} in use, and {units} more granted"
+                    );
                 }
             }));
         }
@@ -53,7 +56,7 @@ async fn clients_together_never_have_more_units_than_a_semaphore_has() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_one_client_consumes_of_a_quota_the_other_gets_when_it_is_refilled() {
+async fn refilled_quota_becomes_available_to_another_client() {
     let cluster = Cluster::new(LONG).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let (quota_a, quota_b) = (a.semaphore("bytes", 10), b.semaphore("bytes", 10));
@@ -64,26 +67,33 @@ async fn what_one_client_consumes_of_a_quota_the_other_gets_when_it_is_refilled(
         Err(AcquireError::Busy { .. })
     ));
     quota_b.consume(3).await.expect("the rest");
-    assert!(quota_b.refill(4).is_err(), "others' units are not its own");
+    assert!(
+        quota_b.refill(4).is_err(),
+        "a client cannot refill units that others consumed"
+    );
 
-    quota_a.refill(4).expect("it has consumed as much");
-    let refilled = within("b gets what is refilled", quota_b.consume(4).into_future()).await;
+    quota_a.refill(4).expect("a has consumed that many units");
+    let refilled = within(
+        "b gets the refilled units",
+        quota_b.consume(4).into_future(),
+    )
+    .await;
     refilled.expect("granted");
     assert_eq!((quota_a.consumed(), quota_b.consumed()), (3, 7));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_semaphore_of_another_number_is_another_semaphore() {
+async fn semaphores_with_different_unit_counts_are_independent() {
     let cluster = Cluster::new(LONG).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let (four, five) = (a.semaphore("slots", 4), b.semaphore("slots", 5));
     let all = four.acquire(4).await.expect("granted");
-    let others = five.try_acquire(5).await.expect("nobody is in the way");
+    let others = five.try_acquire(5).await.expect("there is no conflict");
     assert_eq!((all.units(), others.units()), (4, 5));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn units_held_and_consumed_by_a_client_that_is_lost_come_back() {
+async fn units_held_or_consumed_by_a_lost_client_are_reclaimed() {
     let cluster = Cluster::new(SHORT).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (a, b) = (
@@ -99,27 +109,32 @@ async fn units_held_and_consumed_by_a_client_that_is_lost_come_back() {
         slots_b.acquire(4).into_future(),
     );
     let all = all.await.expect("granted");
-    assert!(!permit.is_valid(), "two have it");
+    assert!(!permit.is_valid(), "two clients hold the same units");
     assert_eq!(slots_a.consumed(), 0);
-    assert!(slots_a.refill(3).is_err(), "they came back by themselves");
+    assert!(
+        slots_a.refill(3).is_err(),
+        "the units were already reclaimed"
+    );
     assert!(all.fence() > permit.fence());
     assert_no_panics();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writers_of_disjoint_ranges_do_not_wait_for_each_other_and_those_of_shared_bytes_do() {
+async fn only_writers_of_overlapping_ranges_block_each_other() {
     let cluster = Cluster::new(LONG).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let (file_a, file_b) = (a.byte_range("file"), b.byte_range("file"));
     let mut first = file_a.write(0..100).await.expect("granted");
-    let second = file_b.write(100..200).await.expect("nobody is in the way");
+    let second = file_b.write(100..200).await.expect("there is no conflict");
     assert!(matches!(
         file_b.try_read(99..101).await,
         Err(AcquireError::Busy { .. })
     ));
 
-    // Both read what one has written.
-    first.downgrade(50..100).expect("its own");
+    // After the downgrade, both clients can read the range.
+    first
+        .downgrade(50..100)
+        .expect("the guard covers the range");
     let shared = file_b.try_read(50..100).await.expect("readers share");
     assert!(matches!(
         file_b.try_read(49..60).await,
@@ -131,16 +146,16 @@ async fn writers_of_disjoint_ranges_do_not_wait_for_each_other_and_those_of_shar
     cluster
         .until("b waits", |server| server.totals().waiting == 1)
         .await;
-    let let_go = first.split_at(50).expect("in the middle");
+    let let_go = first.split_at(50).expect("the offset is inside the range");
     drop(let_go);
-    let granted = within("b gets what a let go", waits).await;
+    let granted = within("b gets the range that a released", waits).await;
     let granted = granted.expect("no panic").expect("granted");
     assert_eq!(granted.range(), 90..=109);
     assert!(first.is_valid());
     assert_eq!(first.range(), 0..=49);
 }
 
-/// All identifiers that anybody got; a repeat fails the test.
+/// All IDs that have been allocated. A duplicate fails the test.
 #[derive(Default)]
 struct Seen(BTreeSet<u64>);
 
@@ -157,16 +172,19 @@ impl Seen {
     }
 }
 
-/// A server of this process, on this directory.
+/// Starts an in-process server on the data directory `dir`.
 async fn start(dir: &Path) -> (Node, String) {
     let server = Node::builder().listen("127.0.0.1:0").data_dir(dir);
     let server = server.lease(SHORT).start().await.expect("started");
-    let endpoint = server.local_addr().expect("it listens").to_string();
+    let endpoint = server
+        .local_addr()
+        .expect("the server is listening")
+        .to_string();
     (server, endpoint)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn identifiers_of_all_clients_are_different_over_restarts_of_the_server() {
+async fn ids_are_unique_across_clients_and_server_restarts() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut seen = Seen::default();
     for _ in 0..3 {
@@ -186,7 +204,7 @@ async fn identifiers_of_all_clients_are_different_over_restarts_of_the_server() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_is_cut_off_hands_out_its_stock_and_nobody_else_gets_any_of_it() {
+async fn disconnected_client_allocates_cached_ids_without_duplicates() {
     let cluster = Cluster::new(SHORT).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (a, b) = (
@@ -194,25 +212,25 @@ async fn a_client_that_is_cut_off_hands_out_its_stock_and_nobody_else_gets_any_o
         cluster.client("b").await,
     );
     let mut seen = Seen::default();
-    // The client that asks first and alone gets some beyond what it asked.
+    // The first client gets more IDs than it requested, because there is no contention.
     seen.take(&a, 3).await;
     let range = a.id_range("orders");
     let stock = range.in_stock();
-    assert!(stock > 0, "nothing in stock");
+    assert!(stock > 0, "no IDs are cached");
     proxy.set(Cable::Held);
     while let Some(ids) = range.try_take_cached(1) {
         seen.add(ids.iter());
         seen.take(&b, 2).await;
     }
-    // Its lease is over at the server, its session gone; what it had is not lent again.
+    // The client's lease and session expire at the server, but its IDs are never lent again.
     cluster
-        .until("a is lost", |server| server.status().sessions == 1)
+        .until("a's session ends", |server| server.status().sessions == 1)
         .await;
     for _ in 0..100 {
         seen.take(&b, 7).await;
     }
     proxy.set(Cable::Good);
-    until("a is back", || a.is_connected()).await;
+    until("a reconnects", || a.is_connected()).await;
     for _ in 0..10 {
         seen.take(&a, 7).await;
         seen.take(&b, 7).await;
@@ -221,7 +239,7 @@ async fn a_client_that_is_cut_off_hands_out_its_stock_and_nobody_else_gets_any_o
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn numbers_in_sequence_rise_over_clients_and_over_servers_that_stop_or_are_killed() {
+async fn sequence_increases_across_clients_and_server_stops_and_crashes() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut last = 0;
     for life in 0..4 {
@@ -232,10 +250,13 @@ async fn numbers_in_sequence_rise_over_clients_and_over_servers_that_stop_or_are
             let client = if turn % 3 == 0 { &a } else { &b };
             let next = client.sequence("log");
             let next = within("the next number", next.next()).await.expect("given");
-            assert!(next > last, "life {life}, turn {turn}: {next} after {last}");
+            assert!(
+                next > last,
+                "incarnation {life}, turn {turn}: {next} after {last}"
+            );
             last = next;
         }
-        // Half of them while clients are connected, and may trust something.
+        // Half of the kills happen while clients are connected and may hold valid leases.
         if life % 2 == 0 {
             a.close().await;
             b.close().await;
@@ -246,7 +267,7 @@ async fn numbers_in_sequence_rise_over_clients_and_over_servers_that_stop_or_are
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_that_count_at_once_get_each_number_once() {
+async fn concurrent_counter_increments_return_unique_values() {
     let cluster = Cluster::new(LONG).await;
     let mut all = Vec::new();
     for name in ["a", "b", "c"] {
@@ -255,21 +276,25 @@ async fn clients_that_count_at_once_get_each_number_once() {
             let counter = client.counter("commits");
             let mut seen = Vec::new();
             for _ in 0..50 {
-                seen.push(counter.add(1).await.expect("nobody is lost"));
+                seen.push(counter.add(1).await.expect("no client is lost"));
             }
             seen
         }));
     }
     let mut seen = Vec::new();
     for one in all {
-        seen.extend(within("all count", one).await.expect("no panic"));
+        seen.extend(
+            within("all increments finish", one)
+                .await
+                .expect("no panic"),
+        );
     }
     seen.sort_unstable();
     assert!(seen.into_iter().eq(1..=150));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_counter_is_in_doubt_when_who_counted_last_is_lost() {
+async fn counter_is_in_doubt_when_its_last_writer_is_lost() {
     let cluster = Cluster::new(SHORT).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (a, b) = (
@@ -281,11 +306,15 @@ async fn a_counter_is_in_doubt_when_who_counted_last_is_lost() {
     assert_eq!(counter_b.add(1).await.expect("granted"), 2);
     assert_eq!(counter_a.add(1).await.expect("granted"), 3);
     proxy.set(Cable::Held);
-    let doubt = within("b has the pen after the lease", counter_b.add(1)).await;
+    let doubt = within(
+        "b gets the counter after the lease expires",
+        counter_b.add(1),
+    )
+    .await;
     assert!(
         matches!(doubt, Err(CounterError::Doubtful { last: Some(2) })),
         "{doubt:?}"
     );
     assert_eq!(counter_b.at_least(100).await.expect("granted"), 100);
-    assert_eq!(counter_b.add(1).await.expect("in no doubt"), 101);
+    assert_eq!(counter_b.add(1).await.expect("not in doubt"), 101);
 }

@@ -1,4 +1,5 @@
-//! Tests of how a client packs its requests: those that follow a batch of grants leave together, and others at once.
+//! Tests of request batching in the client. Requests that follow a batch of grants share a packet,
+//! and other requests are sent immediately.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use tokio::task::JoinSet;
 
 const LEASE: Duration = Duration::from_secs(60);
 
-/// A client on the thread of the test, so that tasks take turns in a known order; and its server, by hand.
+/// Returns a client that runs on the test's thread, so that tasks are scheduled in a known order,
+/// and the raw connection on which the test acts as its server.
 async fn connected() -> (Client, Raw) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let endpoint = listener.local_addr().expect("bound").to_string();
@@ -33,7 +35,7 @@ async fn connected() -> (Client, Raw) {
     (client.expect("connected"), raw)
 }
 
-/// The items of the next packet that has any.
+/// Returns the items of the next non-empty packet.
 async fn next_items(raw: &mut Raw) -> Vec<Item> {
     let items = raw.hear_until("items", |body| match body {
         Body::Data { items, .. } if !items.is_empty() => Some(items),
@@ -42,13 +44,14 @@ async fn next_items(raw: &mut Raw) -> Vec<Item> {
     items.await
 }
 
-/// The packet that grants the next wants, and acknowledges them. `answered` were granted before.
+/// Builds the packet that grants and acknowledges the next `count` wants. `answered` is the number
+/// of wants that were granted before.
 async fn grants(raw: &mut Raw, answered: usize, count: usize) -> Body {
     let mut items = Vec::new();
     while items.len() < count {
         for asked in next_items(raw).await {
             let Message::Want(want) = &asked.message else {
-                panic!("no want: {asked:?}");
+                panic!("expected a want: {asked:?}");
             };
             items.push(item(asked.key.as_bytes(), grant(want, all(), 2, 1 << 30)));
         }
@@ -57,8 +60,8 @@ async fn grants(raw: &mut Raw, answered: usize, count: usize) -> Body {
     Body::Data { ack, first, items }
 }
 
-/// Returns how many requests share the first packet, of two that are made right after packets of so many grants. `then`
-/// comes together with each of these.
+/// Sends grant packets with the sizes in `packets`, each followed by `then`, and immediately makes
+/// two requests. Returns how many of the two are in the client's first packet.
 async fn first_packet_after(packets: &[usize], then: Option<Body>) -> usize {
     let (client, mut raw) = connected().await;
     let mut answered = 0;
@@ -91,12 +94,12 @@ async fn requests_after_a_batch_of_grants_share_a_packet() {
 }
 
 #[tokio::test]
-async fn a_request_after_a_lone_grant_leaves_at_once() {
+async fn request_after_a_single_grant_is_sent_immediately() {
     assert_eq!(first_packet_after(&[32, 1], None).await, 1);
 }
 
 #[tokio::test]
-async fn a_request_after_the_answer_to_a_renewal_leaves_at_once() {
+async fn request_after_a_renewal_ack_is_sent_immediately() {
     let (sent, length) = (0, LEASE);
     let answer = Body::RenewAck { sent, length };
     assert_eq!(first_packet_after(&[32], Some(answer)).await, 1);

@@ -1,4 +1,4 @@
-//! Tests of operators' questions and orders, over real sockets and in one process.
+//! Tests of operator queries and commands, over real sockets within one process.
 
 use std::future::IntoFuture as _;
 use std::time::{Duration, Instant};
@@ -32,7 +32,10 @@ async fn server_with_lease(lease: Duration) -> Server {
         .lease(lease);
     let node = builder.data_dir(dir.path()).start().await;
     let node = node.expect("started");
-    let endpoint = node.local_addr().expect("it listens").to_string();
+    let endpoint = node
+        .local_addr()
+        .expect("the server is listening")
+        .to_string();
     Server {
         node,
         endpoint,
@@ -80,11 +83,11 @@ fn release(name: &str, force: Force) -> Action {
 async fn within<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(PATIENCE, future)
         .await
-        .expect("in time")
+        .expect("no timeout")
 }
 
 #[tokio::test]
-async fn a_guard_that_was_released_by_force_says_so_and_who_did_it_and_why() {
+async fn force_released_guard_reports_operator_and_reason() {
     let server = server().await;
     let client = server.client().await;
     let lock = client.rw_lock("x");
@@ -105,7 +108,7 @@ async fn a_guard_that_was_released_by_force_says_so_and_who_did_it_and_why() {
 }
 
 #[tokio::test]
-async fn who_waited_first_is_next_after_a_release() {
+async fn oldest_waiter_is_granted_after_a_forced_release() {
     let server = server().await;
     let (one, two, three) = (
         server.client().await,
@@ -127,7 +130,7 @@ async fn who_waited_first_is_next_after_a_release() {
 }
 
 #[tokio::test]
-async fn guards_of_the_servers_own_process_are_told_of_and_not_taken_away() {
+async fn servers_own_guards_are_reported_but_not_revoked() {
     let server = server().await;
     let guard = server
         .node
@@ -149,7 +152,7 @@ async fn guards_of_the_servers_own_process_are_told_of_and_not_taken_away() {
 }
 
 #[tokio::test]
-async fn an_order_without_a_reason_is_refused_and_changes_nothing() {
+async fn command_without_a_reason_is_refused_and_changes_nothing() {
     let server = server().await;
     let client = server.client().await;
     let guard = client.rw_lock("x").write_owned().await.expect("granted");
@@ -164,13 +167,13 @@ async fn an_order_without_a_reason_is_refused_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn an_order_of_a_later_version_is_not_understood() {
+async fn command_from_a_newer_version_is_reported_as_unknown() {
     let server = server().await;
     assert_eq!(server.order(Action::Unknown, "r").await, Outcome::Unknown);
 }
 
 #[tokio::test]
-async fn a_drain_is_heard_by_who_runs_the_node_and_shown_in_its_standing() {
+async fn drain_command_notifies_the_application_and_changes_node_state() {
     let server = server().await;
     let node = server.node.clone();
     let heard = tokio::spawn(async move { node.drain_ordered().await });
@@ -192,7 +195,7 @@ async fn a_drain_is_heard_by_who_runs_the_node_and_shown_in_its_standing() {
 }
 
 #[tokio::test]
-async fn health_tells_of_the_clock_the_files_and_the_data_directory() {
+async fn health_reports_clock_file_limit_and_data_directory() {
     let server = server().await;
     let answer = server.operator().await.ask(Query::Health).await;
     let Ok(Answer::Health(health)) = answer else {
@@ -200,33 +203,33 @@ async fn health_tells_of_the_clock_the_files_and_the_data_directory() {
     };
     assert!(health.clock_nanos > 0 && health.wall_nanos > 0 && !health.clock.is_empty());
     assert!(health.files_max > 0);
-    let data_dir = health.data_dir.expect("it has one");
+    let data_dir = health.data_dir.expect("the server has a data directory");
     assert_eq!(data_dir.path, server.dir.path().display().to_string());
     assert_eq!(data_dir.error, "");
     assert!(data_dir.free_bytes > 0);
 }
 
 #[tokio::test]
-async fn whoever_calls_itself_an_operator_is_lent_nothing() {
+async fn client_with_an_operator_name_is_granted_nothing() {
     let server = server().await;
     let client = Client::builder()
         .name("operator@x")
         .endpoint(&server.endpoint);
-    let client = client.connect().await.expect("it may ask");
+    let client = client.connect().await.expect("an operator may connect");
     let lock = client.rw_lock("x");
     let refused = within(lock.write().into_future()).await;
     assert_eq!(refused.err(), Some(AcquireError::Refused));
 }
 
 #[tokio::test]
-async fn an_operator_that_is_dropped_leaves_no_session_behind() {
+async fn dropped_operator_leaves_no_session_behind() {
     let server = server_with_lease(Duration::from_secs(60)).await;
     drop(server.operator().await);
     let mut operator = server.operator().await;
     let alone = async {
         loop {
             let Ok(Answer::Status(status)) = operator.ask(Query::Status).await else {
-                panic!("it answers");
+                panic!("expected a status");
             };
             if status.sessions == 1 {
                 return;
@@ -237,7 +240,7 @@ async fn an_operator_that_is_dropped_leaves_no_session_behind() {
 }
 
 #[tokio::test]
-async fn an_operator_who_asks_for_longer_than_a_lease_keeps_its_session() {
+async fn active_operator_keeps_its_session_beyond_one_lease() {
     let server = server_with_lease(Duration::from_secs(1)).await;
     let mut operator = server.operator().await;
     let began = Instant::now();

@@ -27,7 +27,10 @@ async fn cluster(lease: Duration) -> Cluster {
         .start()
         .await
         .expect("started");
-    let endpoint = server.local_addr().expect("it listens").to_string();
+    let endpoint = server
+        .local_addr()
+        .expect("the server is listening")
+        .to_string();
     Cluster {
         server,
         endpoint,
@@ -41,7 +44,7 @@ impl Cluster {
         client.connect().await.expect("connected")
     }
 
-    /// Waits, on its condition, for what must come to be.
+    /// Waits until `condition` holds for the server, and panics on timeout.
     async fn until(&self, what: &str, condition: impl Fn(&Node) -> bool) {
         let wait = async {
             while !condition(&self.server) {
@@ -50,14 +53,14 @@ impl Cluster {
         };
         tokio::time::timeout(PATIENCE, wait)
             .await
-            .unwrap_or_else(|_| panic!("never: {what}"));
+            .unwrap_or_else(|_| panic!("timed out waiting until {what}"));
     }
 }
 
 const LEASE: Duration = Duration::from_secs(15);
 
 #[tokio::test]
-async fn a_lock_taken_again_costs_no_message() {
+async fn reacquiring_a_lock_sends_no_message() {
     let cluster = cluster(LEASE).await;
     let client = cluster.client("a").await;
     let lock = client.rw_lock("x");
@@ -70,7 +73,7 @@ async fn a_lock_taken_again_costs_no_message() {
 }
 
 #[tokio::test]
-async fn hundreds_of_requests_at_once_are_all_granted() {
+async fn hundreds_of_concurrent_requests_are_all_granted() {
     let cluster = cluster(LEASE).await;
     let client = cluster.client("a").await;
     let asking: Vec<_> = (0..500)
@@ -90,7 +93,7 @@ async fn hundreds_of_requests_at_once_are_all_granted() {
     };
     tokio::time::timeout(PATIENCE, all)
         .await
-        .expect("none is forgotten");
+        .expect("every request is granted");
 }
 
 #[tokio::test]
@@ -100,7 +103,7 @@ async fn a_writer_waits_for_a_reader_of_another_client() {
     let (reading, writing) = (a.rw_lock("x"), b.rw_lock("x"));
     let reader = reading.read().label("report").await.expect("granted");
     let Err(AcquireError::Busy { holders }) = writing.try_write().await else {
-        panic!("a reader was in the way");
+        panic!("the reader should block the writer");
     };
     assert_eq!(holders[0].to_string(), "held by a (read) \"report\"");
     let waiting = tokio::spawn(writing.write_owned().into_future());
@@ -114,7 +117,7 @@ async fn a_writer_waits_for_a_reader_of_another_client() {
 }
 
 #[tokio::test]
-async fn a_client_that_says_goodbye_gives_everything_back_at_once() {
+async fn closing_a_client_returns_all_credit_immediately() {
     let cluster = cluster(LEASE).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let lock = a.rw_lock("x");
@@ -127,7 +130,7 @@ async fn a_client_that_says_goodbye_gives_everything_back_at_once() {
 }
 
 #[tokio::test]
-async fn a_client_that_nobody_uses_says_goodbye() {
+async fn client_disconnects_when_its_last_handle_is_dropped() {
     let cluster = cluster(LEASE).await;
     let client = cluster.client("a").await;
     let lock = client.rw_lock("x");
@@ -136,12 +139,14 @@ async fn a_client_that_nobody_uses_says_goodbye() {
     assert_eq!(cluster.server.totals().loans, 1);
     drop(lock);
     cluster
-        .until("all is back", |server| server.totals().loans == 0)
+        .until("all loans are returned", |server| {
+            server.totals().loans == 0
+        })
         .await;
 }
 
 #[tokio::test]
-async fn a_request_that_gives_up_names_the_holder_of_another_process_before_others_who_wait() {
+async fn timeout_error_lists_remote_holder_before_other_waiters() {
     let cluster = cluster(LEASE).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let _held = a.rw_lock("x").write_owned().await.expect("free");
@@ -159,7 +164,7 @@ async fn a_request_that_gives_up_names_the_holder_of_another_process_before_othe
 }
 
 #[tokio::test]
-async fn a_request_that_gives_up_names_who_was_in_the_way_and_leaves_nothing_behind() {
+async fn timeout_error_names_the_blocker_and_withdraws_the_request() {
     let cluster = cluster(LEASE).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let (holding, lock) = (a.rw_lock("x"), b.rw_lock("x"));
@@ -172,7 +177,7 @@ async fn a_request_that_gives_up_names_who_was_in_the_way_and_leaves_nothing_beh
     );
     assert!(error.to_string().ends_with(": held by a"), "{error}");
     cluster
-        .until("nothing waits", |server| server.totals().waiting == 0)
+        .until("no request waits", |server| server.totals().waiting == 0)
         .await;
 }
 
@@ -191,7 +196,7 @@ async fn show_names_the_holder_at_the_other_client() {
         .await
         .expect("answered")
     else {
-        panic!("it is known");
+        panic!("the server should know the resource");
     };
     let holder = view
         .entries
@@ -235,7 +240,7 @@ async fn an_unreachable_server_is_named_with_advice() {
     let error = client
         .connect()
         .await
-        .expect_err("nobody is there")
+        .expect_err("no server is listening")
         .to_string();
     assert!(
         error.contains(&endpoint) && error.contains("is it running"),
@@ -250,7 +255,10 @@ async fn tokens_of_a_restarted_server_are_larger() {
     for _ in 0..3 {
         let server = Node::builder().listen("127.0.0.1:0").data_dir(dir.path());
         let server = server.start().await.expect("started");
-        let endpoint = server.local_addr().expect("it listens").to_string();
+        let endpoint = server
+            .local_addr()
+            .expect("the server is listening")
+            .to_string();
         let client = Client::connect(&endpoint).await.expect("connected");
         let fence = client.rw_lock("x").write().await.expect("free").fence();
         assert!(fence > last);
@@ -261,13 +269,13 @@ async fn tokens_of_a_restarted_server_are_larger() {
 }
 
 #[tokio::test]
-async fn a_node_that_stopped_holds_and_grants_nothing() {
+async fn stopped_node_holds_and_grants_nothing() {
     let cluster = cluster(LEASE).await;
     let (held, waiting) = (cluster.server.rw_lock("x"), cluster.server.rw_lock("x"));
     let guard = held.write().await.expect("free");
     let asked = tokio::spawn(waiting.write_owned().into_future());
     cluster
-        .until("it waits", |server| server.totals().waiting == 1)
+        .until("the request waits", |server| server.totals().waiting == 1)
         .await;
     assert!(cluster.server.stop().await.is_clean);
     assert!(!guard.is_valid());
@@ -280,14 +288,14 @@ async fn a_node_that_stopped_holds_and_grants_nothing() {
 }
 
 #[tokio::test]
-async fn requests_of_a_client_that_was_closed_end() {
+async fn pending_requests_fail_when_the_client_is_closed() {
     let cluster = cluster(LEASE).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let holding = a.rw_lock("x");
     let _guard = holding.write().await.expect("free");
     let asked = tokio::spawn(b.rw_lock("x").write_owned().into_future());
     cluster
-        .until("it waits", |server| server.totals().waiting == 1)
+        .until("the request waits", |server| server.totals().waiting == 1)
         .await;
     b.close().await;
     assert_eq!(
@@ -317,7 +325,7 @@ async fn several_tasks_may_wait_for_the_loss_of_one_guard() {
 }
 
 #[test]
-fn a_request_does_not_wait_for_a_runtime_that_is_gone() {
+fn request_fails_if_its_runtime_has_shut_down() {
     let runtime = || tokio::runtime::Runtime::new().expect("a runtime");
     let (home, other) = (runtime(), runtime());
     let cluster = home.block_on(cluster(LEASE));
@@ -335,9 +343,9 @@ fn a_request_does_not_wait_for_a_runtime_that_is_gone() {
     drop(home);
     for lock in &locks {
         let asked = async { tokio::time::timeout(PATIENCE, lock.write()).await };
-        let ended = other.block_on(asked).expect("it does not wait for ever");
+        let ended = other.block_on(asked).expect("the request does not hang");
         assert_eq!(
-            ended.expect_err("nobody serves it"),
+            ended.expect_err("the runtime has shut down"),
             AcquireError::ShuttingDown
         );
     }
@@ -355,7 +363,7 @@ async fn endpoints_of_different_clusters_are_refused() {
     }
     let endpoints = servers.iter().map(|(server, _)| server.local_addr());
     let endpoints: Vec<_> = endpoints
-        .map(|it| it.expect("it listens").to_string())
+        .map(|it| it.expect("the server is listening").to_string())
         .collect();
     let both = endpoints
         .iter()
@@ -365,7 +373,7 @@ async fn endpoints_of_different_clusters_are_refused() {
         error.to_string().contains("are different clusters"),
         "{error}"
     );
-    // Of one that does not answer nothing is known.
+    // An unreachable endpoint cannot be checked, so it is accepted.
     let builder = Client::builder()
         .endpoint(&endpoints[0])
         .endpoint("127.0.0.1:1");

@@ -1,5 +1,5 @@
-//! Tests of a graceful drain over real sockets: a client that leaves nothing for its lease to settle, and a server that calls
-//! everything home before it stops.
+//! Tests of graceful shutdown over real sockets. A client returns all credit without waiting for
+//! its lease, and a server recalls all credit before it stops.
 
 use std::time::Duration;
 
@@ -8,24 +8,29 @@ use rm_net::Node;
 use rm_rwlock::AcquireError;
 use rm_test_support::net::{Cluster, within};
 
-/// Nothing in these tests may wait for a lease: this one would outlast them.
+/// A lease that outlasts these tests, because none of them may wait for its expiry.
 const LONG: Duration = Duration::from_secs(600);
-/// More than any of this takes.
+/// A timeout that is long enough for any shutdown in these tests.
 const AMPLE: Duration = Duration::from_secs(20);
-/// Long enough to look, and too short for anything else.
+/// A timeout that is only long enough to collect the blockers.
 const BRIEF: Duration = Duration::from_millis(50);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_wound_up_has_returned_everything_to_the_server() {
+async fn graceful_client_shutdown_returns_all_credit() {
     let cluster = Cluster::new(LONG).await;
     let client = cluster.client("a").await;
     for name in ["x", "y", "z"] {
         drop(client.rw_lock(name).write().await.expect("free"));
     }
-    assert_eq!(cluster.server.totals().loans, 3, "it caches them");
-    let report = within("it is wound up", client.wind_up(AMPLE)).await;
+    assert_eq!(
+        cluster.server.totals().loans,
+        3,
+        "the client caches the locks"
+    );
+    let report = within("the shutdown completes", client.wind_up(AMPLE)).await;
     assert!(report.is_complete);
-    // At once: it is still connected, and its lease is good.
+    // The credit is returned immediately, although the client is still connected and its lease is
+    // valid.
     assert_eq!(cluster.server.totals().loans, 0);
     let refused = client.rw_lock("x").read().await.map(drop);
     assert_eq!(refused, Err(AcquireError::ShuttingDown));
@@ -35,32 +40,35 @@ async fn a_client_that_wound_up_has_returned_everything_to_the_server() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_winds_up_waits_for_its_own_holder() {
+async fn graceful_client_shutdown_waits_for_local_holder() {
     let cluster = Cluster::new(LONG).await;
     let client = cluster.client("a").await;
     let guard = client.rw_lock("x").write_owned().await.expect("free");
     let report = client.wind_up(BRIEF).await;
     assert!(!report.is_complete);
     let [holder] = &report.in_the_way[..] else {
-        panic!("one holder: {report:?}");
+        panic!("expected one holder: {report:?}");
     };
     assert_eq!(
         (holder.what, &*holder.node, &*holder.mode),
         (Obstacle::Held, "a", "write")
     );
-    assert!(guard.is_valid(), "a holder is waited for, not thrown out");
+    assert!(
+        guard.is_valid(),
+        "shutdown must wait for the holder, not revoke it"
+    );
     drop(guard);
-    let report = within("it is wound up", client.wind_up(AMPLE)).await;
+    let report = within("the shutdown completes", client.wind_up(AMPLE)).await;
     assert!(report.is_complete);
     assert_eq!(cluster.server.totals().loans, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_wound_up_stops_clean_with_clients_connected() {
+async fn server_stops_cleanly_after_graceful_shutdown_with_clients_connected() {
     let cluster = Cluster::new(LONG).await;
     let client = cluster.client("a").await;
     drop(client.rw_lock("x").write().await.expect("free"));
-    let report = within("it is wound up", cluster.server.wind_up(AMPLE)).await;
+    let report = within("the shutdown completes", cluster.server.wind_up(AMPLE)).await;
     assert!(report.is_complete);
     let refused = client.rw_lock("x").read().await.map(drop);
     assert_eq!(refused, Err(AcquireError::ShuttingDown));
@@ -73,24 +81,24 @@ async fn a_server_that_wound_up_stops_clean_with_clients_connected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_winds_up_waits_for_a_client_s_holder_and_names_the_client() {
+async fn graceful_server_shutdown_waits_for_remote_holder_and_names_its_client() {
     let cluster = Cluster::new(LONG).await;
     let client = cluster.client("a").await;
     let guard = client.rw_lock("x").write_owned().await.expect("free");
     let report = cluster.server.wind_up(BRIEF).await;
     assert!(!report.is_complete);
     let [lent] = &report.in_the_way[..] else {
-        panic!("one loan: {report:?}");
+        panic!("expected one loan: {report:?}");
     };
     assert_eq!((lent.what, &*lent.node), (Obstacle::Lent, "a"));
     assert!(guard.is_valid());
     let end = cluster.server.wind_up(AMPLE);
     drop(guard);
-    assert!(within("it is wound up", end).await.is_complete);
+    assert!(within("the shutdown completes", end).await.is_complete);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stop_after_a_wind_up_that_ran_out_of_time_is_not_clean() {
+async fn stop_is_not_clean_after_graceful_shutdown_times_out() {
     let cluster = Cluster::new(LONG).await;
     let client = cluster.client("a").await;
     let _guard = client.rw_lock("x").write_owned().await.expect("free");

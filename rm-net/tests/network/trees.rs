@@ -1,4 +1,5 @@
-//! Tests of trees over real sockets: a root, nodes in the middle that borrow what they lend, and clients at every level.
+//! Tests of trees over real sockets: a root, relays that borrow the credit that they lend, and
+//! clients at every level.
 
 use std::future::IntoFuture as _;
 use std::sync::Arc;
@@ -12,12 +13,12 @@ use rm_rwlock::{RwLock, RwLockType};
 use rm_test_support::net::{Cluster, assert_no_panics, connect, until, within};
 use rm_test_support::proxy::{Cable, Proxy};
 
-/// Longer than any test waits: nothing here may have to wait for it.
+/// A duration that outlasts every test. No test may depend on its expiry.
 const LONG: Duration = Duration::from_secs(60);
-/// For those who wait for its end.
+/// A lease for tests that wait for it to expire.
 const SHORT: Duration = Duration::from_secs(2);
 
-/// A node in the middle that borrows from whoever is at `creditor`, and its address.
+/// Starts a relay that borrows from the node at `creditor`. Returns the relay and its address.
 async fn middle(name: &str, creditor: &str, lease: Duration) -> (Node, String) {
     let node = Node::builder()
         .name(name)
@@ -27,15 +28,21 @@ async fn middle(name: &str, creditor: &str, lease: Duration) -> (Node, String) {
         .start()
         .await
         .expect("started");
-    until("it has a session with its creditor", || node.is_connected()).await;
-    let endpoint = node.local_addr().expect("it listens").to_string();
+    until("the relay is connected to its creditor", || {
+        node.is_connected()
+    })
+    .await;
+    let endpoint = node
+        .local_addr()
+        .expect("the relay is listening")
+        .to_string();
     (node, endpoint)
 }
 
-/// The present use of the lock, as those see it who have it.
+/// The current use of the lock, as recorded by its holders.
 #[derive(Default)]
 struct Usage {
-    /// Readers; a writer counts as minus a thousand.
+    /// The number of readers. A writer counts as -1,000.
     holders: AtomicI64,
     fence: AtomicU64,
 }
@@ -46,15 +53,15 @@ impl Usage {
             if turn % 4 == 0 {
                 let guard = lock.write().await.expect("granted");
                 let before = self.holders.fetch_sub(1_000, Ordering::SeqCst);
-                assert_eq!(before, 0, "a writer is alone");
+                assert_eq!(before, 0, "a writer must be exclusive");
                 let former = self.fence.swap(guard.fence(), Ordering::SeqCst);
-                assert!(guard.fence() > former, "tokens rise");
+                assert!(guard.fence() > former, "fencing tokens must increase");
                 tokio::task::yield_now().await;
                 self.holders.fetch_add(1_000, Ordering::SeqCst);
             } else {
                 let _guard = lock.read().await.expect("granted");
                 let before = self.holders.fetch_add(1, Ordering::SeqCst);
-                assert!(before >= 0, "a reader beside a writer");
+                assert!(before >= 0, "a reader overlaps with a writer");
                 tokio::task::yield_now().await;
                 self.holders.fetch_sub(1, Ordering::SeqCst);
             }
@@ -63,7 +70,7 @@ impl Usage {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn locks_exclude_over_the_whole_tree_and_all_credit_is_home_when_everybody_has_left() {
+async fn locks_exclude_across_the_tree_and_all_credit_returns_to_the_root() {
     let cluster = Cluster::new(LONG).await;
     let (left, left_at) = middle("left", &cluster.endpoint, LONG).await;
     let (right, right_at) = middle("right", &cluster.endpoint, LONG).await;
@@ -98,7 +105,7 @@ async fn locks_exclude_over_the_whole_tree_and_all_credit_is_home_when_everybody
         client.close().await;
     }
     for node in [&low, &left, &right] {
-        let what = "it has everything back from those below";
+        let what = "the relay's debtors have returned all credit";
         until(what, || node.totals().loans == 0).await;
         let report = node.stop().await;
         assert!(report.is_clean, "{report:?}");
@@ -109,7 +116,7 @@ async fn locks_exclude_over_the_whole_tree_and_all_credit_is_home_when_everybody
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn identifiers_and_values_go_through_a_node_in_the_middle() {
+async fn ids_and_values_pass_through_a_relay() {
     let cluster = Cluster::new(LONG).await;
     let (_middle, at) = middle("middle", &cluster.endpoint, LONG).await;
     let (near, far) = (cluster.client("near").await, connect(&at, "far").await);
@@ -129,7 +136,7 @@ async fn identifiers_and_values_go_through_a_node_in_the_middle() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_in_the_middle_that_hears_nothing_loses_what_is_held_below_before_others_get_it() {
+async fn partitioned_relay_and_its_clients_lose_locks_before_others_get_them() {
     let cluster = Cluster::new(SHORT).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (middle, at) = middle("middle", &proxy.endpoint, SHORT).await;
@@ -139,29 +146,33 @@ async fn a_node_in_the_middle_that_hears_nothing_loses_what_is_held_below_before
     proxy.set(Cable::Held);
     for (name, lost) in [("x", &guard), ("y", &own)] {
         let lock = other.rw_lock(name);
-        let granted = within("another gets it", lock.write().into_future()).await;
+        let granted = within("another client gets the lock", lock.write().into_future()).await;
         let granted = granted.expect("granted");
-        assert!(!lost.is_valid(), "two write {name}");
+        assert!(!lost.is_valid(), "two writers hold {name}");
         assert!(granted.fence() > lost.fence());
     }
     proxy.set(Cable::Good);
     let lock = low.rw_lock("x");
-    let again = within("below it goes on", lock.write().into_future()).await;
+    let again = within(
+        "the relay grants the lock again",
+        lock.write().into_future(),
+    )
+    .await;
     drop(again.expect("granted"));
     assert_no_panics();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_guard_below_is_valid_for_no_longer_than_the_node_in_the_middle_is_trusted() {
-    // The node in the middle offers a minute, and has two seconds itself.
+async fn guard_below_relay_is_not_valid_beyond_the_relays_lease() {
+    // The relay offers a one-minute lease, but its own lease is two seconds.
     let cluster = Cluster::new(SHORT).await;
     let (_middle, at) = middle("middle", &cluster.endpoint, LONG).await;
     let low = connect(&at, "low").await;
     let guard = low.rw_lock("x").write_owned().await.expect("granted");
     let started = std::time::Instant::now();
-    // For longer than any one of these leases.
+    // Keep checking for longer than the relay's own lease.
     while started.elapsed() < SHORT * 2 {
-        let left = guard.valid_for().expect("it is renewed");
+        let left = guard.valid_for().expect("the lease is renewed");
         assert!(left < SHORT, "{left:?}");
         tokio::time::sleep(rm_test_support::net::LOOK).await;
     }
@@ -169,68 +180,76 @@ async fn a_guard_below_is_valid_for_no_longer_than_the_node_in_the_middle_is_tru
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_of_the_middle_that_breaks_is_nothing_to_those_below() {
+async fn broken_upstream_connection_of_relay_does_not_affect_its_clients() {
     let cluster = Cluster::new(LONG).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (middle, at) = middle("middle", &proxy.endpoint, LONG).await;
     let (low, other) = (connect(&at, "low").await, cluster.client("other").await);
     let guard = low.rw_lock("x").read_owned().await.expect("granted");
     proxy.set(Cable::Cut);
-    until("it is noticed", || !middle.is_connected()).await;
+    until("the relay detects the disconnect", || {
+        !middle.is_connected()
+    })
+    .await;
     let lock = other.rw_lock("x");
     let waits = tokio::spawn(lock.write_owned().into_future());
     cluster
         .until("the other waits", |server| server.totals().waiting == 1)
         .await;
-    // Who comes meanwhile is welcome.
+    // The relay still accepts new clients.
     let late = connect(&at, "late").await;
     assert!(guard.is_valid() && low.is_connected() && late.is_connected());
     assert!(!waits.is_finished());
     proxy.set(Cable::Good);
-    until("the middle goes on", || middle.is_connected()).await;
+    until("the relay reconnects", || middle.is_connected()).await;
     assert!(guard.is_valid() && low.is_connected());
     drop(guard);
-    let granted = within("it is free", waits).await.expect("no panic");
+    let granted = within("the waiter gets the lock", waits)
+        .await
+        .expect("no panic");
     drop(granted.expect("granted"));
     let sessions = cluster.server.status().sessions;
-    assert_eq!(sessions, 2, "that of the middle is the same");
+    assert_eq!(sessions, 2, "the relay should have resumed its session");
     assert_no_panics();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_comes_while_the_middle_has_no_connection_is_promised_no_more_than_it_has() {
+async fn disconnected_relay_promises_no_more_than_its_remaining_lease() {
     let cluster = Cluster::new(SHORT).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (middle, at) = middle("middle", &proxy.endpoint, LONG).await;
     let low = connect(&at, "low").await;
     let guard = low.rw_lock("x").write_owned().await.expect("granted");
     proxy.set(Cable::Cut);
-    until("it is noticed", || !middle.is_connected()).await;
+    until("the relay detects the disconnect", || {
+        !middle.is_connected()
+    })
+    .await;
     let late = Client::builder().endpoint(&at).connect().await;
     drop(late);
     let other = cluster.client("other").await.rw_lock("x");
-    let granted = within("another gets it", other.write().into_future()).await;
-    assert!(!guard.is_valid(), "two write");
+    let granted = within("another client gets the lock", other.write().into_future()).await;
+    assert!(!guard.is_valid(), "two writers hold the lock");
     drop(granted.expect("granted"));
     assert_no_panics();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_in_the_middle_that_stops_gives_nothing_back_that_is_still_used_below() {
+async fn stopping_relay_does_not_return_credit_that_its_clients_use() {
     let cluster = Cluster::new(SHORT).await;
     let (middle, at) = middle("middle", &cluster.endpoint, SHORT).await;
     let (low, other) = (connect(&at, "low").await, cluster.client("other").await);
     let guard = low.rw_lock("x").write_owned().await.expect("granted");
     assert!(!middle.stop().await.is_clean);
     let lock = other.rw_lock("x");
-    let granted = within("another gets it", lock.write().into_future()).await;
+    let granted = within("another client gets the lock", lock.write().into_future()).await;
     drop(granted.expect("granted"));
-    assert!(!guard.is_valid(), "two write");
+    assert!(!guard.is_valid(), "two writers hold the lock");
     assert_no_panics();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_is_lost_below_the_middle_holds_up_others_for_its_lease_at_most() {
+async fn lost_client_below_relay_blocks_others_for_at_most_its_lease() {
     let cluster = Cluster::new(SHORT).await;
     let (middle, at) = middle("middle", &cluster.endpoint, SHORT).await;
     let proxy = Proxy::to(&at).await;
@@ -241,15 +260,15 @@ async fn a_client_that_is_lost_below_the_middle_holds_up_others_for_its_lease_at
     let guard = low.rw_lock("x").write_owned().await.expect("granted");
     proxy.set(Cable::Held);
     let lock = other.rw_lock("x");
-    let granted = within("another gets it", lock.write().into_future()).await;
+    let granted = within("another client gets the lock", lock.write().into_future()).await;
     drop(granted.expect("granted"));
-    assert!(!guard.is_valid(), "two write");
-    assert!(middle.is_connected(), "nobody else is disturbed");
+    assert!(!guard.is_valid(), "two writers hold the lock");
+    assert!(middle.is_connected(), "the relay should be unaffected");
     assert_no_panics();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_whose_node_in_the_middle_is_replaced_borrows_from_the_next_one() {
+async fn client_fails_over_to_the_next_relay() {
     let cluster = Cluster::new(SHORT).await;
     let (first, first_at) = middle("first", &cluster.endpoint, SHORT).await;
     let (second, second_at) = middle("second", &cluster.endpoint, SHORT).await;
@@ -258,19 +277,28 @@ async fn a_client_whose_node_in_the_middle_is_replaced_borrows_from_the_next_one
     let lock = client.rw_lock("x");
     for _ in 0..10 {
         drop(lock.write().await.expect("granted"));
-        // The names of its loans at the first come to more than those at the second.
-        lock.resource().expect("a good name").return_spare();
+        // Make the client's loan IDs at the first relay higher than those that the second will
+        // assign.
+        lock.resource().expect("a valid name").return_spare();
     }
-    // The client tells the first nothing more, so what that one had comes back with its lease.
+    // The client sends nothing more to the first relay, so that relay's credit is reclaimed when
+    // its lease expires.
     first.stop().await;
-    until("it is with the second", || second.status().sessions == 1).await;
-    let granted = within("the second lends", lock.write().into_future()).await;
+    until("the client connects to the second relay", || {
+        second.status().sessions == 1
+    })
+    .await;
+    let granted = within(
+        "the second relay grants the lock",
+        lock.write().into_future(),
+    )
+    .await;
     drop(granted.expect("granted"));
     assert_no_panics();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_question_to_the_root_tells_who_holds_below_the_middle() {
+async fn query_to_the_root_shows_holders_below_a_relay() {
     let cluster = Cluster::new(LONG).await;
     let (_middle, at) = middle("middle", &cluster.endpoint, LONG).await;
     let (low, other) = (connect(&at, "low").await, cluster.client("other").await);
@@ -278,13 +306,13 @@ async fn a_question_to_the_root_tells_who_holds_below_the_middle() {
     let _guard = lock.write().label("deep").await.expect("granted");
     let query = Query::Show {
         type_id: RwLockType::ID,
-        key: lock.resource().expect("a good name").key().clone(),
+        key: lock.resource().expect("a valid name").key().clone(),
     };
     let Answer::Show(Some(view)) = other.inspect(query).await.expect("answered") else {
-        panic!("it is known");
+        panic!("the server should know the resource");
     };
     let mut holds = view.entries.iter().filter(|e| e.kind == EntryKind::Holds);
-    let holder = holds.next().expect("somebody holds it");
+    let holder = holds.next().expect("a holder");
     assert_eq!(
         (&*holder.node, &*holder.via, &*holder.label),
         ("low", "middle", "deep")

@@ -1,7 +1,7 @@
-//! Tests of the members of a cluster, by way of a real etcd.
+//! Tests of cluster membership with a real etcd.
 //!
-//! Each test has a server of its own ([`Etcd`]), and nodes that are only coordinators: they lend nothing.
-//! `M` is 1.6 s here, long enough for a machine that is busy.
+//! Each test has its own etcd server ([`Etcd`]). Its nodes run only the cluster coordinator and
+//! lend nothing. The membership lease `M` is 1.6 s, which is long enough for a busy machine.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 
 const LEASE: Duration = Duration::from_secs(6);
 const M: Duration = Duration::from_millis(1_600);
-/// Whatever is waited for comes within this, or never.
+/// The timeout for every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 struct Node {
@@ -71,7 +71,7 @@ fn is_good(state: &State) -> bool {
     state.is_good(now())
 }
 
-/// The members' names, one after the other.
+/// Returns the concatenated names of the members.
 fn names_of(state: &State) -> String {
     let members = state.view.iter().flat_map(|view| view.members());
     members
@@ -87,7 +87,7 @@ fn config(endpoints: &str) -> EtcdConfig {
     EtcdConfig::new("test", endpoints).expect("a configuration")
 }
 
-/// Nodes with names from `a` on, which are all members.
+/// Starts nodes named `a`, `b` and so on, and waits until all are members.
 async fn cluster<const COUNT: usize>(etcd: &Etcd) -> [Node; COUNT] {
     let all = &"abcdefgh"[..COUNT];
     let mut nodes =
@@ -103,12 +103,14 @@ async fn nodes_join_drain_and_leave_and_all_see_the_same_views() {
     let Some(etcd) = Etcd::start() else { return };
     let [mut a, mut b, c] = cluster(&etcd).await;
     c.handle.set_weight(3).await.expect("a weight");
-    let state = a.until("its weight", |it| weights(it) == [1, 1, 3]).await;
+    let state = a
+        .until("the weight changes", |it| weights(it) == [1, 1, 3])
+        .await;
     b.until("the same view", |it| it.view == state.view).await;
     c.handle.drain().await;
     let leaving = |it: &State| members(it).last().map(|it| it.2) == Some(MemberState::Leaving);
-    a.until("it drains", leaving).await;
-    assert!(is_good(&c.state()), "it stays a member");
+    a.until("the member is leaving", leaving).await;
+    assert!(is_good(&c.state()), "a draining node stays a member");
     assert_eq!(c.handle.leave().await, Departure::Told);
     a.until_members("ab").await;
     b.until_members("ab").await;
@@ -132,7 +134,7 @@ fn weights(state: &State) -> Vec<u32> {
 }
 
 #[tokio::test]
-async fn a_silent_member_is_evicted_after_about_m_and_comes_back_as_another() {
+async fn unresponsive_member_is_evicted_after_about_m_and_rejoins_with_new_registration() {
     let Some(etcd) = Etcd::start() else { return };
     let mut a = Node::start(config(&etcd.endpoint()), "a");
     let proxy = Proxy::to(&etcd.endpoint()).await;
@@ -143,24 +145,31 @@ async fn a_silent_member_is_evicted_after_about_m_and_comes_back_as_another() {
     let held = now();
     a.until_members("a").await;
     let evicted = now();
-    let good_until = b.state().good_until.expect("it was a member");
-    assert!(evicted >= good_until, "evicted while it believed");
-    assert_eq!(b.state().reg, before.reg, "it knows nothing yet");
+    let good_until = b.state().good_until.expect("b was a member");
+    assert!(
+        evicted >= good_until,
+        "evicted while its membership lease was valid"
+    );
+    assert_eq!(
+        b.state().reg,
+        before.reg,
+        "b cannot know of the eviction yet"
+    );
     println!(
-        "evicted {:?} after its last word could come, {:?} after it stopped believing; M is {M:?}",
+        "evicted {:?} after the link stalled, {:?} after its membership lease expired; M is {M:?}",
         evicted.since(held),
         evicted.since(good_until)
     );
-    assert!(evicted.since(held) < 2 * M, "and soon");
+    assert!(evicted.since(held) < 2 * M, "the eviction took too long");
     proxy.set(Cable::Good);
     let back = b
-        .until("it comes back", |it| it.reg > before.reg && is_good(it))
+        .until("b rejoins", |it| it.reg > before.reg && is_good(it))
         .await;
-    a.until("and is seen", |it| it.view == back.view).await;
+    a.until("a has b's view", |it| it.view == back.view).await;
 }
 
 #[tokio::test]
-async fn proof_of_death_evicts_at_once_and_a_new_epoch_comes_on_request() {
+async fn proof_of_death_evicts_immediately_and_new_epoch_can_be_requested() {
     let Some(etcd) = Etcd::start() else { return };
     let [mut a, b] = cluster(&etcd).await;
     let before = epoch(&a.state());
@@ -184,13 +193,18 @@ async fn a_restart_of_etcd_changes_no_view() {
     let [mut a, mut b] = cluster(&etcd).await;
     let before = [a.state(), b.state()];
     etcd.kill();
-    a.until("it notices", |it| !it.connected).await;
-    let problem = a.state().problem.expect("it says why").to_string();
-    assert!(problem.contains("cannot be reached"), "{problem}");
+    a.until("the node detects the disconnect", |it| !it.connected)
+        .await;
+    let problem = a
+        .state()
+        .problem
+        .expect("a problem is reported")
+        .to_string();
+    assert!(problem.contains("is unreachable"), "{problem}");
     etcd.start_again();
     for (node, before) in [&mut a, &mut b].into_iter().zip(&before) {
         let after = node
-            .until("it goes on", |it| {
+            .until("the node renews its membership", |it| {
                 it.connected && it.good_until > before.good_until && is_good(it)
             })
             .await;
@@ -204,20 +218,25 @@ async fn a_pause_of_etcd_shorter_than_m_is_not_noticed() {
     let [mut a, mut b] = cluster(&etcd).await;
     let before = [a.state(), b.state()];
     etcd.pause();
-    // The pause is what is tested: it has to last.
+    // This sleep is the pause under test.
     sleep(M / 4).await;
     etcd.resume();
     for (node, before) in [&mut a, &mut b].into_iter().zip(&before) {
-        assert!(is_good(&node.state()), "it never doubted");
+        assert!(
+            is_good(&node.state()),
+            "the membership should have stayed valid"
+        );
         let after = node
-            .until("it goes on", |it| it.good_until > before.good_until)
+            .until("the node renews its membership", |it| {
+                it.good_until > before.good_until
+            })
             .await;
         assert_eq!((after.reg, after.view), (before.reg, before.view.clone()));
     }
 }
 
 #[tokio::test]
-async fn a_pause_of_etcd_longer_than_m_suspends_all_and_evicts_nobody() {
+async fn etcd_pause_longer_than_m_suspends_all_members_and_evicts_none() {
     let Some(etcd) = Etcd::start() else { return };
     let mut a = Node::start(config(&etcd.endpoint()), "a");
     let proxy = Proxy::to(&etcd.endpoint()).await;
@@ -227,25 +246,27 @@ async fn a_pause_of_etcd_longer_than_m_suspends_all_and_evicts_nobody() {
     let before = [a.state(), b.state()];
     etcd.pause();
     for node in [&mut a, &mut b] {
-        node.until("it notices", |it| !it.connected).await;
+        node.until("the node detects the disconnect", |it| !it.connected)
+            .await;
         while is_good(&node.state()) {
             sleep(M / 20).await;
         }
     }
     proxy.set(Cable::Held);
     etcd.resume();
-    a.until("it goes on", is_good).await;
-    // One of them is back, and the other has been silent for longer than M: but that was etcd's fault.
+    a.until("the node renews its membership", is_good).await;
+    // `a` has reconnected, and `b` has been unresponsive for longer than `M`. But etcd caused that,
+    // so `b` must not be evicted.
     sleep(M / 4).await;
     assert_eq!(a.state().view, before[0].view);
     proxy.set(Cable::Good);
-    let after = b.until("it goes on", is_good).await;
+    let after = b.until("the node renews its membership", is_good).await;
     assert_eq!((after.reg, &after.view), (before[1].reg, &before[1].view));
     assert_eq!(a.state().view, before[0].view);
 }
 
 #[tokio::test]
-async fn a_compaction_behind_the_back_of_a_node_that_was_cut_off_is_no_matter() {
+async fn node_rejoins_after_a_compaction_during_its_partition() {
     let Some(etcd) = Etcd::start() else { return };
     let mut a = Node::start(config(&etcd.endpoint()), "a");
     let proxy = Proxy::to(&etcd.endpoint()).await;
@@ -253,7 +274,8 @@ async fn a_compaction_behind_the_back_of_a_node_that_was_cut_off_is_no_matter() 
     a.until_members("ab").await;
     b.until_members("ab").await;
     proxy.set(Cable::Cut);
-    b.until("it notices", |it| !it.connected).await;
+    b.until("the node detects the disconnect", |it| !it.connected)
+        .await;
     a.until_members("a").await;
     let revision = etcd.ctl(&["endpoint", "status", "--write-out", "json"]);
     let revision = revision.split("\"revision\":").nth(1).expect("a revision");
@@ -265,7 +287,7 @@ async fn a_compaction_behind_the_back_of_a_node_that_was_cut_off_is_no_matter() 
 }
 
 #[tokio::test]
-async fn a_link_that_carries_nothing_one_way_is_a_link_that_is_cut() {
+async fn one_way_link_failure_counts_as_a_disconnect() {
     let Some(etcd) = Etcd::start() else { return };
     let mut a = Node::start(config(&etcd.endpoint()), "a");
     let proxy = Proxy::to(&etcd.endpoint()).await;
@@ -274,7 +296,8 @@ async fn a_link_that_carries_nothing_one_way_is_a_link_that_is_cut() {
     b.until_members("ab").await;
     for cable in [Cable::Deaf, Cable::Mute] {
         proxy.set(cable);
-        b.until("it notices", |it| !it.connected).await;
+        b.until("the node detects the disconnect", |it| !it.connected)
+            .await;
         a.until_members("a").await;
         assert!(!is_good(&b.state()));
         proxy.set(Cable::Good);
@@ -284,7 +307,7 @@ async fn a_link_that_carries_nothing_one_way_is_a_link_that_is_cut() {
 }
 
 #[tokio::test]
-async fn the_next_endpoint_is_taken_where_one_is_dead() {
+async fn node_fails_over_to_the_next_etcd_endpoint() {
     let Some(etcd) = Etcd::start() else { return };
     let (one, other) = (
         Proxy::to(&etcd.endpoint()).await,
@@ -297,11 +320,12 @@ async fn the_next_endpoint_is_taken_where_one_is_dead() {
     other.set(Cable::Good);
     one.set(Cable::Cut);
     let next = a
-        .until("it goes on", |it| {
+        .until("the node renews its membership", |it| {
             it.connected && it.good_until > first.good_until && is_good(it)
         })
         .await;
-    a.until("by the other", |_| other.connections() > 0).await;
+    a.until("the other endpoint is used", |_| other.connections() > 0)
+        .await;
     assert_eq!((next.reg, next.view), (first.reg, first.view));
 }
 
@@ -330,13 +354,13 @@ async fn a_node_with_another_lease_is_refused_and_leaves_nothing_behind() {
     let mut b = Node::start_with(config(&etcd.endpoint()), "b", 2 * LEASE);
     let refused = |it: &State| matches!(it.problem.as_deref(), Some(CoordinatorError::Refused(_)));
     let text = b
-        .until("it is refused", refused)
+        .until("the node is refused", refused)
         .await
         .problem
         .expect("a reason")
         .to_string();
     assert!(text.contains("12s") && text.contains("6s"), "{text}");
-    b.until("it ended", |it| !it.connected).await;
+    b.until("the node disconnects", |it| !it.connected).await;
     let keys = etcd.ctl(&["get", "--prefix", "/rm/test/", "--keys-only"]);
     assert!(!keys.contains("members/b"), "{keys}");
 }
@@ -353,14 +377,14 @@ async fn a_damaged_view_is_an_error_that_names_the_key() {
             Some(CoordinatorError::Damaged { .. })
         )
     };
-    let state = a.until("it says so", damaged).await;
+    let state = a.until("the damage is reported", damaged).await;
     let text = state.problem.expect("a reason").to_string();
     assert!(text.contains("/rm/test/view"), "{text}");
-    assert_eq!(state.view, good.view, "nothing was made up");
+    assert_eq!(state.view, good.view, "the view should be unchanged");
 }
 
 #[tokio::test]
-async fn a_user_logs_in_again_when_its_token_is_void_and_a_wrong_password_is_named() {
+async fn invalid_token_triggers_new_login_and_wrong_password_is_reported() {
     let Some(etcd) = Etcd::start() else { return };
     let _ = etcd.ctl(&["user", "add", "root:top"]);
     let _ = etcd.ctl(&["user", "grant-role", "root", "root"]);
@@ -379,7 +403,7 @@ async fn a_user_logs_in_again_when_its_token_is_void_and_a_wrong_password_is_nam
     let user = config(&etcd.endpoint()).with_user("rm", "secret");
     let mut a = Node::start(user.clone(), "a");
     let first = a.until_members("a").await;
-    // A change of the password voids the tokens of the user.
+    // Changing the password invalidates the user's tokens.
     let passwd = [
         "--user",
         "root:top",
@@ -390,7 +414,7 @@ async fn a_user_logs_in_again_when_its_token_is_void_and_a_wrong_password_is_nam
     ];
     let _ = etcd.ctl_with_input(&passwd, "secret\n");
     let later = a
-        .until("it goes on", |it| {
+        .until("the node renews its membership", |it| {
             it.good_until > first.good_until.map(|it| it.after(M))
         })
         .await;
@@ -399,7 +423,7 @@ async fn a_user_logs_in_again_when_its_token_is_void_and_a_wrong_password_is_nam
 
     let mut wrong = Node::start(config(&etcd.endpoint()).with_user("rm", "guess"), "b");
     let problem = wrong
-        .until("it says so", |it| it.problem.is_some())
+        .until("a problem is reported", |it| it.problem.is_some())
         .await
         .problem;
     let problem = problem.expect("a reason");
@@ -410,7 +434,7 @@ async fn a_user_logs_in_again_when_its_token_is_void_and_a_wrong_password_is_nam
     let outside = user.with_prefix("/elsewhere/").expect("a prefix");
     let mut outside = Node::start(outside, "c");
     let problem = outside
-        .until("it says so", |it| it.problem.is_some())
+        .until("a problem is reported", |it| it.problem.is_some())
         .await
         .problem;
     let problem = problem.expect("a reason");
@@ -440,7 +464,7 @@ fn client_tls(pki: &Pki) -> EtcdTls {
 }
 
 #[tokio::test]
-async fn over_tls_both_sides_show_certificates_and_a_stranger_is_named() {
+async fn mutual_tls_works_and_untrusted_certificates_are_reported() {
     let ours = certificates();
     let etcd = Etcd::start_tls(
         &ours.path("ca.pem"),
@@ -467,7 +491,7 @@ async fn over_tls_both_sides_show_certificates_and_a_stranger_is_named() {
         .expect("TLS");
     let mut b = Node::start(stranger, "b");
     let problem = b
-        .until("it says so", |it| it.problem.is_some())
+        .until("a problem is reported", |it| it.problem.is_some())
         .await
         .problem;
     let problem = problem.expect("a reason");
@@ -479,7 +503,7 @@ async fn over_tls_both_sides_show_certificates_and_a_stranger_is_named() {
     let unknown = config(&etcd.endpoint()).with_tls(strange).expect("TLS");
     let mut c = Node::start(unknown, "c");
     let problem = c
-        .until("it says so", |it| it.problem.is_some())
+        .until("a problem is reported", |it| it.problem.is_some())
         .await
         .problem;
     let problem = problem.expect("a reason").to_string();
@@ -487,7 +511,7 @@ async fn over_tls_both_sides_show_certificates_and_a_stranger_is_named() {
 }
 
 #[tokio::test]
-async fn idle_nodes_send_four_writes_each_in_a_members_lease_and_little_else() {
+async fn idle_nodes_send_about_four_writes_per_membership_lease() {
     let Some(etcd) = Etcd::start() else { return };
     let nodes: [Node; 8] = cluster(&etcd).await;
     let counted = || etcd.metric("grpc_server_handled_total{");
@@ -497,10 +521,10 @@ async fn idle_nodes_send_four_writes_each_in_a_members_lease_and_little_else() {
     let rate = requests / span.as_secs_f64();
     let expected = 4.0 * nodes.len() as f64 / M.as_secs_f64();
     println!(
-        "{} nodes: {rate:.1} requests a second, of {expected:.1} heartbeats",
+        "{} nodes: {rate:.1} requests per second, including {expected:.1} heartbeats",
         nodes.len()
     );
-    assert!(rate < expected * 1.2, "{rate} requests a second");
+    assert!(rate < expected * 1.2, "{rate} requests per second");
     let views: Vec<_> = nodes.iter().map(|node| node.state().view).collect();
     assert!(
         views.windows(2).all(|pair| pair[0] == pair[1]),

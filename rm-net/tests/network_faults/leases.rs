@@ -1,7 +1,7 @@
-//! Tests of leases over a real network that fails: cables that are pulled, processes that are paused or killed.
+//! Tests of leases under real faults: broken links, and paused or killed processes.
 //!
-//! Times are compared by the clock that leases rest on, which all processes of a machine share. The one thing that
-//! must never happen: somebody has the lock while another still counts on it.
+//! Times are compared on the lease clock, which all processes on a machine share. The invariant is
+//! that no client gets a lock while another client still considers it valid.
 
 use std::future::IntoFuture as _;
 use std::time::Duration;
@@ -20,20 +20,20 @@ use rm_test_support::net::{
 use rm_test_support::proxy::{Cable, Proxy};
 use tokio::task::JoinHandle;
 
-/// Short, and long enough for a busy machine.
+/// A short lease that is still long enough for a busy machine.
 const LEASE: Duration = Duration::from_secs(2);
-/// Longer than any test waits: who gets something by then did not wait for the lease.
+/// A lease that exceeds every timeout, so a request that succeeds did not wait for its expiry.
 const LONG: Duration = Duration::from_secs(60);
 
-/// The end of a hold that was lost.
+/// The timing of a lost hold.
 struct Loss {
-    /// The latest deadline it had.
+    /// The latest deadline that the guard reported.
     deadline: Time,
-    /// When it was last seen valid.
+    /// The last time at which the guard was observed to be valid.
     last_valid: Time,
 }
 
-/// Looks at a guard until it is lost.
+/// Polls a guard until it is lost.
 async fn watch(guard: &OwnedWriteGuard) -> Loss {
     let mut loss = Loss {
         deadline: Time::ZERO,
@@ -41,7 +41,8 @@ async fn watch(guard: &OwnedWriteGuard) -> Loss {
     };
     let lost = async {
         loop {
-            // Before the look: at that time it was valid.
+            // Read the clock before checking the guard, so that the guard was certainly valid at
+            // that time.
             let at = now();
             let left = guard.valid_for().expect("leased");
             if left.is_zero() {
@@ -57,16 +58,16 @@ async fn watch(guard: &OwnedWriteGuard) -> Loss {
     loss
 }
 
-/// Asks for the lock at once; the task ends with the guard and the time it came.
+/// Requests a write lock immediately. The task returns the guard and the time of the grant.
 fn next(client: &Client) -> JoinHandle<(OwnedWriteGuard, Time)> {
     let request = client.rw_lock("x").write_owned().into_future();
     tokio::spawn(async move {
-        let guard = request.await.expect("granted in the end");
+        let guard = request.await.expect("the lock is eventually granted");
         (guard, now())
     })
 }
 
-/// A holder whose cable fails, and one who waits for the lock on a good one.
+/// Disrupts a holder's link while a client with a working link waits for the lock.
 async fn a_holder_is_cut_off(cable: Cable) {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
@@ -77,57 +78,63 @@ async fn a_holder_is_cut_off(cable: Cable) {
     let guard = a.rw_lock("x").write_owned().await.expect("free");
     let waiting = next(&b);
     cluster
-        .until("the other one waits", |server| server.totals().waiting == 1)
+        .until("the other client waits", |server| {
+            server.totals().waiting == 1
+        })
         .await;
     let cut = now();
     proxy.set(cable);
     let loss = watch(&guard).await;
-    let why = within("it says so", guard.lost()).await;
+    let why = within("the holder is notified", guard.lost()).await;
     assert_eq!(why, LostReason::LeaseExpired);
-    // Renewed every quarter of the lease, it has three of them left, and gets them: less one for a busy machine.
+    // The lease is renewed every quarter, so three quarters remain. Allow one quarter for a busy
+    // machine.
     assert!(loss.deadline >= cut.after(LEASE / 2));
-    let (theirs, granted) = within("the next one", waiting).await.expect("no panic");
-    assert!(loss.last_valid < granted, "both had it");
+    let (theirs, granted) = within("the waiter gets the lock", waiting)
+        .await
+        .expect("no panic");
+    assert!(loss.last_valid < granted, "two clients held the lock");
     if cable != Cable::Deaf {
-        // It could not say that it lost it, so the server waited, from the last renewal on. That came after
-        // it was sent, from where the holder counted.
+        // The holder could not report the loss, so the server waited a full lease from when it
+        // received the last renewal. The holder counted from the earlier time at which it sent that
+        // renewal.
         let since_sent = LeaseTerms::wait(LEASE) - LeaseTerms::trust(LEASE);
         assert!(granted >= loss.deadline.after(since_sent));
     }
     assert!(theirs.fence() > guard.fence());
     drop(theirs);
     proxy.set(Cable::Good);
-    until("it is connected again", || a.is_connected()).await;
-    assert!(!guard.is_valid(), "what is lost stays lost");
+    until("the client reconnects", || a.is_connected()).await;
+    assert!(!guard.is_valid(), "a lost guard must stay lost");
     assert_eq!(guard.valid_for(), Some(Duration::ZERO));
     let again = a.rw_lock("x").write_owned();
-    let again = within("it works again", again.into_future()).await;
+    let again = within("the client can lock again", again.into_future()).await;
     assert!(again.expect("granted").fence() > guard.fence());
     assert_no_panics();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_behind_a_dead_cable_loses_at_its_deadline_and_the_next_one_waits_for_it() {
+async fn stalled_holder_loses_the_lock_before_the_waiter_gets_it() {
     a_holder_is_cut_off(Cable::Held).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_behind_a_broken_connection_does_so_too() {
+async fn disconnected_holder_loses_the_lock_before_the_waiter_gets_it() {
     a_holder_is_cut_off(Cable::Cut).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_that_is_not_heard_does_so_too() {
+async fn holder_that_cannot_send_loses_the_lock_before_the_waiter_gets_it() {
     a_holder_is_cut_off(Cable::Mute).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_that_hears_nothing_loses_before_the_next_one_has_it() {
+async fn holder_that_cannot_receive_loses_the_lock_before_the_waiter_gets_it() {
     a_holder_is_cut_off(Cable::Deaf).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cut_shorter_than_the_lease_costs_nothing() {
+async fn outage_shorter_than_the_lease_has_no_effect() {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let client = connect(&proxy.endpoint, "a").await;
@@ -143,21 +150,28 @@ async fn a_cut_shorter_than_the_lease_costs_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_holds_nothing_connects_again_at_once() {
+async fn client_without_holds_reconnects_immediately() {
     let cluster = Cluster::new(LONG).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let client = connect(&proxy.endpoint, "a").await;
     let lock = client.rw_lock("x");
     let before = lock.write().await.expect("free").fence();
     proxy.set(Cable::Cut);
-    until("it noticed", || !client.is_connected()).await;
+    until("the client detects the disconnect", || {
+        !client.is_connected()
+    })
+    .await;
     proxy.set(Cable::Good);
-    until("it is connected again", || client.is_connected()).await;
-    let write = within("it works again", lock.write().into_future());
+    until("the client reconnects", || client.is_connected()).await;
+    let write = within("the client can lock again", lock.write().into_future());
     assert!(write.await.expect("granted").fence() > before);
-    // Where that takes a moment, another connection asks for a view.
+    // If reconnecting takes a while, the client opens an extra connection to request a view.
     assert!((2..=3).contains(&proxy.connections()));
-    assert_eq!(cluster.server.status().sessions, 1, "the old one is over");
+    assert_eq!(
+        cluster.server.status().sessions,
+        1,
+        "the old session should have ended"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -171,48 +185,60 @@ async fn a_request_that_waits_survives_a_new_connection() {
     let guard = a.rw_lock("x").write_owned().await.expect("free");
     let waiting = next(&b);
     let waits = |server: &Node| server.totals().waiting == 1;
-    cluster.until("it waits", waits).await;
+    cluster.until("the request waits", waits).await;
     proxy.set(Cable::Cut);
-    until("it noticed", || !b.is_connected()).await;
+    until("the client detects the disconnect", || !b.is_connected()).await;
     proxy.set(Cable::Good);
-    until("it is connected again", || b.is_connected()).await;
-    cluster.until("it waits again", waits).await;
+    until("the client reconnects", || b.is_connected()).await;
+    cluster.until("the request waits again", waits).await;
     assert!(!waiting.is_finished());
     drop(guard);
-    let (theirs, _) = within("it is granted", waiting).await.expect("no panic");
+    let (theirs, _) = within("the lock is granted", waiting)
+        .await
+        .expect("no panic");
     assert!(theirs.is_valid());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_rise_over_every_new_connection() {
+async fn tokens_increase_across_reconnects() {
     let cluster = Cluster::new(LONG).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let client = connect(&proxy.endpoint, "a").await;
     let lock = client.rw_lock("x");
     let mut last = 0;
     for connections in 1..=5 {
-        until("it is connected", || client.is_connected()).await;
+        until("the client is connected", || client.is_connected()).await;
         let fence = within("granted", lock.write().into_future()).await;
         let fence = fence.expect("granted").fence();
         assert!(fence > last, "{fence} after {last}");
         last = fence;
-        // One more at least: it may have called while the cable was cut.
+        // There may be more connections, because the client may have retried while the link was
+        // cut.
         assert!(proxy.connections() >= connections);
         proxy.set(Cable::Cut);
-        until("it noticed", || !client.is_connected()).await;
+        until("the client detects the disconnect", || {
+            !client.is_connected()
+        })
+        .await;
         proxy.set(Cable::Good);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_outlives_a_server_that_stops_until_its_deadline() {
+async fn guard_stays_valid_until_its_deadline_after_the_server_stops() {
     let cluster = Cluster::new(LEASE).await;
     let client = cluster.client("a").await;
     let guard = client.rw_lock("x").write_owned().await.expect("free");
     let report = cluster.server.stop().await;
     assert_eq!((report.is_clean, report.loans), (false, 1));
-    until("it noticed", || !client.is_connected()).await;
-    assert!(guard.is_valid(), "the next server waits for it");
+    until("the client detects the disconnect", || {
+        !client.is_connected()
+    })
+    .await;
+    assert!(
+        guard.is_valid(),
+        "the guard should stay valid until its deadline"
+    );
     let loss = watch(&guard).await;
     assert!(loss.last_valid < loss.deadline);
     assert_eq!(guard.lost().await, LostReason::LeaseExpired);
@@ -225,7 +251,7 @@ async fn after_a_clean_stop_the_next_server_does_not_wait() {
     drop(client.rw_lock("x").write().await.expect("free"));
     client.close().await;
     cluster
-        .until("all is back", |server| server.status().sessions == 0)
+        .until("the session ends", |server| server.status().sessions == 0)
         .await;
     assert!(cluster.server.stop().await.is_clean);
     let next = Node::builder().listen("127.0.0.1:0").lease(LONG);
@@ -233,7 +259,10 @@ async fn after_a_clean_stop_the_next_server_does_not_wait() {
     let next = next.expect("started");
     assert_eq!(next.status().grace, Duration::ZERO);
     let lock = next.rw_lock("x");
-    let write = within("at once", lock.write().into_future());
+    let write = within(
+        "the lock is granted immediately",
+        lock.write().into_future(),
+    );
     assert!(write.await.is_ok());
 }
 
@@ -248,12 +277,15 @@ async fn a_stop_with_a_session_open_is_not_clean_and_the_next_server_waits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_is_connected_to_a_later_life_of_its_server_within_a_second() {
+async fn holder_reconnects_to_restarted_server_within_a_second() {
     let cluster = Cluster::new(LONG).await;
     let client = cluster.client("a").await;
     let guard = client.rw_lock("x").write_owned().await.expect("free");
     cluster.server.stop().await;
-    until("it noticed", || !client.is_connected()).await;
+    until("the client detects the disconnect", || {
+        !client.is_connected()
+    })
+    .await;
     let next = Node::builder().listen(&*cluster.endpoint).lease(LONG);
     let next = next.data_dir(cluster.dir.path()).start().await;
     let next = next.expect("started");
@@ -268,24 +300,24 @@ async fn a_holder_is_connected_to_a_later_life_of_its_server_within_a_second() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_that_is_paused_past_its_lease_wakes_without_it() {
+async fn holder_paused_beyond_its_lease_resumes_without_the_lock() {
     let cluster = Cluster::new(LEASE).await;
     let mut holder = Process::holder(&cluster.endpoint);
     let fence: u64 = holder.heard("held").await;
     holder.signal(rustix::process::Signal::STOP);
     let client = cluster.client("b").await;
-    let (guard, granted) = within("the next one", next(&client))
+    let (guard, granted) = within("the waiter gets the lock", next(&client))
         .await
         .expect("no panic");
     assert!(guard.fence() > fence);
     holder.signal(rustix::process::Signal::CONT);
     let last_valid: u64 = holder.heard("lost").await;
-    assert!(last_valid < granted.as_nanos(), "both had it");
+    assert!(last_valid < granted.as_nanos(), "two clients held the lock");
     assert!(guard.is_valid());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_killed_holder_had_is_free_after_its_lease() {
+async fn lock_of_killed_holder_is_free_after_its_lease() {
     let cluster = Cluster::new(LEASE).await;
     let mut holder = Process::holder(&cluster.endpoint);
     let fence: u64 = holder.heard("held").await;
@@ -293,16 +325,18 @@ async fn what_a_killed_holder_had_is_free_after_its_lease() {
     let waiting = next(&client);
     let killed = now();
     holder.signal(rustix::process::Signal::KILL);
-    let (guard, granted) = within("the next one", waiting).await.expect("no panic");
+    let (guard, granted) = within("the waiter gets the lock", waiting)
+        .await
+        .expect("no panic");
     assert!(guard.fence() > fence);
     assert!(
         granted >= killed.after(LEASE / 2),
-        "it still had most of its lease"
+        "granted while most of the holder's lease was left"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_server_comes_back_and_waits_for_what_it_may_have_lent() {
+async fn server_restarted_after_a_crash_waits_for_earlier_leases() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut first = Process::server(dir.path(), LEASE);
     let endpoint: String = first.heard("listens").await;
@@ -317,12 +351,14 @@ async fn a_killed_server_comes_back_and_waits_for_what_it_may_have_lent() {
     assert!(grace > 0 && u128::from(grace) <= LeaseTerms::wait(LEASE).as_millis());
     let waiting = next(&connect(&endpoint, "b").await);
     let loss = watch(&guard).await;
-    let (theirs, granted) = within("the next one", waiting).await.expect("no panic");
-    assert!(loss.last_valid < granted, "both had it");
+    let (theirs, granted) = within("the waiter gets the lock", waiting)
+        .await
+        .expect("no panic");
+    assert!(loss.last_valid < granted, "two clients held the lock");
     assert!(theirs.fence() > guard.fence());
 }
 
-/// Returns whether the last change of a server's list of borrowers is that one went.
+/// Returns `true` if the last entry in a server's borrower list is a removal.
 fn is_off_the_list(dir: &std::path::Path) -> bool {
     let list = std::fs::read_to_string(dir.join("borrowers"));
     list.is_ok_and(|list| {
@@ -332,16 +368,19 @@ fn is_off_the_list(dir: &std::path::Path) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_server_lends_again_as_soon_as_all_borrowers_have_claimed_what_they_have() {
+async fn crashed_server_grants_again_once_all_borrowers_have_claimed() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut first = Process::server(dir.path(), LONG);
     let endpoint: String = first.heard("listens").await;
     let proxy = Proxy::to(&endpoint).await;
     let client = connect(&proxy.endpoint, "a").await;
     let guard = client.rw_lock("x").write_owned().await.expect("free");
-    // Comes and goes: nobody waits for it.
+    // This client disconnects cleanly, so the restarted server must not wait for it.
     connect(&endpoint, "b").await.close().await;
-    until("its end is noted", || is_off_the_list(dir.path())).await;
+    until("the client is removed from the borrower list", || {
+        is_off_the_list(dir.path())
+    })
+    .await;
     first.signal(rustix::process::Signal::KILL);
     first.ended().await;
 
@@ -354,17 +393,21 @@ async fn a_killed_server_lends_again_as_soon_as_all_borrowers_have_claimed_what_
     let write = async { lock.write().await.expect("granted") };
     tokio::pin!(write);
     let early = tokio::time::timeout(Duration::from_millis(500), &mut write);
-    assert!(early.await.is_err(), "the holder may have it");
+    assert!(early.await.is_err(), "the holder may still have the lock");
     proxy.lead_to(&endpoint);
-    drop(within("the holder has claimed what it has", write).await);
+    drop(within("the holder has claimed its credit", write).await);
     assert!(guard.is_valid());
     let theirs = next(&other);
-    until("it is recalled", || guard.is_wanted()).await;
+    until("the lock is recalled", || guard.is_wanted()).await;
     drop(guard);
-    drop(within("it is handed over", theirs).await.expect("no panic"));
+    drop(
+        within("the lock is handed over", theirs)
+            .await
+            .expect("no panic"),
+    );
 }
 
-/// Claims a share of `x` under that name. Returns the reason if it is not confirmed.
+/// Claims a share of `x` as the node `name`. Returns the reason if the claim is rejected.
 async fn claim_share(endpoint: &str, name: &[u8]) -> Result<(), Unclaimed> {
     let mut raw = Raw::connect(endpoint).await;
     raw.say(Body::Hello(hello(name))).await;
@@ -394,9 +437,10 @@ async fn claim_share(endpoint: &str, name: &[u8]) -> Result<(), Unclaimed> {
     answer.await
 }
 
-/// No successor waits for an operator, so an operator must get nothing, not even by a claim.
+/// A successor never waits for an operator, so an operator must not get credit, even through a
+/// claim.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_claim_that_is_confirmed_to_others_is_refused_to_an_operator() {
+async fn claim_is_refused_for_an_operator_but_confirmed_for_others() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut first = Process::server(dir.path(), LONG);
     let endpoint: String = first.heard("listens").await;
@@ -411,18 +455,26 @@ async fn a_claim_that_is_confirmed_to_others_is_refused_to_an_operator() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_server_that_nobody_borrowed_from_lends_at_once() {
+async fn crashed_server_without_borrowers_grants_immediately() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut first = Process::server(dir.path(), LONG);
     let endpoint: String = first.heard("listens").await;
     let client = connect(&endpoint, "a").await;
     drop(client.rw_lock("x").write().await.expect("free"));
     client.close().await;
-    until("its end is noted", || is_off_the_list(dir.path())).await;
+    until("the client is removed from the borrower list", || {
+        is_off_the_list(dir.path())
+    })
+    .await;
     first.signal(rustix::process::Signal::KILL);
     first.ended().await;
     let mut second = Process::server(dir.path(), LONG);
     let endpoint: String = second.heard("listens").await;
     let lock = connect(&endpoint, "c").await.rw_lock("x");
-    drop(within("at once", async { lock.write().await }).await);
+    drop(
+        within("the lock is granted immediately", async {
+            lock.write().await
+        })
+        .await,
+    );
 }

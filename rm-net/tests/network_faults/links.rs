@@ -1,5 +1,6 @@
-//! Tests of sessions that outlive their connections: cables that break for a moment, middleboxes that forget, and peers that make
-//! too much of it. No lock is lost, and no credit is lost or doubled.
+//! Tests of sessions that outlive their connections: brief link failures, middleboxes that drop
+//! connection state, and peers that abuse session resumption. No lock may be lost, and no credit
+//! may be lost or duplicated.
 
 use std::future::IntoFuture as _;
 use std::sync::Arc;
@@ -15,28 +16,31 @@ use rm_test_support::net::{
 };
 use rm_test_support::proxy::{Cable, Proxy};
 
-/// Longer than any test waits: what comes by then did not wait for a lease.
+/// A lease that exceeds every timeout, so a request that succeeds did not wait for its expiry.
 const LONG: Duration = Duration::from_secs(60);
 const SHORT: Duration = Duration::from_secs(2);
 
-/// Breaks the cable for a moment.
+/// Breaks the link, and restores it once the client has noticed.
 async fn break_off(proxy: &Proxy, client: &Client) {
     proxy.set(Cable::Cut);
-    until("it is noticed", || !client.is_connected()).await;
+    until("the client detects the disconnect", || {
+        !client.is_connected()
+    })
+    .await;
     proxy.set(Cable::Good);
-    until("it goes on", || client.is_connected()).await;
+    until("the client reconnects", || client.is_connected()).await;
 }
 
-/// The present use of a lock, as those see it who have it.
+/// The current use of a lock, as recorded by its holders.
 #[derive(Default)]
 struct Usage {
-    /// Readers; a writer counts as minus a thousand.
+    /// The number of readers. A writer counts as -1,000.
     holders: AtomicI64,
     fence: AtomicU64,
 }
 
 impl Usage {
-    /// Reads and writes until told to stop. Returns how often.
+    /// Takes read and write locks until `is_over` is set. Returns the number of acquisitions.
     async fn work(self: Arc<Self>, lock: RwLock, is_over: Arc<AtomicBool>) -> u64 {
         let mut turns = 0;
         while !is_over.load(Ordering::SeqCst) {
@@ -44,16 +48,16 @@ impl Usage {
             if turns % 3 == 0 {
                 let guard = lock.write().await.expect("granted");
                 let before = self.holders.fetch_sub(1_000, Ordering::SeqCst);
-                assert_eq!(before, 0, "a writer is alone");
+                assert_eq!(before, 0, "a writer must be exclusive");
                 let former = self.fence.swap(guard.fence(), Ordering::SeqCst);
-                assert!(guard.fence() > former, "tokens rise");
+                assert!(guard.fence() > former, "fencing tokens must increase");
                 tokio::task::yield_now().await;
                 assert!(guard.is_valid(), "a hold was lost");
                 self.holders.fetch_add(1_000, Ordering::SeqCst);
             } else {
                 let guard = lock.read().await.expect("granted");
                 let before = self.holders.fetch_add(1, Ordering::SeqCst);
-                assert!(before >= 0, "a reader beside a writer");
+                assert!(before >= 0, "a reader overlaps with a writer");
                 tokio::task::yield_now().await;
                 assert!(guard.is_valid(), "a hold was lost");
                 self.holders.fetch_sub(1, Ordering::SeqCst);
@@ -64,7 +68,7 @@ impl Usage {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cables_that_break_under_load_cost_no_lock_and_no_credit() {
+async fn link_failures_under_load_lose_no_lock_and_no_credit() {
     let cluster = Cluster::new(LONG).await;
     let mut clients = Vec::new();
     for name in ["a", "b", "c"] {
@@ -103,9 +107,11 @@ async fn cables_that_break_under_load_cost_no_lock_and_no_credit() {
         "a lock was lost"
     );
     drop(guards);
-    // All that was lent comes back by messages alone: nothing was lost on the way, and nothing came twice.
+    // Messages alone return all loans, which shows that no credit was lost or duplicated in
+    // transit.
     for (proxy, client) in &clients {
-        // One after each break; and where that takes a moment, one that asks for a view.
+        // Each break causes one reconnect, plus one connection to request a view if reconnecting
+        // takes a while.
         assert!((1 + rounds..=1 + 2 * rounds).contains(&proxy.connections()));
         for n in 0..locks {
             let lock = client.rw_lock(format!("shared/{n}"));
@@ -115,10 +121,15 @@ async fn cables_that_break_under_load_cost_no_lock_and_no_credit() {
         own.resource().expect("a name").return_spare();
     }
     cluster
-        .until("all credit is home", |server| server.totals().loans == 0)
+        .until("all credit is returned", |server| {
+            server.totals().loans == 0
+        })
         .await;
     let sessions = cluster.server.status().sessions;
-    assert_eq!(sessions, 3, "each client has the session it began with");
+    assert_eq!(
+        sessions, 3,
+        "each client should still have its original session"
+    );
     for (_, client) in &clients {
         client.close().await;
     }
@@ -126,7 +137,7 @@ async fn cables_that_break_under_load_cost_no_lock_and_no_credit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_that_a_middlebox_forgot_is_given_up_before_the_lease_ends() {
+async fn connection_dropped_by_a_middlebox_is_replaced_before_the_lease_expires() {
     let cluster = Cluster::new(SHORT).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let client = connect(&proxy.endpoint, "a").await;
@@ -140,7 +151,7 @@ async fn a_connection_that_a_middlebox_forgot_is_given_up_before_the_lease_ends(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_asked_and_released_without_a_connection_is_said_over_the_next() {
+async fn requests_and_releases_made_while_disconnected_are_sent_after_reconnect() {
     let cluster = Cluster::new(LONG).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (a, b) = (
@@ -150,29 +161,33 @@ async fn what_is_asked_and_released_without_a_connection_is_said_over_the_next()
     let guard = a.rw_lock("x").write_owned().await.expect("free");
     let theirs = tokio::spawn(b.rw_lock("x").write_owned().into_future());
     cluster
-        .until("it waits", |server| server.totals().waiting == 1)
+        .until("the request waits", |server| server.totals().waiting == 1)
         .await;
     proxy.set(Cable::Cut);
-    until("it is noticed", || !a.is_connected()).await;
+    until("the client detects the disconnect", || !a.is_connected()).await;
     drop(guard);
     let ours = tokio::spawn(a.rw_lock("y").write_owned().into_future());
     let cancelled = a.rw_lock("z");
     let short = Duration::from_millis(20);
     cancelled.write().timeout(short).await.expect_err("cut off");
     proxy.set(Cable::Good);
-    let theirs = within("the other has it", theirs).await.expect("no panic");
+    let theirs = within("b gets the released lock", theirs)
+        .await
+        .expect("no panic");
     assert!(theirs.expect("granted").is_valid());
-    let ours = within("and this one", ours).await.expect("no panic");
+    let ours = within("a gets the requested lock", ours)
+        .await
+        .expect("no panic");
     assert!(ours.expect("granted").is_valid());
-    // Nobody collects credit for the request that gave up.
+    // No credit is reserved for the request that timed out.
     let lock = b.rw_lock("z");
-    let free = within("it is free", lock.write().into_future()).await;
+    let free = within("the lock is free", lock.write().into_future()).await;
     drop(free.expect("granted"));
     assert_no_panics();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_that_takes_nothing_for_a_while_keeps_its_lock_however_often_it_is_recalled() {
+async fn stalled_holder_keeps_its_lock_despite_many_recalls() {
     let cluster = Cluster::with(LONG, |builder| builder.window_items(256)).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (a, b) = (
@@ -181,26 +196,34 @@ async fn a_holder_that_takes_nothing_for_a_while_keeps_its_lock_however_often_it
     );
     let guard = a.rw_lock("x").write_owned().await.expect("free");
     proxy.set(Cable::Held);
-    // Each request changes what the holder is asked for, when it comes and when it goes.
+    // Each request changes the recall to the holder twice: when it arrives and when it is
+    // withdrawn.
     let lock = b.rw_lock("x");
     for _ in 0..300 {
         let short = Duration::from_millis(1);
-        lock.write().timeout(short).await.expect_err("it is held");
+        lock.write()
+            .timeout(short)
+            .await
+            .expect_err("the lock is held");
     }
     proxy.set(Cable::Good);
     let last = tokio::spawn(b.rw_lock("x").write_owned().into_future());
-    let told = within("the last word comes through", guard.wanted()).await;
-    told.expect("it is held");
+    let told = within("the latest recall arrives", guard.wanted()).await;
+    told.expect("the lock is held");
     assert!(guard.is_valid());
     drop(guard);
-    let last = within("it is granted", last).await.expect("no panic");
+    let last = within("the lock is granted", last).await.expect("no panic");
     assert!(last.expect("granted").is_valid());
-    assert_eq!(proxy.connections(), 1, "it is the first session");
+    assert_eq!(
+        proxy.connections(),
+        1,
+        "the original connection should still be open"
+    );
     assert_no_panics();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_holds_nothing_goes_to_another_server_where_its_own_is_gone() {
+async fn client_without_holds_fails_over_to_another_server() {
     let (first, second) = (Cluster::new(LONG).await, Cluster::new(LONG).await);
     let proxy = Proxy::to(&first.endpoint).await;
     let client = Client::builder()
@@ -210,25 +233,28 @@ async fn a_client_that_holds_nothing_goes_to_another_server_where_its_own_is_gon
     drop(client.rw_lock("x").write().await.expect("free"));
     proxy.set(Cable::Cut);
     second
-        .until("it is there", |server| server.status().sessions == 1)
+        .until("the client connects to the second server", |server| {
+            server.status().sessions == 1
+        })
         .await;
     let lock = client.rw_lock("x");
-    let granted = within("it is lent to", lock.write().into_future()).await;
+    let granted = within("the lock is granted", lock.write().into_future()).await;
     drop(granted.expect("granted"));
     assert_no_panics();
 }
 
-/// A peer that plays the debtor by hand.
+/// Tests in which a hand-written peer acts as the debtor.
 mod hostile {
     use super::*;
 
-    /// A session that was lent all of `x`, and the hello that goes on with it.
+    /// Opens a session that borrows all of `x`. Returns its connection and the hello that resumes
+    /// it.
     async fn lent(cluster: &Cluster) -> (Raw, Hello) {
         let mut again = hello(b"by hand");
         let mut raw = cluster.raw().await;
         raw.say(Body::Hello(again.clone())).await;
         let Some(Body::Welcome(welcome)) = raw.hear().await else {
-            panic!("not welcome");
+            panic!("expected a welcome");
         };
         again.reg = welcome.reg;
         raw.say(Body::Renew { sent: 1, heard: 0 }).await;
@@ -247,12 +273,12 @@ mod hostile {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_hello_that_fits_no_session_ends_none() {
+    async fn mismatched_hello_does_not_end_the_session() {
         let cluster = Cluster::new(SHORT).await;
         let (mut raw, good) = lent(&cluster).await;
         let (mut beyond, mut boot, mut older) = (good.clone(), good.clone(), good.clone());
         beyond.next_expected = u64::MAX;
-        // Another run, with a ticket of its own.
+        // Another process incarnation, with its own ticket.
         let another = hello(b"by hand");
         (boot.boot, boot.ticket) = (another.boot, another.ticket);
         boot.next_expected = 2;
@@ -262,7 +288,7 @@ mod hostile {
             let answer = first_answer(&cluster, &bad).await;
             assert!(matches!(answer, Some(Body::Gone { .. })), "{answer:?}");
         }
-        // The first connection is still the session's.
+        // The first connection still belongs to the session.
         raw.say(Body::Renew { sent: 2, heard: 1 }).await;
         raw.hear_until("an answer", |body| match body {
             Body::RenewAck { sent: 2, .. } => Some(()),
@@ -274,7 +300,7 @@ mod hostile {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_peer_that_breaks_the_rules_cannot_come_back_and_is_waited_for() {
+    async fn protocol_violator_cannot_resume_and_its_lease_is_waited_out() {
         let cluster = Cluster::new(SHORT).await;
         let (mut raw, good) = lent(&cluster).await;
         raw.items(9, vec![item(b"x", want(2, all()))]).await;
@@ -286,13 +312,13 @@ mod hostile {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_peer_that_comes_back_all_the_time_disturbs_nobody_and_renews_nothing() {
+    async fn constant_reconnects_neither_disturb_others_nor_renew_the_lease() {
         rm_test_support::net::undisturbed(async |cluster| {
             let (raw, again) = lent(cluster).await;
             let other = cluster.client("other").await;
             let lock = other.rw_lock("x");
             let next = tokio::spawn(lock.write_owned().into_future());
-            // As often as it can, and for longer than its lease.
+            // Reconnect as fast as possible, for longer than the lease.
             let mut open = vec![raw];
             let mut times = 0;
             while !next.is_finished() {
@@ -305,7 +331,7 @@ mod hostile {
                 }
             }
             assert!(times > 100, "{times}");
-            let guard = within("it is free after the lease", next).await;
+            let guard = within("the lock is free after the lease", next).await;
             assert!(guard.expect("no panic").expect("granted").is_valid());
             drop(open);
             other.close().await;
@@ -314,14 +340,14 @@ mod hostile {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_later_connection_closes_the_earlier_and_gets_what_that_one_did_not_acknowledge() {
+    async fn new_connection_replaces_the_old_and_receives_unacknowledged_items() {
         let cluster = Cluster::new(SHORT).await;
         let (mut former, again) = lent(&cluster).await;
         let mut later = cluster.raw().await;
         later.say(Body::Hello(again.clone())).await;
         let welcome = later.hear().await;
         let Some(Body::Welcome(welcome)) = welcome else {
-            panic!("not welcome: {welcome:?}");
+            panic!("expected a welcome: {welcome:?}");
         };
         assert_eq!(welcome.next_expected, 2);
         former.end().await;
@@ -336,9 +362,10 @@ mod hostile {
     }
 }
 
-/// A server that lost its memory: the client asks to go on, and is told that nobody knows it.
+/// The server has lost its state. The client asks to resume its session, and the server answers
+/// that the session is unknown.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_whose_server_knows_nothing_of_it_keeps_its_lock_until_the_deadline() {
+async fn holder_keeps_its_lock_until_the_deadline_if_server_forgot_the_session() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
         .await
         .expect("a port");
@@ -365,7 +392,7 @@ async fn a_holder_whose_server_knows_nothing_of_it_keeps_its_lock_until_the_dead
                 _ => {}
             }
         }
-        // Until it has the grant.
+        // Wait until the client has received the grant.
         raw.hear_until("an acknowledgement", |body| match body {
             Body::Data { ack: 1, .. } => Some(()),
             _ => None,
@@ -379,7 +406,7 @@ async fn a_holder_whose_server_knows_nothing_of_it_keeps_its_lock_until_the_dead
         let reason = "a new life".into();
         raw.say(Body::Gone { reason }).await;
         raw.end().await;
-        // Nothing held any more: the next session.
+        // Once the client holds nothing, it opens a new session.
         let mut raw = accept().await;
         let Some(Body::Hello(next)) = raw.hear().await else {
             panic!("no hello");

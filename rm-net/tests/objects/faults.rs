@@ -1,4 +1,5 @@
-//! Tests of homes in trouble: copied and deleted databases, disks that fail, addresses that are another's.
+//! Tests of object server faults: copied and deleted databases, failing disks, and addresses that
+//! belong to another server.
 
 use std::future::IntoFuture as _;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use rm_net::{Client, Node};
 use crate::servers::{Homes, address, jam, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_home_on_a_copy_of_anothers_directory_takes_part_in_nothing() {
+async fn server_on_a_copy_of_another_servers_directory_joins_no_transaction() {
     let mut homes = Homes::start().await;
     homes.stop("n2").await;
     let dir = homes.dir.path().to_owned();
@@ -28,12 +29,15 @@ async fn a_home_on_a_copy_of_anothers_directory_takes_part_in_nothing() {
         matches!(refused, Err(CommitError::Unavailable { .. })),
         "{refused:?}"
     );
-    let seen = client.snapshot([&ann]).await.expect("it goes on by itself");
+    let seen = client
+        .snapshot([&ann])
+        .await
+        .expect("n1 still works on its own");
     assert_eq!(seen[0].version, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_who_wait_for_a_home_that_is_away_make_one_connection_to_it() {
+async fn transactions_waiting_for_an_unavailable_server_share_one_connection() {
     let mut homes = Homes::start().await;
     let client = homes.client().await;
     homes.stop("n2").await;
@@ -48,15 +52,16 @@ async fn many_who_wait_for_a_home_that_is_away_make_one_connection_to_it() {
     for done in waiting.join_all().await {
         done.expect("committed");
     }
-    // The listener, and what it accepted: of the other home, and of the client.
-    let sockets = std::fs::read_to_string("/proc/net/unix").expect("it is there");
+    // Expect the listener and the connections that it accepted from the other object server and
+    // from the client.
+    let sockets = std::fs::read_to_string("/proc/net/unix").expect("Linux lists its Unix sockets");
     let path = homes.dir.path().join("n2.sock").display().to_string();
     let open = sockets.lines().filter(|line| line.ends_with(&path)).count();
     assert!((2..=4).contains(&open), "{open} sockets");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_home_whose_disk_fails_never_denies_what_it_has_committed() {
+async fn server_with_failing_disk_never_denies_a_commit() {
     let homes = Homes::start().await;
     let client = homes.client().await;
     let own = client.object("n1:own").expect("a name");
@@ -64,16 +69,16 @@ async fn a_home_whose_disk_fails_never_denies_what_it_has_committed() {
     let id = put.expect("committed").id;
     let _jam = jam(homes.dir.path(), "n1");
     let other = client.transaction().put(&own, b"2").await;
-    other.expect_err("the disk takes nothing");
+    other.expect_err("the disk rejects writes");
     assert_ne!(
         client.outcome(id).await,
         Ok(Fate::NotDone),
-        "it is committed"
+        "the transaction was committed"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_that_wait_for_one_home_keep_nobody_else_out() {
+async fn transactions_waiting_for_one_server_do_not_block_others() {
     let mut homes = Homes::start().await;
     let client = homes.client().await;
     homes.stop("n2").await;
@@ -89,21 +94,21 @@ async fn many_that_wait_for_one_home_keep_nobody_else_out() {
     let own = client.object("n1:own").expect("a name");
     for _ in 0..100 {
         let put = client.transaction().put(&own, b"1").await;
-        put.expect("nothing is in its way");
+        put.expect("the transaction has no conflict");
     }
     waiting.iter().for_each(tokio::task::JoinHandle::abort);
     let put = client.transaction().put(&own, b"1").await;
-    put.expect("nothing is in its way");
+    put.expect("the transaction has no conflict");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_home_answers_to_its_former_name_no_more() {
+async fn renamed_server_no_longer_serves_its_former_name() {
     let mut homes = Homes::start().await;
     let client = homes.client().await;
     let [one, new, old] =
         ["n1:one", "n9:new", "n2:old"].map(|name| client.object(name).expect("a name"));
     let first = client.transaction().put(&one, b"1").put(&old, b"1").await;
-    first.expect("both are there");
+    first.expect("both servers are running");
 
     homes.stop("n2").await;
     let dir = homes.dir.path().to_owned();
@@ -131,7 +136,7 @@ async fn a_home_answers_to_its_former_name_no_more() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_said_not_to_be_done_is_not_done_after_a_restart_either() {
+async fn transaction_reported_as_not_done_cannot_commit_after_a_restart() {
     let mut homes = Homes::start().await;
     let client = homes.client().await;
     let own = client.object("n1:own").expect("a name");
@@ -142,14 +147,14 @@ async fn what_was_said_not_to_be_done_is_not_done_after_a_restart_either() {
     let refused = late.await;
     assert!(
         refused.is_err(),
-        "somebody was told that it is not done: {refused:?}"
+        "the transaction was already reported as not done: {refused:?}"
     );
     let next = client.transaction().put(&own, b"2").await;
-    next.expect("another one is");
+    next.expect("a new transaction commits");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_another_home_answers_than_the_one_that_is_meant_it_is_named() {
+async fn wrong_server_at_a_peer_address_is_named_in_the_error() {
     let dir = tempfile::tempdir().expect("a directory");
     let at = |name: &str| address(dir.path(), name);
     let builder = |name: &str| {
@@ -167,23 +172,23 @@ async fn where_another_home_answers_than_the_one_that_is_meant_it_is_named() {
     let Err(CommitError::Unavailable { text, .. }) = &both else {
         panic!("{both:?}");
     };
-    assert!(text.contains("is the home 'n3', and not 'n2'"), "{text}");
+    assert!(text.contains("is 'n3', not 'n2'"), "{text}");
     let alone = client.transaction().put(&own, b"2").await;
-    alone.expect("the others are not needed");
+    alone.expect("the other servers are not needed");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_home_whose_database_was_deleted_says_so_and_keeps_nothing_in_vain() {
+async fn server_with_deleted_database_reports_it_and_rejects_writes() {
     let homes = Homes::start().await;
     let client = homes.client().await;
     let own = client.object("n1:own").expect("a name");
     let first = client.transaction().put(&own, b"1").await;
     first.expect("committed");
     let file = homes.dir.path().join("n1").join("objects.db");
-    std::fs::remove_file(file).expect("it is there");
+    std::fs::remove_file(file).expect("the database exists");
     let lost = client.transaction().put(&own, b"2").await;
     let Err(CommitError::Unavailable { text, .. }) = &lost else {
         panic!("{lost:?}");
     };
-    assert!(text.contains("is gone, or another one"), "{text}");
+    assert!(text.contains("is gone or was replaced"), "{text}");
 }

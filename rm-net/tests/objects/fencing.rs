@@ -1,4 +1,5 @@
-//! Tests of fenced transactions whose successor has not written, so that no mark has risen.
+//! Tests of fenced transactions where the lock's next holder has not written yet, so no high-water
+//! mark has been raised.
 
 use std::future::IntoFuture as _;
 use std::time::Duration;
@@ -64,7 +65,7 @@ async fn a_successor_that_has_released_the_lock_fences_its_predecessor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn shared_holds_are_confirmed_beside_an_exclusive_one() {
+async fn shared_holds_are_confirmed_alongside_an_exclusive_one() {
     let homes = Homes::start().await;
     let (client, other) = (homes.client().await, homes.client().await);
     let (volume, cluster) = (client.rw_lock("v"), client.rw_lock("cluster"));
@@ -153,7 +154,10 @@ async fn objects_are_unlocked_while_a_confirmation_is_overdue() {
     let other = write(&writer, "n1").timeout(Duration::from_secs(30)).await;
     let other = other.expect("the coordinator stops waiting");
     server.proxy.set(Cable::Good);
-    let slow = slow.await.expect("no panic").expect("confirmed at last");
+    let slow = slow
+        .await
+        .expect("no panic")
+        .expect("the hold is eventually confirmed");
     assert!(slow.version > other.version);
 }
 
@@ -294,7 +298,7 @@ async fn writers_of_separate_byte_ranges_do_not_fence_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn raised_marks_refuse_a_token_that_nobody_confirms() {
+async fn raised_marks_reject_an_unconfirmable_token() {
     let homes = Homes::start().await;
     let client = homes.client().await;
     let guard = client.rw_lock("v").write_owned().await.expect("granted");

@@ -1,5 +1,5 @@
-//! Tests of objects and transactions over real sockets and disks: homes that are stopped, clients that give up, and who is told
-//! what.
+//! Tests of objects and transactions over real sockets and disks: stopped object servers, canceled
+//! clients, and the errors that are reported.
 #![cfg(feature = "objects")]
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ mod servers;
 mod write_ahead_log;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn objects_at_two_homes_change_together_and_are_there_after_a_restart() {
+async fn objects_on_two_servers_change_atomically_and_survive_a_restart() {
     let mut homes = Homes::start().await;
     let client = homes.client().await;
     let [ann, ben] = ["n1:ann", "n2:ben"].map(|name| client.object(name).expect("a name"));
@@ -38,7 +38,7 @@ async fn objects_at_two_homes_change_together_and_are_there_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_expects_another_version_changes_nothing_anywhere() {
+async fn version_mismatch_changes_nothing_on_any_server() {
     let homes = Homes::start().await;
     let client = homes.client().await;
     let [ann, ben] = ["n1:ann", "n2:ben"].map(|name| client.object(name).expect("a name"));
@@ -59,7 +59,7 @@ async fn who_expects_another_version_changes_nothing_anywhere() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn money_that_moves_both_ways_at_once_is_neither_lost_nor_made() {
+async fn concurrent_transfers_in_both_directions_conserve_money() {
     const MOVERS: usize = 8;
     const MOVES: usize = 25;
     let homes = Homes::start().await;
@@ -102,17 +102,17 @@ async fn money_that_moves_both_ways_at_once_is_neither_lost_nor_made() {
         });
     }
     let moved = tokio::time::timeout(Duration::from_secs(120), movers.join_all()).await;
-    moved.expect("all get their turn");
+    moved.expect("all transfers finish");
     let seen = client.snapshot([&ann, &ben]).await.expect("read");
     let [ann, ben] = [0, 1].map(|at: usize| number(&seen[at].value));
     assert_eq!((ann, ben), (1000, 1000));
 }
 
-/// The most bytes of a value.
+/// The maximum size of a value in bytes.
 const VALUE: usize = 262_144;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_of_the_largest_size_is_carried_out_and_a_larger_one_is_not() {
+async fn maximum_size_transaction_commits_and_larger_one_is_rejected() {
     let homes = Homes::start().await;
     let client = homes.client().await;
     let object = |node: &str, number: usize| {
@@ -120,7 +120,7 @@ async fn a_transaction_of_the_largest_size_is_carried_out_and_a_larger_one_is_no
         client.object(&key).expect("a name")
     };
     let value = |number: u8| vec![number; VALUE - 252];
-    // At each home, two of these are all that a transaction may have there.
+    // Two such values reach a transaction's size limit at one object server.
     let all = [("n1", 0), ("n1", 1), ("n2", 0), ("n2", 1)].map(|(node, n)| object(node, n));
     let fill = |number| {
         let all = all.iter();
@@ -156,7 +156,7 @@ async fn a_transaction_of_the_largest_size_is_carried_out_and_a_larger_one_is_no
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_of_more_than_fits_into_one_answer_says_so() {
+async fn read_larger_than_one_response_is_rejected_with_the_limit() {
     let homes = Homes::start().await;
     let client = homes.client().await;
     let all = (0..129).map(|number| client.object(&format!("n1:{number}")).expect("a name"));
@@ -165,17 +165,20 @@ async fn a_read_of_more_than_fits_into_one_answer_says_so() {
         let put = client.transaction().put(object, vec![0; VALUE]);
         put.await.expect("committed");
     }
-    let seen = client.snapshot(&all[1..]).await.expect("as much as fits");
+    let seen = client
+        .snapshot(&all[1..])
+        .await
+        .expect("the read fits in one response");
     assert_eq!(seen.len(), 128);
     let refused = client.snapshot(&all).await;
     let Err(CommitError::Invalid { text }) = refused else {
-        panic!("it is refused");
+        panic!("the read should be rejected");
     };
     assert!(text.contains("33554432"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_home_that_is_away_is_named_and_nothing_is_done() {
+async fn unavailable_server_is_named_and_nothing_changes() {
     let mut homes = Homes::start().await;
     let client = homes.client().await;
     let [ann, ben] = ["n1:ann", "n2:ben"].map(|name| client.object(name).expect("a name"));
@@ -191,7 +194,7 @@ async fn a_home_that_is_away_is_named_and_nothing_is_done() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_late_holder_of_a_lock_changes_nothing() {
+async fn stale_lock_holder_changes_nothing() {
     let homes = Homes::start().await;
     let client = homes.client().await;
     let ann = client.object("n1:ann").expect("a name");
@@ -202,7 +205,7 @@ async fn a_late_holder_of_a_lock_changes_nothing() {
             .under("volumes/42", token)
     };
     change(7).await.expect("committed");
-    change(7).await.expect("the same holder may go on");
+    change(7).await.expect("the same token can be reused");
     change(9).await.expect("committed");
     let late = change(7).await;
     assert!(
@@ -212,7 +215,7 @@ async fn a_late_holder_of_a_lock_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_without_objects_says_so() {
+async fn server_without_objects_suggests_the_flag() {
     let dir = tempfile::tempdir().expect("a directory");
     let endpoint = address(dir.path(), "s");
     let node = Node::builder()
@@ -225,68 +228,86 @@ async fn a_server_without_objects_says_so() {
         .transaction()
         .put(&ann, b"1")
         .timeout(Duration::from_millis(200));
-    let error = change.await.expect_err("there is no such home");
+    let error = change
+        .await
+        .expect_err("the server is not an object server");
     assert!(error.to_string().contains("--objects"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operation_is_refused_at_once_with_the_name_of_whoever_is_at_work() {
+async fn conflicting_operation_fails_immediately_and_names_the_running_one() {
     let homes = Homes::start().await;
     let client = homes.client().await;
     let first = client.operation("set option").alone("vol/v0").journal("n1");
-    let first = first.await.expect("nobody is at work");
-    first.phase("commit").await.expect("it has the volume");
+    let first = first.await.expect("no operation is running");
+    first
+        .phase("commit")
+        .await
+        .expect("the operation holds the volume");
 
     let other = homes.client().await;
     let second = other
         .operation("delete volume")
         .alone("vol/v0")
         .beside("cluster");
-    let busy = second.journal("n1").await.expect_err("somebody is");
+    let busy = second
+        .journal("n1")
+        .await
+        .expect_err("another operation is running");
     let text = busy.to_string();
     assert!(text.contains("vol/v0 is in use by 'set option'"), "{text}");
     assert!(text.contains("phase commit"), "{text}");
 
-    first.finish().await.expect("it had it to the end");
+    first
+        .finish()
+        .await
+        .expect("the operation held the volume until the end");
     let third = other
         .operation("delete volume")
         .alone("vol/v0")
         .journal("n1");
     third
         .await
-        .expect("nobody is any more")
+        .expect("the first operation has finished")
         .finish()
         .await
         .expect("finished");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_dead_operation_left_behind_is_looked_at_before_the_next_begins() {
+async fn unfinished_operation_must_be_acknowledged_before_the_next_begins() {
     let homes = Homes::start().await;
     let client = homes.client().await;
     let begin = || client.operation("create").alone("vol/v0").journal("n2");
-    let dead = begin().await.expect("nobody is at work");
-    dead.phase("half done").await.expect("it has the volume");
+    let dead = begin().await.expect("no operation is running");
+    dead.phase("half done")
+        .await
+        .expect("the operation holds the volume");
     let id = dead.id();
     drop(dead);
 
-    let left = begin().await.expect_err("there is something left");
+    let left = begin()
+        .await
+        .expect_err("the journal has an unfinished operation");
     assert!(
         matches!(&left, BeginError::LeftBehind { id: of, phase, .. } if *of == id && phase == "half done"),
         "{left}"
     );
-    let next = begin().after(id).await.expect("somebody has looked at it");
+    let next = begin()
+        .after(id)
+        .await
+        .expect("the unfinished operation is acknowledged");
     next.finish().await.expect("finished");
     begin()
         .await
-        .expect("nothing is left")
+        .expect("the journal is empty")
         .finish()
         .await
         .expect("finished");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operation_whose_time_is_over_changes_nothing_and_is_in_nobodys_way() {
+async fn expired_operation_changes_nothing_and_blocks_no_other() {
     let homes = Homes::start().await;
     let client = homes.client().await;
     let volume = client.object("n1:volumes/v0").expect("a name");
@@ -294,7 +315,7 @@ async fn an_operation_whose_time_is_over_changes_nothing_and_is_in_nobodys_way()
         .operation("slow")
         .alone("vol/v0")
         .limit(Duration::from_millis(50));
-    let short = short.await.expect("nobody is at work");
+    let short = short.await.expect("no operation is running");
     let tokens = short.tokens();
     short.over().await;
     let late = client
@@ -308,13 +329,13 @@ async fn an_operation_whose_time_is_over_changes_nothing_and_is_in_nobodys_way()
         .operation("next")
         .alone("vol/v0")
         .await
-        .expect("it is free");
+        .expect("the entity is free");
     let put = client
         .transaction()
         .put(&volume, b"next")
         .under_operation(&next);
     put.await.expect("committed");
-    // One that does not look at its clock is refused by its token.
+    // A caller that ignores the time limit is rejected because of its fencing token.
     let late = tokens.into_iter().fold(
         client.transaction().put(&volume, b"slow"),
         |late, (name, token)| late.under(name, token),
@@ -324,7 +345,7 @@ async fn an_operation_whose_time_is_over_changes_nothing_and_is_in_nobodys_way()
     next.finish().await.expect("finished");
 }
 
-/// Storage that refuses what is called `bad`, and fails at first.
+/// Custom storage that rejects the value `bad`, and fails the first `failures` writes.
 #[derive(Clone, Default)]
 struct Shelf {
     has: Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>,
@@ -349,7 +370,7 @@ impl Participant for Shelf {
         {
             return Err(io::Error::other("not now"));
         }
-        let mut has = self.has.lock().expect("nobody panicked");
+        let mut has = self.has.lock().expect("not poisoned");
         for change in changes {
             match change.value {
                 Some(value) => drop(has.insert(change.key.into(), value.into())),
@@ -361,7 +382,7 @@ impl Participant for Shelf {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn storage_of_ones_own_takes_part_and_may_refuse_for_all() {
+async fn custom_participant_applies_changes_and_can_abort_the_transaction() {
     let dir = tempfile::tempdir().expect("a directory");
     let shelf = Shelf::default();
     shelf.failures.store(2, Ordering::SeqCst);
@@ -390,10 +411,10 @@ async fn storage_of_ones_own_takes_part_and_may_refuse_for_all() {
     assert_eq!(text, "the shelf takes nothing bad");
     let good = client.transaction().put(&index, b"1").put(&book, b"good");
     good.await.expect("committed");
-    // A read waits until the change is made, though that fails at first.
+    // A read waits until the change has been applied, although the first attempts fail.
     let seen = client.snapshot([&index, &book]).await.expect("read");
     assert!(seen.iter().all(|seen| seen.version > 0));
-    let has = shelf.has.lock().expect("nobody panicked").clone();
+    let has = shelf.has.lock().expect("not poisoned").clone();
     assert_eq!(
         has,
         BTreeMap::from([(b"shelf/book".to_vec(), b"good".to_vec())])
@@ -403,7 +424,7 @@ async fn storage_of_ones_own_takes_part_and_may_refuse_for_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_participant_was_given_is_done_though_the_disk_of_its_home_fails_meanwhile() {
+async fn participant_applies_committed_change_despite_server_disk_failure() {
     let dir = tempfile::tempdir().expect("a directory");
     let shelf = Shelf::default();
     shelf.failures.store(1, Ordering::SeqCst);
@@ -420,14 +441,15 @@ async fn what_a_participant_was_given_is_done_though_the_disk_of_its_home_fails_
         .put(&book, b"good")
         .await
         .expect("committed");
-    // It has yet to be done; and the home begins anew from its disk.
+    // The change has not been applied yet. The disk failure makes the object server reload its
+    // state from disk.
     let jammed = jam(dir.path(), "n1");
     let refused = client.transaction().put(&own, b"1").await;
-    refused.expect_err("the disk takes nothing");
+    refused.expect_err("the disk rejects writes");
     drop(jammed);
     let seen = client.snapshot([&book]).await.expect("read");
     assert_eq!(seen[0].value.as_deref(), Some(&b"good"[..]));
-    let has = shelf.has.lock().expect("nobody panicked").clone();
+    let has = shelf.has.lock().expect("not poisoned").clone();
     assert_eq!(
         has,
         BTreeMap::from([(b"shelf/book".to_vec(), b"good".to_vec())])
@@ -441,7 +463,7 @@ async fn an_operation_is_over_as_soon_as_a_lock_is_lost() {
     let client = Client::builder().endpoint(address(homes.dir.path(), "n1"));
     let client = client.without_thread().connect().await.expect("connected");
     let operation = client.operation("work").alone("vol/v0").await;
-    let operation = operation.expect("it is free");
+    let operation = operation.expect("the entity is free");
     // The client's tasks run on this thread, so each yield lets them react without a timer.
     let is_over = async || {
         for _ in 0..16 {

@@ -25,7 +25,7 @@ async fn deaf_client(server: &Proxied, object: &Object) -> Client {
 async fn lose_answer(server: &Proxied, object: &Object, meanwhile: impl FnOnce()) {
     let direct = Client::connect(&server.direct).await.expect("connected");
     let exists = async || direct.snapshot([object]).await.expect("read")[0].version > 0;
-    until("it is committed", exists).await;
+    until("the transaction was committed", exists).await;
     meanwhile();
     server.proxy.set(Cable::Cut);
     let probe = Client::builder().endpoint(&server.proxy.endpoint);

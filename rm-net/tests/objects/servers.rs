@@ -1,4 +1,4 @@
-//! Homes for the tests of objects.
+//! Object server fixtures.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,7 +8,7 @@ use rm_net::{Client, Node};
 use rm_test_support::proxy::Proxy;
 use tempfile::TempDir;
 
-/// Two homes, `n1` and `n2`, that know each other.
+/// Two object servers, `n1` and `n2`, that are configured as each other's peers.
 pub(crate) struct Homes {
     pub(crate) dir: TempDir,
     nodes: BTreeMap<&'static str, Node>,
@@ -44,7 +44,7 @@ impl Homes {
     }
 
     pub(crate) async fn stop(&mut self, name: &str) {
-        let node = self.nodes.remove(name).expect("it runs");
+        let node = self.nodes.remove(name).expect("the server is running");
         node.stop().await;
     }
 
@@ -72,7 +72,10 @@ impl Proxied {
             .start()
             .await
             .expect("started");
-        let direct = node.local_addr().expect("it listens").to_string();
+        let direct = node
+            .local_addr()
+            .expect("the server is listening")
+            .to_string();
         Self {
             proxy: Proxy::to(&direct).await,
             node,
@@ -82,17 +85,17 @@ impl Proxied {
     }
 }
 
-/// Waits until that is so.
+/// Polls until `is_so` returns `true`, and panics on timeout.
 pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let waited = tokio::time::timeout(Duration::from_secs(60), async {
         while !is_so().await {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     });
-    assert!(waited.await.is_ok(), "never: {what}");
+    assert!(waited.await.is_ok(), "timed out waiting until {what}");
 }
 
-/// Keeps the disk of a home from taking anything, as long as it lives.
+/// Makes all writes to an object server's database fail until the returned connection is dropped.
 pub(crate) fn jam(dir: &Path, name: &str) -> rusqlite::Connection {
     let file = dir.join(name).join("objects.db");
     let database = rusqlite::Connection::open(file).expect("opened");

@@ -20,7 +20,7 @@ async fn a_long_reader_stops_writes_at_the_limit_and_the_log_shrinks_when_it_end
     read.expect("read");
     put().await.expect("a reader alone stops no write");
 
-    // A hole stands in for the commits that a reader keeps in the log.
+    // A sparse hole simulates the commits that a reader keeps in the log.
     let log = OpenOptions::new()
         .write(true)
         .open(dir.join("objects.db-wal"));
@@ -34,5 +34,5 @@ async fn a_long_reader_stops_writes_at_the_limit_and_the_log_shrinks_when_it_end
 
     drop(reader);
     until("writes work again", async || put().await.is_ok()).await;
-    assert!(log.metadata().expect("it exists").len() <= 4 << 20);
+    assert!(log.metadata().expect("the log exists").len() <= 4 << 20);
 }

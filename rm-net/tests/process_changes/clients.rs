@@ -1,4 +1,4 @@
-//! Clients, locks and guards that a forked child inherits.
+//! Tests of clients, locks and guards that a forked child inherits.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -21,8 +21,8 @@ fn runtime() -> Runtime {
     runtime.expect("a runtime")
 }
 
-/// Checks that the server has processed all that was written to the client's socket, and that it
-/// still answers there.
+/// Checks that the server has processed everything that was written to the client's socket, and
+/// that it still answers on that socket.
 #[track_caller]
 fn assert_session_lives(client: &Client) {
     wait(client.inspect(Query::Status)).expect("the server answers");
@@ -382,6 +382,6 @@ fn a_dropped_client_frees_its_locks_while_a_child_keeps_its_socket_open() {
         let guard = wait(server.client().rw_lock("lock").write_owned()).expect("free");
         let _child = IdleChild::start();
         drop(guard);
-        until("the credit is back", || server.node.totals().loans == 0);
+        until("the credit is returned", || server.node.totals().loans == 0);
     });
 }

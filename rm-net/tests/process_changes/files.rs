@@ -1,4 +1,4 @@
-//! File locks in a process that forks.
+//! Tests of file locks in a process that forks.
 
 use std::fs::{self, File};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Object transactions and operations that a forked child inherits.
+//! Tests of object transactions and operations that a forked child inherits.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ fn an_inherited_operation_is_over_in_the_child_only() {
     isolated(|| {
         let server = TestServer::with(NodeBuilder::objects);
         let request = server.client().operation("resize").alone("volume");
-        let operation = wait(request.journal("n1")).expect("it begins");
+        let operation = wait(request.journal("n1")).expect("the operation begins");
 
         let operation = in_child(operation, |operation| {
             assert!(!operation.is_valid());
@@ -60,7 +60,7 @@ fn an_inherited_operation_is_over_in_the_child_only() {
             assert_eq!(wait(operation.finish()), Err(OperationError::Over));
         });
 
-        wait(operation.phase("next")).expect("it goes on");
+        wait(operation.phase("next")).expect("the operation continues");
         let second = wait(server.client().operation("delete").alone("volume"));
         assert!(matches!(second, Err(BeginError::Busy { .. })));
     });

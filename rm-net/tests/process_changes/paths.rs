@@ -1,4 +1,4 @@
-//! Relative paths in a process that changes its working directory.
+//! Tests of relative paths in a process that changes its working directory.
 
 use std::env::set_current_dir;
 use std::fs;

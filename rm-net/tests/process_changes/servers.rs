@@ -1,4 +1,4 @@
-//! Servers in a process that forks.
+//! Tests of servers in a process that forks.
 
 use std::io::Read as _;
 use std::net::TcpListener;
@@ -49,7 +49,7 @@ fn a_peer_sees_a_connection_end_while_a_child_keeps_it_open() {
         wait(server.node.stop());
 
         peer.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-        peer.read_to_end(&mut Vec::new()).expect("the end");
+        peer.read_to_end(&mut Vec::new()).expect("EOF is reached");
     });
 }
 

@@ -1,4 +1,5 @@
-//! Data directories and fenced files in a process that forks or changes its working directory.
+//! Tests of data directories and fenced files in a process that forks or changes its working
+//! directory.
 
 use std::env::set_current_dir;
 use std::fs;
@@ -21,7 +22,10 @@ fn a_relative_data_directory_stays_the_same_directory_after_chdir() {
         let builder = Node::builder().listen("127.0.0.1:0").data_dir("data");
         set_current_dir(&second).expect("entered");
         let node = wait(builder.start()).expect("started");
-        let address = node.local_addr().expect("it listens").to_string();
+        let address = node
+            .local_addr()
+            .expect("the server is listening")
+            .to_string();
         let _client = wait(Client::connect(&address)).expect("connected");
 
         let state = fs::read_to_string(first.path().join("data/state.json")).expect("there");

@@ -1,8 +1,9 @@
-//! Tests of fairness in real time, where nobody is starved: floods of readers and writers in processes of their own, and one who
-//! asks for the other mode in between, over and over.
+//! Real-time tests of starvation freedom. Separate processes flood a lock with reads or writes,
+//! while one client repeatedly requests the other mode and measures its wait.
 //!
-//! The exact bound is the simulator's (`docs/FAIRNESS.md`). Here machines are busy and a hold of 50 ms may take longer, so a
-//! wait may be ten holds. Locks that let readers in as they come keep a writer waiting for far longer.
+//! The simulator checks the exact bound (`docs/FAIRNESS.md`). On a busy machine a 50 ms hold may
+//! take longer, so these tests allow a wait of ten holds. A lock that admits readers as they arrive
+//! would keep a writer waiting far longer.
 
 use std::time::Duration;
 
@@ -13,30 +14,30 @@ use tokio::task::JoinHandle;
 
 const LEASE: Duration = Duration::from_secs(15);
 const HOLD: Duration = Duration::from_millis(50);
-/// How often the one in between asks.
+/// The number of requests that the measured client makes.
 const TIMES: u32 = 20;
-/// No longer than that, beside what its bound says.
+/// The extra wait that is allowed on top of the bound.
 const SLACK: Duration = HOLD.saturating_mul(8);
 
-/// Readers who hold half of the time.
+/// Readers that hold the lock half of the time.
 const READERS: Turns = Turns {
     writes: false,
     hold: HOLD,
     pause: HOLD,
 };
-/// A reader that holds again as soon as it let go.
+/// A reader that reacquires the lock immediately after releasing it.
 const READER_WITHOUT_A_GAP: Turns = Turns {
     writes: false,
     hold: HOLD,
     pause: Duration::ZERO,
 };
-/// Writers who ask again as soon as they let go.
+/// Writers that request the lock again immediately after releasing it.
 const WRITERS: Turns = Turns {
     writes: true,
     hold: Duration::from_millis(10),
     pause: Duration::ZERO,
 };
-/// The one in between.
+/// The writer whose wait is measured.
 const WRITER: Turns = Turns {
     writes: true,
     hold: Duration::from_millis(1),
@@ -47,8 +48,9 @@ const READER: Turns = Turns {
     ..WRITER
 };
 
-/// The same for one of many. Each holds for another time, less than twice as long, so that they do not fall into step behind
-/// the one in between and all let go at once.
+/// Adjusts `turns` for the contender at `index`. Each contender gets a different hold time, less
+/// than twice the base, so that they do not synchronize behind the measured client and all release
+/// together.
 fn out_of_step(turns: Turns, index: u32) -> Turns {
     Turns {
         hold: turns.hold + turns.hold * (index % 8) / 9,
@@ -56,7 +58,7 @@ fn out_of_step(turns: Turns, index: u32) -> Turns {
     }
 }
 
-/// So many processes take turns.
+/// Starts `count` processes that keep acquiring the lock.
 async fn flood_of_processes(cluster: &Cluster, count: u32, turns: Turns) -> Vec<Process> {
     let start = |index| Process::flood(&cluster.endpoint, out_of_step(turns, index));
     let mut processes: Vec<_> = (0..count).map(start).collect();
@@ -66,7 +68,7 @@ async fn flood_of_processes(cluster: &Cluster, count: u32, turns: Turns) -> Vec<
     processes
 }
 
-/// Tasks that take turns in this process. They end with their owner.
+/// Tasks in this process that keep acquiring the lock. They are aborted on drop.
 struct Tasks(Vec<JoinHandle<()>>);
 
 impl Tasks {
@@ -85,15 +87,16 @@ impl Drop for Tasks {
     }
 }
 
-/// Somebody takes its turns among the others, and waits no longer than `bound` and the slack of a busy machine.
+/// Acquires the contended lock repeatedly, and asserts that no wait exceeds `bound` plus the slack
+/// for a busy machine.
 async fn assert_waits(lock: &RwLock, turns: Turns, bound: Duration) {
     for time in 0..TIMES {
-        let waited = within("it gets its turn", turns.take(lock)).await;
+        let waited = within("the lock is granted", turns.take(lock)).await;
         assert!(
             waited < bound + SLACK,
-            "turn {time}: waited for {waited:?}, and {bound:?} is its bound"
+            "turn {time}: waited for {waited:?}, but the bound is {bound:?}"
         );
-        // It asks at another moment of the others' holds each time.
+        // Make each request at a different point in the other contenders' holds.
         tokio::time::sleep(HOLD * (time % 7) / 7).await;
     }
     assert_no_panics();
@@ -108,7 +111,7 @@ async fn a_writer_among_eight_processes_that_read_half_of_the_time_is_not_starve
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_writer_beside_a_process_that_reads_without_a_gap_is_not_starved() {
+async fn writer_is_not_starved_by_a_process_that_reads_continuously() {
     let cluster = Cluster::new(LEASE).await;
     let _reader = flood_of_processes(&cluster, 1, READER_WITHOUT_A_GAP).await;
     let writer = cluster.client("writer").await;
@@ -116,7 +119,7 @@ async fn a_writer_beside_a_process_that_reads_without_a_gap_is_not_starved() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reader_among_four_processes_that_write_waits_for_those_before_it() {
+async fn reader_among_four_writing_processes_waits_only_for_earlier_requests() {
     let cluster = Cluster::new(LEASE).await;
     let _writers = flood_of_processes(&cluster, 4, WRITERS).await;
     let reader = cluster.client("reader").await;
@@ -124,17 +127,17 @@ async fn a_reader_among_four_processes_that_write_waits_for_those_before_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_writer_among_tasks_of_its_own_process_that_read_is_not_starved() {
+async fn writer_is_not_starved_by_local_reading_tasks() {
     let cluster = Cluster::new(LEASE).await;
     let client = cluster.client("client").await;
     let lock = client.rw_lock("x");
-    // Together they leave no gap.
+    // Together, the readers hold the lock continuously.
     let _readers = Tasks::start(&lock, 8, READER_WITHOUT_A_GAP);
     assert_waits(&lock, WRITER, 2 * HOLD).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reader_among_tasks_of_its_own_process_that_write_waits_for_those_before_it() {
+async fn reader_among_local_writing_tasks_waits_only_for_earlier_requests() {
     let cluster = Cluster::new(LEASE).await;
     let client = cluster.client("client").await;
     let lock = client.rw_lock("x");
@@ -143,7 +146,7 @@ async fn a_reader_among_tasks_of_its_own_process_that_write_waits_for_those_befo
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_writer_among_tasks_of_many_processes_and_of_its_own_is_not_starved() {
+async fn writer_is_not_starved_by_local_and_remote_readers() {
     let cluster = Cluster::new(LEASE).await;
     let _processes = flood_of_processes(&cluster, 4, READER_WITHOUT_A_GAP).await;
     let client = cluster.client("client").await;

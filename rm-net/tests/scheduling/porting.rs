@@ -1,4 +1,5 @@
-//! Tests of services that come from `tokio::sync`: what worked with its locks works with ours, in any kind of runtime.
+//! Tests for services that are ported from `tokio::sync`. Patterns that work with tokio's locks
+//! must work with ours, on any kind of runtime.
 
 use std::collections::HashMap;
 use std::future::{Future, IntoFuture as _};
@@ -14,13 +15,13 @@ use rm_rwlock::guarded::{Guarded, OpenRead, Opened};
 use rm_rwlock::{AcquireError, RwLock};
 use tokio::time::timeout;
 
-/// Long enough for a few thousand requests.
+/// A duration that is long enough for a few thousand requests.
 const SHORT: Duration = Duration::from_millis(5);
 
-/// Longer than anything takes that does not hang.
+/// A timeout that only a hang can exceed.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Polls a future once, in the turn of this task.
+/// Polls a future once, within the current task's cooperative budget.
 fn look<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
     future.poll(&mut Context::from_waker(Waker::noop()))
 }
@@ -46,7 +47,7 @@ impl Accounts {
 }
 
 #[tokio::test]
-async fn a_service_is_ported_by_other_names() -> Result<(), AcquireError> {
+async fn service_is_ported_by_renaming_types() -> Result<(), AcquireError> {
     let lock = Node::standalone().rw_lock("accounts");
     let accounts = Accounts(Guarded::new(lock, HashMap::new()));
     assert_eq!(accounts.pay(7, 5).await?, 5);
@@ -56,13 +57,13 @@ async fn a_service_is_ported_by_other_names() -> Result<(), AcquireError> {
     Ok(())
 }
 
-/// Returns whether a time-out around a task ends it, though it never waits.
+/// Returns `true` if a timeout can interrupt `task`, even though the task never waits.
 async fn ends(task: impl Future<Output = ()>) -> bool {
     timeout(SHORT, task).await.is_err()
 }
 
 #[tokio::test]
-async fn a_loop_that_always_gets_the_lock_lets_a_time_out_end_it() {
+async fn timeout_interrupts_a_loop_of_uncontended_locks() {
     let lock = Node::standalone().rw_lock("x");
     let endless = async {
         loop {
@@ -73,7 +74,7 @@ async fn a_loop_that_always_gets_the_lock_lets_a_time_out_end_it() {
 }
 
 #[tokio::test]
-async fn a_loop_that_always_gets_units_lets_a_time_out_end_it() {
+async fn timeout_interrupts_a_loop_of_uncontended_permits() {
     let slots = Node::standalone().semaphore("x", 2);
     let endless = async {
         loop {
@@ -84,7 +85,7 @@ async fn a_loop_that_always_gets_units_lets_a_time_out_end_it() {
 }
 
 #[tokio::test]
-async fn a_loop_with_a_lock_that_no_node_knows_lets_a_time_out_end_it() {
+async fn timeout_interrupts_a_loop_on_a_local_lock() {
     let lock = RwLock::default();
     let endless = async {
         loop {
@@ -95,7 +96,7 @@ async fn a_loop_with_a_lock_that_no_node_knows_lets_a_time_out_end_it() {
 }
 
 #[tokio::test]
-async fn requests_go_wherever_futures_are_wanted() {
+async fn requests_work_with_future_combinators() {
     let node = Node::standalone();
     let locks = ["a", "b"].map(|name| node.rw_lock(name));
     let guards = join_all(locks.iter().map(RwLock::read)).await;
@@ -110,14 +111,14 @@ async fn requests_go_wherever_futures_are_wanted() {
 }
 
 #[tokio::test]
-async fn a_task_that_would_block_the_runtime_of_its_node_is_told_so() {
+async fn blocking_on_the_nodes_own_runtime_panics_with_advice() {
     let dir = tempfile::tempdir().expect("a directory");
     let node = Node::builder().data_dir(dir.path()).without_thread();
     let node = node.listen("127.0.0.1:0").start().await.expect("started");
     let (lock, slots) = (node.rw_lock("x"), node.semaphore("x", 1));
     let told = |block: &dyn Fn()| {
-        let panic = catch_unwind(AssertUnwindSafe(block)).expect_err("it would block");
-        let text = panic.downcast_ref::<&str>().expect("a text");
+        let panic = catch_unwind(AssertUnwindSafe(block)).expect_err("blocking should panic");
+        let text = panic.downcast_ref::<&str>().expect("a string");
         assert!(text.contains("await the request"), "{text}");
     };
     told(&|| drop(lock.read().blocking()));
@@ -127,23 +128,24 @@ async fn a_task_that_would_block_the_runtime_of_its_node_is_told_so() {
 }
 
 #[tokio::test]
-async fn a_task_that_blocks_its_thread_again_and_again_is_served_by_that_of_the_library() {
+async fn repeated_blocking_calls_are_served_by_the_library_thread() {
     let lock = Node::standalone().rw_lock("x");
     assert!((0..10_000).all(|_| lock.write().blocking().is_ok()));
 }
 
 #[tokio::test]
-async fn a_thread_for_what_blocks_may_block() {
+async fn blocking_is_allowed_in_spawn_blocking() {
     let lock = Node::standalone().rw_lock("x");
     let blocking = tokio::task::spawn_blocking(move || lock.write().blocking().map(drop));
     assert_eq!(blocking.await.expect("no panic"), Ok(()));
 }
 
 #[tokio::test]
-async fn a_loop_that_always_gets_its_lock_lets_other_tasks_run() {
+async fn loop_of_uncontended_locks_lets_other_tasks_run() {
     let lock = Node::standalone().rw_lock("x");
     let other = tokio::spawn(async {});
-    // The budget of a task is 128 steps, and at least one request in sixteen is one.
+    // A task's cooperative budget is 128 units, and at least one request in sixteen consumes a
+    // unit.
     for _ in 0..10_000 {
         drop(lock.read().await.expect("free"));
     }
@@ -151,7 +153,7 @@ async fn a_loop_that_always_gets_its_lock_lets_other_tasks_run() {
 }
 
 #[tokio::test]
-async fn a_request_of_a_task_whose_turn_is_over_keeps_its_place() {
+async fn request_keeps_its_place_when_the_task_budget_is_exhausted() {
     let lock = Node::standalone().rw_lock("x");
     let held = lock.write().await.expect("free");
     while tokio::task::coop::consume_budget().now_or_never().is_some() {}
@@ -160,12 +162,17 @@ async fn a_request_of_a_task_whose_turn_is_over_keeps_its_place() {
     let mut second = pin!(lock.write().into_future());
     assert!(look(second.as_mut()).is_pending());
     drop(held);
-    assert!(timeout(PATIENCE, first).await.expect("it is next").is_ok());
+    assert!(
+        timeout(PATIENCE, first)
+            .await
+            .expect("the first request is granted next")
+            .is_ok()
+    );
     assert!(second.await.is_ok());
 }
 
 #[tokio::test]
-async fn a_lock_that_a_task_was_to_get_after_others_had_their_turn_is_free_where_it_ends() {
+async fn dropping_a_request_that_yielded_for_budget_frees_the_lock() {
     let lock = Node::standalone().rw_lock("x");
     drop(lock.write().await.expect("free"));
     while tokio::task::coop::consume_budget().now_or_never().is_some() {}

@@ -1,4 +1,5 @@
-//! Tests of programs that block, leave or end their runtimes, or have none: sessions live on threads of the library's own.
+//! Tests of programs that block their runtime, leave it, shut it down, or have none. Sessions run
+//! on the library's own threads.
 
 use std::cell::RefCell;
 use std::future::IntoFuture as _;
@@ -13,9 +14,9 @@ use rm_test_support::net::{Cluster, PATIENCE, connect};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 
-/// The shortest that a busy machine keeps.
+/// The shortest lease that a busy machine can renew reliably.
 const LEASE: Duration = Duration::from_secs(2);
-/// A request gives up after so long.
+/// The request timeout.
 const SHORT: Duration = Duration::from_millis(200);
 
 fn one_thread() -> Runtime {
@@ -24,11 +25,11 @@ fn one_thread() -> Runtime {
 }
 
 #[tokio::test]
-async fn work_that_blocks_the_programs_runtime_for_longer_than_the_lease_costs_no_lock() {
+async fn blocking_the_runtime_beyond_the_lease_loses_no_lock() {
     let cluster = Cluster::new(LEASE).await;
     let client = cluster.client("a").await;
     let guard = client.rw_lock("x").write_owned().await.expect("free");
-    // The only thread of the runtime.
+    // This blocks the runtime's only thread.
     thread::sleep(2 * LEASE);
     assert!(guard.is_valid());
     assert!(client.is_connected());
@@ -50,7 +51,8 @@ async fn tasks_that_block_all_threads_of_a_runtime_for_longer_than_the_lease_kee
     assert_eq!(tasks.join_all().await, [true, true]);
 }
 
-/// One client holds a lock that the other asks for, and blocks its thread meanwhile.
+/// Asserts that a blocking request of one client times out while the other client holds the lock,
+/// and succeeds after the release.
 fn assert_that_a_blocked_thread_is_told_in_time(clients: &[Client; 2]) {
     let [held, wanted] = clients.each_ref().map(|client| client.rw_lock("x"));
     let held = held.write().blocking().expect("free");
@@ -64,7 +66,7 @@ fn assert_that_a_blocked_thread_is_told_in_time(clients: &[Client; 2]) {
 }
 
 #[test]
-fn a_request_that_blocks_a_thread_ends_in_time_though_no_runtime_turns() {
+fn blocking_request_times_out_without_a_running_runtime() {
     let runtime = one_thread();
     let cluster = runtime.block_on(Cluster::new(LEASE));
     let clients = ["a", "b"].map(|name| runtime.block_on(cluster.client(name)));
@@ -72,20 +74,20 @@ fn a_request_that_blocks_a_thread_ends_in_time_though_no_runtime_turns() {
 }
 
 #[tokio::test]
-async fn a_request_that_blocks_the_only_thread_of_its_runtime_ends_in_time() {
+async fn blocking_request_times_out_on_a_single_threaded_runtime() {
     let cluster = Cluster::new(LEASE).await;
     let clients = [cluster.client("a").await, cluster.client("b").await];
     assert_that_a_blocked_thread_is_told_in_time(&clients);
 }
 
 #[test]
-fn a_client_in_a_static_outlives_the_runtime_in_which_it_was_made() {
+fn static_client_outlives_the_runtime_that_created_it() {
     static CLIENT: OnceLock<Client> = OnceLock::new();
     let cluster = one_thread().block_on(async {
         let cluster = Cluster::new(LEASE).await;
         let client = cluster.client("a").await;
         drop(client.rw_lock("x").write().await.expect("free"));
-        CLIENT.set(client).expect("the first");
+        CLIENT.set(client).expect("the static is set only once");
         cluster
     });
     for name in ["x", "y"] {
@@ -100,7 +102,7 @@ fn a_client_in_a_static_outlives_the_runtime_in_which_it_was_made() {
 #[test]
 fn a_client_needs_no_runtime_at_all() {
     let cluster = one_thread().block_on(Cluster::new(LEASE));
-    // Awaited by a thread that parks.
+    // This executor only parks the thread; there is no runtime.
     let client = block_on(connect(&cluster.endpoint, "a"));
     let lock = client.rw_lock("x");
     assert!(block_on(lock.write().into_future()).is_ok());
@@ -110,9 +112,9 @@ fn a_client_needs_no_runtime_at_all() {
 }
 
 #[test]
-fn a_node_in_a_static_ends_requests_in_time_in_any_runtime_and_in_none() {
+fn static_node_times_out_requests_with_or_without_a_runtime() {
     static NODE: LazyLock<Node> = LazyLock::new(Node::standalone);
-    // Its runtime ends before it has run any task.
+    // This runtime shuts down before it has run any spawned task.
     one_thread().block_on(async { drop(NODE.rw_lock("x").write().await) });
     let lock = NODE.rw_lock("x");
     let _held = lock.write().blocking().expect("free");
@@ -127,7 +129,7 @@ fn a_node_in_a_static_ends_requests_in_time_in_any_runtime_and_in_none() {
 }
 
 #[test]
-fn what_wants_no_thread_ends_with_its_runtime_even_if_that_never_ran_a_task() {
+fn threadless_node_stops_with_its_runtime_even_if_no_task_ran() {
     let runtime = one_thread();
     let node = runtime.block_on(async { Node::builder().without_thread().standalone() });
     drop(runtime);
@@ -137,18 +139,18 @@ fn what_wants_no_thread_ends_with_its_runtime_even_if_that_never_ran_a_task() {
 }
 
 #[test]
-fn where_there_is_no_runtime_whoever_wants_no_thread_is_told_so() {
+fn without_thread_fails_outside_a_runtime() {
     let client = Client::builder().without_thread().connect();
-    let error = block_on(client).expect_err("there is nothing to live in");
+    let error = block_on(client).expect_err("there is no runtime");
     assert!(error.to_string().contains("without_thread"), "{error}");
     let dir = tempfile::tempdir().expect("a directory");
     let node = Node::builder().without_thread().data_dir(dir.path());
-    let error = block_on(node.start()).expect_err("there is nothing to live in");
+    let error = block_on(node.start()).expect_err("there is no runtime");
     assert!(error.to_string().contains("without_thread"), "{error}");
 }
 
 #[test]
-fn a_guard_that_a_thread_keeps_for_itself_is_released_when_the_thread_ends() {
+fn thread_local_guard_is_released_when_the_thread_exits() {
     thread_local! {
         static KEPT: RefCell<Option<(OwnedWriteGuard, Client)>> = const { RefCell::new(None) };
     }
@@ -160,15 +162,15 @@ fn a_guard_that_a_thread_keeps_for_itself_is_released_when_the_thread_ends() {
     let holder = thread::spawn(move || {
         let client = block_on(connect(&endpoint, "holder"));
         let guard = client.rw_lock("x").write_owned().blocking().expect("free");
-        tell.send(()).expect("somebody listens");
-        // Once it is asked for, its end has something to say.
+        tell.send(()).expect("the receiver is alive");
+        // Wait for the recall, so that dropping the guard has to send a message.
         while !guard.is_wanted() {
             thread::yield_now();
         }
         KEPT.set(Some((guard, client)));
     });
-    told.recv().expect("it has it");
+    told.recv().expect("the holder has the lock");
     let granted = lock.write().timeout(PATIENCE).blocking();
     assert!(granted.is_ok_and(|guard| guard.is_valid()));
-    holder.join().expect("it ended in peace");
+    holder.join().expect("the thread does not panic");
 }

@@ -1,11 +1,11 @@
-//! A test that each attack in `docs/SECURITY.md`, which names a test for it, really has that test.
+//! Checks that every test that the attack tables in `docs/internals/threat-model.md` name exists.
 
 use std::fs;
 use std::path::Path;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// The files and the names in the last column of the tables.
+/// Returns the file and test names in the last column of the tables.
 fn named(text: &str) -> Vec<(String, String)> {
     let rows = text.lines().filter(|line| line.starts_with('|'));
     let last = rows.filter_map(|row| row.trim_end_matches('|').rsplit('|').next());
@@ -29,7 +29,7 @@ fn each_attack_has_the_test_that_the_list_names() {
             !source.contains(&format!("fn {name}()"))
         })
         .collect();
-    assert!(missing.is_empty(), "named and not there: {missing:#?}");
+    assert!(missing.is_empty(), "these tests do not exist: {missing:#?}");
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Tests of strangers who want to be somebody else, or to have more of a server than their share.
+//! Tests of untrusted peers that impersonate other clients or try to exceed their share of a
+//! server.
 
 use rm_core::id::ResourceKey;
 use rm_core::message::{Message, Refusal};
@@ -8,12 +9,13 @@ use rm_core::view;
 use rm_test_support::net::{Cluster, LEASE, RW, credit, hello, item, undisturbed, want};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_knows_the_number_of_a_run_cannot_end_or_take_its_session() {
+async fn knowing_an_incarnation_number_does_not_allow_session_takeover() {
     let cluster = Cluster::new(LEASE).await;
     let client = cluster.client("victim").await;
     let lock = client.rw_lock("x");
     let guard = lock.write().await.expect("granted");
-    // The number of a run is part of its orders, so whoever is asked to give something back reads it.
+    // The incarnation number is part of each request's order, so any debtor that receives a recall
+    // can read it.
     let mut spy = cluster.session(b"spy").await;
     spy.items(1, vec![item(b"seen", want(1, credit(1, 0)))])
         .await;
@@ -50,7 +52,7 @@ async fn who_knows_the_number_of_a_run_cannot_end_or_take_its_session() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_session_cannot_make_the_server_remember_all_names() {
+async fn one_session_cannot_create_unlimited_resources() {
     const MOST: usize = 10;
     let cluster = Cluster::with(LEASE, |builder| builder.session_resources_max(MOST)).await;
     let mut raw = cluster.session(b"raw").await;
@@ -79,7 +81,7 @@ async fn one_session_cannot_make_the_server_remember_all_names() {
             .await;
     }
     assert_eq!(cluster.server.totals().resources, MOST as u64);
-    // Nobody else is kept out.
+    // Other clients can still create resources.
     let other = cluster.client("other").await;
     drop(other.rw_lock("another").write().await.expect("granted"));
     let known = cluster
@@ -91,7 +93,7 @@ async fn one_session_cannot_make_the_server_remember_all_names() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn views_and_reports_are_not_believed_of_debtors() {
+async fn views_and_report_acks_from_debtors_are_rejected() {
     undisturbed(async |cluster| {
         let member = view::Member {
             name: b"mallory".to_vec(),
@@ -115,7 +117,10 @@ async fn views_and_reports_are_not_believed_of_debtors() {
             raw.say(body).await;
             let (code, text) = raw.refusal().await;
             assert_eq!(code, RefuseCode::Protocol);
-            assert!(text.contains("says what only a creditor says"), "{text}");
+            assert!(
+                text.contains("sent a packet that only a creditor may send"),
+                "{text}"
+            );
         }
         assert_eq!(cluster.server.status().epoch, epoch);
     })
@@ -123,7 +128,7 @@ async fn views_and_reports_are_not_believed_of_debtors() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_withdraws_or_replaces_what_another_asks_for() {
+async fn peer_cannot_withdraw_or_replace_another_clients_request() {
     let cluster = Cluster::new(LEASE).await;
     let holder = cluster.client("holder").await;
     let lock = holder.rw_lock("x");
@@ -136,7 +141,7 @@ async fn nobody_withdraws_or_replaces_what_another_asks_for() {
     let order = own.order;
     victim.items(1, vec![item(b"x", wanted.clone())]).await;
     cluster
-        .until("it waits", |node| node.totals().waiting == 1)
+        .until("the request waits", |node| node.totals().waiting == 1)
         .await;
     let mut thief = cluster.session(b"thief").await;
     thief

@@ -1,4 +1,5 @@
-//! Tests of rules about whom the transport proves somebody to be: by certificate, and by user id at a Unix socket.
+//! Tests of access rules for identities that the transport authenticates: certificates, and user
+//! IDs on Unix sockets.
 
 use rm_core::access::{Action, Rule, Rules};
 use rm_core::session::packet::RefuseCode;
@@ -12,7 +13,7 @@ fn allow(who: &str, what: Action) -> Rule {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_decides_who_may_write() {
+async fn certificate_identity_determines_write_access() {
     let (pki, authority) = (Pki::new(), Authority::new("first"));
     pki.trust("ca.pem", &[&authority]);
     pki.issue("server", &authority, &["127.0.0.1"], Good::Long);
@@ -50,7 +51,7 @@ async fn a_certificate_decides_who_may_write() {
     let lock = reader.rw_lock("x");
     drop(lock.read().await.expect("allowed"));
     let Err(AcquireError::NotAllowed { why }) = lock.write().await else {
-        panic!("a reader writes");
+        panic!("a read-only identity could write");
     };
     let expected = "no [[allow]] rule of the server lets spiffe://test/reader write it";
     assert_eq!(why, expected);
@@ -62,14 +63,14 @@ async fn a_certificate_decides_who_may_write() {
                 "{text}"
             );
         }
-        other => panic!("a stranger: {other:?}"),
+        other => panic!("expected a refusal of the unknown identity: {other:?}"),
     }
     writer.close().await;
     reader.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn at_a_unix_socket_the_user_id_is_who_somebody_is() {
+async fn unix_socket_identity_is_the_user_id() {
     let dir = tempfile::tempdir().expect("a directory");
     let socket = format!("unix:{}", dir.path().join("rm.sock").display());
     let uid = rustix::process::getuid().as_raw();
@@ -78,7 +79,7 @@ async fn at_a_unix_socket_the_user_id_is_who_somebody_is() {
     let cluster = Cluster::with(LEASE, |node| node.listen(&socket).rules(rules)).await;
     let here = Client::connect(&socket).await.expect("connected");
     drop(here.rw_lock("x").write().await.expect("allowed"));
-    // The same process over TCP is nobody.
+    // Over TCP, the same process is anonymous.
     let refused = Client::connect(&cluster.endpoint).await.unwrap_err();
     assert!(
         refused.to_string().contains("lets anonymous connect"),

@@ -1,5 +1,5 @@
-//! Tests of TLS between clients and servers, over real sockets: who is let in, who is not and what they are told, and what
-//! becomes of sessions when certificates change.
+//! Tests of TLS between clients and servers over real sockets: which peers are accepted, which
+//! errors the others receive, and how certificate changes affect sessions.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 
 const LEASE: Duration = Duration::from_secs(10);
-/// What a server is called in certificates.
+/// The server's host names in certificates.
 const HERE: [&str; 2] = ["127.0.0.1", "localhost"];
 
 /// A server with TLS, and the files of one client.
@@ -56,7 +56,7 @@ impl Secured {
         within("an answer", builder.tls(config).connect()).await
     }
 
-    /// Returns what a client with these files is told.
+    /// Returns the TLS error that a client with these files gets.
     async fn refusal(&self, files: TlsFiles) -> String {
         match self.connect(files).await {
             Err(ConnectError::Tls { why, .. }) => why,
@@ -100,7 +100,7 @@ async fn a_client_with_a_certificate_takes_locks_over_tls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn values_of_many_records_come_whole() {
+async fn data_spanning_many_tls_records_arrives_intact() {
     let secured = Secured::new().await;
     let client = secured
         .connect(secured.client_files())
@@ -122,7 +122,7 @@ async fn values_of_many_records_come_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_operator_is_let_in_by_its_certificate() {
+async fn operator_is_authenticated_by_its_certificate() {
     let secured = Secured::new().await;
     let config = TlsConfig::load(secured.client_files()).expect("loaded");
     let transport = Transport::default().tls(config);
@@ -130,12 +130,12 @@ async fn an_operator_is_let_in_by_its_certificate() {
     let patience = Duration::from_secs(5);
     let mut operator = Operator::connect_over(&transport, endpoint, patience)
         .await
-        .expect("let in");
+        .expect("the operator is accepted");
     let health = operator.ask(Query::Health).await.expect("answered");
     let Answer::Health(health) = health else {
         panic!("{health:?}");
     };
-    assert!(health.is_secured, "doctor goes by it");
+    assert!(health.is_secured, "rmctl doctor relies on this flag");
     operator.close().await;
     let nobody = TlsConfig::load(TlsFiles::default().ca(secured.pki.path("ca.pem")));
     let transport = Transport::default().tls(nobody.expect("loaded"));
@@ -146,7 +146,7 @@ async fn an_operator_is_let_in_by_its_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_is_not_let_in_is_told_what_is_wrong_with_its_certificate() {
+async fn rejected_client_learns_what_is_wrong_with_its_certificate() {
     let secured = Secured::new().await;
     let pki = &secured.pki;
     let stranger = Authority::new("stranger");
@@ -167,14 +167,14 @@ async fn whoever_is_not_let_in_is_told_what_is_wrong_with_its_certificate() {
     let nobody = TlsFiles::default().ca(pki.path("ca.pem"));
     let elsewhere = TlsFiles::default().ca(pki.path("stranger.pem"));
     for (files, parts) in [
-        (nobody, ["wants a certificate", "--tls-cert"]),
+        (nobody, ["requires a certificate", "--tls-cert"]),
         (
             client_files(pki, "strange"),
             ["strange.pem", "--tls-client-ca"],
         ),
         (
             client_files(pki, "old"),
-            ["old.pem (good until 2020-01-02 00:00 UTC)", "renew"],
+            ["old.pem (valid until 2020-01-02 00:00 UTC)", "renew"],
         ),
         (
             client_files(pki, "early"),
@@ -192,7 +192,7 @@ async fn whoever_is_not_let_in_is_told_what_is_wrong_with_its_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_is_called_what_its_certificate_says_or_what_the_client_expects() {
+async fn server_certificate_must_match_the_host_or_the_configured_name() {
     let secured = Secured::for_hosts(&["locks.example.org"]).await;
     let why = secured.refusal(secured.client_files()).await;
     assert!(
@@ -205,7 +205,7 @@ async fn a_server_is_called_what_its_certificate_says_or_what_the_client_expects
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_whose_certificate_has_expired_is_not_talked_to() {
+async fn client_rejects_an_expired_server_certificate() {
     let secured = Secured::new().await;
     secured
         .pki
@@ -213,7 +213,7 @@ async fn a_server_whose_certificate_has_expired_is_not_talked_to() {
     secured
         .config
         .reload()
-        .expect("it makes sense, though it is of no use");
+        .expect("an expired certificate still loads");
     let why = secured.refusal(secured.client_files()).await;
     assert!(
         why.contains("the server's certificate expired on 2020-01-02"),
@@ -222,7 +222,7 @@ async fn a_server_whose_certificate_has_expired_is_not_talked_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn plain_text_to_a_tls_port_is_told_so() {
+async fn plaintext_connection_to_tls_port_is_diagnosed() {
     let secured = Secured::new().await;
     match Client::connect(&secured.cluster.endpoint).await {
         Err(ConnectError::Refused { code, text, .. }) => {
@@ -237,7 +237,7 @@ async fn plain_text_to_a_tls_port_is_told_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tls_to_a_plain_port_is_told_so() {
+async fn tls_connection_to_plaintext_port_is_diagnosed() {
     let secured = Secured::new().await;
     let plain = Cluster::new(LEASE).await;
     let config = TlsConfig::load(secured.client_files()).expect("loaded");
@@ -254,7 +254,7 @@ async fn tls_to_a_plain_port_is_told_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn garbage_and_silence_in_place_of_a_handshake_end_and_nobody_else_notices() {
+async fn garbage_and_stalled_handshakes_are_closed_without_affecting_others() {
     let secured = Secured::new().await;
     let endpoint = &secured.cluster.endpoint;
     let mut idle = Vec::new();
@@ -304,7 +304,8 @@ async fn certificates_change_under_load_and_no_lock_is_lost() {
             drop(b.write().await.expect("granted"));
         }
     });
-    // A new authority, which for a while stands beside the old one; then everybody's certificate is the new one's.
+    // Rotate the CA: trust both CAs for a while, reissue all certificates from the new one, and
+    // then remove the old one.
     let next = Authority::new("second");
     let pki = &secured.pki;
     let reload = || {
@@ -320,18 +321,21 @@ async fn certificates_change_under_load_and_no_lock_is_lost() {
     reload();
     let before = proxy.connections();
     proxy.set(Cable::Cut);
-    until("it is noticed", || !client.is_connected()).await;
+    until("the client detects the disconnect", || {
+        !client.is_connected()
+    })
+    .await;
     proxy.set(Cable::Good);
     until("another handshake", || proxy.connections() > before).await;
     within("the work is done", work)
         .await
         .expect("nothing was lost");
     assert!(held.is_valid());
-    held.release().await.expect("it was good to the end");
+    held.release().await.expect("the guard stayed valid");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_that_make_no_sense_change_nothing() {
+async fn reloading_invalid_files_changes_nothing() {
     let secured = Secured::new().await;
     secured.pki.write("server.key", "-----BEGIN NONSENSE-----");
     let error = secured.config.reload().expect_err("no key");
@@ -343,17 +347,17 @@ async fn files_that_make_no_sense_change_nothing() {
     let error = secured
         .config
         .reload()
-        .expect_err("another key")
+        .expect_err("the key does not match")
         .to_string();
-    assert!(error.contains("is not that of the certificate"), "{error}");
+    assert!(error.contains("does not match the certificate"), "{error}");
     secured
         .connect(secured.client_files())
         .await
-        .expect("as before");
+        .expect("the previous configuration still works");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_whose_authority_is_taken_out_keeps_its_session_and_gets_no_other() {
+async fn removing_a_ca_keeps_existing_sessions_and_rejects_new_ones() {
     let secured = Secured::new().await;
     let client = secured
         .connect(secured.client_files())
@@ -368,7 +372,7 @@ async fn a_client_whose_authority_is_taken_out_keeps_its_session_and_gets_no_oth
             .rw_lock("y")
             .write()
             .await
-            .expect("the session goes on"),
+            .expect("the session continues"),
     );
     assert!(held.is_valid());
     secured.pki.trust("ca-before.pem", &[&secured.authority]);
@@ -378,7 +382,7 @@ async fn a_client_whose_authority_is_taken_out_keeps_its_session_and_gets_no_oth
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn beyond_this_machine_callers_have_to_prove_who_they_are() {
+async fn non_loopback_listener_requires_client_authentication() {
     let pki = Pki::new();
     let authority = Authority::new("first");
     pki.trust("ca.pem", &[&authority]);
@@ -406,8 +410,8 @@ async fn beyond_this_machine_callers_have_to_prove_who_they_are() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_sends_no_plain_text_to_another_machine() {
-    // An address that leads nowhere, in the net for examples: nothing is sent.
+async fn client_sends_no_plaintext_to_a_remote_host() {
+    // These addresses are reserved for documentation. The client sends nothing to them.
     for endpoint in ["192.0.2.1:7600", "[2001:db8::1]:7600"] {
         let connecting = Client::builder().endpoint(endpoint).connect();
         match within("an answer", connecting).await {
@@ -420,7 +424,7 @@ async fn a_client_sends_no_plain_text_to_another_machine() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn over_a_unix_socket_locks_are_taken_and_the_kernel_says_by_whom() {
+async fn locks_work_over_a_unix_socket() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("rm.sock");
     let socket = format!("unix:{}", path.display());
@@ -434,7 +438,7 @@ async fn over_a_unix_socket_locks_are_taken_and_the_kernel_says_by_whom() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn somebody_else_cannot_go_on_with_a_session() {
+async fn another_identity_cannot_resume_a_session() {
     let dir = tempfile::tempdir().expect("a directory");
     let socket = format!("unix:{}", dir.path().join("rm.sock").display());
     let cluster = Cluster::with(LEASE, |node| node.listen(&socket)).await;
@@ -446,10 +450,10 @@ async fn somebody_else_cannot_go_on_with_a_session() {
     stream.write_all(&opening).await.expect("said");
     let welcomed = stream.read_u8().await;
     assert_eq!(welcomed.expect("a welcome"), 0);
-    // By TCP nobody is anybody, whatever it says of itself.
+    // A plain TCP peer is anonymous, regardless of the name in its hello.
     hello.reg = u64::from(cluster.server.status().epoch);
     raw.say(Body::Hello(hello)).await;
     let (code, text) = raw.refusal().await;
     assert_eq!(code, RefuseCode::Denied);
-    assert!(text.contains("comes now as anonymous"), "{text}");
+    assert!(text.contains("now connecting as anonymous"), "{text}");
 }

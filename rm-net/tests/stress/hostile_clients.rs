@@ -1,5 +1,6 @@
-//! Tests of peers that do not keep to the protocol, by bytes on real sockets. Each meets a server that serves two good clients
-//! meanwhile: those go on as if nothing had been, no task panics, and nothing is left behind.
+//! Tests of peers that violate the protocol by sending raw bytes over real sockets. The server
+//! serves two well-behaved clients at the same time. These clients must be unaffected, no task may
+//! panic, and no state may be left behind.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,17 +21,17 @@ use rm_test_support::net::{
 };
 use tokio::io::AsyncWriteExt as _;
 
-/// A type that nobody has registered.
+/// An unregistered resource type.
 const UNKNOWN: TypeId = TypeId(4_711);
 
-/// Returns what the server says to a connection that begins with these bytes.
+/// Returns the server's refusal of a connection that begins with `bytes`.
 async fn refused(cluster: &Cluster, bytes: &[u8]) -> (RefuseCode, String) {
     let mut raw = cluster.raw().await;
     raw.bytes(bytes).await;
     raw.refusal().await
 }
 
-/// Returns what the server says to a session whose first message is this.
+/// Returns the server's refusal of a session whose first message is `message`.
 async fn refused_item(cluster: &Cluster, message: Message<Opaque>) -> String {
     let mut raw = cluster.session(b"raw").await;
     raw.items(1, vec![item(b"x", message)]).await;
@@ -39,7 +40,7 @@ async fn refused_item(cluster: &Cluster, message: Message<Opaque>) -> String {
     text
 }
 
-/// A field with a length, in the encoding of protocol buffers.
+/// Encodes a length-delimited protobuf field.
 fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
     let mut length = bytes.len();
     let mut out = vec![number << 3 | 2];
@@ -64,13 +65,13 @@ mod before_hello {
         undisturbed(async |cluster| {
             let (code, text) = refused(cluster, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await;
             assert_eq!(code, RefuseCode::Protocol);
-            assert!(text.contains("at most 4096 are allowed"), "{text}");
+            assert!(text.contains("but the limit is 4096"), "{text}");
         })
         .await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_long_frame_is_refused_by_its_head() {
+    async fn oversized_first_frame_is_refused_by_its_header() {
         undisturbed(async |cluster| {
             let head = (FIRST_FRAME_BYTES_MAX as u32 + 1).to_be_bytes();
             let (code, text) = refused(cluster, &head).await;
@@ -85,13 +86,13 @@ mod before_hello {
         undisturbed(async |cluster| {
             let (code, text) = refused(cluster, &[0; 4]).await;
             assert_eq!(code, RefuseCode::Protocol);
-            assert!(text.contains("no bytes"), "{text}");
+            assert!(text.contains("empty frame"), "{text}");
         })
         .await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn half_a_frame_and_then_the_end_is_closed() {
+    async fn partial_frame_followed_by_eof_is_closed() {
         undisturbed(async |cluster| {
             let mut raw = cluster.raw().await;
             let whole = raw.packet(Body::Hello(hello(b"half")));
@@ -103,14 +104,14 @@ mod before_hello {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn half_a_frame_and_then_silence_is_refused_in_time() {
+    async fn partial_frame_followed_by_silence_times_out() {
         undisturbed(async |cluster| {
             let mut raw = cluster.raw().await;
             let whole = raw.packet(Body::Hello(hello(b"half")));
             raw.bytes(&whole[..whole.len() / 2]).await;
             let (code, text) = raw.refusal().await;
             assert_eq!(code, RefuseCode::Protocol);
-            assert!(text.contains("no hello came"), "{text}");
+            assert!(text.contains("timed out waiting for a hello"), "{text}");
         })
         .await;
     }
@@ -121,7 +122,7 @@ mod before_hello {
             let mut raw = cluster.raw().await;
             let mut hello = hello(b"future");
             hello.version = 99;
-            // Before anything else: its ticket is wrong, too.
+            // Also make the ticket invalid, to show that the version is checked first.
             hello.boot.0 ^= 1;
             raw.say(Body::Hello(hello)).await;
             let (code, text) = raw.refusal().await;
@@ -132,13 +133,13 @@ mod before_hello {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn another_first_packet_is_refused() {
+    async fn first_packet_must_be_a_hello() {
         undisturbed(async |cluster| {
             let mut raw = cluster.raw().await;
             raw.say(Body::Renew { sent: 1, heard: 0 }).await;
             let (code, text) = raw.refusal().await;
             assert_eq!(code, RefuseCode::Protocol);
-            assert!(text.contains("is a hello"), "{text}");
+            assert!(text.contains("must be a hello"), "{text}");
         })
         .await;
     }
@@ -157,7 +158,7 @@ mod before_hello {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_stamp_a_week_ahead_is_refused_and_not_taken_over() {
+    async fn timestamp_a_week_ahead_is_refused_and_not_adopted() {
         undisturbed(async |cluster| {
             let week = 7 * 24 * 3_600 * 1_000_000_000;
             let mut raw = cluster.raw().await;
@@ -173,7 +174,7 @@ mod before_hello {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_client_whose_clock_is_ahead_hides_no_wait_and_is_named() {
+    async fn client_with_a_fast_clock_is_reported_and_does_not_distort_wait_times() {
         let cluster = Cluster::new(Duration::from_secs(60)).await;
         let half_an_hour = 1_800_000_000_000;
         let mut raw = cluster.raw().await;
@@ -189,12 +190,12 @@ mod before_hello {
         let lock = waiter.rw_lock("x");
         let waiting = tokio::spawn(async move { lock.write().await.is_ok() });
         let waited = Duration::from_millis(300);
-        until("the wait is seen", || {
+        until("the wait is reported", || {
             cluster.server.totals().oldest_wait >= waited
         })
         .await;
         drop(guard);
-        assert!(within("it ends", waiting).await.expect("no panic"));
+        assert!(within("the wait ends", waiting).await.expect("no panic"));
 
         say(Body::Renew { sent: 1, heard: 0 }).await;
         let operator = Operator::connect(&cluster.endpoint, PATIENCE).await;
@@ -203,7 +204,7 @@ mod before_hello {
             loop {
                 let answer = operator.ask(Query::Members).await.expect("an answer");
                 let Answer::Members(members) = answer else {
-                    panic!("another answer");
+                    panic!("expected a member list");
                 };
                 let warnings = members.coordinator.warnings;
                 if warnings
@@ -214,18 +215,20 @@ mod before_hello {
                 }
             }
         };
-        within("it is named", is_named).await;
+        within("the client is reported", is_named).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn callers_who_say_what_nobody_knows_without_end_are_closed_and_keep_no_thread() {
+    async fn floods_of_unknown_frames_are_closed_and_occupy_no_thread() {
         undisturbed(async |cluster| {
-            // Frames of a kind that no version has, as fast as they are taken; more callers than threads.
+            // Send frames of an unknown kind as fast as the server reads them, from more
+            // connections than it has threads.
             let flood = [0, 0, 0, 3, 0xfa, 1, 0].repeat(9_000);
             let flooding: Vec<_> = (0..4)
                 .map(|_| {
                     let (endpoint, flood) = (cluster.endpoint.clone(), flood.clone());
-                    // Threads of their own: the test's must not wait for those of the server.
+                    // Use dedicated threads, so that the test's runtime threads do not block on the
+                    // server.
                     std::thread::spawn(move || {
                         let connected = std::net::TcpStream::connect(endpoint);
                         let mut stream = connected.expect("connected");
@@ -244,7 +247,7 @@ mod before_hello {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_thousand_connections_that_say_nothing_are_closed() {
+    async fn thousand_idle_connections_are_closed() {
         undisturbed(async |cluster| {
             let mut silent = Vec::new();
             for _ in 0..1_000 {
@@ -262,7 +265,7 @@ mod in_session {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_frame_over_the_limit_is_refused_by_its_head() {
+    async fn oversized_frame_is_refused_by_its_header() {
         undisturbed(async |cluster| {
             let mut raw = cluster.session(b"raw").await;
             raw.bytes(&(FRAME_BYTES_MAX as u32 + 1).to_be_bytes()).await;
@@ -284,7 +287,7 @@ mod in_session {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_refusal_is_heard_even_by_a_peer_that_goes_on_talking() {
+    async fn refusal_reaches_a_peer_that_keeps_sending() {
         undisturbed(async |cluster| {
             let mut raw = cluster.session(b"raw").await;
             let mut bytes = vec![0; 4];
@@ -307,7 +310,7 @@ mod in_session {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_want_of_an_unknown_type_is_denied_and_the_session_goes_on() {
+    async fn want_of_an_unknown_type_is_denied_and_the_session_continues() {
         undisturbed(async |cluster| {
             let mut raw = cluster.session(b"raw").await;
             let strange = Item {
@@ -361,7 +364,7 @@ mod in_session {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_return_of_what_was_never_lent_changes_nothing() {
+    async fn return_of_credit_that_was_never_lent_changes_nothing() {
         undisturbed(async |cluster| {
             let mut raw = cluster.session(b"raw").await;
             let items = vec![
@@ -382,7 +385,7 @@ mod in_session {
     async fn a_return_of_more_than_was_lent_is_refused() {
         undisturbed(async |cluster| {
             let mut raw = cluster.session(b"raw").await;
-            // Somebody else has the rest: what is lent is one share.
+            // Another client holds a share, so the peer is lent only part of the credit.
             let other = cluster.client("reader").await;
             let lock = other.rw_lock("x");
             let reader = lock.read().await.expect("granted");
@@ -441,7 +444,7 @@ mod in_session {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn bytes_that_are_no_credit_are_refused() {
+    async fn malformed_credit_is_refused() {
         undisturbed(async |cluster| {
             let bad = Opaque([0xff; 12].as_slice().into());
             let text = refused_item(cluster, want(1, bad)).await;
@@ -451,7 +454,7 @@ mod in_session {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_message_of_the_other_direction_is_refused() {
+    async fn message_in_the_wrong_direction_is_refused() {
         undisturbed(async |cluster| {
             let loan = LoanId::default();
             let text = refused_item(cluster, Message::Limit { loan, limit: 9 }).await;
@@ -472,7 +475,7 @@ mod in_session {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn an_acknowledgement_of_what_was_not_sent_is_refused() {
+    async fn acknowledgement_of_an_unsent_message_is_refused() {
         undisturbed(async |cluster| {
             let mut raw = cluster.session(b"raw").await;
             let items = Vec::new();
@@ -493,7 +496,7 @@ mod in_session {
         undisturbed(async |cluster| {
             for key in [vec![], vec![b'x'; 256]] {
                 let mut raw = cluster.session(b"raw").await;
-                // An unwant, which needs little.
+                // Use an `Unwant`, because it has few required fields.
                 let item = [vec![1 << 3, 1], field(2, &key), field(9, &field(1, &[]))].concat();
                 let data = [vec![2 << 3, 1], field(3, &item)].concat();
                 raw.bytes(&frame(&field(3, &data))).await;
@@ -505,10 +508,10 @@ mod in_session {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_peer_that_says_nothing_loses_its_session_with_the_lease() {
+    async fn idle_peer_loses_its_session_when_the_lease_expires() {
         undisturbed(async |cluster| {
             let mut raw = cluster.session(b"mute").await;
-            raw.hear_until("it is told", |body| {
+            raw.hear_until("the peer is notified", |body| {
                 matches!(body, Body::Gone { .. }).then_some(())
             })
             .await;
@@ -518,7 +521,7 @@ mod in_session {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_peer_that_talks_without_end_but_does_not_renew_loses_its_session_too() {
+    async fn busy_peer_that_does_not_renew_loses_its_session() {
         undisturbed(async |cluster| {
             let mut raw = cluster.session(b"talker").await;
             let mut chatter = bytes::BytesMut::new();
@@ -529,15 +532,15 @@ mod in_session {
                 chatter.extend(raw.packet(Body::Data { ack, first, items }));
             }
             let talk = async { while raw.stream.write_all(&chatter).await.is_ok() {} };
-            within("its connection ends", talk).await;
+            within("the connection is closed", talk).await;
         })
         .await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn of_a_flood_of_orders_one_is_carried_out_at_a_time_and_the_others_are_refused() {
+    async fn only_one_operator_command_runs_at_a_time_and_the_rest_are_refused() {
         undisturbed(async |cluster| {
-            // Somebody who never gives back what it has keeps the first order waiting.
+            // A debtor that never returns its credit keeps the first command waiting.
             let mut deaf = cluster.session(b"deaf").await;
             deaf.say(Body::Renew { sent: 1, heard: 0 }).await;
             let wanted = item(b"x", want(1, all()));
@@ -565,7 +568,7 @@ mod in_session {
             for expected in 1..10 {
                 let outcome = raw.hear_until("a refusal", |body| match body {
                     Body::Commanded { id, outcome } if id == expected => Some(outcome),
-                    Body::Commanded { id, .. } => panic!("order {id} was answered first"),
+                    Body::Commanded { id, .. } => panic!("command {id} was answered first"),
                     _ => None,
                 });
                 let outcome = outcome.await;
@@ -576,7 +579,7 @@ mod in_session {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_flood_of_questions_is_answered_within_bounds() {
+    async fn flood_of_queries_is_answered_within_bounds() {
         undisturbed(async |cluster| {
             let mut raw = cluster.session(b"asker").await;
             let mut bytes = bytes::BytesMut::new();

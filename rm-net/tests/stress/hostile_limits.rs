@@ -1,5 +1,6 @@
-//! Tests of peers that want, send or keep too much, and of names at the edge of what is allowed. As for those that break the
-//! rules: two good clients go on as if nothing had been, no task panics, and nothing is left behind.
+//! Tests of peers that request, send or keep too much, and of names at the length limits. As in the
+//! tests of protocol violations, two well-behaved clients must be unaffected, no task may panic,
+//! and no state may be left behind.
 
 use rm_core::id::Version;
 use rm_core::inspect::Query;
@@ -14,7 +15,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpSocket;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_takes_the_answers_to_many_requests_at_once() {
+async fn client_handles_responses_to_many_concurrent_requests() {
     let cluster = Cluster::new(LEASE).await;
     let client = cluster.client("busy").await;
     let tasks: Vec<_> = (0..1_000)
@@ -28,7 +29,10 @@ async fn a_client_takes_the_answers_to_many_requests_at_once() {
         granted.expect("granted");
     }
     assert_eq!(cluster.server.status().sessions, 1);
-    until("it is the first session", || client.is_connected()).await;
+    until("the original connection should still be open", || {
+        client.is_connected()
+    })
+    .await;
     let query = Query::List {
         prefix: Vec::new(),
         after: None,
@@ -62,13 +66,13 @@ mod limits {
                     first += 64;
                 }
             };
-            within("its connection ends", talk).await;
+            within("the connection is closed", talk).await;
         })
         .await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_peer_that_says_goodbye_but_reads_nothing_is_let_go() {
+    async fn disconnected_peer_that_does_not_read_is_closed() {
         undisturbed(async |cluster| {
             let socket = TcpSocket::new_v4().expect("a socket");
             socket.set_recv_buffer_size(4_096).expect("set");
@@ -76,20 +80,20 @@ mod limits {
             let mut raw = Raw::over(socket.connect(address).await.expect("connected"));
             raw.say(Body::Hello(hello(b"deaf"))).await;
             let above = credit(u64::MAX, 1);
-            // Until its answers no longer fit into the socket.
+            // Send requests until the responses no longer fit in the socket buffer.
             for first in (0..WINDOW_ITEMS as u64 / 2).step_by(64) {
                 let items = (first..first + 64).map(|seq| item(b"x", want(seq, above.clone())));
                 raw.items(first + 1, items.collect()).await;
             }
             raw.say(Body::Hello(hello(b"again"))).await;
             let talk = async { while raw.stream.write_all(&[0; 1_000]).await.is_ok() {} };
-            within("its connection ends", talk).await;
+            within("the connection is closed", talk).await;
         })
         .await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn of_sessions_in_a_row_only_the_last_one_stays() {
+    async fn only_the_latest_of_successive_sessions_remains() {
         undisturbed(async |cluster| {
             let mut hello = hello(b"hasty");
             let mut open = Vec::new();
@@ -109,16 +113,17 @@ mod limits {
                 raw.end().await;
             }
             cluster
-                .until("one session is left, beside those of the good", |server| {
-                    server.status().sessions == 3
-                })
+                .until(
+                    "one session remains in addition to those of the well-behaved clients",
+                    |server| server.status().sessions == 3,
+                )
                 .await;
         })
         .await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_session_that_is_replaced_while_it_talks_leaves_no_loan_behind() {
+    async fn session_replaced_while_sending_leaves_no_loan_behind() {
         undisturbed(async |cluster| {
             for round in 0..100 {
                 let mut first = hello(b"hasty");
@@ -173,7 +178,7 @@ mod limits {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn all_wants_beyond_the_limit_of_the_node_are_refused_whoever_wants() {
+    async fn node_wide_limit_on_wants_applies_across_debtors() {
         let cluster = Cluster::with(LEASE, |builder| builder.wants_max(10)).await;
         let holder = cluster.client("holder").await;
         let lock = holder.rw_lock("x");
@@ -186,7 +191,7 @@ mod limits {
             .until("six wait", |node| node.totals().waiting == 6)
             .await;
         let mut second = cluster.session(b"second").await;
-        // Four more, and from then on each is one too many.
+        // Four more wants fit, and each one after that exceeds the limit.
         second
             .items(1, (101..=124).map(|n| item(b"x", want(n, all()))).collect())
             .await;
@@ -218,7 +223,11 @@ mod limits {
                 }
             };
             assert_eq!(refused, AcquireError::Refused);
-            assert_eq!(guards.len(), RESOURCES_MAX - 1, "one is the good clients'");
+            assert_eq!(
+                guards.len(),
+                RESOURCES_MAX - 1,
+                "the well-behaved clients use one resource"
+            );
             drop(guards);
             greedy.close().await;
         })
@@ -230,7 +239,7 @@ mod names {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn any_1_to_255_bytes_name_a_lock_and_a_client() {
+    async fn any_1_to_255_bytes_are_a_valid_lock_or_client_name() {
         undisturbed(async |cluster| {
             let a = connect(&cluster.endpoint, "x").await;
             let b = connect(&cluster.endpoint, &"y".repeat(255)).await;
@@ -261,7 +270,7 @@ mod names {
             let client = cluster.client("a").await;
             for name in [vec![], vec![b'x'; 256]] {
                 let lock = client.rw_lock(&name);
-                let error = lock.write().await.expect_err("no name");
+                let error = lock.write().await.expect_err("the name is invalid");
                 assert!(matches!(error, AcquireError::BadName(_)), "{error}");
             }
             for name in [String::new(), "x".repeat(256)] {

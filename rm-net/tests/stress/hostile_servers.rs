@@ -1,4 +1,5 @@
-//! Tests of servers that do not keep to the protocol: a client says clearly what is wrong, in time, and does not panic.
+//! Tests of servers that violate the protocol. The client must report a clear error promptly and
+//! must not panic.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use tokio::net::TcpListener;
 const LEASE: Duration = Duration::from_secs(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A server by hand. It hears the hello, and `f` says the rest, to each connection.
+/// Starts a scripted server. For each connection, it reads the hello and then calls `f` to respond.
 async fn server<F>(f: impl Fn(Raw) -> F + Send + 'static) -> String
 where
     F: Future<Output = Raw> + Send + 'static,
@@ -37,7 +38,7 @@ where
     endpoint
 }
 
-/// A server that lends on good terms, until it has heard a want.
+/// Acts as a well-behaved server until a want arrives, and returns the want.
 async fn wanted(raw: &mut Raw) -> Want<Opaque> {
     raw.say(welcome(LEASE)).await;
     loop {
@@ -68,18 +69,18 @@ async fn failure(endpoint: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn garbage_is_named_as_what_it_is() {
+async fn garbage_is_reported_as_a_protocol_violation() {
     let endpoint = server(async |mut raw: Raw| {
         raw.bytes(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
         raw
     })
     .await;
     let error = failure(&endpoint).await;
-    assert!(error.contains("breaks the protocol"), "{error}");
+    assert!(error.contains("violated the protocol"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_version_is_named_with_advice() {
+async fn version_mismatch_is_reported_with_advice() {
     let endpoint = server(async |mut raw: Raw| {
         if let Body::Welcome(mut welcome) = welcome(LEASE) {
             welcome.version = 99;
@@ -93,7 +94,7 @@ async fn another_version_is_named_with_advice() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refusal_is_passed_on_at_once() {
+async fn refusal_is_reported_immediately() {
     let endpoint = server(async |mut raw: Raw| {
         let (code, text) = (RefuseCode::Denied, "you are not on the list".into());
         raw.say(Body::Refuse { code, text }).await;
@@ -114,7 +115,7 @@ async fn a_refusal_is_passed_on_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_endpoint_is_tried_where_one_refuses() {
+async fn next_endpoint_is_tried_after_a_refusal() {
     let unwilling = server(async |mut raw: Raw| {
         let (code, text) = (RefuseCode::Stopping, "not here".into());
         raw.say(Body::Refuse { code, text }).await;
@@ -124,12 +125,12 @@ async fn the_next_endpoint_is_tried_where_one_refuses() {
     let good = rm_test_support::net::Cluster::new(LEASE).await;
     let both = Client::builder().endpoint(&unwilling);
     let both = both.endpoint(&good.endpoint).connect_timeout(PATIENCE);
-    let client = both.connect().await.expect("the second one is good");
+    let client = both.connect().await.expect("the second endpoint works");
     drop(client.rw_lock("x").write().await.expect("granted"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_of_a_moment_or_a_day_is_not_accepted() {
+async fn too_short_and_too_long_leases_are_rejected() {
     for (lease, what) in [(1_000, "too short"), (86_400_000_000_000, "too long")] {
         let endpoint = server(move |mut raw: Raw| async move {
             raw.say(welcome(Duration::from_nanos(lease))).await;
@@ -142,14 +143,14 @@ async fn a_lease_of_a_moment_or_a_day_is_not_accepted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_says_nothing_is_given_up() {
+async fn connecting_to_an_unresponsive_server_times_out() {
     let endpoint = server(async |raw: Raw| raw).await;
     let error = failure(&endpoint).await;
     assert!(error.contains("no server answers"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_answers_no_renewal_is_given_up_however_long_its_lease() {
+async fn connecting_times_out_if_no_renewal_is_answered_despite_a_long_lease() {
     let endpoint = server(async |mut raw: Raw| {
         raw.say(welcome(Duration::from_secs(3_600))).await;
         raw
@@ -163,7 +164,7 @@ async fn a_server_that_answers_no_renewal_is_given_up_however_long_its_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_endpoint_is_tried_where_one_answers_no_renewal() {
+async fn next_endpoint_is_tried_if_no_renewal_is_answered() {
     let mute = server(async |mut raw: Raw| {
         raw.say(welcome(Duration::from_secs(3_600))).await;
         raw
@@ -172,12 +173,12 @@ async fn the_next_endpoint_is_tried_where_one_answers_no_renewal() {
     let good = rm_test_support::net::Cluster::new(LEASE).await;
     let client = Client::builder().endpoint(&mute).endpoint(&good.endpoint);
     let client = client.connect_timeout(PATIENCE).connect().await;
-    let client = client.expect("the second one is good");
+    let client = client.expect("the second endpoint works");
     drop(client.rw_lock("x").write().await.expect("granted"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_grant_above_the_capital_is_not_believed() {
+async fn grant_above_the_capital_is_rejected() {
     let endpoint = server(async |mut raw: Raw| {
         let want = wanted(&mut raw).await;
         let more = credit(u64::MAX, 7);
@@ -194,7 +195,7 @@ async fn a_grant_above_the_capital_is_not_believed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_largest_fencing_numbers_do_no_harm() {
+async fn maximum_fencing_counter_is_handled_safely() {
     let endpoint = server(async |mut raw: Raw| {
         let want = wanted(&mut raw).await;
         let message = grant(&want, all(), u64::MAX, u64::MAX);
@@ -205,15 +206,18 @@ async fn the_largest_fencing_numbers_do_no_harm() {
     let client = Client::connect(&endpoint).await.expect("connected");
     let lock = client.rw_lock("x");
     let patience = Duration::from_millis(500);
-    // There is no number left for a writer.
-    lock.write().timeout(patience).await.expect_err("no number");
-    let guard = lock.read().await.expect("a reader needs none of its own");
+    // No fencing token is left for a writer.
+    lock.write()
+        .timeout(patience)
+        .await
+        .expect_err("no token is left");
+    let guard = lock.read().await.expect("a reader needs no new token");
     assert!(guard.is_valid());
     assert_no_panics();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_guard_outlives_a_server_that_breaks_the_rules_until_its_deadline() {
+async fn guard_stays_valid_until_its_deadline_after_a_protocol_violation() {
     let endpoint = server(async |mut raw: Raw| {
         let want = wanted(&mut raw).await;
         let message = grant(&want, all(), 2, 100);
@@ -225,15 +229,15 @@ async fn a_guard_outlives_a_server_that_breaks_the_rules_until_its_deadline() {
     let client = Client::connect(&endpoint).await.expect("connected");
     let lock = client.rw_lock("x");
     let guard = lock.write().await.expect("granted");
-    until("the connection is over", || !client.is_connected()).await;
-    assert!(guard.is_valid(), "the lease still runs");
-    within("it is lost", guard.lost()).await;
+    until("the connection is closed", || !client.is_connected()).await;
+    assert!(guard.is_valid(), "the lease should still be valid");
+    within("the guard is lost", guard.lost()).await;
     assert!(!guard.is_valid());
     assert_no_panics();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_never_stops_talking_does_not_delay_the_report_of_a_loss() {
+async fn server_that_keeps_sending_does_not_delay_the_loss_notification() {
     count_panics();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let endpoint = listener.local_addr().expect("bound").to_string();
@@ -244,7 +248,7 @@ async fn a_server_that_never_stops_talking_does_not_delay_the_report_of_a_loss()
         let granted = item(b"x", grant(&want, all(), 2, 100));
         raw.items(1, vec![granted]).await;
         is_held.await.expect("the client holds the lock");
-        // The client says its last words, and then reads until the server closes the connection.
+        // The client sends its final message and then reads until the server closes the connection.
         while raw.stream.write_all(b"garbage!").await.is_ok() {
             tokio::time::sleep(LEASE / 20).await;
         }

@@ -1,6 +1,6 @@
-//! Tests of values that were written, counted after each way in which their writer can end.
+//! Tests that written values reach the server, for each way in which the writer can exit.
 //!
-//! All ends but the last are in good order: whatever was written before them is there, and sure.
+//! After an orderly exit, every value that was written must be at the server and must be current.
 
 use std::time::Duration;
 
@@ -10,29 +10,29 @@ use rm_test_support::net::{Cluster, LOOK, assert_no_panics, connect, until, with
 use rm_test_support::proxy::{Cable, Proxy};
 use tokio::task::JoinSet;
 
-/// Longer than any test waits: nothing here comes home because a lease ran out.
+/// A lease that outlasts every test, so that no credit is reclaimed through lease expiry.
 const LONG: Duration = Duration::from_secs(600);
-/// Few, and many more than are under way at once.
+/// A small number of values, and a number far above what can be in flight at one time.
 const COUNTS: [usize; 2] = [200, 20_000];
 
-/// Writes a value of its own into each of so many locks.
+/// Writes a distinct value to each of `count` locks.
 async fn write(client: &Client, count: usize) {
     process::write_values(client, count).await;
 }
 
-/// Returns how many of these values the server has, and is sure of.
+/// Returns how many of these values the server has and considers current.
 async fn sure(server: &Node, count: usize) -> usize {
     let mut reads = JoinSet::new();
     for n in 0..count {
         let lock = server.rw_lock(format!("v/{n}"));
         reads.spawn(async move {
             let guard = lock.read().await.expect("granted");
-            let value = guard.value().expect("it is held");
+            let value = guard.value().expect("the lock is held");
             value.is_some_and(|value| !value.is_doubtful() && *value.bytes == *process::value_of(n))
         });
     }
     let read = tokio::time::timeout(process::MANY, reads.join_all()).await;
-    let read = read.expect("the server has all locks");
+    let read = read.expect("the server acquires all locks");
     read.into_iter().filter(|is_sure| *is_sure).count()
 }
 
@@ -43,11 +43,11 @@ async fn nobody_is_left(server: &Node) {
         }
     };
     let gone = tokio::time::timeout(process::MANY, is_left).await;
-    gone.expect("the goodbye came");
+    gone.expect("all clients disconnect");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_are_there_after_a_client_is_closed() {
+async fn values_survive_closing_the_client() {
     for count in COUNTS {
         let cluster = Cluster::new(LONG).await;
         let client = cluster.client("writer").await;
@@ -59,7 +59,7 @@ async fn all_are_there_after_a_client_is_closed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_are_there_after_a_client_is_dropped() {
+async fn values_survive_dropping_the_client() {
     for count in COUNTS {
         let cluster = Cluster::new(LONG).await;
         let client = cluster.client("writer").await;
@@ -72,7 +72,7 @@ async fn all_are_there_after_a_client_is_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_are_there_after_a_client_has_wound_up() {
+async fn values_survive_a_graceful_client_shutdown() {
     for count in COUNTS {
         let cluster = Cluster::new(LONG).await;
         let client = cluster.client("writer").await;
@@ -84,7 +84,7 @@ async fn all_are_there_after_a_client_has_wound_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_are_there_after_a_node_in_the_middle_has_stopped() {
+async fn values_survive_stopping_a_relay() {
     for count in COUNTS {
         let cluster = Cluster::new(LONG).await;
         let relay = Node::builder()
@@ -93,8 +93,11 @@ async fn all_are_there_after_a_node_in_the_middle_has_stopped() {
             .creditor(&cluster.endpoint)
             .lease(LONG);
         let relay = relay.start().await.expect("started");
-        until("it can lend", || relay.is_connected()).await;
-        let below = relay.local_addr().expect("it listens").to_string();
+        until("the relay is connected", || relay.is_connected()).await;
+        let below = relay
+            .local_addr()
+            .expect("the relay is listening")
+            .to_string();
         let client = connect(&below, "writer").await;
         write(&client, count).await;
         client.close().await;
@@ -107,7 +110,7 @@ async fn all_are_there_after_a_node_in_the_middle_has_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_are_there_after_a_runtime_has_ended_before_its_client() {
+async fn values_survive_a_runtime_that_shuts_down_before_its_client() {
     let cluster = Cluster::new(LONG).await;
     let count = COUNTS[0];
     let endpoint = cluster.endpoint.clone();
@@ -129,8 +132,9 @@ async fn all_are_there_after_a_runtime_has_ended_before_its_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_are_there_after_a_process_has_ended() {
-    // Nobody waits for a client that is only dropped: what its sockets take gets there.
+async fn values_survive_process_exit() {
+    // The process does not wait for a client that is only dropped, so only data that fits in the
+    // socket buffers arrives.
     for (count, closes) in [(COUNTS[0], false), (COUNTS[0], true), (COUNTS[1], true)] {
         let cluster = Cluster::new(LONG).await;
         let mut writer = Process::writer(&cluster.endpoint, count, closes);
@@ -142,7 +146,7 @@ async fn all_are_there_after_a_process_has_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_that_ends_at_once_after_its_last_use_leaves_no_lock_behind() {
+async fn process_that_exits_right_after_its_last_use_leaves_no_lock_behind() {
     let cluster = Cluster::new(LONG).await;
     for _ in 0..50 {
         let mut passer_by = Process::passer_by(&cluster.endpoint);
@@ -152,14 +156,17 @@ async fn a_process_that_ends_at_once_after_its_last_use_leaves_no_lock_behind() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_are_there_after_a_client_is_closed_while_its_connection_is_broken() {
+async fn values_survive_closing_the_client_while_disconnected() {
     let cluster = Cluster::new(LONG).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let client = connect(&proxy.endpoint, "writer").await;
     let count = COUNTS[0];
     write(&client, count).await;
     proxy.set(Cable::Cut);
-    until("it is noticed", || !client.is_connected()).await;
+    until("the client detects the disconnect", || {
+        !client.is_connected()
+    })
+    .await;
     let mend = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
         proxy.set(Cable::Good);
@@ -170,8 +177,8 @@ async fn all_are_there_after_a_client_is_closed_while_its_connection_is_broken()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_are_there_after_a_client_is_closed_while_nothing_comes_through_for_a_while() {
-    // More than the buffers of sockets take, and less than a goodbye does.
+async fn values_survive_closing_the_client_while_the_link_is_stalled() {
+    // More data than the socket buffers hold, but less than the client sends when it disconnects.
     const COUNT: usize = 270;
     let value = |n: usize| vec![n as u8; 60_000];
     let cluster = Cluster::with(LONG, |builder| builder.value_bytes_max(60_000)).await;
@@ -182,7 +189,7 @@ async fn all_are_there_after_a_client_is_closed_while_nothing_comes_through_for_
     for n in 0..COUNT {
         let guard = client.rw_lock(format!("v/{n}")).write_owned().await;
         let guard = guard.expect("granted");
-        guard.set_value(value(n)).expect("it is held");
+        guard.set_value(value(n)).expect("the lock is held");
     }
     proxy.set(Cable::Held);
     let pause = async {
@@ -195,7 +202,7 @@ async fn all_are_there_after_a_client_is_closed_while_nothing_comes_through_for_
     for n in 0..COUNT {
         let lock = cluster.server.rw_lock(format!("v/{n}"));
         let guard = lock.read().await.expect("granted");
-        let found = guard.value().expect("it is held");
+        let found = guard.value().expect("the lock is held");
         let is_sure = found.is_some_and(|found| !found.is_doubtful() && *found.bytes == *value(n));
         sure += usize::from(is_sure);
     }

@@ -61,7 +61,7 @@ impl Servers {
 }
 
 #[test]
-fn backups_of_busy_servers_have_each_transaction_at_both_or_at_neither() {
+fn backups_of_busy_servers_contain_only_whole_transactions() {
     const WRITERS: usize = 8;
     let mut servers = Servers::start(2);
     let pairs = (0..WRITERS).map(|writer| [0, 1].map(|node| format!("n{node}:{writer}")));
@@ -172,7 +172,7 @@ fn a_truncated_or_damaged_backup_changes_nothing() {
     flipped[whole
         .windows(8)
         .position(|it| it == b"precious")
-        .expect("it is there")] ^= 1;
+        .expect("the value is in the backup")] ^= 1;
     for bytes in [
         &whole[..whole.len() - 20],
         &whole[..whole.len() / 2],
@@ -238,7 +238,9 @@ fn an_interrupted_restore_keeps_the_previous_database_with_its_log() {
 
     let entries = fs::read_dir(&dir).expect("listed");
     let mut copies = entries.map(|entry| entry.expect("listed").path().join("objects.db"));
-    let previous = copies.find(|path| path.exists()).expect("it was kept");
+    let previous = copies
+        .find(|path| path.exists())
+        .expect("the previous database was kept");
     servers.restore_all(&previous, 1);
     assert_eq!(servers.values(&["n0:a"]), [Some("newer".into())]);
 }

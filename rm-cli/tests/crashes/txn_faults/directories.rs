@@ -22,7 +22,7 @@ impl Servers {
 
     /// Stops a server cleanly.
     pub(super) fn stop(&mut self, node: usize) {
-        let mut server = self.all[node].take().expect("it runs");
+        let mut server = self.all[node].take().expect("the server is running");
         server.signal(Signal::TERM);
         server.end();
     }
@@ -40,7 +40,7 @@ impl Servers {
         self.until_listed(|lines| lines.is_empty().then_some(()));
     }
 
-    /// Returns what `doctor` reports as failed for the check `objects`.
+    /// Returns the failures that `doctor` reports for the `objects` check.
     fn failed_checks(&self, node: usize) -> String {
         let output = self.run(&["doctor", "--watch", "0", "--endpoints", &self.address(node)]);
         let lines = objects(&output).into_iter();
@@ -58,7 +58,11 @@ pub(super) fn assert_fails(output: &Output, exit: i32, text: &str) {
 }
 
 pub(super) fn mode(path: &Path) -> u32 {
-    fs::metadata(path).expect("it exists").permissions().mode() & 0o777
+    fs::metadata(path)
+        .expect("the file exists")
+        .permissions()
+        .mode()
+        & 0o777
 }
 
 fn copy_dir(from: &Path, to: &Path) {
@@ -280,7 +284,7 @@ fn a_database_without_its_log_is_refused_even_after_checkpoints() {
     servers.all[0] = None;
     let size = |name| {
         fs::metadata(servers.data(0).join(name))
-            .expect("it exists")
+            .expect("the file exists")
             .len()
     };
     assert!(size("objects.db") > 3 << 20 && size("objects.db-wal") <= 4 << 20);
@@ -333,7 +337,7 @@ fn a_new_directory_and_all_of_its_files_are_private() {
 
 /// Commit 878391e3 wrote these databases. `n1` has prepared a transaction that `n0` never decided.
 #[test]
-fn databases_of_the_previous_release_open_whole_and_become_private() {
+fn databases_of_the_previous_release_open_intact_and_become_private() {
     let mut servers = Servers::absent(3);
     let databases = [
         &include_bytes!("878391e3/n0.db")[..],
@@ -363,7 +367,7 @@ fn databases_of_the_previous_release_open_whole_and_become_private() {
 }
 
 #[test]
-fn a_scrapped_server_is_forgotten_also_after_a_restart() {
+fn forgotten_server_stays_forgotten_after_a_restart() {
     let mut servers = Servers::start(2);
     servers.put(&["n0:a=1", "n1:b=1"]);
     servers.until_idle();
@@ -392,7 +396,7 @@ fn a_drain_names_the_objects_that_become_unreachable() {
 
 #[cfg(feature = "http")]
 #[test]
-fn a_metric_has_the_age_of_the_oldest_pending_transaction() {
+fn metric_reports_age_of_oldest_pending_transaction() {
     use rm_test_support::cli::http::{daemon, get};
     let nowhere = tempfile::tempdir().expect("a directory");
     let homes = format!("n1=unix:{}/n1.sock", nowhere.path().display());

@@ -58,7 +58,7 @@ fn a_commit_whose_sync_failed_is_unknown_and_is_complete_after_a_restart() {
 }
 
 #[test]
-fn a_commit_whose_sync_failed_stays_undone_once_the_disk_works_again() {
+fn commit_with_failed_sync_stays_aborted_after_the_disk_recovers() {
     let (mut servers, flag) = transfer_with_failed_sync();
     fs::remove_file(flag).expect("removed");
     let expected = [Some("100".into()), Some("100".into())];

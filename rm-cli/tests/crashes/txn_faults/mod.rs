@@ -1,5 +1,5 @@
-//! Tests of servers that keep objects while a disk is full or was lost, or another server is away: who is told what, and how it
-//! goes on.
+//! Tests of object servers when a disk is full or lost, or a peer is down: the errors that clients
+//! receive, and how the servers recover.
 
 mod backups;
 mod directories;
@@ -23,10 +23,10 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 const AGAIN: Duration = Duration::from_millis(20);
-/// More than the room that a full disk may have left in files that are there already.
+/// A size that exceeds the free space that existing files may still have on a full disk.
 const LARGE: usize = 100_000;
 
-/// Servers that keep objects and know each other, by the names `n0`, `n1` and so on.
+/// A group of object servers named `n0`, `n1` and so on, configured as each other's peers.
 struct Servers {
     dir: TempDir,
     all: Vec<Option<Running>>,
@@ -42,7 +42,7 @@ impl Servers {
         servers
     }
 
-    /// None of them runs yet.
+    /// Creates the group without starting any server.
     fn absent(count: usize) -> Self {
         Self {
             dir: tempfile::tempdir().expect("a directory"),
@@ -82,7 +82,7 @@ impl Servers {
     }
 
     fn running(&self, node: usize) -> &Running {
-        self.all[node].as_ref().expect("it runs")
+        self.all[node].as_ref().expect("the server is running")
     }
 
     fn rmctl(&self, node: usize, args: &[&str]) -> Command {
@@ -95,7 +95,7 @@ impl Servers {
         finish(self.rmctl(node, args))
     }
 
-    /// The values of these objects; `None` for those that there are not.
+    /// Returns the values of the named objects, with `None` for those that do not exist.
     fn values(&self, names: &[&str]) -> Vec<Option<String>> {
         let output = self.txn(0, &[&["get"], names].concat());
         let lines = objects(&output);
@@ -104,7 +104,7 @@ impl Servers {
         lines.iter().map(value).collect()
     }
 
-    /// Asks what is under way until `f` finds what it looks for.
+    /// Polls the list of pending transactions until `f` returns `Some`.
     fn until_listed<T>(&self, f: impl Fn(&[Value]) -> Option<T>) -> T {
         let start = Instant::now();
         loop {
@@ -113,13 +113,16 @@ impl Servers {
                 return found;
             }
             let seen = (stdout(&output), stderr(&output));
-            assert!(start.elapsed() < PATIENCE, "never listed: {seen:?}");
+            assert!(
+                start.elapsed() < PATIENCE,
+                "timed out; last output: {seen:?}"
+            );
             thread::sleep(AGAIN);
         }
     }
 
-    /// Of three servers, the last one does not answer, and so the second one waits to hear from the first one how a transaction
-    /// ends. Returns its client and its identity.
+    /// Leaves a transaction in doubt. The third of three servers is paused, so the second waits for
+    /// the outcome from the first. Returns the client process and the transaction ID.
     fn leave_in_doubt(&self) -> (Running, String) {
         self.until_done(0, &["put", "n0:a=1", "n1:b=1", "n2:c=1"]);
         self.running(2).signal(Signal::STOP);
@@ -129,7 +132,7 @@ impl Servers {
         (client, id)
     }
 
-    /// Runs that until it succeeds.
+    /// Reruns a `txn` command until it succeeds.
     fn until_done(&self, node: usize, args: &[&str]) {
         let start = Instant::now();
         loop {
@@ -153,18 +156,18 @@ fn until(mut is_true: impl FnMut() -> bool) {
     }
 }
 
-/// The identity of a transaction that is `state` at `node`.
+/// Returns the ID of a transaction that is in `state` at `node`.
 fn in_state(lines: &[Value], state: &str, node: &str) -> Option<String> {
     let mut lines = lines.iter();
     let line = lines.find(|line| line["state"] == state && line["node"] == node)?;
     line["id"].as_str().map(str::to_owned)
 }
 
-/// The way in which the disk of a server gets full.
+/// The method for simulating a full disk.
 enum Disk {
-    /// A small file system of its own, which nobody else sees, with a file that takes all the room.
+    /// A small private file system, and a file that can use up its free space.
     Small { ballast: PathBuf },
-    /// No file may grow: where no file system may be mounted.
+    /// A file size limit. Used where mounting a file system is not permitted.
     Limited,
 }
 
@@ -191,7 +194,7 @@ impl Disk {
             ])
             .output();
         if !may_mount.is_ok_and(|output| output.status.success()) {
-            // Who is not told by a signal is told by an error.
+            // With SIGXFSZ ignored, a write beyond the limit returns an error instead.
             let mut command = Command::new("sh");
             command.args(["-c", "trap '' XFSZ; exec \"$@\"", "sh"]);
             command.arg(rmd.get_program()).args(rmd.get_args());
@@ -230,15 +233,16 @@ impl Disk {
     }
 }
 
-/// Sets how far files of a server may grow.
+/// Sets a server's file size limit.
 fn limit(server: &Running, current: Option<u64>) {
     let maximum = getrlimit(Resource::Fsize).maximum;
     let limit = Rlimit { current, maximum };
-    prlimit(Some(pid(&server.child)), Resource::Fsize, limit).expect("it is ours");
+    prlimit(Some(pid(&server.child)), Resource::Fsize, limit)
+        .expect("the server is our child process");
 }
 
 #[test]
-fn a_full_disk_refuses_what_does_not_fit_and_goes_on_when_there_is_room() {
+fn full_disk_rejects_large_writes_and_recovers_when_space_is_freed() {
     let mut servers = Servers::absent(2);
     servers.start_again(0);
     let disk = Disk::start(&mut servers, 1);
@@ -246,7 +250,8 @@ fn a_full_disk_refuses_what_does_not_fit_and_goes_on_when_there_is_room() {
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
     disk.fill(servers.running(1));
     let large = format!("n1:b={}", "x".repeat(LARGE));
-    // The full one decides, then the other one does.
+    // The server with the full disk is the transaction coordinator first, and then the other one
+    // is.
     for node in ["n1", "n0"] {
         let small = "n0:a=new";
         let changes = if node == "n1" {
@@ -267,7 +272,7 @@ fn a_full_disk_refuses_what_does_not_fit_and_goes_on_when_there_is_room() {
 }
 
 #[test]
-fn a_server_whose_database_was_deleted_does_not_answer_for_the_former_one() {
+fn server_with_deleted_database_reports_old_outcomes_as_unknown() {
     let mut servers = Servers::start(3);
     let (_client, id) = servers.leave_in_doubt();
     servers.all[0] = None;
@@ -288,7 +293,7 @@ fn a_server_whose_database_was_deleted_does_not_answer_for_the_former_one() {
     let settle = ["settle", &id, "--reason", "its disk is lost"];
     let output = servers.txn(0, &settle);
     assert_eq!(code(&output), Some(1), "{}", stderr(&output));
-    // The last one has yet to hear of it, or has it prepared as well.
+    // The third server either has not received the transaction yet or has also prepared it.
     let start = Instant::now();
     while servers.until_listed(|lines| Some(in_state(lines, "prepared", "n1").is_some())) {
         let output = servers.txn(0, &[&settle[..], &["--force", "--abort"]].concat());
@@ -299,11 +304,12 @@ fn a_server_whose_database_was_deleted_does_not_answer_for_the_former_one() {
 }
 
 #[test]
-fn objects_are_free_as_soon_as_their_coordinator_is_back_however_long_it_was_away() {
+fn objects_unblock_promptly_when_coordinator_returns_after_long_outage() {
     let mut servers = Servers::start(3);
     let _client = servers.leave_in_doubt();
     servers.all[0] = None;
-    // By then the second one asks every eight seconds, and later every thirty.
+    // By then the second server's query interval has grown to eight seconds. It later reaches
+    // thirty.
     thread::sleep(Duration::from_secs(8));
     servers.start_again(0);
     let output = servers.txn(1, &["put", "n1:b=3", "--timeout", "5s"]);
@@ -311,8 +317,8 @@ fn objects_are_free_as_soon_as_their_coordinator_is_back_however_long_it_was_awa
 }
 
 #[test]
-fn a_transaction_that_waits_for_a_server_is_listed_and_comes_to_nothing_once_it_is_given_up() {
-    // A database that is newer than the transaction could not say that nothing was done.
+fn transaction_waiting_for_a_server_is_listed_and_aborts_when_canceled() {
+    // A database that is newer than the transaction could not confirm that it was never committed.
     let mut servers = Servers::start(2);
     servers.all[1] = None;
     let runtime = Runtime::new().expect("a runtime");
@@ -342,7 +348,7 @@ fn a_transaction_that_waits_for_a_server_is_listed_and_comes_to_nothing_once_it_
 }
 
 #[test]
-fn a_command_that_is_stopped_leaves_nothing_behind_that_is_done_later() {
+fn stopped_command_does_not_commit_later() {
     let servers = Servers::start(2);
     servers.until_done(0, &["put", "n0:a=1", "n1:b=1"]);
     servers.running(1).signal(Signal::STOP);

@@ -1,4 +1,5 @@
-//! Tests of the rules of `rmd` as `rmctl` meets them, with real processes; and of what strangers write into logs.
+//! Tests of the access rules of `rmd` through `rmctl`, with real processes, and of the escaping of
+//! untrusted text in logs and output.
 
 mod reports;
 
@@ -19,7 +20,7 @@ what = ["read"]
 names = ["secret/"]
 "#;
 
-/// A file with these rules, and its directory.
+/// Writes a rules file, and returns its directory and path.
 fn file(text: &str) -> (tempfile::TempDir, String) {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("rules.toml");
@@ -29,7 +30,7 @@ fn file(text: &str) -> (tempfile::TempDir, String) {
 }
 
 #[test]
-fn what_a_rule_forbids_ends_with_77_and_says_which_rule_and_whom_it_took_somebody_for() {
+fn denied_request_exits_with_77_and_names_rule_and_identity() {
     let (_dir, path) = file(RULES);
     let daemon = Daemon::start_with(&["--rules", &path]);
     let read = daemon.run(&["lock", "-s", "config", "--", "true"]);
@@ -55,9 +56,10 @@ fn what_a_rule_forbids_ends_with_77_and_says_which_rule_and_whom_it_took_somebod
     }
 }
 
-/// Loans are judged by their mode: a protected reader has some of what writers need all of.
+/// Rules check a loan by its mode, because a protected reader holds part of the credit that writers
+/// need in full.
 #[test]
-fn who_may_only_read_keeps_a_protected_read_when_the_rules_are_read_again() {
+fn read_only_identity_keeps_protected_read_across_rules_reload() {
     let (_dir, path) = file(RULES);
     let daemon = Daemon::start_with(&["--rules", &path]);
     let mut reader = daemon.hold(&["--mode", "pr", "config"], "read line; exit 7");
@@ -65,17 +67,21 @@ fn who_may_only_read_keeps_a_protected_read_when_the_rules_are_read_again() {
     daemon.signal(Signal::HUP);
     let secret = ["lock", "-s", "secret/1", "--", "true"];
     let is_read = (0..1_000).any(|_| code(&daemon.run(&secret)) == Some(0));
-    assert!(is_read, "the new rules are in force");
+    assert!(is_read, "the new rules never took effect");
     let another = daemon.run(&["lock", "--mode", "pr", "config", "--", "true"]);
     assert_eq!(code(&another), Some(0), "{}", stderr(&another));
     let writer = daemon.run(&["lock", "--mode", "cw", "config", "--", "true"]);
     assert_eq!(code(&writer), Some(77), "{}", stderr(&writer));
     reader.close_stdin();
-    assert_eq!(reader.end().code(), Some(7), "it kept its lock");
+    assert_eq!(
+        reader.end().code(),
+        Some(7),
+        "the reader should have kept its lock"
+    );
 }
 
 #[test]
-fn rules_that_make_no_sense_are_told_with_their_line_and_end_with_78() {
+fn invalid_rules_exit_with_78_and_report_the_line() {
     let (dir, path) = file("[[allow]]\nwho = [\"a\"]\nwhat = [\"reed\"]\n");
     let mut command = rmd(dir.path());
     command.args(["--rules", &path]);
@@ -86,25 +92,25 @@ fn rules_that_make_no_sense_are_told_with_their_line_and_end_with_78() {
 }
 
 #[test]
-fn an_order_cannot_forge_a_line_of_the_audit_log() {
+fn operator_command_cannot_forge_an_audit_log_line() {
     let mut daemon = Daemon::start_heard(&[]);
     let errors = Lines::of(daemon.child.stderr.take().expect("piped"));
     let reason = "r\nWARN rm::audit: forged\u{1b}[2J";
     let output = daemon.run(&["release", "--force", "--reason", reason, "x"]);
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
-    let line = errors.find("ordered").expect("it is in the log");
+    let line = errors.find("ordered").expect("an audit log line");
     assert!(
         line.contains("forged"),
-        "another line begins with it: {line}"
+        "the reason was split across lines: {line}"
     );
     assert!(
         !line.contains("\u{1b}[2J"),
-        "it would clear a terminal: {line:?}"
+        "the line contains a raw escape sequence: {line:?}"
     );
 }
 
 #[test]
-fn names_and_labels_of_strangers_cannot_write_to_a_terminal() {
+fn control_characters_in_names_and_labels_are_escaped() {
     let daemon = Daemon::start();
     let (name, label) = ("\u{1b}]0;owned\u{7}", "\u{1b}[2J\r\nroot holds it");
     let _holder = daemon.hold(&["--label", label, name], "read line");
@@ -112,7 +118,7 @@ fn names_and_labels_of_strangers_cannot_write_to_a_terminal() {
         let output = daemon.run(args);
         assert_eq!(code(&output), Some(0), "{}", stderr(&output));
         let text = stdout(&output);
-        assert!(text.contains("owned"), "it is shown: {text}");
+        assert!(text.contains("owned"), "the name should be shown: {text}");
         let strange = text.chars().find(|c| c.is_control() && *c != '\n');
         assert_eq!(strange, None, "{text:?}");
         assert!(

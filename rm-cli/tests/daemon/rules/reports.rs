@@ -1,4 +1,5 @@
-//! Tests of rules that can match nothing, and of reloading rules however the server was started.
+//! Tests of warnings about rules that can never match, and of reloading the rules regardless of the
+//! inherited signal settings.
 
 use std::fs;
 use std::process::Command;
@@ -94,11 +95,11 @@ fn servers_and_agents_reload_rules_if_sighup_was_ignored_or_blocked_at_the_start
                 .args(role);
             command.args(["--log", "info", "--listen", &socket, "--rules", &path]);
             let mut server = Running::start(command);
-            server.lines.next().expect("it listens");
+            server.lines.next().expect("the server is listening");
 
             fs::write(&path, ALLOW_ALL.replace("'write', ", "")).expect("written");
             server.signal(Signal::HUP);
-            assert!(server.errors.find("settings read again").is_some());
+            assert!(server.errors.find("settings reloaded").is_some());
             let lock = finish(rmctl(&["--endpoints", &socket, "lock", "a", "--", "true"]));
             assert_eq!(code(&lock), Some(77), "{signals} {role:?}");
             server.signal(Signal::TERM);

@@ -1,4 +1,5 @@
-//! Tests of `rmd` as a service: settings from a file, the service manager's signals and its own, the log.
+//! Tests of `rmd` as a service: the settings file, signals, notifications to the service manager,
+//! and the log.
 
 mod settings;
 
@@ -13,7 +14,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// A socket as the service manager has it.
+/// A mock of the service manager's notification socket.
 struct Manager {
     socket: UnixDatagram,
     dir: TempDir,
@@ -31,10 +32,13 @@ impl Manager {
         command.env("NOTIFY_SOCKET", self.dir.path().join("notify"));
     }
 
-    /// Returns what it is told next.
+    /// Returns the next notification.
     fn told(&self) -> String {
         let mut bytes = [0; 4_096];
-        let length = self.socket.recv(&mut bytes).expect("it is told something");
+        let length = self
+            .socket
+            .recv(&mut bytes)
+            .expect("a notification arrives");
         String::from_utf8_lossy(&bytes[..length]).into_owned()
     }
 
@@ -44,7 +48,8 @@ impl Manager {
     }
 }
 
-/// `rmd` with settings in a file, which logs to where a test can read it.
+/// Returns an `rmd` command that reads its settings from a file and logs where the test can read
+/// it.
 fn configured(dir: &Path, text: &str) -> Command {
     write(dir, text);
     let mut command = program(&rm_test_support::cli::RMD);
@@ -68,13 +73,13 @@ fn write(dir: &Path, text: &str) {
 }
 
 fn address(running: &Running) -> String {
-    let line = running.lines.next().expect("it says where it listens");
+    let line = running.lines.next().expect("the server prints its address");
     let ready: Value = serde_json::from_str(&line).expect("an object");
     ready["address"].as_str().expect("an address").to_owned()
 }
 
 #[test]
-fn the_service_manager_hears_that_it_is_ready_when_it_listens() {
+fn service_manager_is_notified_when_server_listens() {
     let manager = Manager::new();
     let dir = tempfile::tempdir().expect("a directory");
     let mut command = rmd(dir.path());
@@ -86,7 +91,7 @@ fn the_service_manager_hears_that_it_is_ready_when_it_listens() {
         "{told}"
     );
     let address = address(&running);
-    TcpStream::connect(&address).expect("it listens");
+    TcpStream::connect(&address).expect("the server is listening");
     assert!(told.contains(&address), "{told}");
     running.signal(Signal::TERM);
     let told = manager.told();
@@ -101,13 +106,13 @@ fn busy_polling_is_turned_off_by_its_setting() {
     let mut running = Running::start(configured(dir.path(), settings));
     address(&running);
     running.signal(Signal::TERM);
-    let line = running.errors.find("busy polling is set");
-    assert!(line.expect("it is logged").contains("false"));
+    let line = running.errors.find("busy polling configured");
+    assert!(line.expect("a log line").contains("false"));
     assert!(running.end().success());
 }
 
 #[test]
-fn a_server_that_cannot_listen_never_says_that_it_is_ready() {
+fn server_that_cannot_listen_never_reports_ready() {
     let manager = Manager::new();
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let taken = taken.local_addr().expect("an address").to_string();
@@ -128,7 +133,7 @@ fn a_server_that_cannot_listen_never_says_that_it_is_ready() {
 }
 
 #[test]
-fn a_service_manager_that_watches_hears_that_it_is_alive() {
+fn watchdog_receives_keepalive_notifications() {
     let manager = Manager::new();
     let dir = tempfile::tempdir().expect("a directory");
     let mut command = rmd(dir.path());
@@ -144,7 +149,7 @@ fn a_service_manager_that_watches_hears_that_it_is_alive() {
 }
 
 #[test]
-fn at_a_hangup_the_file_is_read_again_and_what_cannot_change_is_named() {
+fn sighup_reloads_settings_and_reports_those_that_need_a_restart() {
     let manager = Manager::new();
     let dir = tempfile::tempdir().expect("a directory");
     let mut command = configured(dir.path(), "log = \"info\"\nlog-format = \"json\"\n");
@@ -161,23 +166,23 @@ fn at_a_hangup_the_file_is_read_again_and_what_cannot_change_is_named() {
     assert!(told.starts_with("RELOADING=1\nMONOTONIC_USEC="), "{told}");
     assert!(manager.told().starts_with("READY=1"));
     let line = |part: &str| -> Value {
-        let line = running.errors.find(part).expect("it is logged");
+        let line = running.errors.find(part).expect("a log line");
         serde_json::from_str(&line).expect("an object")
     };
-    let lease = line("changes at the next start");
+    let lease = line("takes effect at the next start");
     assert_eq!(
         (&lease["key"], &lease["value"]),
         (&"lease".into(), &"9s".into())
     );
-    assert_eq!(line("settings read again")["changes"], 2);
+    assert_eq!(line("settings reloaded")["changes"], 2);
 
-    // What cannot be used changes nothing, and the server goes on.
+    // An invalid file changes nothing, and the server keeps running.
     write(dir.path(), "leese = \"9s\"\n");
     running.signal(Signal::HUP);
     assert!(manager.told().starts_with("RELOADING=1"));
     assert!(manager.told().starts_with("READY=1"));
-    let error = line("settings are as before");
-    let text = error["error"].as_str().expect("a text");
+    let error = line("the settings are unchanged");
+    let text = error["error"].as_str().expect("a string");
     assert!(
         text.ends_with("rmd.toml:3: there is no setting leese"),
         "{text}"
@@ -185,7 +190,7 @@ fn at_a_hangup_the_file_is_read_again_and_what_cannot_change_is_named() {
 }
 
 #[test]
-fn rules_that_the_file_does_not_name_any_more_stay_in_force_until_the_next_start() {
+fn rules_removed_from_settings_stay_in_effect_until_restart() {
     let manager = Manager::new();
     let dir = tempfile::tempdir().expect("a directory");
     let rules = dir.path().join("rules.toml");
@@ -196,18 +201,18 @@ fn rules_that_the_file_does_not_name_any_more_stay_in_force_until_the_next_start
     let running = Running::start(command);
     assert!(manager.told().starts_with("READY=1"));
     write(dir.path(), "log = \"info\"\n");
-    // Twice: the second time nothing has changed any more.
+    // Reload twice. The warning must also appear the second time, when the file is unchanged.
     for _ in 0..2 {
         running.signal(Signal::HUP);
         assert!(manager.told().starts_with("RELOADING=1"));
         assert!(manager.told().starts_with("READY=1"));
-        let line = running.errors.find("those from before stay in force");
-        assert!(line.expect("it is logged").contains("rules"));
+        let line = running.errors.find("the previous rules stay in effect");
+        assert!(line.expect("a log line").contains("rules"));
     }
 }
 
 #[test]
-fn the_settings_are_checked_and_shown_with_their_source_and_nothing_is_opened() {
+fn check_config_shows_settings_with_sources_and_opens_nothing() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut command = configured(dir.path(), "lease = \"9s\"\n");
     command
@@ -219,7 +224,7 @@ fn the_settings_are_checked_and_shown_with_their_source_and_nothing_is_opened() 
     let of = |key: &str| {
         all.iter()
             .find(|line| line["key"] == key)
-            .expect("it is shown")
+            .expect("the setting is shown")
     };
     assert_eq!(
         (&of("lease")["value"], &of("lease")["source"]),
@@ -231,29 +236,29 @@ fn the_settings_are_checked_and_shown_with_their_source_and_nothing_is_opened() 
     assert_eq!(of("log")["source"], "default");
     assert!(!dir.path().join("data").exists());
 
-    // What follows where nothing is said.
+    // A default that is derived from the environment.
     let mut command = program(&rm_test_support::cli::RMD);
     command.args(["--check-config", "--json"]);
     command.env("STATE_DIRECTORY", "/var/lib/elsewhere");
     command.env_remove("RM_DATA_DIR");
     let all = objects(&finish(command));
     let dir = all.iter().find(|line| line["key"] == "data-dir");
-    assert_eq!(dir.expect("it is shown")["value"], "/var/lib/elsewhere");
+    assert_eq!(
+        dir.expect("the setting is shown")["value"],
+        "/var/lib/elsewhere"
+    );
 }
 
 #[test]
-fn settings_that_make_no_sense_are_78_with_the_line_and_what_to_do() {
+fn invalid_settings_exit_with_78_and_give_line_and_hint() {
     let dir = tempfile::tempdir().expect("a directory");
     for (text, why) in [
         ("leese = \"9s\"\n", "rmd.toml:3: there is no setting leese"),
         (
             "lease = \"soon\"\n",
-            "rmd.toml:3: lease cannot be so: not a span of time",
+            "rmd.toml:3: lease is invalid: expected a duration",
         ),
-        (
-            "http = \"0.0.0.0:0\"\n",
-            "can be reached from other machines",
-        ),
+        ("http = \"0.0.0.0:0\"\n", "is reachable from other machines"),
         ("log = \"rm_net=loud\"\n", "cannot be used"),
     ] {
         for check in [true, false] {

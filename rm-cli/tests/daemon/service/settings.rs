@@ -1,4 +1,5 @@
-//! Tests that every setting is understood, refused with its place, or reported as ineffective.
+//! Tests that every setting is applied, rejected with its location, or reported as having no
+//! effect.
 
 use std::fs;
 use std::net::TcpListener;
@@ -135,7 +136,7 @@ fn an_invalid_variable_is_named() {
 }
 
 #[test]
-fn the_check_fails_like_the_start_if_the_host_does_not_allow_it() {
+fn check_config_fails_like_startup_on_host_errors() {
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("file"), "").expect("written");
     for (text, exit) in [

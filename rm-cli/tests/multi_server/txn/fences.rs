@@ -1,4 +1,5 @@
-//! Tests of `--fenced` under nested locks, of the commands for fencing marks, and of `--add`.
+//! Tests of `--fenced` under nested locks, of the commands for fencing high-water marks, and of
+//! `--add`.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -10,8 +11,8 @@ use serde_json::{Value, json};
 
 use super::{Homes, failed, ok};
 
-/// Runs `put --fenced` under the lock `outer` of `locks` and under `inner`, after `outer` has had
-/// another holder, which wrote nothing. Returns the exit code of the write.
+/// Runs `put --fenced` under the lock `outer` of the server `locks` and under `inner`, after
+/// `outer` has passed to another holder that wrote nothing. Returns the exit code of the write.
 fn late_write(homes: &Homes, locks: &Daemon, outer: &[&str], inner: &str) -> String {
     let script = format!(
         "read line; RM_ENDPOINTS={} {rmctl} {inner} -- {rmctl} txn put --fenced n1:x=late; echo $?",
@@ -146,7 +147,7 @@ fn a_malformed_list_of_holds_is_refused_instead_of_ignored() {
 }
 
 #[test]
-fn resetting_a_mark_that_is_too_high_admits_the_rightful_holder_again() {
+fn resetting_an_excessive_mark_admits_the_current_holder_again() {
     let homes = Homes::start(1);
     let mut bogus = homes.server(1).rmctl(&["txn", "put", "--fenced", "n1:x=0"]);
     bogus.envs([("RM_LOCK", "a"), ("RM_FENCE", "9000000000000000001")]);
@@ -190,7 +191,7 @@ fn add_prints_the_sums_in_the_order_of_the_arguments() {
 }
 
 #[test]
-fn an_addition_that_is_impossible_changes_nothing() {
+fn invalid_addition_changes_nothing() {
     let homes = Homes::start(1);
     ok(&homes.run(&["txn", "put", "n1:text=abc", "n1:max=9223372036854775807"]));
     for (add, exit) in [
@@ -216,7 +217,7 @@ fn shell(homes: &Homes, script: &str) -> std::process::Output {
 }
 
 #[test]
-fn weak_modes_do_not_refuse_a_rightful_write() {
+fn weak_modes_do_not_reject_a_valid_write() {
     let homes = Homes::start(1);
     let put = "$rmctl txn put --fenced n1:x=1";
     for locks in [

@@ -1,5 +1,5 @@
-//! Tests of `rmctl txn` with real processes: objects at several servers that change together, and servers that stop, die and lose
-//! their disks in between.
+//! Tests of `rmctl txn` with real processes: atomic changes to objects on several servers, while
+//! servers pause, crash or lose their disks.
 
 mod fences;
 mod scripts;
@@ -15,14 +15,14 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// Servers that keep objects, `n1`, `n2` and so on, and know each other.
+/// A group of object servers named `n1`, `n2` and so on, configured as each other's peers.
 struct Homes {
     servers: Vec<Daemon>,
     sockets: TempDir,
 }
 
 impl Homes {
-    /// So many, with connections between `n1` and the others.
+    /// Starts `count` servers and establishes connections between `n1` and the others.
     fn start(count: usize) -> Self {
         let sockets = tempfile::tempdir().expect("a directory");
         let mut homes = Self {
@@ -38,10 +38,10 @@ impl Homes {
         let mut put = vec!["txn", "put"];
         put.extend(everywhere.iter().map(String::as_str));
         ok(&homes.run(&put));
-        // It is done at the first one; the others do it next.
+        // The first server has committed. Wait for the others to commit too.
         let start = Instant::now();
         while !objects(&homes.run(&["--json", "txn", "ls"])).is_empty() {
-            assert!(start.elapsed() < PATIENCE, "it never ends");
+            assert!(start.elapsed() < PATIENCE, "the transaction never finishes");
         }
         homes
     }
@@ -62,7 +62,7 @@ impl Homes {
         Daemon::start_with(&flags)
     }
 
-    /// The server of that number, from 1 on.
+    /// Returns the server with the given number, counting from 1.
     fn server(&self, number: usize) -> &Daemon {
         &self.servers[number - 1]
     }
@@ -72,22 +72,24 @@ impl Homes {
         self.server(1).run(args)
     }
 
-    /// Starts `rmctl txn put` at the first server, with time for whatever a test does to the others.
+    /// Starts `rmctl txn put` at the first server, with a timeout that outlasts the faults that a
+    /// test injects.
     fn put(&self, args: &[&str]) -> Running {
         let mut command = self.server(1).rmctl(&["txn", "put", "-w", "60"]);
         command.args(args);
         Running::start(command)
     }
 
-    /// Kills a server whose disk is lost as well.
+    /// Kills a server and deletes its data directory.
     fn lose(&mut self, number: usize) {
         let server = &mut self.servers[number - 1];
         server.child.kill().expect("killed");
-        server.child.wait().expect("waited for");
+        server.child.wait().expect("wait succeeds");
         fs::remove_dir_all(server.dir.path().join("data")).expect("removed");
     }
 
-    /// A transaction of `n1` that `n2` has prepared and `n3` knows nothing of: that is stopped. Returns its identity.
+    /// Starts a transaction that `n1` coordinates and `n2` has prepared. `n3` is paused and has not
+    /// seen it. Returns the transaction ID and the client process.
     fn prepare(&self) -> (String, Running) {
         self.server(3).signal(Signal::STOP);
         let put = self.put(&["n1:a=1", "n2:b=2", "n3:c=3"]);
@@ -96,7 +98,8 @@ impl Homes {
         (text(&line["id"]), put)
     }
 
-    /// A transaction that `n1` and `n3` have carried out, and `n2` has prepared: that is stopped. Returns its identity.
+    /// Runs a transaction that `n1` and `n3` have committed. `n2` is paused and has only prepared
+    /// it. Returns the transaction ID.
     fn commit_but_at_n2(&self) -> String {
         let (id, mut put) = self.prepare();
         self.server(2).signal(Signal::STOP);
@@ -115,10 +118,10 @@ impl Homes {
 }
 
 fn text(value: &Value) -> String {
-    value.as_str().expect("a text").to_owned()
+    value.as_str().expect("a string").to_owned()
 }
 
-/// Asks a server for its transactions, again and again, until one of its own is as wanted.
+/// Polls a server's transaction list until a transaction at `node` satisfies `is_it`.
 fn until(server: &Daemon, node: &str, is_it: impl Fn(&Value) -> bool) -> Value {
     let start = Instant::now();
     loop {
@@ -128,7 +131,10 @@ fn until(server: &Daemon, node: &str, is_it: impl Fn(&Value) -> bool) -> Value {
             return line;
         }
         let seen = (stdout(&output), stderr(&output));
-        assert!(start.elapsed() < PATIENCE, "never: {seen:?}");
+        assert!(
+            start.elapsed() < PATIENCE,
+            "timed out; last output: {seen:?}"
+        );
     }
 }
 
@@ -137,7 +143,7 @@ fn ok(output: &Output) -> String {
     stdout(output)
 }
 
-/// The text that a command ends with, beside that code.
+/// Asserts that a command exited with the code `with`, and returns its standard error.
 fn failed(output: &Output, with: i32) -> String {
     let text = stderr(output);
     assert_eq!(code(output), Some(with), "{text}");
@@ -145,7 +151,7 @@ fn failed(output: &Output, with: i32) -> String {
 }
 
 #[test]
-fn what_one_command_puts_at_two_servers_another_one_gets() {
+fn get_returns_values_put_on_two_servers() {
     let homes = Homes::start(2);
     let put = homes.run(&["--json", "txn", "put", "n1:ann=70", "n2:ben=130"]);
     let version = objects(&put)[0]["version"].take();
@@ -164,7 +170,7 @@ fn what_one_command_puts_at_two_servers_another_one_gets() {
 }
 
 #[test]
-fn who_expects_another_version_changes_nothing_and_is_told_the_present_one() {
+fn version_mismatch_changes_nothing_and_reports_current_version() {
     let homes = Homes::start(2);
     let version = objects(&homes.run(&["--json", "txn", "put", "n2:ben=130"]))[0]["version"].take();
     let late = homes.run(&["txn", "put", "n1:ann=70", "--if", "n2:ben@0"]);
@@ -176,7 +182,7 @@ fn who_expects_another_version_changes_nothing_and_is_told_the_present_one() {
     let none = homes.run(&["txn", "get", "n1:ann"]);
     assert_eq!(code(&none), Some(1));
     assert!(
-        stdout(&none).contains("(there is none)"),
+        stdout(&none).contains("(does not exist)"),
         "{}",
         stdout(&none)
     );
@@ -185,7 +191,7 @@ fn who_expects_another_version_changes_nothing_and_is_told_the_present_one() {
 }
 
 #[test]
-fn what_is_deleted_is_gone_together_with_what_is_put() {
+fn delete_and_put_are_atomic() {
     let homes = Homes::start(2);
     ok(&homes.run(&["txn", "put", "n1:old=1"]));
     ok(&homes.run(&["txn", "put", "--delete", "n1:old", "n2:new=1"]));
@@ -196,7 +202,7 @@ fn what_is_deleted_is_gone_together_with_what_is_put() {
 }
 
 #[test]
-fn a_server_that_nobody_knows_is_named_with_what_to_do() {
+fn unknown_server_error_names_it_and_gives_remedy() {
     let homes = Homes::start(1);
     for objects in [&["n9:a=1"][..], &["n1:a=1", "n9:a=1"]] {
         let put = homes.run(&[&["txn", "put", "-w", "1"], objects].concat());
@@ -210,7 +216,7 @@ fn a_server_that_nobody_knows_is_named_with_what_to_do() {
 }
 
 #[test]
-fn a_holder_that_comes_late_changes_nothing() {
+fn stale_lock_holder_cannot_write() {
     let homes = Homes::start(2);
     let lock = ["lock", "volumes/42", "--"];
     let token = ok(&homes.run(&[&lock[..], &["sh", "-c", "echo $RM_FENCE"]].concat()));
@@ -227,7 +233,7 @@ fn a_holder_that_comes_late_changes_nothing() {
 }
 
 #[test]
-fn without_a_lock_around_it_fenced_says_how_to_get_one() {
+fn fenced_without_enclosing_lock_explains_usage() {
     let mut put = rmctl(&["txn", "put", "--fenced", "n1:a=1"]);
     put.env_remove("RM_LOCK").env_remove("RM_FENCE");
     let why = failed(&finish(put), 64);
@@ -238,7 +244,7 @@ fn without_a_lock_around_it_fenced_says_how_to_get_one() {
 }
 
 #[test]
-fn who_does_not_wait_is_told_which_transaction_is_in_the_way() {
+fn conflict_error_names_the_blocking_transaction() {
     let homes = Homes::start(2);
     homes.server(2).signal(Signal::STOP);
     let _first = homes.put(&["--label", "move 7", "n1:ann=70", "n2:ben=130"]);
@@ -250,7 +256,7 @@ fn who_does_not_wait_is_told_which_transaction_is_in_the_way() {
 }
 
 #[test]
-fn a_transaction_whose_participant_is_away_is_listed_with_its_name_and_ends_when_it_is_back() {
+fn transaction_lists_its_unavailable_participant_and_completes_when_it_returns() {
     let homes = Homes::start(2);
     homes.server(2).signal(Signal::STOP);
     let mut put = homes.put(&["--label", "move 7", "n1:ann=70", "n2:ben=130"]);
@@ -275,7 +281,7 @@ fn a_transaction_whose_participant_is_away_is_listed_with_its_name_and_ends_when
 }
 
 #[test]
-fn what_became_of_a_transaction_is_told_by_its_identity() {
+fn show_reports_outcome_by_transaction_id() {
     let homes = Homes::start(2);
     let put = homes.run(&["--json", "txn", "put", "n1:ann=70", "n2:ben=130"]);
     let put = &objects(&put)[0];
@@ -284,14 +290,15 @@ fn what_became_of_a_transaction_is_told_by_its_identity() {
         shown.trim(),
         format!("committed: version {}", put["version"])
     );
-    // The ID has a recent timestamp: a server cannot vouch for the time before its database.
+    // Use an ID with a recent timestamp, because a server does not know the outcome of transactions
+    // that are older than its database.
     let never = format!("{}{}", &text(&put["id"])[..16], "1".repeat(16));
     let shown = ok(&homes.run(&["txn", "show", &never]));
     assert_eq!(shown.trim(), "nothing was done");
 }
 
 #[test]
-fn where_a_lost_coordinator_had_committed_the_others_carry_it_out() {
+fn settle_commits_if_lost_coordinator_had_committed() {
     let mut homes = Homes::start(3);
     let id = homes.commit_but_at_n2();
     homes.lose(1);
@@ -309,7 +316,7 @@ fn where_a_lost_coordinator_had_committed_the_others_carry_it_out() {
 }
 
 #[test]
-fn where_nobody_knows_what_a_lost_coordinator_did_an_operator_decides() {
+fn operator_decides_if_outcome_of_lost_coordinator_is_unknown() {
     let mut homes = Homes::start(3);
     let (id, _put) = homes.prepare();
     homes.lose(1);
@@ -331,7 +338,7 @@ fn where_nobody_knows_what_a_lost_coordinator_did_an_operator_decides() {
 }
 
 #[test]
-fn a_coordinator_that_is_back_with_an_empty_disk_does_not_know_either() {
+fn coordinator_restarted_on_empty_disk_does_not_know_the_outcome() {
     let mut homes = Homes::start(3);
     let (id, _put) = homes.prepare();
     homes.lose(1);
@@ -351,7 +358,7 @@ fn a_coordinator_that_is_back_with_an_empty_disk_does_not_know_either() {
 }
 
 #[test]
-fn a_participant_whose_disk_is_lost_is_waited_for_until_an_operator_says_so() {
+fn participant_with_lost_disk_is_awaited_until_declared_gone() {
     let mut homes = Homes::start(3);
     let id = homes.commit_but_at_n2();
     homes.lose(2);
@@ -371,22 +378,25 @@ fn a_participant_whose_disk_is_lost_is_waited_for_until_an_operator_says_so() {
 }
 
 #[test]
-fn what_is_no_object_no_value_and_no_identity_is_refused_with_a_reason() {
+fn invalid_objects_values_and_ids_are_rejected_with_a_reason() {
     let homes = Homes::start(1);
     for (args, reason) in [
-        (&["put", "ann=70"][..], "say NODE:KEY"),
-        (&["put", "n1:ann"], "say NODE:KEY=VALUE"),
-        (&["put", ":ann=70"], "say NODE:KEY"),
+        (&["put", "ann=70"][..], "expected NODE:KEY"),
+        (&["put", "n1:ann"], "expected NODE:KEY=VALUE"),
+        (&["put", ":ann=70"], "expected NODE:KEY"),
         (&["put", "n1:=70"], "a key has 1 to 255 bytes"),
         (&["put"], "NODE:KEY=VALUE"),
-        (&["put", "n1:a=1", "--if", "n1:a"], "say NODE:KEY@VERSION"),
+        (
+            &["put", "n1:a=1", "--if", "n1:a"],
+            "expected NODE:KEY@VERSION",
+        ),
         (
             &["put", "n1:a=1", "--if", "n1:a@new"],
-            "'new' is no version",
+            "'new' is not a version",
         ),
         (
             &["put", "n1:a=1", "--delete", "n1:a"],
-            "n1:a is to be changed twice",
+            "n1:a would be changed twice",
         ),
         (&["get", "n1:"], "a key has 1 to 255 bytes"),
         (&["show", "7"], "32 hexadecimal digits"),
@@ -399,7 +409,7 @@ fn what_is_no_object_no_value_and_no_identity_is_refused_with_a_reason() {
 }
 
 #[test]
-fn any_bytes_of_a_file_can_be_put_up_to_the_limit() {
+fn file_with_arbitrary_bytes_can_be_put_up_to_the_limit() {
     let homes = Homes::start(1);
     let file = homes.sockets.path().join("value");
     let from_file = format!("n1:a={}", file.display());
@@ -411,21 +421,21 @@ fn any_bytes_of_a_file_can_be_put_up_to_the_limit() {
 
     fs::write(&file, [&value[..], b"x"].concat()).expect("written");
     let why = failed(&homes.run(&put), 64);
-    assert!(why.contains("262144 bytes at most"), "{why}");
+    assert!(why.contains("limited to 262144 bytes"), "{why}");
     fs::remove_file(&file).expect("removed");
     assert!(failed(&homes.run(&put), 64).contains("cannot read"));
 }
 
 #[test]
-fn standard_input_goes_into_one_object_only() {
+fn standard_input_can_supply_only_one_object() {
     let homes = Homes::start(1);
     let twice = ["txn", "put", "--file", "n1:a=-", "--file", "n1:b=-"];
     let said = failed(&homes.run(&twice), 64);
-    assert!(said.contains("can be read once"), "{said}");
+    assert!(said.contains("can be used for only one object"), "{said}");
 }
 
 #[test]
-fn values_that_are_too_large_together_are_refused() {
+fn values_over_the_total_size_limit_are_rejected() {
     let homes = Homes::start(1);
     let large = "x".repeat(100_000);
     let values: Vec<_> = (1..=6)
@@ -438,7 +448,7 @@ fn values_that_are_too_large_together_are_refused() {
 }
 
 #[test]
-fn what_the_rules_forbid_is_named_and_never_said_to_be_absent() {
+fn denied_object_is_reported_as_denied_not_absent() {
     let dir = tempfile::tempdir().expect("a directory");
     let rules = dir.path().join("rules.toml");
     let allow =
@@ -457,7 +467,7 @@ fn what_the_rules_forbid_is_named_and_never_said_to_be_absent() {
 }
 
 #[test]
-fn what_is_printed_for_programs_is_as_documented() {
+fn txn_json_output_matches_schema() {
     let homes = Homes::start(2);
     let put = homes.run(&["--json", "txn", "put", "n1:a=1", "n2:b=2"]);
     let id = text(&objects(&put)[0]["id"]);

@@ -1,4 +1,5 @@
-//! Tests of what scripts rely on: truthful exit codes, and keys and values of arbitrary bytes.
+//! Tests of the behavior that scripts rely on: accurate exit codes, and keys and values of
+//! arbitrary bytes.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -15,12 +16,13 @@ use super::{Homes, failed, ok, text};
 /// Stops a server, and waits until all of its threads have stopped.
 fn stop(server: &Daemon) {
     server.signal(Signal::STOP);
-    waitid(WaitId::Pid(pid(&server.child)), WaitIdOptions::STOPPED).expect("it stops");
+    waitid(WaitId::Pid(pid(&server.child)), WaitIdOptions::STOPPED).expect("the server stops");
 }
 
 /// Starts a transaction that `n1` coordinates and that waits for the stopped `n2`. Returns its ID.
 ///
-/// Only a refusal names the transaction without waiting for the stopped server.
+/// The ID comes from a conflict error, which is the only way to get it without waiting for the
+/// stopped server.
 fn blocked_put(homes: &Homes) -> (String, Running) {
     stop(homes.server(2));
     let put = homes.put(&["n1:a=new", "n2:a=new"]);
@@ -36,7 +38,7 @@ fn blocked_put(homes: &Homes) -> (String, Running) {
 }
 
 #[test]
-fn an_interrupted_put_that_is_aborted_says_that_nothing_was_done() {
+fn interrupted_put_that_is_aborted_reports_no_change() {
     for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
         let homes = Homes::start(2);
         let (id, mut put) = blocked_put(&homes);
@@ -50,7 +52,7 @@ fn an_interrupted_put_that_is_aborted_says_that_nothing_was_done() {
 }
 
 #[test]
-fn an_interrupted_put_whose_coordinator_is_silent_reports_an_unknown_outcome() {
+fn interrupted_put_with_unresponsive_coordinator_reports_unknown_outcome() {
     let homes = Homes::start(2);
     let (id, mut put) = blocked_put(&homes);
     stop(homes.server(1));
@@ -65,7 +67,7 @@ fn a_commit_that_cannot_be_printed_is_still_reported_as_a_commit() {
     let homes = Homes::start(1);
     let mut put = homes.server(1).rmctl(&["txn", "put", "n1:a=1"]);
     put.stdout(File::create("/dev/full").expect("opened"));
-    let output = put.stderr(Stdio::piped()).output().expect("it ran");
+    let output = put.stderr(Stdio::piped()).output().expect("rmctl runs");
     assert_eq!(code(&output), Some(0));
     assert!(
         stderr(&output).contains("is committed"),
@@ -76,7 +78,7 @@ fn a_commit_that_cannot_be_printed_is_still_reported_as_a_commit() {
 }
 
 #[test]
-fn a_blocked_object_has_another_exit_code_than_an_absent_one() {
+fn blocked_and_absent_objects_have_different_exit_codes() {
     let homes = Homes::start(2);
     let _put = blocked_put(&homes);
     failed(&homes.run(&["txn", "get", "--raw", "n1:none"]), 1);
@@ -156,7 +158,7 @@ fn without_the_flag_arguments_are_taken_byte_for_byte() {
 }
 
 #[test]
-fn a_put_that_is_interrupted_before_it_has_a_connection_says_that_nothing_was_done() {
+fn put_interrupted_before_connecting_reports_no_change() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("silent.sock");
     let server = std::os::unix::net::UnixListener::bind(&path).expect("bound");

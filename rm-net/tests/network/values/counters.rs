@@ -105,7 +105,10 @@ async fn a_counter_whose_writer_is_lost_during_a_restart_is_in_doubt() {
     let site = Site::new(SHORT);
     let server = site.builder().listen("127.0.0.1:0").start().await;
     let server = server.expect("started");
-    let endpoint = server.local_addr().expect("it listens").to_string();
+    let endpoint = server
+        .local_addr()
+        .expect("the server is listening")
+        .to_string();
     let proxy = Proxy::to(&endpoint).await;
     let client = connect(&proxy.endpoint, "a").await;
     client.counter("orders").add(1).await.expect("granted");

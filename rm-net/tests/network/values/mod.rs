@@ -1,4 +1,5 @@
-//! Tests of values over real sockets: written by one client, read by another, doubtful when a writer was lost.
+//! Tests of lock values over real sockets. One client writes a value and another reads it. The
+//! value is possibly stale if a writer was lost.
 
 mod counters;
 
@@ -11,23 +12,23 @@ use rm_test_support::net::process::Process;
 use rm_test_support::net::{Cluster, assert_no_panics, connect, until, within};
 use rm_test_support::proxy::{Cable, Proxy};
 
-/// Longer than any test waits: nothing here may have to wait for it.
+/// A duration that outlasts every test. No test may depend on its expiry.
 const LONG: Duration = Duration::from_secs(60);
-/// For those who wait for its end.
+/// A lease for tests that wait for it to expire.
 const SHORT: Duration = Duration::from_secs(2);
 
 async fn write(client: &Client, bytes: &[u8]) {
     let lock = client.rw_lock("x");
-    let guard = within("the writer has it", lock.write().into_future()).await;
+    let guard = within("the writer gets the lock", lock.write().into_future()).await;
     let written = guard.expect("granted").set_value(bytes);
-    written.expect("it is held");
+    written.expect("the lock is held");
 }
 
-/// Returns what a reader reads: the bytes, and whether they are doubtful.
+/// Reads the value under a read lock. Returns its bytes and whether it is possibly stale.
 async fn read(client: &Client) -> Option<(Vec<u8>, bool)> {
     let lock = client.rw_lock("x");
-    let guard = within("the reader has it", lock.read().into_future()).await;
-    let value = guard.expect("granted").value().expect("it is held");
+    let guard = within("the reader gets the lock", lock.read().into_future()).await;
+    let value = guard.expect("granted").value().expect("the lock is held");
     value.map(|value| (value.bytes.to_vec(), value.is_doubtful()))
 }
 
@@ -40,7 +41,7 @@ fn doubtful(bytes: &[u8]) -> Option<(Vec<u8>, bool)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_one_client_writes_others_and_the_server_read() {
+async fn value_written_by_one_client_is_read_by_others_and_the_server() {
     let cluster = Cluster::new(LONG).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     assert_eq!(read(&b).await, None);
@@ -57,7 +58,7 @@ async fn what_one_client_writes_others_and_the_server_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reading_it_again_is_served_from_the_cache() {
+async fn repeated_reads_are_served_from_the_cache() {
     let cluster = Cluster::new(LONG).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     write(&a, b"v").await;
@@ -70,7 +71,7 @@ async fn reading_it_again_is_served_from_the_cache() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_outlives_a_writer_that_is_closed() {
+async fn value_outlives_a_closed_writer() {
     let cluster = Cluster::new(LONG).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     write(&a, b"v").await;
@@ -79,19 +80,19 @@ async fn it_outlives_a_writer_that_is_closed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_outlives_a_writer_that_nobody_uses_any_more() {
+async fn value_outlives_a_dropped_writer() {
     let cluster = Cluster::new(LONG).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     write(&a, b"v").await;
     drop(a);
     cluster
-        .until("a is gone", |server| server.status().sessions == 1)
+        .until("a's session ends", |server| server.status().sessions == 1)
         .await;
     assert_eq!(read(&b).await, sure(b"v"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_that_breaks_before_the_value_came_home_costs_nothing() {
+async fn value_survives_a_brief_disconnect_before_it_is_returned() {
     let cluster = Cluster::new(LONG).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (a, b) = (
@@ -100,14 +101,14 @@ async fn a_connection_that_breaks_before_the_value_came_home_costs_nothing() {
     );
     write(&a, b"v").await;
     proxy.set(Cable::Cut);
-    until("it is noticed", || !a.is_connected()).await;
+    until("the client detects the disconnect", || !a.is_connected()).await;
     proxy.set(Cable::Good);
     assert_eq!(read(&b).await, sure(b"v"));
     assert_no_panics();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cut_for_longer_than_the_lease_before_the_value_came_home_leaves_doubt_and_later_none() {
+async fn lease_expiry_makes_value_stale_only_if_it_was_not_returned() {
     for (goes_home, expected) in [(false, doubtful(b"")), (true, sure(b"v"))] {
         let cluster = Cluster::new(SHORT).await;
         let proxy = Proxy::to(&cluster.endpoint).await;
@@ -118,9 +119,11 @@ async fn a_cut_for_longer_than_the_lease_before_the_value_came_home_leaves_doubt
         write(&a, b"v").await;
         if goes_home {
             let lock = a.rw_lock("x");
-            lock.resource().expect("a good name").return_spare();
+            lock.resource().expect("a valid name").return_spare();
             cluster
-                .until("it is home", |server| server.totals().loans == 0)
+                .until("the credit is returned", |server| {
+                    server.totals().loans == 0
+                })
                 .await;
         }
         proxy.set(Cable::Cut);
@@ -129,7 +132,7 @@ async fn a_cut_for_longer_than_the_lease_before_the_value_came_home_leaves_doubt
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_writer_that_is_closed_while_it_holds_leaves_doubt() {
+async fn closing_a_writer_that_holds_the_lock_makes_value_possibly_stale() {
     let cluster = Cluster::new(LONG).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     write(&b, b"v").await;
@@ -147,7 +150,7 @@ async fn a_writer_that_is_closed_while_it_holds_leaves_doubt() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_writer_whose_lease_ran_out_leaves_doubt() {
+async fn expired_writer_makes_value_possibly_stale() {
     let cluster = Cluster::new(SHORT).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (a, b) = (
@@ -163,19 +166,19 @@ async fn a_writer_whose_lease_ran_out_leaves_doubt() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_writer_that_was_killed_leaves_doubt() {
+async fn killed_writer_makes_value_possibly_stale() {
     let cluster = Cluster::new(SHORT).await;
     let b = cluster.client("b").await;
     write(&b, b"v").await;
     let mut holder = Process::holder(&cluster.endpoint);
-    // It wrote something else, which nobody will ever see.
+    // The holder wrote another value, which is lost with it.
     let _: u64 = holder.heard("held").await;
     holder.signal(rustix::process::Signal::KILL);
     assert_eq!(read(&b).await, doubtful(b"v"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_goes_through_a_server_in_a_process_of_its_own() {
+async fn value_passes_through_a_server_in_another_process() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = Process::server(dir.path(), LONG);
     let endpoint: String = server.heard("listens").await;
@@ -186,15 +189,18 @@ async fn it_goes_through_a_server_in_a_process_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restart_keeps_a_value_if_it_was_saved_and_doubts_it_otherwise() {
+async fn restart_keeps_saved_value_and_otherwise_marks_it_possibly_stale() {
     let dir = tempfile::tempdir().expect("a directory");
     for (life, expected) in [(1, None), (2, sure(b"v")), (3, doubtful(b""))] {
         if life == 3 {
-            std::fs::remove_file(dir.path().join("ledgers")).expect("it was saved");
+            std::fs::remove_file(dir.path().join("ledgers")).expect("the ledgers were saved");
         }
         let server = Node::builder().listen("127.0.0.1:0").data_dir(dir.path());
         let server = server.start().await.expect("started");
-        let endpoint = server.local_addr().expect("it listens").to_string();
+        let endpoint = server
+            .local_addr()
+            .expect("the server is listening")
+            .to_string();
         let client = connect(&endpoint, "a").await;
         assert_eq!(read(&client).await, expected, "life {life}");
         write(&client, b"v").await;
@@ -205,7 +211,7 @@ async fn a_restart_keeps_a_value_if_it_was_saved_and_doubts_it_otherwise() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_value_as_large_as_any_node_allows_goes_through() {
+async fn value_of_maximum_size_is_transferred() {
     let most = rm_core::value::VALUE_BYTES_MAX;
     let cluster = Cluster::with(LONG, |builder| builder.value_bytes_max(most)).await;
     let a = Client::builder()

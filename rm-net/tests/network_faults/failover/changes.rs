@@ -1,4 +1,5 @@
-//! Tests of members that join and leave, and nobody waits for a lease: it is longer than these tests.
+//! Tests of members that join and leave. No request may wait for a lease to expire, so the lease
+//! outlasts these tests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,7 +11,7 @@ use super::trio::{NAMES, Trio, root_in};
 use super::{LONG, assert_granted_in_order, granted, next, write};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_joins_takes_over_its_share_and_nobody_waits_for_a_lease() {
+async fn joining_member_takes_over_its_share_without_a_lease_wait() {
     let Some(mut trio) = Trio::start(LONG).await else {
         return;
     };
@@ -30,7 +31,7 @@ async fn a_member_that_joins_takes_over_its_share_and_nobody_waits_for_a_lease()
         assert!(to == from || to == "d", "{lock} went from {from} to {to}");
         moved += u32::from(to == "d");
         let waiting = next(&other, lock);
-        until("the present root recalls it", || guard.is_wanted()).await;
+        until("the current root recalls the lock", || guard.is_wanted()).await;
         assert!(guard.is_valid());
         let token = guard.fence();
         drop(guard);
@@ -42,7 +43,7 @@ async fn a_member_that_joins_takes_over_its_share_and_nobody_waits_for_a_lease()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_is_drained_hands_everything_over_and_nobody_waits_for_a_lease() {
+async fn drained_member_hands_over_everything_without_a_lease_wait() {
     let Some(mut trio) = Trio::start(LONG).await else {
         return;
     };
@@ -52,24 +53,28 @@ async fn a_member_that_is_drained_hands_everything_over_and_nobody_waits_for_a_l
     for lock in &locks {
         guards.push(write(&holder, lock).await);
     }
-    assert!(trio.node("c").drain(PATIENCE).await, "all was taken over");
+    assert!(
+        trio.node("c").drain(PATIENCE).await,
+        "the handover should complete"
+    );
     trio.kill("c").await;
     trio.until_members().await;
     trio.until_known_to(&holder).await;
     for (lock, guard) in locks.iter().zip(guards) {
         let waiting = next(&other, lock);
-        until("the present root recalls it", || guard.is_wanted()).await;
+        until("the current root recalls the lock", || guard.is_wanted()).await;
         assert!(guard.is_valid());
         let token = guard.fence();
         drop(guard);
         assert!(granted(waiting).await.0.fence() > token);
     }
-    // What nobody had is free at once, too: a book tells that.
+    // A lock that was never used is also available immediately, because the handed-over ledger
+    // shows that it is free.
     drop(write(&other, "never seen before").await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dlm_k2_who_waits_at_a_member_that_is_drained_is_served_in_the_same_order() {
+async fn dlm_k2_waiters_keep_their_order_when_the_root_is_drained() {
     let Some(trio) = Trio::start(LONG).await else {
         return;
     };
@@ -80,7 +85,10 @@ async fn dlm_k2_who_waits_at_a_member_that_is_drained_is_served_in_the_same_orde
     for (count, member) in (1..).zip(["a", "b", "a"]) {
         let client = trio.client(&format!("w{count}"), member).await;
         waiting.push(next(&client, &lock));
-        until("it waits", || trio.counter("c", "waiting") == count).await;
+        until("the request waits", || {
+            trio.counter("c", "waiting") == count
+        })
+        .await;
     }
     assert!(trio.node("c").drain(PATIENCE).await);
     let last = guard.fence();
@@ -89,7 +97,7 @@ async fn dlm_k2_who_waits_at_a_member_that_is_drained_is_served_in_the_same_orde
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_is_dropped_while_a_member_joins_is_waited_for_by_nobody() {
+async fn client_dropped_while_a_member_joins_delays_no_request() {
     let Some(mut trio) = Trio::start(LONG).await else {
         return;
     };
@@ -103,7 +111,8 @@ async fn a_client_that_is_dropped_while_a_member_joins_is_waited_for_by_nobody()
     }
     trio.join("c").await;
     trio.until_members().await;
-    // By the answer it has adopted the view with the newcomer, and has begun to connect to that.
+    // When this grant arrives, the client has adopted the view with the new member and has started
+    // to connect to it.
     drop(write(&client, &trio.lock_of("a")).await);
     drop(client);
     let other = trio.client("o", "b").await;
@@ -124,7 +133,7 @@ async fn the_last_member_can_be_drained() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dlm_k18_all_members_are_restarted_in_turn_under_load_and_no_lock_is_lost() {
+async fn dlm_k18_rolling_restart_under_load_loses_no_lock() {
     let Some(mut trio) = Trio::start(LONG).await else {
         return;
     };
@@ -161,7 +170,7 @@ async fn dlm_k18_all_members_are_restarted_in_turn_under_load_and_no_lock_is_los
         trio.join(name).await;
         trio.until_members().await;
         let before = visits.load(Ordering::SeqCst);
-        until("the load goes on", || {
+        until("the load makes progress", || {
             visits.load(Ordering::SeqCst) > before + 12
         })
         .await;
@@ -172,7 +181,7 @@ async fn dlm_k18_all_members_are_restarted_in_turn_under_load_and_no_lock_is_los
     }
     assert!(guards.iter().all(|guard| guard.is_valid()));
     for name in NAMES {
-        until("it has opened its books", || {
+        until("the member is active", || {
             trio.status(name).standing == Standing::Active
         })
         .await;

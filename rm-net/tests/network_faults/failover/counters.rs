@@ -1,4 +1,4 @@
-//! Tests of counters in a cluster: rolling restarts, and clusters that are stopped in order.
+//! Tests of counters in a cluster during rolling restarts and orderly shutdowns.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +19,8 @@ async fn stop(trio: &mut Trio, name: &str) {
     trio.kill(name).await;
 }
 
-/// Adds 1 to each of several counters whose names start with `prefix`. `None` stands for doubt.
+/// Adds 1 to each of several counters whose names start with `prefix`. A result of `None` means
+/// that the counter is in doubt.
 async fn add_to_all(client: &Client, prefix: &str) -> Vec<Option<u128>> {
     let mut sums = Vec::new();
     for number in 0..COUNTERS {
@@ -89,7 +90,7 @@ async fn count_and_stop_all() -> Option<Trio> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_that_is_stopped_in_order_keeps_its_counters() {
+async fn orderly_cluster_shutdown_keeps_counters() {
     let Some(mut trio) = count_and_stop_all().await else {
         return;
     };
@@ -111,7 +112,7 @@ async fn saved_counters_are_discarded_if_the_cluster_ran_without_their_member() 
     stop(&mut trio, "a").await;
     trio.join("b").await;
     trio.until_members().await;
-    // Without ledgers, the member waits for a lease and then doubts every value.
+    // Without ledgers, the member waits for a lease and then treats every value as possibly stale.
     let client = trio.client("y", "b").await;
     let counter = client
         .counter("orders/0")

@@ -1,4 +1,5 @@
-//! Tests of a root's death: its books are gone, and its debtors claim what they have from the next one.
+//! Tests of a root's crash. Its ledgers are lost, and its debtors claim their credit at the next
+//! root.
 
 use rm_rwlock::LostReason;
 use rm_test_support::net::{LOOK, assert_no_panics, connect, now, until, within};
@@ -17,7 +18,8 @@ async fn k14_a_client_keeps_its_locks_when_their_root_dies_and_the_next_token_is
     let token = guard.fence();
     trio.kill("c").await;
     let waiting = next(&other, &lock);
-    // Longer than any lease of the former root can be trusted: from then on it lives by the claim.
+    // Wait until all leases from the former root have expired. After that, only the claim keeps the
+    // lock valid.
     let claimed = now().after(LEASE * 2);
     let watch = async {
         while now() < claimed {
@@ -25,8 +27,8 @@ async fn k14_a_client_keeps_its_locks_when_their_root_dies_and_the_next_token_is
             tokio::time::sleep(LOOK).await;
         }
     };
-    within("two leases are over", watch).await;
-    assert!(!waiting.is_finished(), "both have it");
+    within("two lease periods pass", watch).await;
+    assert!(!waiting.is_finished(), "two clients hold the lock");
     assert_eq!(guard.fence(), token);
     drop(guard);
     let (theirs, _) = granted(waiting).await;
@@ -35,13 +37,13 @@ async fn k14_a_client_keeps_its_locks_when_their_root_dies_and_the_next_token_is
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn k13_a_holder_that_died_with_its_root_is_waited_for_once_and_passed() {
+async fn k13_lock_of_holder_that_died_with_its_root_is_granted_after_its_lease() {
     let Some(mut trio) = Trio::start(LEASE).await else {
         return;
     };
     let other = trio.client("o", "b").await;
     let lock = trio.lock_of("c");
-    // A borrower that dies with its lender: what it held itself, and the book of that.
+    // The borrower crashes together with its creditor, so both the hold and its ledger are lost.
     let held = trio.node("c").rw_lock(&lock).write_owned().await;
     let held = held.expect("free");
     let token = held.fence();
@@ -50,12 +52,15 @@ async fn k13_a_holder_that_died_with_its_root_is_waited_for_once_and_passed() {
     drop(held);
     let (theirs, at) = granted(next(&other, &lock)).await;
     assert!(theirs.fence() > token);
-    // Nobody could know that it is dead, and its lease had at least three quarters left.
-    assert!(at >= killed.after(LEASE / 2), "nobody waited for it");
+    // No node can know that the holder is dead, and its lease had at least three quarters left.
+    assert!(
+        at >= killed.after(LEASE / 2),
+        "the lock was granted before the lease expired"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dlm_k2_who_waits_at_a_root_that_dies_waits_at_the_next_one_in_the_same_order() {
+async fn dlm_k2_waiters_keep_their_order_when_the_root_dies() {
     let Some(mut trio) = Trio::start(LEASE).await else {
         return;
     };
@@ -66,7 +71,10 @@ async fn dlm_k2_who_waits_at_a_root_that_dies_waits_at_the_next_one_in_the_same_
     for (count, member) in (1..).zip(["a", "b", "a"]) {
         let client = trio.client(&format!("w{count}"), member).await;
         waiting.push(next(&client, &lock));
-        until("it waits", || trio.counter("c", "waiting") == count).await;
+        until("the request waits", || {
+            trio.counter("c", "waiting") == count
+        })
+        .await;
     }
     trio.kill("c").await;
     trio.until_members().await;
@@ -90,16 +98,21 @@ async fn dlm_k8_an_upgrade_that_waits_when_the_root_dies_is_granted_by_the_next_
     let lock = trio.lock_of("c");
     let read = other.rw_lock(&lock).read_owned().await.expect("free");
     let upgradable = one.rw_lock(&lock).upgradable_read_owned().await;
-    let upgrade = tokio::spawn(upgradable.expect("beside a reader").upgrade().into_future());
-    until("it waits for the reader", || read.is_wanted()).await;
+    let upgrade = tokio::spawn(
+        upgradable
+            .expect("compatible with a reader")
+            .upgrade()
+            .into_future(),
+    );
+    until("the upgrade waits for the reader", || read.is_wanted()).await;
     trio.kill("c").await;
     trio.until_members().await;
     let root = trio.root_of(&lock);
-    until("it waits at the next root", || {
+    until("the upgrade waits at the next root", || {
         trio.counter(&root, "waiting") == 1
     })
     .await;
-    assert!(!upgrade.is_finished(), "a writer beside a reader");
+    assert!(!upgrade.is_finished(), "a writer overlaps with a reader");
     assert!(read.is_valid());
     drop(read);
     let upgraded = within("upgraded", upgrade).await.expect("no panic");
@@ -120,15 +133,19 @@ async fn dlm_k9_a_release_while_there_is_no_root_arrives_once_at_the_next_one() 
     drop(guard);
     let (theirs, at) = granted(next(&other, &lock)).await;
     assert!(theirs.fence() > token);
-    // It was claimed, and recalled at once: nobody waited for a lease beyond the view without the dead.
-    assert!(at < killed.after(LEASE), "a lease was waited for");
+    // The lock was claimed and recalled immediately. The request waited only for the view without
+    // the dead member, not for a lease.
+    assert!(at < killed.after(LEASE), "the request waited for a lease");
     drop(theirs);
     let again = write(&holder, &lock).await;
-    assert!(again.is_valid(), "all of it is there, and once");
+    assert!(
+        again.is_valid(),
+        "the credit should be complete and not duplicated"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dlm_k10_what_the_dead_root_had_nothing_to_do_with_goes_on_all_the_time() {
+async fn dlm_k10_locks_of_other_roots_are_unaffected_by_a_crash() {
     let Some(mut trio) = Trio::start(LEASE).await else {
         return;
     };
@@ -143,17 +160,17 @@ async fn dlm_k10_what_the_dead_root_had_nothing_to_do_with_goes_on_all_the_time(
             let began = now();
             drop(write(&one, &lock).await);
             drop(write(&other, &lock).await);
-            assert!(now() < began.after(LEASE / 5), "it had to wait");
+            assert!(now() < began.after(LEASE / 5), "the request was delayed");
             turns += 1;
         }
     };
-    within("the view without the dead", take_turns).await;
+    within("the dead member is evicted", take_turns).await;
     assert!(turns > 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dlm_k11_a_member_that_is_back_before_it_was_missed_is_another_one() {
-    // The lease of a member is longer than the patience of this test.
+async fn dlm_k11_member_that_restarts_before_eviction_is_a_new_incarnation() {
+    // The membership lease is longer than this test's timeout.
     let Some(mut trio) = Trio::start(super::LONG * 2).await else {
         return;
     };
@@ -164,16 +181,20 @@ async fn dlm_k11_a_member_that_is_back_before_it_was_missed_is_another_one() {
     let former = trio.epoch();
     trio.kill("c").await;
     trio.join("c").await;
-    until("the view has its next life", || trio.epoch() > former).await;
+    until("the view has the new incarnation", || trio.epoch() > former).await;
     trio.until_members().await;
-    until("the client knows", || {
+    until("the client has the new view", || {
         holder.domain().view() == trio.node("a").domain().view()
     })
     .await;
     let other = trio.client("o", "c").await;
-    assert_eq!(trio.root_of(&lock), "c", "it has its share again");
+    assert_eq!(
+        trio.root_of(&lock),
+        "c",
+        "the member should have its share again"
+    );
     let waiting = next(&other, &lock);
-    until("the holder is asked by the next life", || guard.is_wanted()).await;
+    until("the new incarnation recalls the lock", || guard.is_wanted()).await;
     assert!(guard.is_valid());
     drop(guard);
     let (theirs, _) = granted(waiting).await;
@@ -181,7 +202,7 @@ async fn dlm_k11_a_member_that_is_back_before_it_was_missed_is_another_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_root_dies_while_the_first_is_recovered_from_and_no_lock_is_lost() {
+async fn no_lock_is_lost_when_a_second_root_dies_during_recovery() {
     let Some(mut trio) = Trio::start(LEASE).await else {
         return;
     };
@@ -202,11 +223,11 @@ async fn a_second_root_dies_while_the_first_is_recovered_from_and_no_lock_is_los
             tokio::time::sleep(LOOK).await;
         }
     };
-    within("two leases are over", watch).await;
+    within("two lease periods pass", watch).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_whose_only_endpoint_died_goes_on_by_the_view() {
+async fn client_whose_only_endpoint_died_uses_addresses_from_the_view() {
     let Some(mut trio) = Trio::start(LEASE).await else {
         return;
     };
@@ -222,9 +243,9 @@ async fn a_client_whose_only_endpoint_died_goes_on_by_the_view() {
     assert!(guard.is_valid());
 }
 
-/// All members end, and come back: nobody has a book, and the epochs are at etcd.
+/// All members crash and restart. All ledgers are lost, but etcd keeps the epoch.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dlm_k1_all_members_die_at_once_and_the_next_tokens_are_larger() {
+async fn dlm_k1_tokens_increase_after_all_members_crash_together() {
     let Some(mut trio) = Trio::start(LEASE).await else {
         return;
     };
@@ -241,9 +262,9 @@ async fn dlm_k1_all_members_die_at_once_and_the_next_tokens_are_larger() {
     trio.until_members().await;
     let other = connect(&trio.endpoint("b"), "o").await;
     let (theirs, at) = granted(next(&other, &lock)).await;
-    // It was told of no address that lives, so its lease ended.
+    // The holder knew no address of a live member, so its lease expired.
     assert_eq!(
-        within("it is told", guard.lost()).await,
+        within("the holder is notified", guard.lost()).await,
         LostReason::LeaseExpired
     );
     assert!(theirs.fence() > token && at <= now());

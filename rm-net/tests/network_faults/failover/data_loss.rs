@@ -27,17 +27,17 @@ async fn start(etcd: &Etcd, name: &str, dir: &Path, lease: Duration) -> Life {
 }
 
 async fn until_member(member: &Life) {
-    until("it is a member", || {
+    until("the node is a member", || {
         let standing = member.node.status().standing;
         matches!(standing, Standing::Active | Standing::Gathering)
     })
     .await;
 }
 
-/// A lock that was granted by a cluster of which etcd knows nothing any more.
+/// A lock that was granted by a cluster of which etcd no longer has any record.
 struct OldHold {
     guard: OwnedWriteGuard,
-    /// The holder may use the lock until then.
+    /// The time until which the holder may use the lock.
     deadline: Time,
     _client: Client,
 }
@@ -50,7 +50,7 @@ impl OldHold {
         let client = connect(&member.endpoint(), "old").await;
         let guard = write(&client, "x").await;
         member.kill().await;
-        let deadline = now().after(guard.valid_for().expect("it has a lease"));
+        let deadline = now().after(guard.valid_for().expect("the guard has a lease"));
         etcd.kill();
         etcd.wipe();
         etcd.start_again();
@@ -78,7 +78,10 @@ async fn a_member_that_restarts_twice_on_an_empty_etcd_waits_out_the_old_lease()
     let dir = tempfile::tempdir().expect("a directory");
     let old = OldHold::take(&mut etcd, dir.path()).await;
     let member = start(&etcd, "a", dir.path(), SHORTER).await;
-    until("it has a view", || member.node.domain().view().is_some()).await;
+    until("the member has a view", || {
+        member.node.domain().view().is_some()
+    })
+    .await;
     member.kill().await;
     let member = start(&etcd, "a", dir.path(), SHORTER).await;
     old.assert_waited_out_by(&member).await;
@@ -106,13 +109,19 @@ async fn a_member_on_a_copy_of_a_data_directory_does_not_evict_the_original() {
     let original = start(&etcd, "a", dir.path(), LONG).await;
     until_member(&original).await;
     let registration = dir.path().join("member.json");
-    until("it has recorded itself", || registration.exists()).await;
+    until("the member has saved its registration", || {
+        registration.exists()
+    })
+    .await;
     for entry in fs::read_dir(dir.path()).expect("readable") {
         let entry = entry.expect("readable");
         fs::copy(entry.path(), copy.path().join(entry.file_name())).expect("copied");
     }
     let second = start(&etcd, "a", copy.path(), LONG).await;
-    until("it has a view", || second.node.domain().view().is_some()).await;
+    until("the member has a view", || {
+        second.node.domain().view().is_some()
+    })
+    .await;
     let view = original.node.domain().view();
     // With a proof of death, the eviction takes about a second.
     let end = now().after(Duration::from_secs(3));
@@ -161,10 +170,13 @@ async fn a_new_member_grants_nothing_until_its_directory_records_the_cluster() {
     let member = start(&etcd, "a", dir.path(), LEASE).await;
     let obstacle = block_cluster_file(dir.path());
     etcd.start_again();
-    until("it has a view", || member.node.domain().view().is_some()).await;
+    until("the member has a view", || {
+        member.node.domain().view().is_some()
+    })
+    .await;
     let lock = member.node.rw_lock("x");
     let early = lock.write().timeout(Duration::from_secs(2)).await;
     assert!(early.is_err(), "granted without a record");
     fs::remove_dir(obstacle).expect("removed");
-    assert!(within("it is granted", lock.write()).await.is_ok());
+    assert!(within("the lock is granted", lock.write()).await.is_ok());
 }

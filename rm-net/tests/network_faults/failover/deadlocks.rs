@@ -1,4 +1,4 @@
-//! Deadlocks over servers of a cluster: locks of which two members are the roots.
+//! Tests of deadlocks in a cluster, between locks whose roots are two different members.
 
 use std::future::IntoFuture as _;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::LONG;
 use super::trio::Trio;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_circle_over_two_members_is_found_also_after_one_of_them_has_died() {
+async fn deadlock_across_two_members_is_detected_even_after_one_dies() {
     let Some(mut trio) = Trio::start(Duration::from_secs(5)).await else {
         return;
     };

@@ -1,4 +1,4 @@
-//! A node in a runtime of its own, which can end without a word.
+//! A node with its own runtime, so that a test can simulate its crash.
 
 use std::mem;
 
@@ -6,10 +6,10 @@ use rm_net::{Node, NodeBuilder};
 use rm_test_support::net::{PATIENCE, count_panics};
 use tokio::runtime::{Builder, Runtime};
 
-/// A node's life.
+/// One incarnation of a node.
 pub(crate) struct Life {
     pub(crate) node: Node,
-    /// Without one, it was killed.
+    /// The node's runtime, or `None` after the node was killed.
     runtime: Option<Runtime>,
 }
 
@@ -21,7 +21,7 @@ impl Life {
             .enable_all()
             .build()
             .expect("a runtime");
-        // There, so that it ends with it.
+        // Run the node on that runtime, so that it stops when the runtime does.
         let builder = builder.without_thread();
         let node = runtime.spawn(async move { builder.start().await }).await;
         let node = node.expect("no panic").expect("started");
@@ -30,14 +30,18 @@ impl Life {
     }
 
     pub(crate) fn endpoint(&self) -> String {
-        self.node.local_addr().expect("it listens").to_string()
+        self.node
+            .local_addr()
+            .expect("the node is listening")
+            .to_string()
     }
 
-    /// Ends it without a word to anybody.
+    /// Stops the node without notifying its peers.
     pub(crate) async fn kill(mut self) {
-        let runtime = self.runtime.take().expect("it lives");
+        let runtime = self.runtime.take().expect("the node is running");
         let ended = tokio::task::spawn_blocking(move || {
-            // Its tasks first: the node says goodbye when nobody uses it.
+            // Stop the tasks first, because dropping the last handle of a running node makes it
+            // disconnect cleanly.
             runtime.shutdown_timeout(PATIENCE);
             drop(self);
         });
@@ -47,7 +51,7 @@ impl Life {
 
 impl Drop for Life {
     fn drop(&mut self) {
-        // Not by its own drop, which waits, and may not do so in a test.
+        // Dropping the runtime would block, which is not allowed in an async test.
         if let Some(runtime) = mem::take(&mut self.runtime) {
             runtime.shutdown_background();
         }

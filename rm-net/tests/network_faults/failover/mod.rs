@@ -1,10 +1,13 @@
-//! Tests of clusters whose members die, join, leave and lose their coordinator, in one process: members in runtimes of their own,
-//! which end without a word, clients over loopback, and a real etcd.
+//! In-process tests of clusters whose members crash, join, leave and lose the cluster coordinator.
+//! Each member has its own runtime, which can be stopped abruptly. Clients connect over loopback,
+//! and etcd is real.
 //!
-//! Names begin with the number of a scenario where they show one: `docs/CONFORMANCE.md` lists them, and which list each
-//! is from. Without an etcd these tests say so and pass, but not under `CI`; those in `standalone` need none.
+//! A test that covers a known scenario starts with its number. `docs/CONFORMANCE.md` lists the
+//! scenarios and their sources. If etcd is missing, these tests print a notice and pass, unless
+//! `CI` is set. The tests in `standalone` do not need etcd.
 //!
-//! Leases are short where a test waits for one, and so long that it would never end where nobody may wait for one.
+//! Tests that wait for a lease to expire use a short lease. Tests that must not wait for one use a
+//! lease that exceeds their timeout.
 
 mod changes;
 mod counters;
@@ -26,32 +29,37 @@ use rm_rwlock::OwnedWriteGuard;
 use rm_test_support::net::{now, within};
 use tokio::task::JoinHandle;
 
-/// Short, and long enough for a busy machine: the lease of a member is 4/15 of it.
+/// A short lease that is still long enough for a busy machine. The membership lease is 4/15 of it.
 const LEASE: Duration = Duration::from_secs(5);
-/// Longer than any test waits: who gets something by then did not wait for the lease.
+/// A lease that exceeds every timeout, so a request that succeeds did not wait for its expiry.
 const LONG: Duration = Duration::from_secs(75);
 
-/// Asks for the lock at once; the task ends with the guard and the time it came.
+/// Requests a write lock immediately. The task returns the guard and the time of the grant.
 fn next(client: &Client, name: &str) -> JoinHandle<(OwnedWriteGuard, Time)> {
     let request = client.rw_lock(name).write_owned().into_future();
     tokio::spawn(async move {
-        let guard = request.await.expect("granted in the end");
+        let guard = request.await.expect("the lock is eventually granted");
         (guard, now())
     })
 }
 
-/// The lock, which can be had.
+/// Acquires a write lock that must become available.
 async fn write(client: &Client, name: &str) -> OwnedWriteGuard {
     let request = client.rw_lock(name).write_owned().into_future();
-    within("it is granted", request).await.expect("granted")
+    within("the lock is granted", request)
+        .await
+        .expect("granted")
 }
 
-/// Returns what a request that waits comes to.
+/// Waits for a pending request, and returns its guard and the time of the grant.
 async fn granted(waiting: JoinHandle<(OwnedWriteGuard, Time)>) -> (OwnedWriteGuard, Time) {
-    within("it is granted", waiting).await.expect("no panic")
+    within("the lock is granted", waiting)
+        .await
+        .expect("no panic")
 }
 
-/// Asserts that the waiting requests are served one after the other, with tokens that rise from the last one.
+/// Asserts that the waiting requests are granted in order, with fencing tokens that increase from
+/// `last`.
 async fn assert_granted_in_order(
     mut last: u64,
     waiting: impl IntoIterator<Item = JoinHandle<(OwnedWriteGuard, Time)>>,
@@ -60,7 +68,7 @@ async fn assert_granted_in_order(
         let (theirs, _) = granted(waiting).await;
         assert!(
             theirs.fence() > last,
-            "tokens rise in the order of the requests"
+            "fencing tokens must increase in request order"
         );
         last = theirs.fence();
     }

@@ -130,7 +130,10 @@ async fn a_relay_and_its_client_report_the_loss_before_the_new_root_grants_the_l
     let relay = relay.creditor(cluster.trio.endpoint("b")).start().await;
     let relay = relay.expect("started");
     until("the relay has a view", || relay.domain().view().is_some()).await;
-    let endpoint = relay.local_addr().expect("it listens").to_string();
+    let endpoint = relay
+        .local_addr()
+        .expect("the relay is listening")
+        .to_string();
     let client = connect(&endpoint, "holder").await;
     let lock = cluster.moving(RW, "client", "");
     let remote = write(&client, &lock).await;

@@ -1,4 +1,5 @@
-//! Tests of a coordinator that is away: shorter than the members trust each other, longer, and longer than any lease.
+//! Tests of cluster coordinator outages that are shorter than the membership lease, longer than it,
+//! and longer than every lease.
 
 use rm_core::inspect::Standing;
 use rm_net::Client;
@@ -11,8 +12,9 @@ use super::trio::{NAMES, Trio};
 use super::{LEASE, granted, next, write};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_outage_shorter_than_a_member_s_lease_is_noticed_by_nobody() {
-    // A member's lease is a quarter of it: the outage must be shorter.
+async fn outage_shorter_than_the_membership_lease_has_no_effect() {
+    // The membership lease is about a quarter of this lease, and the outage must be shorter than
+    // that.
     let Some(mut trio) = Trio::start(LEASE * 6).await else {
         return;
     };
@@ -40,7 +42,7 @@ async fn an_outage_shorter_than_a_member_s_lease_is_noticed_by_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dlm_k12_an_outage_longer_than_a_member_s_lease_suspends_all_and_loses_nothing() {
+async fn dlm_k12_outage_longer_than_membership_lease_suspends_all_and_loses_nothing() {
     let Some(mut trio) = Trio::start(LEASE * 2).await else {
         return;
     };
@@ -49,32 +51,32 @@ async fn dlm_k12_an_outage_longer_than_a_member_s_lease_suspends_all_and_loses_n
     let epoch = trio.epoch();
     trio.etcd.kill();
     for name in NAMES {
-        until("it is suspended", || {
+        until("the member is suspended", || {
             trio.status(name).standing == Standing::Suspended
         })
         .await;
     }
     let fresh = next(&other, &trio.lock_of("a"));
-    assert!(guard.is_valid(), "its lease goes on");
+    assert!(guard.is_valid(), "the guard's lease should still be valid");
     trio.etcd.start_again();
     let (_guard, _) = granted(fresh).await;
     for name in NAMES {
-        until("it is active again", || {
+        until("the member is active again", || {
             trio.status(name).standing == Standing::Active
         })
         .await;
     }
-    assert_eq!(trio.epoch(), epoch, "nobody was evicted");
+    assert_eq!(trio.epoch(), epoch, "no member should have been evicted");
     assert!(guard.is_valid());
-    // By a new answer to a renewal.
-    until("its lease is renewed", || {
+    // The lease is extended by a new response to a renewal.
+    until("the guard's lease is renewed", || {
         guard.valid_for().is_some_and(|left| left > LEASE)
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_outage_longer_than_the_lease_loses_holds_at_their_deadline_and_jeopardy_comes_first() {
+async fn outage_longer_than_the_lease_causes_jeopardy_and_then_loss() {
     let Some(mut trio) = Trio::start(LEASE).await else {
         return;
     };
@@ -82,7 +84,8 @@ async fn an_outage_longer_than_the_lease_loses_holds_at_their_deadline_and_jeopa
     let lock = trio.lock_of("c");
     let guard = write(&one, &lock).await;
     let token = guard.fence();
-    // A member's own borrower has its leases from the same lenders, and counts what it fears for.
+    // A member's own borrower gets its leases from the same creditors, and the member counts its
+    // jeopardies.
     let own = trio.node("a").rw_lock(trio.lock_of("b")).read_owned().await;
     let own = own.expect("free");
     let before = trio.counter("a", "jeopardies");
@@ -101,20 +104,20 @@ async fn an_outage_longer_than_the_lease_loses_holds_at_their_deadline_and_jeopa
                 break;
             }
             last_valid = at;
-            assert!(!waiting.is_finished(), "both have it");
+            assert!(!waiting.is_finished(), "two clients hold the lock");
             tokio::time::sleep(LOOK).await;
         }
     };
     within("the lease ends", watch).await;
     assert_eq!(
-        within("it is told", guard.lost()).await,
+        within("the holder is notified", guard.lost()).await,
         LostReason::LeaseExpired
     );
-    assert!(!waiting.is_finished(), "nobody may lend");
+    assert!(!waiting.is_finished(), "no member may grant locks");
     trio.etcd.start_again();
     let (theirs, at) = granted(waiting).await;
     assert!(at > last_valid && theirs.fence() > token);
-    assert!(!guard.is_valid(), "what is lost stays lost");
+    assert!(!guard.is_valid(), "a lost guard must stay lost");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,5 @@
-//! Tests of one server that starts again on its directory: its clients claim what they have.
+//! Tests of a standalone server that restarts on its data directory. Its clients claim the credit
+//! that they have borrowed.
 
 use std::future::IntoFuture as _;
 use std::path::Path;
@@ -16,14 +17,14 @@ use super::{LEASE, LONG, granted, next, write};
 
 const ANY: &str = "127.0.0.1:0";
 
-/// A server at that address. Where its port is 0, the system picks one.
+/// Starts a server at `address`. If the port is 0, the system picks one.
 async fn serve(dir: &Path, address: &str, lease: Duration) -> Life {
     let builder = Node::builder().name("server").lease(lease);
     Life::start(builder.listen(address).data_dir(dir)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn k14_a_server_that_starts_again_leaves_its_clients_their_locks() {
+async fn k14_clients_keep_their_locks_across_a_server_restart() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = serve(dir.path(), ANY, LEASE).await;
     let address = server.endpoint();
@@ -33,7 +34,7 @@ async fn k14_a_server_that_starts_again_leaves_its_clients_their_locks() {
     server.kill().await;
     let server = serve(dir.path(), &address, LEASE).await;
     let waiting = next(&other, "x");
-    // Longer than any lease of the former life can be trusted.
+    // Wait until all leases from the previous incarnation have expired.
     let claimed = now().after(LEASE * 3 / 2);
     let watch = async {
         while now() < claimed {
@@ -41,8 +42,8 @@ async fn k14_a_server_that_starts_again_leaves_its_clients_their_locks() {
             tokio::time::sleep(LOOK).await;
         }
     };
-    within("the former lease is over", watch).await;
-    assert!(!waiting.is_finished(), "both have it");
+    within("the previous lease expires", watch).await;
+    assert!(!waiting.is_finished(), "two clients hold the lock");
     assert_eq!(guard.fence(), token);
     drop(guard);
     assert!(granted(waiting).await.0.fence() > token);
@@ -50,17 +51,20 @@ async fn k14_a_server_that_starts_again_leaves_its_clients_their_locks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn curator_k10_one_holds_and_one_waits_over_a_restart_and_both_finish_without_a_lease() {
+async fn curator_k10_holder_and_waiter_survive_a_restart_without_a_lease_wait() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = serve(dir.path(), ANY, LONG).await;
     let address = server.endpoint();
     let (holder, other) = (connect(&address, "h").await, connect(&address, "o").await);
     let guard = write(&holder, "x").await;
     let waiting = next(&other, "x");
-    until("it waits", || server.node.totals().waiting == 1).await;
+    until("the request waits", || server.node.totals().waiting == 1).await;
     server.kill().await;
     let server = serve(dir.path(), &address, LONG).await;
-    until("it waits again", || server.node.totals().waiting == 1).await;
+    until("the request waits again", || {
+        server.node.totals().waiting == 1
+    })
+    .await;
     assert!(guard.is_valid());
     let token = guard.fence();
     drop(guard);
@@ -68,23 +72,28 @@ async fn curator_k10_one_holds_and_one_waits_over_a_restart_and_both_finish_with
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_ends_while_its_server_is_down_is_waited_for_by_nobody() {
+async fn client_closed_while_its_server_is_down_delays_no_request() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = serve(dir.path(), ANY, LONG).await;
     let address = server.endpoint();
     let client = connect(&address, "ends").await;
     drop(write(&client, "x").await);
     server.kill().await;
-    until("it is noticed", || !client.is_connected()).await;
+    until("the client detects the disconnect", || {
+        !client.is_connected()
+    })
+    .await;
     let ending = tokio::spawn(async move { client.close().await });
     let _server = serve(dir.path(), &address, LONG).await;
     let other = connect(&address, "o").await;
     drop(write(&other, "new").await);
-    within("it has ended", ending).await.expect("no panic");
+    within("the client has closed", ending)
+        .await
+        .expect("no panic");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restarts_in_a_row_lose_nothing_and_tokens_rise() {
+async fn repeated_restarts_lose_nothing_and_tokens_increase() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = serve(dir.path(), ANY, LEASE).await;
     let address = server.endpoint();
@@ -104,7 +113,7 @@ async fn restarts_in_a_row_lose_nothing_and_tokens_rise() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restart_leaves_a_client_more_than_a_window_has_room_for() {
+async fn client_reclaims_more_than_one_send_window_after_a_restart() {
     const LOCKS: usize = 1_200;
     static VALUE: [u8; 60_000] = [7; 60_000];
     let dir = tempfile::tempdir().expect("a directory");
@@ -125,20 +134,24 @@ async fn a_restart_leaves_a_client_more_than_a_window_has_room_for() {
     }
     server.kill().await;
     let server = serve(&address).await;
-    until("all is claimed", || {
+    until("all loans are claimed", || {
         server.node.totals().loans == LOCKS as u64 + 1
     })
     .await;
     assert!(held.is_valid());
     let other = connect(&address, "o").await;
     let lock = other.rw_lock("1199");
-    let guard = within("it comes with its value", lock.read().into_future()).await;
-    let value = guard.expect("free").value().expect("it is held");
+    let guard = within(
+        "the lock is granted with its value",
+        lock.read().into_future(),
+    )
+    .await;
+    let value = guard.expect("free").value().expect("the lock is held");
     assert!(value.is_some_and(|value| *value.bytes == VALUE));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dlm_m1_a_lock_whose_holder_fell_silent_comes_after_the_lease_and_wakes_who_waits() {
+async fn dlm_m1_waiter_gets_lock_of_unresponsive_holder_after_the_lease() {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (holder, other) = (
@@ -149,7 +162,7 @@ async fn dlm_m1_a_lock_whose_holder_fell_silent_comes_after_the_lease_and_wakes_
     let waiting = next(&other, "x");
     proxy.set(Cable::Held);
     assert_eq!(
-        within("it is lost", guard.lost()).await,
+        within("the guard is lost", guard.lost()).await,
         LostReason::LeaseExpired
     );
     let (theirs, _) = granted(waiting).await;
@@ -157,7 +170,7 @@ async fn dlm_m1_a_lock_whose_holder_fell_silent_comes_after_the_lease_and_wakes_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn k22_a_recall_that_cannot_reach_the_holder_ends_with_its_lease_and_says_who_it_waits_for() {
+async fn k22_undeliverable_recall_names_the_holder_and_ends_with_its_lease() {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (holder, other) = (
@@ -165,7 +178,7 @@ async fn k22_a_recall_that_cannot_reach_the_holder_ends_with_its_lease_and_says_
         cluster.client("o").await,
     );
     let guard = write(&holder, "x").await;
-    // What the server says does not arrive; what the holder says does.
+    // Block messages from the server to the holder, but not in the other direction.
     proxy.set(Cable::Deaf);
     let key = ResourceKey::new(b"x").expect("a name");
     let type_id = RW;
@@ -176,12 +189,12 @@ async fn k22_a_recall_that_cannot_reach_the_holder_ends_with_its_lease_and_says_
     let silent = |entry: &Entry| entry.kind == EntryKind::Silent && entry.node == "holder";
     assert!(view.entries.iter().any(silent), "{:?}", view.entries);
     let (theirs, _) = granted(next(&other, "x")).await;
-    assert!(!guard.is_valid(), "both have it");
+    assert!(!guard.is_valid(), "two clients hold the lock");
     assert!(theirs.fence() > guard.fence());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn etcd_e20_who_waits_and_loses_its_session_is_not_granted_by_it() {
+async fn etcd_e20_waiter_is_not_granted_through_an_expired_session() {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let holder = cluster.client("h").await;
@@ -192,19 +205,23 @@ async fn etcd_e20_who_waits_and_loses_its_session_is_not_granted_by_it() {
     let guard = write(&holder, "x").await;
     let lost = next(&victim, "x");
     cluster
-        .until("it waits", |server| server.totals().waiting == 1)
+        .until("the request waits", |server| server.totals().waiting == 1)
         .await;
     proxy.set(Cable::Held);
     cluster
-        .until("its request is gone", |server| server.totals().waiting == 0)
+        .until("the request is removed", |server| {
+            server.totals().waiting == 0
+        })
         .await;
     drop(guard);
     let (theirs, _) = granted(next(&newcomer, "x")).await;
-    assert!(!lost.is_finished(), "granted by a session that is over");
-    // Its next session asks again.
+    assert!(!lost.is_finished(), "granted through an expired session");
+    // The client's next session repeats the request.
     proxy.set(Cable::Good);
     cluster
-        .until("it waits again", |server| server.totals().waiting == 1)
+        .until("the request waits again", |server| {
+            server.totals().waiting == 1
+        })
         .await;
     assert!(theirs.is_valid() && !lost.is_finished());
     let token = theirs.fence();
@@ -213,7 +230,7 @@ async fn etcd_e20_who_waits_and_loses_its_session_is_not_granted_by_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn etcd_e6_a_newcomer_behind_a_victim_waits_for_the_owner_and_not_for_the_victim() {
+async fn etcd_e6_waiter_behind_a_closed_client_still_waits_for_the_owner() {
     let cluster = Cluster::new(LONG).await;
     let owner = cluster.client("owner").await;
     let victim = cluster.client("victim").await;
@@ -224,25 +241,30 @@ async fn etcd_e6_a_newcomer_behind_a_victim_waits_for_the_owner_and_not_for_the_
         async move { lock.write().await.map(drop) }
     });
     cluster
-        .until("it waits", |server| server.totals().waiting == 1)
+        .until("the request waits", |server| server.totals().waiting == 1)
         .await;
     let waiting = next(&newcomer, "x");
     cluster
         .until("both wait", |server| server.totals().waiting == 2)
         .await;
     victim.close().await;
-    let denied = within("its request ends", lost).await.expect("no panic");
+    let denied = within("the victim's request ends", lost)
+        .await
+        .expect("no panic");
     assert!(denied.is_err());
     cluster
         .until("one waits", |server| server.totals().waiting == 1)
         .await;
-    assert!(!waiting.is_finished(), "it has it beside the owner");
+    assert!(
+        !waiting.is_finished(),
+        "granted while the owner holds the lock"
+    );
     drop(guard);
     assert!(granted(waiting).await.0.is_valid());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn curator_k30_a_lock_taken_again_after_its_session_was_lost_is_asked_for_anew() {
+async fn curator_k30_reacquiring_after_session_loss_sends_a_new_request() {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (holder, other) = (
@@ -252,18 +274,21 @@ async fn curator_k30_a_lock_taken_again_after_its_session_was_lost_is_asked_for_
     let guard = write(&holder, "x").await;
     let lock = holder.rw_lock("x");
     proxy.set(Cable::Held);
-    within("it is lost", guard.lost()).await;
-    assert!(lock.try_write_cached().is_none(), "from what it lost");
+    within("the guard is lost", guard.lost()).await;
+    assert!(lock.try_write_cached().is_none(), "served from lost credit");
     let (theirs, _) = granted(next(&other, "x")).await;
     proxy.set(Cable::Good);
-    until("it is connected again", || holder.is_connected()).await;
-    assert!(lock.try_write().await.is_err(), "somebody else has it");
+    until("the client reconnects", || holder.is_connected()).await;
+    assert!(
+        lock.try_write().await.is_err(),
+        "another client holds the lock"
+    );
     drop(theirs);
     assert!(write(&holder, "x").await.fence() > guard.fence());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn etcd_e21_the_late_release_of_a_lost_lock_frees_nothing_of_a_later_hold() {
+async fn etcd_e21_late_release_of_a_lost_lock_does_not_affect_a_later_hold() {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (holder, other) = (
@@ -272,20 +297,20 @@ async fn etcd_e21_the_late_release_of_a_lost_lock_frees_nothing_of_a_later_hold(
     );
     let lost = write(&holder, "x").await;
     proxy.set(Cable::Held);
-    within("it is lost", lost.lost()).await;
+    within("the guard is lost", lost.lost()).await;
     proxy.set(Cable::Good);
     let again = write(&holder, "x").await;
     assert!(again.fence() > lost.fence());
     drop(lost);
     let waiting = next(&other, "x");
-    until("the later hold is asked for", || again.is_wanted()).await;
+    until("the later hold is recalled", || again.is_wanted()).await;
     assert!(again.is_valid() && !waiting.is_finished());
     drop(again);
     drop(granted(waiting).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_answer_to_a_request_that_is_lost_with_the_connection_comes_over_the_next() {
+async fn grant_lost_with_the_connection_is_resent_on_the_next() {
     let cluster = Cluster::new(LONG).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (one, other) = (
@@ -295,21 +320,31 @@ async fn the_answer_to_a_request_that_is_lost_with_the_connection_comes_over_the
     let guard = write(&other, "x").await;
     let waiting = next(&one, "x");
     cluster
-        .until("it waits", |server| server.totals().waiting == 1)
+        .until("the request waits", |server| server.totals().waiting == 1)
         .await;
-    // The server lends while nothing of it arrives: the lock is acquired, and its holder does not know.
+    // The server sends the grant while its messages are blocked, so the client has the lock but
+    // does not know it.
     proxy.set(Cable::Deaf);
     drop(guard);
     cluster
-        .until("it is lent", |server| server.totals().waiting == 0)
+        .until("the server grants the lock", |server| {
+            server.totals().waiting == 0
+        })
         .await;
     assert!(!waiting.is_finished());
     proxy.set(Cable::Cut);
-    until("it noticed", || !one.is_connected()).await;
+    until("the client detects the disconnect", || !one.is_connected()).await;
     proxy.set(Cable::Good);
     let (theirs, _) = granted(waiting).await;
     assert!(theirs.is_valid());
-    assert_eq!(theirs.fence() % 2, 1, "one grant, and not two");
+    assert_eq!(
+        theirs.fence() % 2,
+        1,
+        "the lock should be granted only once"
+    );
     let lock = other.rw_lock("x");
-    assert!(lock.try_write().await.is_err(), "it is lent once");
+    assert!(
+        lock.try_write().await.is_err(),
+        "the lock should have only one holder"
+    );
 }

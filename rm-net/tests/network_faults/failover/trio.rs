@@ -1,4 +1,4 @@
-//! The fixture of three members, and their etcd.
+//! A test fixture with three cluster members and their etcd.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,20 +15,21 @@ use tempfile::TempDir;
 
 use super::incarnation::Life;
 
-/// The members that every cluster begins with.
+/// The initial members of every cluster.
 pub(crate) const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// A cluster of members with names of one letter.
+/// A cluster whose members have one-letter names.
 pub(crate) struct Trio {
     pub(crate) etcd: Etcd,
     pub(crate) members: BTreeMap<String, Life>,
     lease: Duration,
-    /// Each member has a directory in it, over all its lives.
+    /// The parent of the members' data directories, which persist across restarts.
     dir: TempDir,
 }
 
 impl Trio {
-    /// Three members that all see each other; `None` where there is no etcd.
+    /// Starts three members and waits until each has all three in its view. Returns `None` if etcd
+    /// is not installed.
     pub(crate) async fn start(lease: Duration) -> Option<Self> {
         let mut trio = Self::empty(lease)?;
         for name in NAMES {
@@ -48,7 +49,7 @@ impl Trio {
         })
     }
 
-    /// One more member, or one that had ended.
+    /// Starts a new member, or restarts one that was stopped.
     pub(crate) async fn join(&mut self, name: &str) {
         self.join_with(name, |builder| builder).await;
     }
@@ -67,9 +68,9 @@ impl Trio {
         self.members.insert(name.to_owned(), life);
     }
 
-    /// Ends a member without a word to anybody.
+    /// Stops a member without notifying its peers.
     pub(crate) async fn kill(&mut self, name: &str) {
-        let life = self.members.remove(name).expect("it lives");
+        let life = self.members.remove(name).expect("the member is running");
         life.kill().await;
     }
 
@@ -85,25 +86,25 @@ impl Trio {
         self.node(name).status()
     }
 
-    /// Of that member, as a lender.
+    /// Returns a status counter of the named member.
     pub(crate) fn counter(&self, name: &str, counter: &str) -> u64 {
         let counters = self.status(name).counters;
         let found = counters.iter().find(|(name, _)| name == counter);
         found.unwrap_or_else(|| panic!("no counter {counter}")).1
     }
 
-    /// A client that is told of one member alone.
+    /// Connects a client that is configured with the address of only one member.
     pub(crate) async fn client(&self, name: &str, member: &str) -> Client {
         let builder = Client::builder().name(name).endpoint(self.endpoint(member));
         let client = builder.connect().await.expect("connected");
-        until("it knows all members", || {
+        until("the client has the current view", || {
             client.domain().view() == self.node(member).domain().view()
         })
         .await;
         client
     }
 
-    /// Waits until those who live are the members, for each of them.
+    /// Waits until the view of each running member lists exactly the running members.
     pub(crate) async fn until_members(&self) {
         let names: Vec<_> = self.members.keys().map(String::as_str).collect();
         let sees_all = |member: &Life| {
@@ -113,50 +114,52 @@ impl Trio {
             );
             is_member && names_in(member.node.domain().view().as_ref()) == names.concat()
         };
-        until("those who live are the members", || {
+        until("all views match the running members", || {
             self.members.values().all(sees_all)
         })
         .await;
     }
 
-    /// Waits until the client's view has those who live, and no other.
+    /// Waits until the client's view lists exactly the running members.
     pub(crate) async fn until_known_to(&self, client: &Client) {
         let names: String = self.members.keys().map(String::as_str).collect();
-        until("the client knows who is a member", || {
+        until("the client's view matches the running members", || {
             names_in(client.domain().view().as_ref()) == names
         })
         .await;
     }
 
     pub(crate) fn epoch(&self) -> u32 {
-        let member = self.members.values().next().expect("one lives");
+        let member = self.members.values().next().expect("a member is running");
         member.node.domain().view().map_or(0, |view| view.epoch())
     }
 
-    /// The member that is the root of that lock.
+    /// Returns the member that is the root of `lock`.
     pub(crate) fn root_of(&self, lock: &str) -> String {
-        let member = self.members.values().next().expect("one lives");
-        let view = member.node.domain().view().expect("it has adopted one");
+        let member = self.members.values().next().expect("a member is running");
+        let view = member.node.domain().view().expect("the member has a view");
         root_in(&view, lock)
     }
 
-    /// The names of so many locks whose root that member is.
+    /// Returns the names of `count` locks whose root is `member`.
     pub(crate) fn locks_of(&self, member: &str, count: usize) -> Vec<String> {
         let names = (0..).map(|number| format!("lock/{number}"));
         let names = names.filter(|name| self.root_of(name) == member);
         names.take(count).collect()
     }
 
-    /// A lock whose root that member is.
+    /// Returns the name of a lock whose root is `member`.
     pub(crate) fn lock_of(&self, member: &str) -> String {
         self.locks_of(member, 1).remove(0)
     }
 }
 
-/// Returns who is the root of a lock in that view.
+/// Returns the root of `lock` in `view`.
 pub(crate) fn root_in(view: &View, lock: &str) -> String {
     let key = ResourceKey::new(lock.as_bytes()).expect("a name");
-    let root = view.root(RW, &key).expect("somebody is not leaving");
+    let root = view
+        .root(RW, &key)
+        .expect("at least one member is not leaving");
     String::from_utf8_lossy(&root.name).into_owned()
 }
 

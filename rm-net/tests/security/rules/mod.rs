@@ -1,4 +1,4 @@
-//! Tests of access rules at real servers, and of what those hear whom they forbid something.
+//! Tests of access rules on real servers, and of the errors that denied clients receive.
 
 #[cfg(feature = "objects")]
 mod object_access;
@@ -15,7 +15,7 @@ use rm_net::{ConnectError, InspectError, Node, Operator};
 use rm_rwlock::AcquireError;
 use rm_test_support::net::{Cluster, LEASE, all, connect, credit, hello, item, within};
 
-/// Everybody may read what is public, write what is common, and nothing else.
+/// Returns rules that let everyone read `public/` and write `common/`, and allow nothing else.
 fn public_and_common() -> Rules {
     let read = Rule::new(["*"], [Action::Read]).and_then(|rule| rule.names(["public/"]));
     let write = Rule::new(["*"], [Action::Write]).and_then(|rule| rule.names(["common/"]));
@@ -36,7 +36,7 @@ fn forbidden(error: &AcquireError) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reader_who_writes_is_told_which_rule_and_whom_it_took_him_for() {
+async fn denied_write_reports_the_rule_and_the_identity() {
     let cluster = cluster(public_and_common()).await;
     let client = cluster.client("reader").await;
     let public = client.rw_lock("public/a");
@@ -52,7 +52,7 @@ async fn a_reader_who_writes_is_told_which_rule_and_whom_it_took_him_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_forbidden_makes_no_resource_at_the_server() {
+async fn denied_request_creates_no_resource_at_the_server() {
     let cluster = cluster(public_and_common()).await;
     let client = cluster.client("curious").await;
     for n in 0..10 {
@@ -64,10 +64,10 @@ async fn what_is_forbidden_makes_no_resource_at_the_server() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reader_is_lent_nothing_on_top_that_would_let_him_write() {
+async fn read_only_client_gets_no_spare_credit_that_allows_writing() {
     let cluster = cluster(public_and_common()).await;
     let client = cluster.client("reader").await;
-    // Who may write is alone there, so he gets all of it at once.
+    // A client that may write and has no contention gets all credit immediately.
     let common = client.rw_lock("common/a");
     drop(common.read().await.expect("allowed"));
     assert!(common.try_write_cached().is_some());
@@ -79,7 +79,7 @@ async fn a_reader_is_lent_nothing_on_top_that_would_let_him_write() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_comes_in_whom_no_rule_names() {
+async fn identity_without_a_rule_cannot_connect() {
     let rules = Rules::new(vec![Rule::new(["ci"], [Action::Write]).unwrap()], vec![]);
     let cluster = cluster(rules.unwrap()).await;
     let refused = rm_net::Client::connect(&cluster.endpoint)
@@ -94,7 +94,7 @@ async fn nobody_comes_in_whom_no_rule_names() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rules_that_change_take_back_what_is_forbidden_now_and_deny_what_waits_for_it() {
+async fn new_rules_revoke_forbidden_loans_and_deny_forbidden_waiters() {
     let cluster = cluster(Rules::open()).await;
     let (one, two) = (cluster.client("one").await, cluster.client("two").await);
     let reader = one.rw_lock("public/kept");
@@ -104,7 +104,7 @@ async fn rules_that_change_take_back_what_is_forbidden_now_and_deny_what_waits_f
     let other = two.rw_lock("public/lost");
     let asking = tokio::spawn(async move { other.write_owned().await.map(drop) });
     cluster
-        .until("it waits", |node| node.totals().waiting == 1)
+        .until("the request waits", |node| node.totals().waiting == 1)
         .await;
     cluster.server.set_rules(public_and_common());
     forbidden(&within("denied", asking).await.unwrap().unwrap_err());
@@ -113,7 +113,8 @@ async fn rules_that_change_take_back_what_is_forbidden_now_and_deny_what_waits_f
     assert!(why.starts_with("the rules have changed: "), "{why}");
     drop(writing);
     drop(lock.read().await.expect("reading is allowed"));
-    // It had all of this one, alone as it was, and a loan is not divided: so its reader loses it, and may ask again.
+    // Without contention, the client had borrowed all credit of this lock. A loan is revoked as a
+    // whole, so the reader loses the lock but can request it again.
     assert_eq!(within("lost", reading.lost()).await, LostReason::Revoked);
     drop(reading);
     drop(reader.read().await.expect("reading is allowed"));
@@ -122,7 +123,7 @@ async fn rules_that_change_take_back_what_is_forbidden_now_and_deny_what_waits_f
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_keeps_what_the_rules_forbid_now_and_goes_on_renewing_loses_its_session() {
+async fn client_that_ignores_a_revocation_and_keeps_renewing_loses_its_session() {
     let cluster = Cluster::with(LEASE_MIN, |builder| builder.rules(Rules::open())).await;
     let mut raw = cluster.session(b"stubborn").await;
     raw.say(Body::Renew { sent: 1, heard: 0 }).await;
@@ -142,7 +143,7 @@ async fn who_keeps_what_the_rules_forbid_now_and_goes_on_renewing_loses_its_sess
             tokio::time::sleep(LEASE_MIN / 5).await;
         }
     };
-    let taken_back = cluster.until("its loan is taken back", |node| node.totals().loans == 0);
+    let taken_back = cluster.until("the loan is reclaimed", |node| node.totals().loans == 0);
     tokio::select! {
         () = renew => {}
         () = taken_back => {}
@@ -151,7 +152,7 @@ async fn who_keeps_what_the_rules_forbid_now_and_goes_on_renewing_loses_its_sess
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_ends_whose_identity_may_do_nothing_any_more() {
+async fn session_ends_when_its_identity_loses_all_rights() {
     let cluster = cluster(Rules::open()).await;
     let client = cluster.client("gone").await;
     let lock = client.rw_lock("x");
@@ -161,12 +162,12 @@ async fn a_session_ends_whose_identity_may_do_nothing_any_more() {
     within("lost", guard.lost()).await;
     drop(guard);
     cluster
-        .until("it is out", |node| node.status().sessions == 0)
+        .until("the session ends", |node| node.status().sessions == 0)
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_may_inspect_some_names_sees_only_those_and_nothing_of_the_server() {
+async fn prefix_limited_inspector_sees_only_those_names_and_no_server_state() {
     let look = Rule::new(["*"], [Action::Inspect]).and_then(|rule| rule.names(["public/"]));
     let write = Rule::new(["*"], [Action::Write]);
     let rules = Rules::new(vec![look.unwrap(), write.unwrap()], vec![]);
@@ -210,7 +211,7 @@ async fn who_may_inspect_some_names_sees_only_those_and_nothing_of_the_server() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn orders_are_for_operators() {
+async fn commands_require_the_operate_right() {
     let cluster = cluster(only([Action::Write])).await;
     let client = cluster.client("holder").await;
     let lock = client.rw_lock("x");
@@ -240,7 +241,7 @@ async fn orders_are_for_operators() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_members_may_call_themselves_like_one() {
+async fn using_a_members_name_requires_the_member_right() {
     let cluster = cluster(only([Action::Write])).await;
     let mut raw = cluster.raw().await;
     raw.say(Body::Hello(hello(b"server"))).await;
@@ -250,7 +251,7 @@ async fn only_members_may_call_themselves_like_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_claim_of_what_may_not_be_had_is_refused() {
+async fn claim_of_forbidden_credit_is_refused() {
     let cluster = cluster(public_and_common()).await;
     let mut raw = cluster.session(b"raw").await;
     let claim = |amount| {
@@ -280,7 +281,7 @@ async fn a_claim_of_what_may_not_be_had_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_below_a_relay_is_told_what_the_root_forbids_the_relay() {
+async fn roots_denial_of_a_relay_is_passed_to_its_client() {
     let cluster = cluster(public_and_common()).await;
     let relay = Node::builder()
         .name("rack")
@@ -290,12 +291,15 @@ async fn a_client_below_a_relay_is_told_what_the_root_forbids_the_relay() {
         .start()
         .await
         .expect("started");
-    let endpoint = relay.local_addr().expect("it listens").to_string();
+    let endpoint = relay
+        .local_addr()
+        .expect("the relay is listening")
+        .to_string();
     let client = connect(&endpoint, "below").await;
     let lock = client.rw_lock("public/a");
     drop(lock.read().await.expect("allowed"));
     forbidden(&lock.write().await.unwrap_err());
-    // The relay's own rules are about those below it.
+    // The relay's own rules apply to its clients.
     relay.set_rules(only([Action::Read]));
     forbidden(&client.rw_lock("common/a").write().await.unwrap_err());
     client.close().await;

@@ -1,4 +1,4 @@
-//! Tests of the pause with which a backup begins.
+//! Tests of the pause at the start of a backup.
 
 use std::time::{Duration, Instant};
 

@@ -65,12 +65,17 @@ impl ObjectServer {
     }
 
     async fn anonymous(&self) -> Wire {
-        let stream = TcpStream::connect(self.node.local_addr().expect("it listens")).await;
+        let stream =
+            TcpStream::connect(self.node.local_addr().expect("the server is listening")).await;
         Wire::open(stream.expect("connected")).await
     }
 
     async fn client(&self) -> Client {
-        let address = self.node.local_addr().expect("it listens").to_string();
+        let address = self
+            .node
+            .local_addr()
+            .expect("the server is listening")
+            .to_string();
         Client::connect(&address).await.expect("connected")
     }
 
@@ -174,7 +179,8 @@ impl Wire {
 
     async fn response(&mut self) -> (u64, Answer) {
         loop {
-            if let Said::Response(response) = self.hear().await.expect("the connection lasts") {
+            if let Said::Response(response) = self.hear().await.expect("the connection stays open")
+            {
                 return (response.number, response.answer.expect("an answer"));
             }
         }

@@ -193,13 +193,19 @@ async fn a_server_cannot_send_messages_in_the_name_of_another() {
 #[tokio::test]
 async fn a_dialed_server_needs_the_member_right() {
     let participant = ObjectServer::start(Rules::open()).await;
-    let address = participant.node.local_addr().expect("it listens");
+    let address = participant
+        .node
+        .local_addr()
+        .expect("the server is listening");
     let dir = tempfile::tempdir().expect("a directory");
     let node = Node::builder().name("n2").listen("127.0.0.1:0").objects();
     let node = node.other_home("n1", address.to_string());
     let node = node.rules(rules(vec![anonymous([Write])], vec![]));
     let node = node.data_dir(dir.path()).start().await.expect("started");
-    let address = node.local_addr().expect("it listens").to_string();
+    let address = node
+        .local_addr()
+        .expect("the server is listening")
+        .to_string();
     let client = Client::connect(&address).await.expect("connected");
     let [here, there] = ["n2:a", "n1:a"].map(|name| client.object(name).expect("a name"));
     let both = client
@@ -242,7 +248,11 @@ async fn an_object_connection_ends_when_its_ca_is_removed() {
     let node = node.expect("started");
     let mut clients = Vec::new();
     for (name, ca) in [("kept", &kept), ("removed", &removed)] {
-        let client = Client::builder().endpoint(node.local_addr().expect("it listens").to_string());
+        let client = Client::builder().endpoint(
+            node.local_addr()
+                .expect("the server is listening")
+                .to_string(),
+        );
         let client = client.tls(TlsConfig::load(files(name, ca)).expect("loaded"));
         clients.push(client.connect().await.expect("connected"));
     }
