@@ -1,9 +1,10 @@
-//! Simulations of transactions that lock at random, with an observer who sees everything at once: who is denied was in a circle,
-//! nobody stays in circles, and among those that lock in one order nobody is denied.
+//! Simulations of lock transactions that acquire random locks. An observer with a global view
+//! checks that every victim was in a deadlock, that no deadlock persists, and that no transaction
+//! is denied if all of them lock in the same order.
 
 #![allow(
     clippy::disallowed_methods,
-    reason = "the environment says which run to repeat"
+    reason = "the environment selects the seed"
 )]
 
 #[path = "framework/net.rs"]
@@ -24,12 +25,14 @@ use rm_rwlock::{RwCredit, RwLockType};
 const NODES: usize = 5;
 const LOCKS: usize = 4;
 const TICK: Duration = Duration::from_millis(100);
-/// So long a circle may last, where no look is lost: it is found by the next look of its youngest, half a minute later at most.
+/// The maximum lifetime of a deadlock if no probe is lost. The next probe of the youngest
+/// transaction finds the cycle within 30 seconds.
 const CIRCLE_MAX: Duration = Duration::from_secs(35);
 
 type Lock = Handle<RwLockType>;
 
-/// One task: it locks what it has planned, in turn, works, and gives all of it back.
+/// A task that acquires its planned locks one by one, works for a while, and then releases all of
+/// them.
 struct Task {
     node: usize,
     transaction: Transaction,
@@ -38,13 +41,13 @@ struct Task {
     held: Vec<Held<RwLockType, Lock>>,
     waiting: Option<Pin<Box<Acquire<RwLockType, Lock>>>>,
     works_until: Time,
-    /// When it last was in a circle.
+    /// The last time at which the task was part of a cycle.
     in_circle: Option<Time>,
-    /// Its number among all that there were.
+    /// A number that is unique among all tasks of the run.
     number: u64,
 }
 
-/// The reason why one waits: its request, and the number of the task that is in the way.
+/// A wait-for edge, consisting of the waiting request and the number of the blocking task.
 type Obstacle = (Order, u64);
 
 struct Simulation {
@@ -56,7 +59,7 @@ struct Simulation {
     victims: usize,
     done: usize,
     numbers: u64,
-    /// Since when each has been there.
+    /// The time at which each wait-for edge appeared.
     obstacles: BTreeMap<Obstacle, Time>,
 }
 
@@ -107,7 +110,7 @@ impl Simulation {
     }
 
     fn tick(&mut self) -> Result<(), String> {
-        // Before anything happens, since a circle within one node is found at once.
+        // Observe first, because a cycle within a single node is detected immediately.
         self.observe()?;
         self.net.advance(TICK);
         for _ in 0..self.random.usize(..40) {
@@ -126,7 +129,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Lets a task do what it can.
+    /// Advances a task by one step, if possible.
     fn go_on(&mut self, index: usize) -> Result<(), String> {
         let now = self.net.now();
         let task = &mut self.tasks[index];
@@ -149,7 +152,8 @@ impl Simulation {
             let mut ask = Ask::new(level);
             ask.options().label = Some(index.to_string());
             if !task.is_named {
-                // Nobody finds it in a circle.
+                // Deadlock detection ignores a request without a transaction, so it needs a
+                // timeout.
                 ask.patience = Patience::AtMost(200 * TICK);
             }
             let request = Acquire::new(handle, ask);
@@ -160,7 +164,10 @@ impl Simulation {
             };
             task.waiting = Some(Box::pin(request));
         }
-        let waiting = task.waiting.as_mut().expect("it was made above");
+        let waiting = task
+            .waiting
+            .as_mut()
+            .expect("the request was created above");
         match waiting
             .as_mut()
             .poll(&mut Context::from_waker(Waker::noop()))
@@ -172,12 +179,14 @@ impl Simulation {
                 task.works_until = now.after(TICK * self.random.u32(..30));
             }
             Poll::Ready(Err(AcquireError::WouldDeadlock { holders })) => {
-                // A look takes some ticks from its beginning to its end.
+                // A probe takes several ticks to complete.
                 if task
                     .in_circle
                     .is_none_or(|last| now.since(last) > 20 * TICK)
                 {
-                    return Err(format!("task {index} was denied in no circle: {holders:?}"));
+                    return Err(format!(
+                        "task {index} was denied but was not in a deadlock: {holders:?}"
+                    ));
                 }
                 self.victims += 1;
                 let (node, again) = (task.node, task.transaction.retry());
@@ -199,7 +208,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Looks at everything at once: who is in a circle, and whether one has lasted for too long.
+    /// Inspects the global state, records which tasks are in a cycle, and fails if a cycle has
+    /// lasted too long.
     fn observe(&mut self) -> Result<(), String> {
         let now = self.net.now();
         let waits: Vec<_> = (0..self.tasks.len())
@@ -208,7 +218,7 @@ impl Simulation {
         let mut obstacles = BTreeMap::new();
         for (index, wait) in waits.iter().enumerate() {
             for other in self.in_the_way_of(index, &waits, true) {
-                let order = wait.expect("who does not wait has no obstacle").2;
+                let order = wait.expect("a blocked task has a waiting request").2;
                 let obstacle = (order, self.tasks[other].number);
                 let since = self.obstacles.get(&obstacle).copied();
                 obstacles.insert(obstacle, since.unwrap_or(now));
@@ -233,20 +243,20 @@ impl Simulation {
                 });
                 let tasks = tasks.collect::<Vec<_>>().join("\n");
                 return Err(format!(
-                    "task {index} is in a circle that has lasted for {CIRCLE_MAX:?}\n{tasks}"
+                    "task {index} is in a deadlock that has lasted for {CIRCLE_MAX:?}\n{tasks}"
                 ));
             }
         }
         Ok(())
     }
 
-    /// Returns what a task waits for: lock, mode and place.
+    /// Returns the lock, mode and queue position of the task's waiting request.
     fn wait(&self, index: usize) -> Option<(usize, bool, Order)> {
         let task = &self.tasks[index];
         task.waiting.as_ref()?;
         let (lock, writes) = task.plan[task.held.len()];
         let handle = self.net.handle(task.node, &name(lock));
-        // Its label is its number.
+        // The request's label is the task's index.
         let is_own = |note: &Note| note.label == index.to_string();
         let order = handle.with_owner(|owner| {
             let mut waiting = owner.waiting();
@@ -256,8 +266,8 @@ impl Simulation {
         order.map(|order| (lock, writes, order))
     }
 
-    /// Returns whether a task waits for itself; where `span` is given, over obstacles that have been there for longer, and stand at the nodes
-    /// where they are looked for.
+    /// Returns `true` if the task transitively waits for itself. If `span` is given, only edges
+    /// count that are older than `span` and are visible at the nodes that a probe visits.
     fn is_in_circle(
         &self,
         start: usize,
@@ -289,9 +299,12 @@ impl Simulation {
         false
     }
 
-    /// The tasks in the way of one that waits: transactions that hold what it wants, and whoever asked for that earlier.
+    /// Returns the tasks that block a waiting task: transactions that hold the lock in a
+    /// conflicting mode, and tasks with an older conflicting request.
     ///
-    /// To other nodes a request stands with the first one of its node that asks for as much. `by_node`: only older ones than that.
+    /// To other nodes, a request has the queue position of the oldest request on its node that asks
+    /// for at least as much. If `by_node` is set, requests on other nodes block the task only if
+    /// they are older than that one.
     fn in_the_way_of(
         &self,
         index: usize,
@@ -323,7 +336,8 @@ impl Simulation {
     }
 }
 
-/// Runs of five minutes each.
+/// Runs five simulated minutes per seed, and returns the numbers of denied and completed
+/// transactions.
 fn simulate(seeds: u64, is_ordered: bool, loses_looks: bool) -> (usize, usize) {
     let first = match std::env::var("RM_SEED") {
         Ok(seed) => seed.parse().expect("a number"),
@@ -345,18 +359,18 @@ fn simulate(seeds: u64, is_ordered: bool, loses_looks: bool) -> (usize, usize) {
 }
 
 #[test]
-fn who_is_denied_was_in_a_circle_and_no_task_stays_in_circles() {
+fn every_victim_was_in_a_deadlock_and_no_deadlock_persists() {
     let (victims, done) = simulate(12, false, false);
-    // How many are denied for each that is done differs from seed to seed: about one.
+    // The number of victims per completed transaction depends on the seed. It is about one.
     assert!(victims > 0 && 3 * done > victims);
 }
 
 #[test]
-fn who_is_denied_was_in_a_circle_also_where_looks_are_lost() {
+fn every_victim_was_in_a_deadlock_even_if_probes_are_lost() {
     assert!(simulate(8, false, true).0 > 0);
 }
 
 #[test]
-fn among_those_that_lock_in_one_order_nobody_is_denied() {
+fn consistent_lock_order_causes_no_victims() {
     assert_eq!(simulate(8, true, false).0, 0);
 }

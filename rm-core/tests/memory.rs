@@ -1,6 +1,8 @@
-//! A measurement of a resource's memory: bytes asked of the allocator, without the allocator's own overhead.
+//! Measures the memory per resource as bytes requested from the allocator, excluding the
+//! allocator's own overhead.
 //!
-//! One test, because all tests of a program share its allocator and would see each other's bytes.
+//! This file has a single test, because tests in one binary share the allocator and would count
+//! each other's allocations.
 
 use std::alloc::System;
 use std::pin::pin;
@@ -31,7 +33,7 @@ fn domain(role: Role) -> Domain {
     Domain::new(settings, role, host).with_type(RwLockType::default())
 }
 
-/// A name as they are in practice: short enough to be kept inline.
+/// Returns a realistic name, which is short enough to be stored inline.
 fn key(number: u64) -> ResourceKey {
     ResourceKey::new(format!("volume-{number:012}").as_bytes()).expect("a name")
 }
@@ -55,7 +57,7 @@ fn item(number: u64, message: Message<Opaque, Opaque>) -> Item {
     }
 }
 
-/// One debtor has asked for a lock and got it.
+/// Builds a debtor's want for a read lock.
 fn want(number: u64) -> Item {
     item(
         number,
@@ -90,7 +92,8 @@ fn grant(number: u64) -> Item {
     )
 }
 
-/// Returns how many bytes each resource takes, each made by one message: just after it, and once all rest.
+/// Creates each resource with one message. Returns the bytes per resource immediately afterward and
+/// when all resources are at rest.
 fn bytes_each(domain: &Domain, made_by: impl Fn(u64) -> Item) -> [u64; 2] {
     let before = ALLOCATOR.allocated();
     let each = || {
@@ -100,24 +103,26 @@ fn bytes_each(domain: &Domain, made_by: impl Fn(u64) -> Item) -> [u64; 2] {
     for number in 0..RESOURCES {
         domain
             .deliver(PEER, made_by(number))
-            .expect("no misbehaviour");
+            .expect("no protocol violation");
     }
     let used = each();
-    // Every resource is visited once in two sweeps; the first visit finds it used, the second puts it to rest.
+    // Two sweeps visit every resource once. The first visit clears its used flag, and the second
+    // compacts it.
     for _ in 0..5 {
         domain.sweep();
     }
     [used, each()]
 }
 
-/// The same for locks whose handles somebody keeps, which are not counted.
+/// Measures like `bytes_each`, but keeps a handle to each lock. The vector of handles is not
+/// counted.
 fn bytes_each_kept(domain: &Domain, made_by: impl Fn(u64) -> Item) -> [u64; 2] {
     let mut handles = Vec::with_capacity(RESOURCES as usize);
     let before = ALLOCATOR.allocated();
     let each = || (ALLOCATOR.allocated() - before) as u64 / RESOURCES;
     for number in 0..RESOURCES {
         let delivered = domain.deliver(PEER, made_by(number));
-        delivered.expect("no misbehaviour");
+        delivered.expect("no protocol violation");
         let handle = domain.resource::<RwLockType>(&key(number));
         handles.push(handle.expect("room"));
     }
@@ -128,23 +133,23 @@ fn bytes_each_kept(domain: &Domain, made_by: impl Fn(u64) -> Item) -> [u64; 2] {
     [used, each()]
 }
 
-/// Takes a lock that the creditor has.
+/// Acquires a lock that must first be borrowed from the creditor.
 fn fetch(domain: &Domain, number: u64) -> Held<RwLockType, Handle<RwLockType>> {
     let mut cx = Context::from_waker(Waker::noop());
-    // Not by `RwLock`, whose guards note where they were taken in a build with debug assertions.
+    // Avoid `RwLock`, whose guards record their call site in builds with debug assertions.
     let lock = domain.resource::<RwLockType>(&key(number)).expect("room");
     let mut asking = pin!(Acquire::new(lock, Ask::new(RwCredit::READ)));
     assert!(asking.as_mut().poll(&mut cx).is_pending());
     domain
         .deliver(PEER, grant(number))
-        .expect("no misbehaviour");
+        .expect("no protocol violation");
     let Poll::Ready(Ok(guard)) = asking.poll(&mut cx) else {
         panic!("it was granted");
     };
     guard
 }
 
-/// Returns how many bytes each lock takes that was used once, before any sweep.
+/// Returns the bytes per lock after a single use and before any sweep.
 fn bytes_each_used_once(domain: &Domain) -> u64 {
     let before = ALLOCATOR.allocated();
     (0..RESOURCES).for_each(|number| drop(fetch(domain, number)));
@@ -153,7 +158,8 @@ fn bytes_each_used_once(domain: &Domain) -> u64 {
     (ALLOCATOR.allocated() - before) as u64 / RESOURCES
 }
 
-/// The same for locks that are held, with their guards: as they are granted, and after each guard was looked at.
+/// Returns the bytes per held lock, including its guard. The first value is measured after the
+/// grant, and the second after checking each guard and sweeping.
 fn bytes_each_held(domain: &Domain) -> [u64; 2] {
     let before = ALLOCATOR.allocated();
     let each = || (ALLOCATOR.allocated() - before) as u64 / RESOURCES;
@@ -177,26 +183,26 @@ fn a_resource_at_rest_is_small() {
     let lease = Arc::new(LeaseDeadline::until(Time::from_nanos(u64::MAX)));
     client.on_creditor_up(PEER, lease);
     let cached = bytes_each(&client, grant);
-    println!("bytes [lately used, at rest] of a resource at the root with one loan out: {lent:?}");
-    println!("bytes [lately used, at rest] of a lock cached at a client: {cached:?}");
+    println!("bytes [recently used, at rest] of a resource at the root with one loan: {lent:?}");
+    println!("bytes [recently used, at rest] of a lock cached at a client: {cached:?}");
     drop(client);
     let keeper = domain(Role::Debtor);
     let lease = Arc::new(LeaseDeadline::until(Time::from_nanos(u64::MAX)));
     keeper.on_creditor_up(PEER, lease);
     let kept = bytes_each_kept(&keeper, grant);
-    println!("bytes [lately used, at rest] of one whose handle is kept: {kept:?}");
+    println!("bytes [recently used, at rest] of a lock with a live handle: {kept:?}");
     let holder = domain(Role::Debtor);
     holder.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
     let held = bytes_each_held(&holder);
-    println!("bytes [granted, looked at] of one that is held: {held:?}");
+    println!("bytes [granted, checked] of a held lock: {held:?}");
     let passer = domain(Role::Debtor);
     passer.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
     let once = bytes_each_used_once(&passer);
-    println!("bytes of one that was used once, at once: {once}");
+    println!("bytes of a lock immediately after a single use: {once}");
     assert!(once <= 250, "{once}");
     assert!(held.iter().all(|&bytes| bytes <= 400), "{held:?}");
     assert!(kept[1] <= 300, "{kept:?}");
-    // Some six of these tell where its debtor has something.
+    // About six of these bytes belong to the index of the debtor's resources.
     assert!(lent.iter().all(|&bytes| bytes <= 160), "{lent:?}");
     assert!(cached[1] <= 200, "{cached:?}");
 }

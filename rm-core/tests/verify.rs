@@ -1,4 +1,5 @@
-//! Tests of the check of a resource type: a sound one passes, and an unsound one fails for its own reason.
+//! Tests of resource type verification. A sound type passes, and each unsound type fails for the
+//! expected reason.
 
 use rm_core::credit::{Credit, Level, Malformed};
 use rm_core::id::{ResourceKey, TypeId};
@@ -7,15 +8,15 @@ use rm_core::resource::ResourceType;
 use rm_core::testing::faulty::{self, Units};
 use rm_core::testing::verify::{Failed, SAMPLES_MAX, Samples, Verified, verify};
 
-/// A fault of the type: a hold of everything is said to share its token.
+/// A fault in the resource type: an exclusive hold does not advance the fencing counter.
 const SHARES_TOKENS: u8 = faulty::ELSEWHERE;
-/// A fault of the level: that of two units is served by one.
+/// A fault in the level type: one unit satisfies a request for two.
 const DRAWS_LESS: u8 = faulty::ELSEWHERE + 1;
 
 /// The capital of a large semaphore.
 const MANY: u64 = 1_000;
 
-/// So many units, whichever they are.
+/// A level that requests a number of interchangeable units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Size<const FAULT: u8>(u64);
 
@@ -83,7 +84,7 @@ impl<const FAULT: u8> ResourceType for Semaphore<FAULT> {
     }
 }
 
-/// One unit, or both.
+/// Verifies the semaphore with sample requests for one and two units.
 fn verified<const FAULT: u8>() -> Result<Verified, Failed> {
     verify(&Semaphore::<FAULT>, &Samples::new([Units(1), Units(2)]))
 }
@@ -91,7 +92,7 @@ fn verified<const FAULT: u8>() -> Result<Verified, Failed> {
 fn broken_law<const FAULT: u8>() -> &'static str {
     match verified::<FAULT>() {
         Err(Failed::Law(broken)) => broken.law,
-        other => panic!("no broken law, but {other:?}"),
+        other => panic!("expected a broken law, got {other:?}"),
     }
 }
 
@@ -120,7 +121,7 @@ fn a_difference_that_loses_credit_breaks_a_law() {
 }
 
 #[test]
-fn a_panic_over_wild_bytes_breaks_a_law() {
+fn panic_on_arbitrary_bytes_breaks_a_law() {
     let law = broken_law::<{ faulty::DECODE_IGNORES_THE_LENGTH }>();
     assert!(law.contains("is a value or an error"), "{law}");
 }
@@ -132,14 +133,15 @@ fn an_exclusive_hold_that_shares_its_token_breaks_a_law() {
 }
 
 #[test]
-fn a_level_that_is_served_by_less_breaks_a_law() {
+fn level_satisfied_by_too_little_credit_breaks_a_law() {
     let law = broken_law::<DRAWS_LESS>();
     assert!(law.starts_with("draw_all(c) is draw(c)"), "{law}");
 }
 
-/// One unit is in no sample, nor in what becomes of them; it comes about where a policy slices the other four.
+/// No sample, or amount derived from the samples, is a single unit. That amount occurs only when a
+/// policy slices the other four units.
 #[test]
-fn what_the_samples_do_not_show_is_found_by_exploration() {
+fn exploration_finds_a_fault_that_the_samples_miss() {
     match verify(
         &Semaphore::<{ faulty::LESS_LOSES_BY_ONE }>,
         &Samples::new([Units(4)]),
@@ -151,11 +153,11 @@ fn what_the_samples_do_not_show_is_found_by_exploration() {
             assert!(violation.what.contains("add up"), "{violation}");
             assert!(violation.steps <= 6, "{violation}");
         }
-        other => panic!("no violation, but {other:?}"),
+        other => panic!("expected a violation, got {other:?}"),
     }
 }
 
-/// So many units are never lent in a small world, nor are they among the amounts that the laws are tried on.
+/// The faulty amount is never lent in a small exploration, and the laws are not checked with it.
 #[test]
 fn what_small_worlds_do_not_show_is_found_by_simulation() {
     let asks = [5, 7].map(Units::<{ faulty::LESS_LOSES_AMONG_MANY }>);
@@ -165,25 +167,25 @@ fn what_small_worlds_do_not_show_is_found_by_simulation() {
             assert!(text.contains("replay it: RM_SEED="), "{text}");
             assert!(text.contains("found_by_simulation"), "{text}");
         }
-        other => panic!("no failed simulation, but {other:?}"),
+        other => panic!("expected a failed simulation, got {other:?}"),
     }
 }
 
 #[test]
-fn a_method_that_panics_is_said_to() {
+fn panicking_method_is_reported() {
     match verified::<{ faulty::JOIN_PANICS }>() {
         Err(Failed::Samples(why)) => assert!(why.contains("panicked"), "{why}"),
-        other => panic!("no complaint, but {other:?}"),
+        other => panic!("expected a sample error, got {other:?}"),
     }
 }
 
 #[test]
-fn samples_that_cannot_be_asked_for_are_refused() {
+fn invalid_samples_are_rejected() {
     let why = |asks: &[u64]| {
         let asks = asks.iter().map(|&units| Units::<{ faulty::SOUND }>(units));
         match verify(&Semaphore, &Samples::new(asks)) {
             Err(Failed::Samples(why)) => why,
-            other => panic!("no complaint, but {other:?}"),
+            other => panic!("expected a sample error, got {other:?}"),
         }
     };
     assert!(why(&[]).contains("there are none"));

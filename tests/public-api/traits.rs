@@ -41,7 +41,7 @@ fn owned_guards_are_shared_by_threads() {
 }
 
 #[test]
-fn errors_go_into_a_box_and_over_threads() {
+fn errors_can_be_boxed_and_sent_between_threads() {
     is_an_error::<AcquireError>();
     is_an_error::<LockAllError>();
     is_an_error::<LostReason>();

@@ -1,13 +1,14 @@
-//! Families of scenarios, explored under every policy, as rows of a table.
+//! Explores families of scenarios under every policy and prints the results as table rows.
 
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType;
 use rm_core::testing::explore::{Client, Explorer, Orders, Reduction, Report, Tree};
 
-/// The most states of one run. The largest has a few hundred thousand; a broken rule may have no end of them.
+/// The maximum number of states per run. The largest scenario has a few hundred thousand, but a bug
+/// can make the state space infinite.
 const STATES_MAX: usize = 5_000_000;
 
-/// A few clients in one world.
+/// A tree of nodes and the clients that run on it.
 #[derive(Clone, Debug)]
 pub struct Scenario<T: ResourceType> {
     name: &'static str,
@@ -15,7 +16,7 @@ pub struct Scenario<T: ResourceType> {
     clients: Vec<Client<T::Credit>>,
 }
 
-/// A scenario.
+/// Creates a scenario.
 #[must_use]
 pub fn scenario<T: ResourceType, const N: usize>(
     name: &'static str,
@@ -29,31 +30,32 @@ pub fn scenario<T: ResourceType, const N: usize>(
     }
 }
 
-/// The treatment of fencing numbers: whether they tell states apart.
+/// Whether fencing tokens distinguish otherwise equal states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fences {
-    /// They do not.
+    /// Fencing tokens are ignored when comparing states.
     Forgotten,
-    /// They do.
+    /// Fencing tokens are part of the state.
     Kept,
 }
 
-/// The treatment of registers that wait to be sent.
+/// How queued recall registers are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Registers {
-    /// Each goes out as it came.
+    /// Every register is sent unchanged.
     AsTheyCome,
-    /// A new one replaces those that were not sent yet.
+    /// A new register replaces any that have not been sent yet.
     Merged,
 }
 
-/// Returns whether a long exploration was asked for, by `RM_EXPLORE=long`.
+/// Returns `true` if `RM_EXPLORE=long` requests a long exploration.
 #[must_use]
 pub fn is_long() -> bool {
     std::env::var("RM_EXPLORE").is_ok_and(|what| what == "long")
 }
 
-/// All orders of three or four requests, and otherwise some that are drawn by lot. They are the same every time.
+/// Returns the request orders to explore. These are all orders of up to four requests, and
+/// otherwise a fixed pseudorandom sample.
 #[must_use]
 pub fn many_orders() -> Orders {
     Orders::Sampled {
@@ -62,7 +64,7 @@ pub fn many_orders() -> Orders {
     }
 }
 
-/// Fewer, for worlds in which a run is long.
+/// Returns a smaller sample of request orders, for scenarios that are slow to explore.
 #[must_use]
 pub fn some_orders() -> Orders {
     Orders::Sampled {
@@ -71,7 +73,7 @@ pub fn some_orders() -> Orders {
     }
 }
 
-/// Returns which interleavings are visited: all of them with `RM_REDUCTION=none`, to compare.
+/// Returns the partial-order reduction to use. `RM_REDUCTION=none` disables it for comparison.
 fn reduction() -> Reduction {
     match std::env::var("RM_REDUCTION") {
         Ok(what) if what == "none" => Reduction::None,
@@ -79,7 +81,8 @@ fn reduction() -> Reduction {
     }
 }
 
-/// Scenarios of one type that are explored alike: a row of the table.
+/// A group of scenarios that share a resource type and exploration settings. It forms one row of
+/// the table.
 #[derive(Clone, Debug)]
 pub struct Family<'a, T: ResourceType> {
     name: &'static str,
@@ -91,7 +94,7 @@ pub struct Family<'a, T: ResourceType> {
 }
 
 impl<'a, T: ResourceType> Family<'a, T> {
-    /// A family that is explored under every policy.
+    /// Creates a family that is explored under every policy.
     #[must_use]
     pub fn new(name: &'static str, resource_type: &'a T) -> Self {
         Self {
@@ -109,28 +112,28 @@ impl<'a, T: ResourceType> Family<'a, T> {
         }
     }
 
-    /// The same under these policies alone.
+    /// Restricts the exploration to the given policies.
     #[must_use]
     pub fn policies(mut self, policies: impl IntoIterator<Item = Policy>) -> Self {
         self.policies = policies.into_iter().collect();
         self
     }
 
-    /// The same for other orders of the requests. [`many_orders`] unless set.
+    /// Sets the request orders to explore. The default is [`many_orders`].
     #[must_use]
     pub fn orders(mut self, orders: Orders) -> Self {
         self.orders = orders;
         self
     }
 
-    /// The same with fencing numbers as part of the state.
+    /// Makes fencing tokens part of the state.
     #[must_use]
     pub fn with_fences(mut self) -> Self {
         self.fences = Fences::Kept;
         self
     }
 
-    /// The same with registers that are merged while they wait to be sent.
+    /// Merges registers while they are queued for sending.
     #[must_use]
     pub fn with_merged_registers(mut self) -> Self {
         self.registers = Registers::Merged;
@@ -140,7 +143,8 @@ impl<'a, T: ResourceType> Family<'a, T> {
     /// Explores all scenarios and prints their rows of the table.
     ///
     /// # Panics
-    /// With the shortest run, if there is a violation.
+    ///
+    /// Panics with the shortest trace if an invariant is violated.
     pub fn explore(&self, scenarios: &[Scenario<T>]) {
         let total = self.explore_by(reduction(), scenarios);
         println!(
@@ -151,10 +155,12 @@ impl<'a, T: ResourceType> Family<'a, T> {
         );
     }
 
-    /// Explores all scenarios with and without the reduction, which must not leave out a quiet state.
+    /// Explores all scenarios with and without the reduction, and checks that both reach the same
+    /// quiescent states.
     ///
     /// # Panics
-    /// If it does, or if there is a violation.
+    ///
+    /// Panics if the reduction omits a quiescent state, or if an invariant is violated.
     pub fn compare(&self, scenarios: &[Scenario<T>]) {
         for scenario in scenarios {
             let one = core::slice::from_ref(scenario);

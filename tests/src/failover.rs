@@ -1,4 +1,4 @@
-//! The schedules of failover: what is simulated of each kind, from a seed.
+//! Failover schedules for the simulator, derived from a kind and a seed.
 
 use rm_core::testing::failover::{Counts, Failure, Kind, Schedule};
 use rm_core::testing::random::Random;
@@ -6,14 +6,15 @@ use rm_dlm::counter::CounterType;
 use rm_rwlock::{RwCredit, RwLockType};
 use rm_types::{SemaphoreType, Units};
 
-/// Few, so that readers run out of them too.
+/// A small number of shares, so that readers can also exhaust them.
 const SHARES: u64 = 6;
 const UNITS: u64 = 5;
 
-/// One schedule: of locks, and of every fourth seed, of semaphores.
+/// Runs one schedule. Every fourth seed uses semaphores, and the others use locks.
 ///
 /// # Errors
-/// What must not happen and did.
+///
+/// Returns the first invariant violation.
 pub fn run(kind: Kind, seed: u64, replay: &str) -> Result<Counts, Box<Failure>> {
     if seed % 4 == 3 {
         let ask = |random: &mut Random| match random.below(6) {
@@ -33,10 +34,11 @@ pub fn run(kind: Kind, seed: u64, replay: &str) -> Result<Counts, Box<Failure>> 
     of_locks(kind, seed, replay, |schedule| schedule.run())
 }
 
-/// Runs one schedule with clean stops: of counters, or of locks for every fourth seed.
+/// Runs one schedule with clean stops. Every fourth seed uses locks, and the others use counters.
 ///
 /// # Errors
-/// As [`run`].
+///
+/// Fails in the same cases as [`run`].
 pub fn run_with_clean_stops(kind: Kind, seed: u64, replay: &str) -> Result<Counts, Box<Failure>> {
     if seed % 4 == 3 {
         return of_locks(kind, seed, replay, |schedule| {

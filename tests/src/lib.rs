@@ -1,4 +1,4 @@
-//! Fixtures for tests over the whole project.
+//! Fixtures for tests that span the whole workspace.
 
 pub mod exploration;
 pub mod failover;

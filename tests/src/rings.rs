@@ -1,8 +1,9 @@
-//! A resource type for tests, of twenty rings with names, and one that many may wear at once: a third credit beside the lock's
-//! and the semaphore's.
+//! A resource type for tests, with twenty named rings and one shared ring that many can hold
+//! concurrently. It provides a third kind of credit, in addition to those of locks and semaphores.
 //!
-//! It has what counts have not: units that differ. [`Rings`] asks for them by name, [`AnyRings`] by number. No type
-//! does both: "`Nenya`, and any one" has no place in an order in which any one is part of `Nenya`, too.
+//! Unlike counted credit, its units are distinguishable. [`Rings`] requests them by name, and
+//! [`AnyRings`] by count. No type supports both, because the request "`Nenya` and any other ring"
+//! does not fit into a partial order in which `Nenya` also satisfies "any ring".
 
 use core::fmt;
 
@@ -11,7 +12,7 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
 use rm_core::testing::script::Language;
 
-/// Three for the elves, seven for the dwarves, nine for men, and one.
+/// The ring names: three for the elves, seven for the dwarves, nine for men, and the One Ring.
 const NAMES: [&str; 20] = [
     "narya",
     "nenya",
@@ -35,35 +36,35 @@ const NAMES: [&str; 20] = [
     "one",
 ];
 
-/// All rings with names.
+/// The bit mask of all named rings.
 const NAMED: u32 = (1 << NAMES.len()) - 1;
 
-/// How many may wear the shared ring at once.
+/// The maximum number of concurrent holders of the shared ring.
 const SHARES: u64 = 1 << 16;
 
-/// Some rings.
+/// A set of named rings and a number of shares of the shared ring.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Rings {
-    /// A bit for each, in the order of their names.
+    /// One bit per ring, in the order of `NAMES`.
     named: u32,
     /// Shares of the shared ring.
     shares: u64,
 }
 
 impl Rings {
-    /// All there are.
+    /// The whole capital.
     pub const ALL: Self = Self {
         named: NAMED,
         shares: SHARES,
     };
 
-    /// A ring that there is not.
+    /// A ring that is not part of the capital.
     pub const FORGED: Self = Self {
         named: NAMED + 1,
         shares: 0,
     };
 
-    /// The credit of exactly these rings, with one bit for each, and so many shares.
+    /// Creates credit from a bit mask of named rings and a number of shares.
     #[must_use]
     pub const fn new(named: u32, shares: u64) -> Self {
         Self { named, shares }
@@ -89,7 +90,7 @@ impl Credit for Rings {
         *self == Self::default()
     }
 
-    /// A ring is not there twice.
+    /// Returns `None` if the sets overlap, because each ring exists only once.
     fn join(&self, other: &Self) -> Option<Self> {
         let shares = self.shares.checked_add(other.shares)?;
         let are_apart = self.named & other.named == 0;
@@ -163,7 +164,7 @@ impl Credit for Rings {
     }
 }
 
-/// Rings that are asked for by name.
+/// A resource type whose rings are requested by name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RingsByName;
 
@@ -180,7 +181,7 @@ impl ResourceType for RingsByName {
     }
 }
 
-/// Rings of which any will do.
+/// A resource type whose rings are requested by count.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct AnyRings;
 
@@ -200,9 +201,9 @@ impl ResourceType for AnyRings {
 /// A number of rings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Count {
-    /// Of those with a name.
+    /// The number of named rings.
     pub named: u64,
-    /// Of the shares.
+    /// The number of shares of the shared ring.
     pub shares: u64,
 }
 
@@ -251,7 +252,7 @@ impl Level<Rings> for Count {
         }
     }
 
-    /// The first of them.
+    /// Selects the rings with the lowest bits.
     fn draw(&self, rings: &Rings) -> Rings {
         let mut rest = rings.named;
         for _ in 0..self.named.min(u64::from(u32::BITS)) {
@@ -277,13 +278,14 @@ impl Level<Rings> for Count {
     }
 }
 
-/// Scripts about rings: `narya`, `nenya` and so on, `shared` for one share, and `forged`.
+/// Returns a script language with a word for each ring (`narya`, `nenya` and so on), `shared` for
+/// one share, and `forged`.
 #[must_use]
 pub fn by_name() -> Language<RingsByName> {
     named(Language::of(RingsByName))
 }
 
-/// The same, where `any 2` rings can be asked for.
+/// Returns the language of [`by_name`], extended with requests by count such as `any 2`.
 #[must_use]
 pub fn by_number() -> Language<AnyRings> {
     named(Language::of(AnyRings)).level_with("any", "2", |count| {
@@ -313,14 +315,13 @@ mod tests {
     }
 
     #[test]
-    fn the_credit_keeps_the_laws_for_any_rings_even_those_that_there_are_not()
-    -> Result<(), BrokenLaw> {
+    fn credit_obeys_the_laws_even_for_rings_outside_the_capital() -> Result<(), BrokenLaw> {
         let any = any::<(u32, u64)>().prop_map(|(named, shares)| Rings { named, shares });
         check_credit(any, &Rings::ALL, LawSettings::default())
     }
 
     #[test]
-    fn both_types_keep_the_laws() -> Result<(), BrokenLaw> {
+    fn both_types_obey_the_laws() -> Result<(), BrokenLaw> {
         check_type(&RingsByName, rings(), LawSettings::default())?;
         check_type(&AnyRings, rings(), LawSettings::default())?;
         check_level(&AnyRings, rings(), LawSettings::default())
@@ -328,7 +329,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_drawn_is_part_of_what_there_is_and_as_much_as_is_asked(rings in rings(), named in 0..40_u64) {
+        fn draw_returns_a_subset_of_the_requested_size(rings in rings(), named in 0..40_u64) {
             let count = Count { named, shares: 1 };
             let drawn = count.draw(&rings);
             prop_assert!(rings.covers(&drawn));

@@ -1,8 +1,8 @@
-//! Locks of six modes with a small capital: few enough shares that all of their states can be explored.
+//! Six-mode locks with a capital that is small enough for exhaustive exploration.
 
 use rm_dlm::{DlmType, Shares};
 
-/// All credit there is.
+/// The total credit of one lock.
 pub const CAPITAL: Shares = Shares { a: 4, b: 3 };
 
 /// The resource type.

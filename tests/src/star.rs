@@ -1,8 +1,8 @@
 //! A test fixture of a root and its debtors, connected by a [`FakeNetwork`].
 //!
-//! The test polls futures by hand ([`Asking`]). Messages are delivered by [`Star::settle`], and
-//! time passes only in [`Star::advance`]. Leases never expire: [`Star::disconnect`] ends a session,
-//! and [`Star::connect`] starts the next one.
+//! The test polls futures manually through [`Asking`]. Messages are delivered by [`Star::settle`],
+//! and time passes only in [`Star::advance`]. Leases never expire. Instead, [`Star::disconnect`]
+//! ends a session, and [`Star::connect`] starts the next one.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -138,7 +138,7 @@ impl Star {
         self.settle();
     }
 
-    /// Asks, and lets all messages arrive.
+    /// Starts a request and delivers all resulting messages.
     pub fn ask<A: IntoFuture>(&self, request: A) -> Asking<A::IntoFuture> {
         let asking = Asking::begin(request);
         self.settle();
@@ -146,7 +146,8 @@ impl Star {
     }
 }
 
-/// A request that was made, and is polled by hand. Dropping it gives it up, or lets go of what it got.
+/// A started request that the test polls manually. Dropping it cancels the request or releases its
+/// guard.
 pub struct Asking<F: Future> {
     future: Pin<Box<F>>,
     outcome: Option<F::Output>,
@@ -159,7 +160,7 @@ impl<F: Future> fmt::Debug for Asking<F> {
 }
 
 impl<F: Future> Asking<F> {
-    /// Asks. What there is to say waits to be sent.
+    /// Starts a request without delivering its messages.
     pub fn begin<A: IntoFuture<IntoFuture = F>>(request: A) -> Self
     where
         F: Future<Output = A::Output>,
@@ -182,31 +183,33 @@ impl<F: Future> Asking<F> {
         self.outcome.as_mut()
     }
 
-    /// Returns whether it has no outcome yet.
+    /// Returns `true` if the request is still pending.
     pub fn waits(&mut self) -> bool {
         self.look().is_none()
     }
 
-    /// The request's outcome.
+    /// Returns the request's outcome.
     ///
     /// # Panics
-    /// If it waits.
+    ///
+    /// Panics if the request is still pending.
     pub fn outcome(mut self) -> F::Output {
         self.look();
-        self.outcome.expect("it has an outcome")
+        self.outcome.expect("the request has completed")
     }
 }
 
 impl<G, E: fmt::Debug, F: Future<Output = Result<G, E>>> Asking<F> {
-    /// Returns whether it was granted.
+    /// Returns `true` if the request was granted.
     pub fn holds(&mut self) -> bool {
         matches!(self.look(), Some(Ok(_)))
     }
 
-    /// Returns the guard that it got.
+    /// Returns the granted guard.
     ///
     /// # Panics
-    /// If it waits, or failed.
+    ///
+    /// Panics if the request is still pending or has failed.
     #[track_caller]
     pub fn guard(self) -> G {
         self.outcome().expect("granted")

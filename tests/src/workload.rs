@@ -1,11 +1,11 @@
-//! A simulator of what a policy costs: clients that use RW locks by a plan, on owners as they are in production, in simulated
-//! time.
+//! A simulator that measures the cost of lending policies. Clients follow a fixed plan of
+//! read-write lock operations, using the production owners in simulated time.
 //!
-//! A message takes exactly one *delay*, which is [`DELAY`] ticks; nothing else takes time but what the plan says.
-//! The tree has two levels. Each client does one thing after the other: it waits until its next job is due, asks,
-//! holds for a while, releases. So a run is a function of its workload and its policy, and runs of different
-//! policies differ in nothing but them. Every owner checks its invariants after every input where debug
-//! assertions are on.
+//! Each message takes exactly one *delay* of [`DELAY`] ticks. Nothing else takes time except as the
+//! plan specifies. The tree has two levels. Each client runs its jobs sequentially: it waits until
+//! the next job is due, acquires the lock, holds it, and releases it. A run is therefore determined
+//! by its workload and policy, so policies can be compared directly. With debug assertions enabled,
+//! every owner checks its invariants after every input.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,24 +23,24 @@ use rm_rwlock::credit::{RwCredit, RwLockType};
 /// The number of ticks that a message takes.
 pub const DELAY: u64 = 1_000;
 
-/// The node that has the capital of every lock. Clients are at others.
+/// The node that owns the capital of every lock. Clients run on the other nodes.
 const ROOT: usize = 0;
 
 /// One use of one lock.
 #[derive(Clone, Copy, Debug)]
 struct Job {
-    /// Not before this tick, and not before the client's last job is done.
+    /// The earliest tick at which the job starts. It also waits for the client's previous job.
     due: u64,
     lock: usize,
     ask: RwCredit,
-    /// For so many ticks.
+    /// The number of ticks for which the lock is held.
     hold: u64,
 }
 
-/// A workload: who uses what, and when.
+/// A plan of which clients use which locks at what times.
 #[derive(Clone, Debug)]
 pub struct Workload {
-    /// Its name, for people.
+    /// A human-readable name.
     pub name: &'static str,
     locks: usize,
     /// The jobs of the client at node 1, 2, and so on.
@@ -51,39 +51,39 @@ pub struct Workload {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Cost {
-    /// Requests, all of which were granted.
+    /// The number of requests, all of which were granted.
     pub acquires: u64,
-    /// Messages between owners.
+    /// The number of messages between owners.
     pub messages: u64,
-    /// Ticks from request to grant, in sum.
+    /// The total number of ticks between requests and their grants.
     pub waited: u64,
-    /// Requests that were granted at once, out of the cache.
+    /// The number of requests that were granted immediately from the cache.
     pub cached: u64,
-    /// The decisions of the policies.
+    /// The counts of policy decisions.
     pub decisions: Decisions,
 }
 
 impl Cost {
-    /// Messages for each acquire.
+    /// Returns the mean number of messages per acquire.
     #[must_use]
     pub fn messages_each(&self) -> f64 {
         self.messages as f64 / self.acquires as f64
     }
 
-    /// The mean wait of an acquire, in one-way delays.
+    /// Returns the mean wait per acquire, in one-way message delays.
     #[must_use]
     pub fn mean_wait(&self) -> f64 {
         self.waited as f64 / (self.acquires * DELAY) as f64
     }
 
-    /// The part of the acquires that the cache served.
+    /// Returns the fraction of acquires that were served from the cache.
     #[must_use]
     pub fn cached_part(&self) -> f64 {
         self.cached as f64 / self.acquires as f64
     }
 }
 
-/// The policies that are compared, the fixed ones first, and their names.
+/// Returns the policies to compare with their names, starting with the non-adaptive ones.
 #[must_use]
 pub const fn policies() -> [(&'static str, Policy); 4] {
     [
@@ -94,7 +94,7 @@ pub const fn policies() -> [(&'static str, Policy); 4] {
     ]
 }
 
-/// The workloads, from a seed.
+/// Generates the workloads from a seed.
 #[must_use]
 pub fn workloads(seed: u64) -> Vec<Workload> {
     let mut random = Random::new(seed);
@@ -113,7 +113,7 @@ const LOCK: RwLockType = RwLockType::with_shares(rm_rwlock::credit::SHARES);
 const NODES: usize = 8;
 const JOBS: usize = 400;
 
-/// Each of 8 nodes has 4 locks of its own; 3 of 10 uses are writes.
+/// Builds a workload in which each of 8 nodes has 4 private locks, and 30 % of uses are writes.
 fn private(random: &mut Random) -> Workload {
     let clients = by_node(NODES, |node| {
         every(2, JOBS, |_, due| Job {
@@ -130,7 +130,7 @@ fn private(random: &mut Random) -> Workload {
     }
 }
 
-/// One lock, 8 nodes, 1 of 100 uses is a write.
+/// Builds a workload in which 8 nodes share one lock, and 1 % of uses are writes.
 fn read_mostly(random: &mut Random) -> Workload {
     let clients = by_node(NODES, |_| {
         every(8, JOBS, |_, due| Job {
@@ -147,7 +147,8 @@ fn read_mostly(random: &mut Random) -> Workload {
     }
 }
 
-/// Two nodes write in turn, and each has released long before the other asks.
+/// Builds a workload in which two nodes write alternately, and each releases long before the
+/// other's request.
 fn ping_pong() -> Workload {
     let clients = by_node(2, |node| {
         every(40, JOBS, |_, due| Job {
@@ -164,7 +165,7 @@ fn ping_pong() -> Workload {
     }
 }
 
-/// Two nodes write as often as they can, with a short pause between.
+/// Builds a workload in which two nodes write continuously, with short pauses.
 fn busy_ping_pong(random: &mut Random) -> Workload {
     let clients = by_node(2, |_| {
         every(3, JOBS, |_, due| Job {
@@ -181,7 +182,8 @@ fn busy_ping_pong(random: &mut Random) -> Workload {
     }
 }
 
-/// One of 4 nodes uses the lock 40 times, 3 of 10 to write; then the next one does.
+/// Builds a workload in which 4 nodes take turns using one lock 40 times each, and 30 % of uses are
+/// writes.
 fn migrating(random: &mut Random) -> Workload {
     const STAY: u64 = 40;
     let clients = by_node(4, |node| {
@@ -202,11 +204,13 @@ fn migrating(random: &mut Random) -> Workload {
     }
 }
 
-/// Two nodes write in turn 20 times each; then one of them writes alone 60 times; and so on.
+/// Builds a workload with repeating phases. Two nodes write alternately 20 times each, and then one
+/// of them writes 60 times without contention.
 fn phases(random: &mut Random) -> Workload {
     const TURNS: u64 = 20;
     const ALONE: u64 = 60;
-    /// So long is a turn; alone, a node goes on at a tenth of it.
+    /// The interval between a node's writes under contention. Without contention, it is a tenth of
+    /// this.
     const TURN: u64 = 40 * DELAY;
     let phase = TURNS * TURN + ALONE * TURN / 10;
     let jobs = |node: u64, random: &mut Random| -> VecDeque<Job> {
@@ -233,7 +237,8 @@ fn phases(random: &mut Random) -> Workload {
     }
 }
 
-/// Of what 8 nodes do, 6 of 10 uses go to locks of their own, 3 to four that all read, and 1 to one that all write.
+/// Builds a workload of 8 nodes in which 60 % of uses go to private locks, 30 % to four read-mostly
+/// shared locks, and 10 % to one lock that all nodes write.
 fn mixed(random: &mut Random) -> Workload {
     let shared = NODES * 4;
     let clients = by_node(NODES, |node| {
@@ -262,7 +267,7 @@ fn by_node(nodes: usize, jobs: impl FnMut(usize) -> VecDeque<Job>) -> Vec<VecDeq
     (0..nodes).map(jobs).collect()
 }
 
-/// A job in every so many delays.
+/// Builds `jobs` jobs that are `delays` message delays apart.
 fn every(delays: u64, jobs: usize, mut job: impl FnMut(u64, u64) -> Job) -> VecDeque<Job> {
     (0..jobs as u64)
         .map(|index| job(index, index * delays * DELAY))
@@ -283,14 +288,14 @@ const fn read_or_write(random: &mut Random, write_percent: u32) -> RwCredit {
     }
 }
 
-/// An event that happens at some tick.
+/// A scheduled event.
 #[derive(Debug)]
 enum Happening {
-    /// The next job of a client.
+    /// A client starts its next job.
     Ask { node: usize },
-    /// The end of the job that a client is at.
+    /// A client finishes its current job.
     Release { node: usize },
-    /// A message that arrives.
+    /// A message arrives.
     Arrive {
         lock: usize,
         from: usize,
@@ -301,28 +306,30 @@ enum Happening {
 
 #[derive(Debug)]
 struct Run {
-    /// By lock, then by node.
+    /// The owners, indexed by lock and then by node.
     owners: Vec<Vec<Owner<RwLockType>>>,
-    /// The jobs of the client at each node; of the root, none.
+    /// The remaining jobs of each node's client. The root has none.
     clients: Vec<VecDeque<Job>>,
-    /// What each client does, and since when it asked.
+    /// Each client's current job and the tick of its request.
     present: Vec<Option<(Job, u64)>>,
-    /// By tick, and then as they came: so those from one node to another stay in order.
+    /// The scheduled events, ordered by tick and then by insertion. This keeps the messages between
+    /// two nodes in order.
     agenda: BTreeMap<(u64, u64), Happening>,
     next: u64,
     now: u64,
     cost: Cost,
 }
 
-/// Runs a workload under a policy, to its end.
+/// Runs a workload to completion under a policy.
 ///
 /// # Panics
-/// If a request is not granted in the end, or an owner breaks a rule.
+///
+/// Panics if a request is never granted or an owner violates the protocol.
 #[must_use]
 pub fn run(policy: Policy, workload: &Workload) -> Cost {
     let nodes = workload.clients.len() + 1;
     let settings = Arc::new(Settings::default().with_policy(policy));
-    let key = ResourceKey::new(b"x").expect("a good name");
+    let key = ResourceKey::new(b"x").expect("a valid name");
     let owners = |_| {
         let (capital, loan) = (LOCK.capital(&key), LoanId::default());
         let root = Owner::root(Arc::clone(&settings), capital, 1, 0, loan);
@@ -377,7 +384,7 @@ impl Run {
                 self.ask(node, job);
             }
             Happening::Release { node } => {
-                let (job, _) = self.present[node].take().expect("it holds");
+                let (job, _) = self.present[node].take().expect("the client holds a lock");
                 self.input(job.lock, node, |owner, now, fx| {
                     owner.release(now, TOKEN, fx);
                 });
@@ -391,7 +398,7 @@ impl Run {
             } => {
                 self.input(lock, to, |owner, now, fx| {
                     let done = owner.on_message(now, PeerId(from as u64), message, fx);
-                    done.expect("owners keep the rules");
+                    done.expect("owners follow the protocol");
                 });
             }
         }
@@ -430,7 +437,7 @@ impl Run {
         for effect in fx.drain() {
             match effect {
                 Effect::Grant { .. } => {
-                    let (job, since) = self.present[node].expect("it asked");
+                    let (job, since) = self.present[node].expect("the client has a request");
                     self.cost.waited += self.now - since;
                     self.cost.cached += u64::from(self.now == since);
                     self.at(self.now + job.hold, Happening::Release { node });
@@ -446,19 +453,19 @@ impl Run {
                     self.at(self.now + DELAY, arrives);
                 }
                 Effect::Leaving | Effect::Wanted { .. } => {}
-                other => panic!("nobody gives up, and nothing is lost: {other:?}"),
+                other => panic!("unexpected effect: {other:?}"),
             }
         }
     }
 }
 
-/// Each client has one request at a time.
+/// The token of every request. One is enough, because each client has one request at a time.
 const TOKEN: Token = Token {
     index: 0,
     generation: 0,
 };
 
-/// The head of the table.
+/// Returns the header of the results table.
 #[must_use]
 pub fn table_head() -> String {
     format!(
@@ -473,7 +480,7 @@ pub fn table_head() -> String {
     )
 }
 
-/// A row of the table.
+/// Formats one row of the results table.
 #[must_use]
 pub fn table_row(workload: &str, policy: &str, cost: &Cost) -> String {
     let counts = Decision::ALL.map(|decision| cost.decisions.count(decision).to_string());

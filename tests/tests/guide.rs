@@ -1,7 +1,10 @@
-//! The check of the resource types that the guide defines (docs/DEFINING_A_RESOURCE_TYPE.md).
+//! Verifies the resource types that the guide defines (docs/DEFINING_A_RESOURCE_TYPE.md).
 
 #[path = "../../rm-net/examples/journal/mod.rs"]
-#[expect(dead_code, reason = "its requests are made from the samples")]
+#[expect(
+    dead_code,
+    reason = "verification builds its requests from the samples"
+)]
 mod journal;
 #[path = "../../rm-net/examples/pool/mod.rs"]
 mod pool;
@@ -15,7 +18,7 @@ use rm_types::{Ids, Units};
 use seats::{Seats, Train};
 
 #[test]
-fn the_type_keeps_the_laws_and_its_small_worlds_are_right() -> Result<(), Failed> {
+fn seats_type_passes_verification() -> Result<(), Failed> {
     let asks = [Seats(0b001), Seats(0b011), Seats(0b111)];
     let verified = verify(&Train { seats: 3 }, &Samples::new(asks))?;
     println!("{verified}");
@@ -23,14 +26,14 @@ fn the_type_keeps_the_laws_and_its_small_worlds_are_right() -> Result<(), Failed
 }
 
 #[test]
-fn who_appends_and_who_reads_never_meet() -> Result<(), Failed> {
+fn journal_type_passes_verification() -> Result<(), Failed> {
     let verified = verify(&Journal { users: 3 }, &Samples::new([Units(1), Units(3)]))?;
     println!("{verified}");
     Ok(())
 }
 
 #[test]
-fn any_of_a_pool_will_do() -> Result<(), Failed> {
+fn pool_type_passes_verification() -> Result<(), Failed> {
     let asks = [Ids::range(0, 1), Ids::range(0, 2), Ids::range(0, 3)];
     let verified = verify(&Pool { gpus: 3 }, &Samples::new(asks))?;
     println!("{verified}");

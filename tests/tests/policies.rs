@@ -1,6 +1,8 @@
-//! Tests of the policy `Adaptive` against the fixed ones, on workloads that each favour another of them.
+//! Compares the `Adaptive` policy with the fixed policies, on workloads that each favor a different
+//! fixed policy.
 //!
-//! `cargo run --release -p rm-bench --features simulation --bin rm-policies` prints the table behind these bounds.
+//! `cargo run --release -p rm-bench --features simulation --bin rm-policies` prints the table
+//! behind these bounds.
 
 use rm_core::policy::{Decision, Policy};
 use rm_tests::workload::{Cost, Workload, policies, run, workloads};
@@ -11,14 +13,14 @@ const SEEDS: core::ops::RangeInclusive<u64> = 1..=5;
 fn workload(name: &str) -> Workload {
     let mut all = workloads(*SEEDS.start()).into_iter();
     all.find(|workload| workload.name == name)
-        .expect("there is such a workload")
+        .expect("the workload exists")
 }
 
 fn adaptive(workload: &Workload) -> Cost {
     run(Policy::default(), workload)
 }
 
-/// The costs under every fixed policy.
+/// Returns the cost of the workload under each fixed policy.
 fn fixed(workload: &Workload) -> Vec<Cost> {
     let fixed = policies()
         .into_iter()
@@ -61,7 +63,8 @@ fn where_writers_take_turns_adaptive_saves_a_fifth_of_the_messages_and_two_fifth
 #[test]
 fn when_the_contention_ends_adaptive_goes_back_to_caching() {
     let adaptive = adaptive(&workload("contention that ends"));
-    // Alone it returns at most eight times a phase before it keeps what it has; 10 phases of 60 are alone.
+    // The workload has 10 uncontended phases of 60 writes. In each, the node returns its credit at
+    // most eight times before it resumes caching.
     let returned_alone = 10 * 8;
     let cached = adaptive.acquires * 6 / 10;
     assert!(
@@ -72,7 +75,7 @@ fn when_the_contention_ends_adaptive_goes_back_to_caching() {
 }
 
 #[test]
-fn a_lock_that_only_moves_on_now_and_then_is_never_returned_unasked() {
+fn rarely_migrating_lock_is_never_returned_voluntarily() {
     for name in ["private", "read-mostly shared", "migrating"] {
         let adaptive = adaptive(&workload(name));
         let unasked = adaptive.decisions.count(Decision::ReturnedUnasked);

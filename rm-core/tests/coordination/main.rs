@@ -1,21 +1,25 @@
-//! Tests of nodes and their coordinator in simulated time: no node believes in a membership that is over.
+//! Simulation tests of cluster nodes and their coordinator. No node may consider itself a member
+//! after its membership has ended.
 //!
-//! A few nodes run the real state machine, each by its own clock: any offset, a rate within 1 ± 2 %, half of the runs at
-//! the extremes. The way to the coordinator delays and loses; answers may come after their sender gave up, and
-//! requests be done after that. Nodes are paused, killed and started again, cut off, drained, told to leave, given other
-//! weights. The coordinator is away for a while, or deletes a record by itself.
+//! A few nodes run the real state machine. Each has its own clock, with an arbitrary offset and a
+//! rate within 1 ± 2 %. Half of the runs use only the extreme rates. The network to the coordinator
+//! delays and drops messages, so a request may be executed or answered after its sender has timed
+//! out. Nodes are paused, killed and restarted, partitioned, drained, ordered to leave, and
+//! assigned new weights. The coordinator has outages and sometimes deletes a record on its own.
 //!
-//! Checked after every event, by true time:
+//! These invariants are checked after every event, in true time:
 //!
-//! * while a node believes in its membership, the view that stands has its registration (a node that is paused goes on
-//!   believing by its clock);
-//! * each view has the epoch after the one before.
+//! * While a node considers itself a member, the current view contains its registration. This
+//!   includes paused nodes, whose membership is judged by their own clocks.
+//! * The epoch increases by one from each view to the next.
 //!
-//! After the faults: the view has those that live and did not leave, and each of them knows it.
+//! After the faults stop, the view must contain exactly the running nodes that did not leave, and
+//! each of them must have that view.
 //!
 //! `world/data_loss.rs` adds a coordinator that loses its data, and has checks of its own.
 //!
-//! All of a run follows from its seed. A failure prints it; `RM_SEED=n` runs that seed alone, `RM_SEEDS=n` the first `n`.
+//! A run is determined by its seed, which is printed on failure. `RM_SEED=n` runs only that seed,
+//! and `RM_SEEDS=n` runs the first `n` seeds.
 
 #![allow(
     clippy::disallowed_methods,
@@ -28,7 +32,7 @@ use std::env;
 
 use world::{Fault, Loss, World};
 
-/// What CI runs.
+/// The default number of seeds, which CI uses.
 const SEEDS: u64 = 120;
 
 fn seeds() -> Vec<u64> {
@@ -61,22 +65,22 @@ fn run_all(faults: &[Fault]) {
 }
 
 #[test]
-fn no_node_believes_in_a_membership_that_is_over() {
+fn no_node_considers_itself_a_member_after_its_membership_ends() {
     run_all(&Fault::ALL);
 }
 
 #[test]
-fn nodes_that_pause_never_wake_up_believing() {
+fn paused_node_never_resumes_with_a_stale_membership() {
     run_all(&[Fault::Pause]);
 }
 
 #[test]
-fn answers_that_come_late_do_not_lengthen_membership() {
+fn late_responses_do_not_extend_membership() {
     run_all(&[Fault::Slow, Fault::Pause, Fault::Cut]);
 }
 
 #[test]
-fn an_outage_of_the_coordinator_evicts_nobody() {
+fn coordinator_outage_evicts_no_member() {
     for seed in seeds() {
         let mut world = World::new(seed);
         let outcome = world.outage();

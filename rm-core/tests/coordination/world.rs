@@ -1,4 +1,4 @@
-//! The simulated world of these tests: the nodes, their clocks, and what happens to them.
+//! The simulated cluster: the nodes, their clocks and the injected faults.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,9 +18,10 @@ pub(crate) use self::data_loss::Loss;
 
 const LEASE: Duration = Duration::from_secs(15);
 const M: Duration = Duration::from_secs(4);
-/// Faults begin before this.
+/// The time at which fault injection stops.
 const FAULTS_UNTIL: Duration = Duration::from_secs(80);
-/// Then all must be well so much later: an eviction, a join, and a second between epochs.
+/// How long the cluster may take to recover after the last fault. This allows for an eviction, a
+/// join, and one second between epochs.
 const HEALED_AFTER: Duration = Duration::from_secs(40);
 const EVENTS_MAX: u32 = 400_000;
 const FIRST_EPOCH: u32 = 3_000_000;
@@ -33,7 +34,7 @@ const CALM: Network = Network {
     patience: Duration::from_secs(2),
 };
 
-/// An event that may happen to the nodes.
+/// A fault or operator command that the simulation can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     CleanUp,
@@ -72,15 +73,16 @@ enum Ticket {
     Propose(u32),
 }
 
-/// One node: a clock and, while it lives, the machine.
+/// A simulated node, with its clock and, while it runs, its state machine.
 struct Node {
     machine: Option<Coordination>,
-    /// Which process: answers to an earlier one are not heard.
+    /// The number of the current process incarnation. Responses to earlier incarnations are
+    /// dropped.
     process: u32,
     offset: u64,
     rate_per_mille: u64,
     paused_until: Time,
-    /// What arrived while it was paused.
+    /// The messages that arrived while the node was paused.
     inbox: VecDeque<Delivery<Ticket>>,
     leaves: bool,
     /// The contents of its data directory.
@@ -93,7 +95,7 @@ impl Node {
         Time::from_nanos(self.offset + u64::try_from(nanos).expect("a short run"))
     }
 
-    /// The true time at which its clock shows `local`.
+    /// Returns the true time at which the node's clock shows `local`.
     fn true_time(&self, local: Time) -> Time {
         if local == Time::MAX {
             return Time::MAX;
@@ -112,7 +114,7 @@ pub(crate) struct World {
     last_view: Option<View>,
     views: u32,
     next_fault: Time,
-    /// When each cut or outage or slowness is over.
+    /// The end time of each active fault, such as a partition, an outage or a slow network.
     mend_at: Vec<(Time, Fault, usize)>,
     events: u32,
     /// The lease with which nodes start.
@@ -168,13 +170,14 @@ impl World {
         self.views
     }
 
-    /// Faults, and whatever comes of them.
+    /// Runs the simulation while injecting `faults`.
     pub(crate) fn run(&mut self, faults: &[Fault]) -> Result<(), String> {
         self.next_fault = self.now.after(Duration::from_secs(6));
         self.go_on(Time::ZERO.after(FAULTS_UNTIL), faults)
     }
 
-    /// No more faults: after a while all that live are members and know it.
+    /// Ends all faults, lets the cluster recover, and checks that every running node is a member
+    /// and has the current view.
     pub(crate) fn heal(&mut self) -> Result<(), String> {
         for (_, fault, node) in std::mem::take(&mut self.mend_at) {
             self.mend(fault, node);
@@ -189,7 +192,8 @@ impl World {
         self.all_are_well()
     }
 
-    /// The coordinator is away for so long that all are suspended. When it is back, all are members as before.
+    /// Takes the coordinator offline for long enough that members may be suspended, and checks that
+    /// the view is unchanged afterward.
     pub(crate) fn outage(&mut self) -> Result<(), String> {
         self.go_on(self.now.after(3 * M), &[])?;
         self.all_are_well()?;
@@ -223,7 +227,7 @@ impl World {
             if !is_good || machine.view() != Some(view) {
                 let clock = node.clock(self.now);
                 return Err(format!(
-                    "at {clock} node {index} is not well in {view}: {machine:?}"
+                    "at {clock} node {index} is not a healthy member of {view}: {machine:?}"
                 ));
             }
             regs.extend(machine.reg());
@@ -231,9 +235,9 @@ impl World {
         let mut members: Vec<_> = view.members().iter().map(|it| it.reg).collect();
         members.sort_unstable();
         regs.sort_unstable();
-        // Where nobody is left, nobody says so.
+        // If no node remains, there is none to remove the last member from the view.
         if !regs.is_empty() && members != regs {
-            return Err(format!("{view}, and {regs:?} live"));
+            return Err(format!("{view} does not match the running nodes {regs:?}"));
         }
         Ok(())
     }
@@ -242,7 +246,7 @@ impl World {
         loop {
             self.events += 1;
             if self.events > EVENTS_MAX {
-                return Err("it never ends".into());
+                return Err("the simulation exceeded its event limit".into());
             }
             let (due, node) = self.next_due();
             let incoming = self.coordinator.next_at().unwrap_or(Time::MAX);
@@ -275,7 +279,7 @@ impl World {
         }
     }
 
-    /// Returns which node has something to do next, and when.
+    /// Returns the time of the next node event and the index of that node.
     fn next_due(&self) -> (Time, usize) {
         let due = |node: &Node| {
             let tick = node.machine.as_ref().map(Coordination::next_tick);
@@ -293,7 +297,7 @@ impl World {
             .expect("nodes")
     }
 
-    /// A node reads what came and does what is due.
+    /// Lets a node process its inbox and submit any commands that are due.
     fn work(&mut self, index: usize) {
         let now = self.now;
         let node = &mut self.nodes[index];
@@ -350,7 +354,7 @@ impl World {
                 None => FIRST_EPOCH,
             };
             if epoch != expected {
-                return Err(format!("epoch {epoch} and not {expected}"));
+                return Err(format!("the epoch is {epoch}, expected {expected}"));
             }
             self.views += 1;
             self.last_view = view.cloned();
@@ -374,7 +378,7 @@ impl World {
         Ok(())
     }
 
-    /// A new process of that node.
+    /// Starts a new process incarnation of the node.
     fn start(&mut self, index: usize) {
         let terms = LeaseTerms::new(self.lease).expect("a lease");
         let record = Record {
@@ -442,7 +446,7 @@ impl World {
         }
     }
 
-    /// Somebody tells a node to do something. One that is paused cannot be told.
+    /// Sends an operator command to a node. A paused node does not receive the command.
     fn command(&mut self, fault: Fault, index: usize, now: Time) {
         let weight = 1 + u32::try_from(self.random.below(16)).expect("small");
         let node = &mut self.nodes[index];
@@ -465,7 +469,7 @@ impl World {
         self.work(index);
     }
 
-    /// The coordinator's own lease of a record ends too early.
+    /// Deletes a random record, as if the coordinator had expired its lease early.
     fn clean_up(&mut self) {
         let records = &self.coordinator.store().snapshot().records;
         let which = self.random.below(records.len() as u64);

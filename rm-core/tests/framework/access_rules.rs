@@ -1,4 +1,4 @@
-//! Tests of rules that change while a want is on its way.
+//! Tests of access rules that change while a want is being processed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,8 +16,8 @@ use rm_rwlock::{RwCredit, RwLockType};
 
 use crate::single_node::{self, DEBTOR, READ, ROOT, item, order};
 
-/// A host whose rules change. Whoever asks it for the first time is allowed everything, and the rules change right after that:
-/// from then on they let nobody do anything.
+/// A host whose access rules change. It allows everything on the first check and denies everything
+/// afterward.
 struct Changing {
     fake_host: FakeHost,
     asked: AtomicU64,
@@ -79,7 +79,7 @@ fn root() -> (Domain, Arc<Changing>) {
 }
 
 #[test]
-fn a_want_that_was_checked_by_former_rules_waits_no_longer_than_it_takes_to_look_again() {
+fn want_allowed_by_old_rules_is_rechecked_and_denied() {
     let (domain, host) = root();
     let lock = single_node::lock(&domain);
     let _held = single_node::hold(&lock, *lock.capital());
@@ -96,7 +96,7 @@ fn a_want_that_was_checked_by_former_rules_waits_no_longer_than_it_takes_to_look
 }
 
 #[test]
-fn who_was_lent_by_former_rules_is_asked_for_it_and_known_for_as_long_as_it_keeps_it() {
+fn loan_granted_under_old_rules_is_revoked_and_tracked_until_returned() {
     let (domain, host) = root();
     domain
         .deliver(DEBTOR, want(READ))

@@ -1,5 +1,5 @@
-//! Tests of messages about very many resources, which go in turns: as the session has room, and in an order that serves who uses
-//! them.
+//! Tests of messages about many resources. These are sent in batches that fit the session's window,
+//! and resources in use go first.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -26,21 +26,22 @@ const FORMER: PeerId = PeerId(1);
 const PRESENT: PeerId = PeerId(2);
 const DEBTOR: PeerId = PeerId(3);
 const LOCKS: usize = 300;
-/// So many messages fit into a session's window.
+/// The number of messages that fit into a session's window.
 const ROOM: usize = 20;
 
-/// Sessions with little room, and rules that forbid everything once they have changed.
+/// A host with a small session window, and with access rules that deny everything after they
+/// change.
 #[derive(Default)]
 struct Narrow {
     fake_host: FakeHost,
     queued: AtomicUsize,
     generation: AtomicUsize,
-    /// The view by which the creditor was told that all is claimed.
+    /// The epoch of the last view for which the creditor was notified that all claims are complete.
     claims_said: AtomicU32,
 }
 
 impl Narrow {
-    /// Returns what was said, which the other side has heard by now.
+    /// Returns the queued messages and frees the window, as if the peer had received them.
     fn hear(&self) -> Vec<Item> {
         self.queued.store(0, Ordering::Relaxed);
         self.fake_host
@@ -129,7 +130,7 @@ fn lock(domain: &Domain, number: usize) -> Handle<RwLockType> {
     domain.resource(&key(number)).expect("room")
 }
 
-/// A client that has cached locks of a server, each with a value of so many bytes. Then that server starts anew.
+/// Creates a client that caches many locks of one server, each with a value of `value_bytes` bytes.
 fn client(value_bytes: usize) -> (Domain, Arc<Narrow>) {
     let (client, host) = domain(Role::Debtor);
     let (first, root) = view(1);
@@ -162,7 +163,7 @@ fn client(value_bytes: usize) -> (Domain, Arc<Narrow>) {
     (client, host)
 }
 
-/// There is a session with the next life of the server.
+/// Simulates a server restart by connecting the client to the server's next incarnation.
 fn restart(client: &Domain) {
     let (second, root) = view(2);
     assert!(client.adopt(&second).is_some());
@@ -199,7 +200,7 @@ fn confirm(client: &Domain, said: &[Item]) {
 }
 
 #[test]
-fn after_a_restart_locks_are_claimed_as_there_is_room_and_those_in_use_first() {
+fn after_a_restart_locks_are_claimed_in_batches_and_held_locks_first() {
     let (client, host) = client(0);
     let holds: Vec<_> = (0..10)
         .map(|number| Held::try_cached(lock(&client, 7 * number), &READ, None, None))
@@ -225,7 +226,7 @@ fn after_a_restart_locks_are_claimed_as_there_is_room_and_those_in_use_first() {
         turns += 1;
         assert!(turns < LOCKS, "{count} were claimed");
     }
-    assert_eq!(count, LOCKS, "each once");
+    assert_eq!(count, LOCKS, "each lock is claimed once");
     let is_cached = |number| lock(&client, number).with_owner(|owner| !owner.cached().is_empty());
     assert!((0..LOCKS).all(|number| is_cached(number) || number % 7 == 0));
     host.wait();
@@ -234,13 +235,13 @@ fn after_a_restart_locks_are_claimed_as_there_is_room_and_those_in_use_first() {
 }
 
 #[test]
-fn who_asks_for_something_neither_waits_for_all_claims_nor_overtakes_its_own() {
+fn request_neither_waits_for_all_claims_nor_overtakes_its_own_claim() {
     let (client, host) = client(0);
     restart(&client);
     let mut said = host.hear();
     let is_claimed = |number: &usize| claims(&said).iter().any(|(of, _)| **of == key(*number));
     let late = (0..LOCKS).find(|number| !is_claimed(number));
-    let late = late.expect("there was room for a few");
+    let late = late.expect("only a few claims fit into the window");
     let lock = RwLock::new(&client, format!("lock/{late}"));
     let mut writing = pin!(async { lock.write().await.map(drop) });
     assert!(writing.as_mut().poll(&mut cx()).is_pending());
@@ -253,7 +254,7 @@ fn who_asks_for_something_neither_waits_for_all_claims_nor_overtakes_its_own() {
 }
 
 #[test]
-fn no_more_claims_are_open_than_a_root_can_answer_at_once() {
+fn outstanding_claims_are_limited_to_what_the_root_can_answer() {
     let (client, host) = client(60_000);
     restart(&client);
     let mut said = Vec::new();
@@ -265,7 +266,7 @@ fn no_more_claims_are_open_than_a_root_can_answer_at_once() {
     let open = claims(&said).len();
     assert!(
         (200..LOCKS).contains(&open),
-        "{open} claims wait for their answers"
+        "{open} claims are outstanding"
     );
     confirm(&client, &said);
     for _ in 0..LOCKS {
@@ -273,11 +274,11 @@ fn no_more_claims_are_open_than_a_root_can_answer_at_once() {
         client.on_deadline(host.now());
         said.extend(host.hear());
     }
-    assert_eq!(claims(&said).len(), LOCKS, "each once");
+    assert_eq!(claims(&said).len(), LOCKS, "each lock is claimed once");
 }
 
 #[test]
-fn a_creditor_hears_that_all_is_claimed_when_the_last_claim_is_answered() {
+fn creditor_is_notified_when_the_last_claim_is_confirmed() {
     let (client, host) = client(0);
     restart(&client);
     let mut claimed = 0;
@@ -294,13 +295,13 @@ fn a_creditor_hears_that_all_is_claimed_when_the_last_claim_is_answered() {
         client.on_deadline(host.now());
         host.claims_said.load(Ordering::Relaxed)
     };
-    assert_eq!(pass(), 1, "{} wait for their answers", open.len());
+    assert_eq!(pass(), 1, "{} claims are outstanding", open.len());
     confirm(&client, &open);
     assert_eq!(pass(), 2);
 }
 
 #[test]
-fn new_rules_take_back_what_they_forbid_as_there_is_room() {
+fn new_rules_revoke_forbidden_loans_in_batches() {
     let (root, host) = domain(Role::Root {
         epoch: 1,
         grace: false,
@@ -328,12 +329,12 @@ fn new_rules_take_back_what_they_forbid_as_there_is_room() {
         host.wait();
         root.on_deadline(host.now());
     }
-    assert_eq!(revoked, LOCKS, "each once");
+    assert_eq!(revoked, LOCKS, "each loan is revoked once");
     assert_eq!(root.next_deadline(), None, "nothing is left to do");
 }
 
 #[test]
-fn idle_credit_goes_home_as_the_session_has_room() {
+fn idle_credit_is_returned_in_batches() {
     let (client, host) = domain(Role::Debtor);
     client.on_creditor_up(PRESENT, Arc::new(LeaseDeadline::until(Time::MAX)));
     for number in 0..LOCKS {

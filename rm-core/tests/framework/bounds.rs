@@ -1,4 +1,5 @@
-//! Tests of the cost of an input, in resources that it looks at: as many as it concerns, however many there are.
+//! Tests that an input visits only the resources that it affects, regardless of the total number of
+//! resources.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -18,15 +19,15 @@ use rm_core::view::{Member, MemberState, RootId, View};
 use crate::net::Net;
 use crate::single_node;
 
-/// Enough that each shard has several.
+/// Enough resources to put several in each shard.
 const MANY: usize = 600;
 
-/// What a look at every shard or at a few resources may come to.
+/// An upper bound on the visits caused by checking every shard or a few resources.
 const FEW: usize = 20;
 
 const LEASE: Duration = Duration::from_secs(15);
 
-/// A root that lends many locks to one debtor, with another beside it.
+/// Creates a root with two debtors, the first of which has borrowed many locks.
 fn crowded() -> Net {
     let mut net = Net::new(&[0, 0], 0, |_, _| {});
     for number in 0..MANY {
@@ -35,7 +36,7 @@ fn crowded() -> Net {
     net
 }
 
-/// Reads once. The lock stays cached.
+/// Acquires and releases a read lock, which leaves the lock cached.
 fn read(net: &mut Net, node: usize, name: &str) {
     let lock = net.lock(node, name);
     let mut reading = pin!(async { lock.read().await.map(drop) });
@@ -46,7 +47,7 @@ fn read(net: &mut Net, node: usize, name: &str) {
 }
 
 #[test]
-fn what_happens_to_a_session_that_has_nothing_looks_at_no_resource() {
+fn events_of_a_session_without_loans_visit_no_resource() {
     let net = crowded();
     let stranger = PeerId(1_000_000);
     let root = net.domain(0);
@@ -56,7 +57,7 @@ fn what_happens_to_a_session_that_has_nothing_looks_at_no_resource() {
 }
 
 #[test]
-fn silence_concerns_what_a_debtor_waits_for_and_not_what_it_has() {
+fn unresponsive_debtor_event_visits_its_wants_but_not_its_loans() {
     let mut net = crowded();
     let (root, peer) = (net.domain(0).clone(), net.peer_of_debtor(1));
     assert_eq!(visits(|| root.on_debtor_silent(peer)), 0);
@@ -76,12 +77,12 @@ fn silence_concerns_what_a_debtor_waits_for_and_not_what_it_has() {
 }
 
 #[test]
-fn the_end_of_a_session_costs_what_it_had() {
+fn ending_a_session_visits_only_its_own_resources() {
     let mut net = crowded();
     read(&mut net, 2, "lock/1");
     read(&mut net, 2, "own");
     for _ in 0..4 {
-        // They rest by now.
+        // After these sweeps, the resources are at rest.
         net.advance(Duration::from_secs(1));
         net.sweep();
     }
@@ -91,12 +92,12 @@ fn the_end_of_a_session_costs_what_it_had() {
     assert_eq!(
         net.domain(0).totals().loans,
         MANY as u64,
-        "the other keeps its own"
+        "the other debtor keeps its loans"
     );
 }
 
 #[test]
-fn a_list_in_many_pages_costs_what_there_is_and_not_that_for_each_page() {
+fn paginated_list_does_not_visit_all_resources_for_each_page() {
     let net = crowded();
     let root = net.domain(0);
     let nobody = |_| (String::new(), NodeId::default());
@@ -111,7 +112,7 @@ fn a_list_in_many_pages_costs_what_there_is_and_not_that_for_each_page() {
             };
             let Answer::List { resources, more } = root.inspect(&query, &nobody, &|_, _| true)
             else {
-                panic!("it is a list");
+                panic!("expected a list");
             };
             let last = resources.last().expect("no page is empty");
             after = Some((last.type_id, last.key.clone()));
@@ -127,7 +128,7 @@ fn a_list_in_many_pages_costs_what_there_is_and_not_that_for_each_page() {
 }
 
 #[test]
-fn a_session_that_takes_and_returns_one_lock_after_the_other_is_remembered_for_what_it_has() {
+fn session_index_does_not_grow_with_returned_locks() {
     let mut net = crowded();
     for number in 0..MANY {
         let name = format!("passing/{number}");
@@ -141,14 +142,14 @@ fn a_session_that_takes_and_returns_one_lock_after_the_other_is_remembered_for_w
 }
 
 #[test]
-fn a_client_that_waits_for_a_release_looks_only_at_what_is_held() {
+fn client_waiting_for_a_release_visits_only_held_resources() {
     let net = crowded();
     let lock = net.lock(1, "lock/7");
     let held = {
         let mut reading = pin!(async { lock.read().await.expect("cached") });
         let mut cx = Context::from_waker(Waker::noop());
         let Poll::Ready(held) = reading.as_mut().poll(&mut cx) else {
-            panic!("it is cached");
+            panic!("the lock is cached");
         };
         held
     };
@@ -160,17 +161,19 @@ fn a_client_that_waits_for_a_release_looks_only_at_what_is_held() {
     assert!(!client.is_held_over(root));
 }
 
-/// The work of a member that takes over half of so many locks.
+/// The work done by a joining member that takes over half of the locks.
 struct Joined {
-    /// The most resources that one step of it looks at.
+    /// The maximum number of resources visited in a single step.
     looks: usize,
-    /// How often it is woken until what was lent before is back.
+    /// The number of timer wakeups until all inherited loans are reclaimed.
     wakes: usize,
-    /// It told who had borrowed while others than those may have had something.
+    /// Whether the member reported its borrowers while other nodes could still hold inherited
+    /// loans.
     told_early: bool,
 }
 
-/// Each lock is lent to one of a few sessions, and its book comes in one of many parts.
+/// Adds a second member to a cluster that has lent `locks` locks to a few sessions. The ledgers are
+/// transferred in many parts.
 #[expect(clippy::too_many_lines, reason = "one scenario")]
 fn join(locks: u64) -> Joined {
     let ((there, _), (joins, fake_host)) = (
@@ -235,7 +238,10 @@ fn join(locks: u64) -> Joined {
         });
         looks = looks.max(step);
     }
-    assert!(joins.totals().loans > locks / 3, "about half of them");
+    assert!(
+        joins.totals().loans > locks / 3,
+        "about half of the locks move"
+    );
     let next = |new: &Lender| {
         [new.next_tick(), joins.next_deadline()]
             .into_iter()
@@ -251,7 +257,7 @@ fn join(locks: u64) -> Joined {
         joins.on_deadline(now);
         wakes += 1;
     }
-    assert_eq!(joins.totals().loans, 0, "nobody claimed them");
+    assert_eq!(joins.totals().loans, 0, "the unclaimed loans are reclaimed");
     Joined {
         looks,
         wakes,
@@ -259,7 +265,8 @@ fn join(locks: u64) -> Joined {
     }
 }
 
-/// One member tells another what it has to, and hears the answer. Returns whether it told who has borrowed.
+/// Delivers one member's pending report to another member and delivers the acknowledgment back.
+/// Returns `true` if the report listed borrowers.
 fn report(from: &mut Lender, to: &mut Lender, [from_id, to_id]: [RootId; 2], now: Time) -> bool {
     let Some(Body::Report(report)) = from.say(now, to_id) else {
         return false;
@@ -282,26 +289,26 @@ fn report(from: &mut Lender, to: &mut Lender, [from_id, to_id]: [RootId; 2], now
 }
 
 #[test]
-fn a_member_tells_who_has_borrowed_once_nobody_has_anything_of_the_root_before_it() {
+fn member_reports_borrowers_only_after_inherited_loans_expire() {
     let Joined { told_early, .. } = join(60);
     assert!(!told_early);
 }
 
 #[test]
-fn a_member_that_joins_opens_the_books_that_it_is_given_some_at_a_time() {
+fn joining_member_opens_transferred_ledgers_in_batches() {
     let Joined { looks, .. } = join(6_000);
-    // Each of 256 several times.
+    // A step visits each of 256 resources several times.
     assert!(looks < 2_000, "{looks} in one step");
 }
 
 #[test]
-fn what_was_lent_before_a_member_joined_is_taken_back_together() {
+fn inherited_loans_are_reclaimed_together() {
     let Joined { wakes, .. } = join(6_000);
     assert!(wakes < 8, "{wakes} times");
 }
 
 #[test]
-fn a_member_whose_time_is_over_lends_nothing_by_the_time_at_which_the_packet_came() {
+fn expired_member_does_not_grant_based_on_the_packet_arrival_time() {
     let lends = |is_known: bool, now: Duration| {
         let (domain, fake_host) = single_node::domain(single_node::ROOT);
         let member = Member {

@@ -1,4 +1,5 @@
-//! Tests of deadlock detection between domains of one process: who is found, who is denied, and what it costs.
+//! Tests of deadlock detection between domains in one process: which cycles are found, which
+//! request is denied, and how many messages are sent.
 
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
@@ -16,11 +17,11 @@ fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
     future.poll(&mut Context::from_waker(Waker::noop()))
 }
 
-/// Returns what a future that has been decided says.
+/// Returns the output of a future that must be ready.
 fn done<F: Future>(future: Pin<&mut F>) -> F::Output {
     match poll(future) {
         Poll::Ready(output) => output,
-        Poll::Pending => panic!("it still waits"),
+        Poll::Pending => panic!("the future is still pending"),
     }
 }
 
@@ -28,22 +29,22 @@ fn write(net: &mut Net, node: usize, name: &str, of: &Transaction) -> OwnedWrite
     let mut request = pin!(net.lock(node, name).write_owned().transaction(of));
     assert!(poll(request.as_mut()).is_pending() || node == 0);
     net.settle();
-    done(request).expect("it is free")
+    done(request).expect("the lock is free")
 }
 
 fn read(net: &mut Net, node: usize, name: &str, of: &Transaction) -> OwnedReadGuard {
     let mut request = pin!(net.lock(node, name).read_owned().transaction(of));
     assert!(poll(request.as_mut()).is_pending() || node == 0);
     net.settle();
-    done(request).expect("it is free")
+    done(request).expect("the lock is free")
 }
 
-/// Asks to write, and has to wait.
+/// Requests a write lock and asserts that the request has to wait.
 fn ask(net: &mut Net, node: usize, name: &str, of: &Transaction) -> Pin<Box<OwnedWriteRequest>> {
     let mut request = Box::pin(net.lock(node, name).write_owned().transaction(of));
     assert!(poll(request.as_mut()).is_pending());
     net.settle();
-    assert!(poll(request.as_mut()).is_pending(), "somebody has it");
+    assert!(poll(request.as_mut()).is_pending(), "the lock is held");
     request
 }
 
@@ -51,7 +52,7 @@ fn star(nodes: usize) -> Net {
     Net::new(&vec![0; nodes], 0, |_, _| {})
 }
 
-/// Each node has its own lock, and asks for that of the next.
+/// Creates a cycle in which each node holds one lock and requests the lock of the next node.
 fn ring(net: &mut Net, nodes: usize) -> Vec<(OwnedWriteGuard, Pin<Box<OwnedWriteRequest>>)> {
     let names: Vec<_> = (0..nodes).map(|node| format!("lock-{node}")).collect();
     let transactions: Vec<_> = (1..=nodes)
@@ -81,14 +82,14 @@ fn is_victim(request: &mut Pin<Box<OwnedWriteRequest>>) -> bool {
 }
 
 #[test]
-fn of_two_that_lock_in_opposite_order_the_younger_is_denied_and_the_other_goes_on() {
+fn opposite_lock_order_denies_the_younger_and_the_older_proceeds() {
     let mut net = star(2);
     let mut ring = ring(&mut net, 2);
     net.look_around();
     assert_eq!(
         net.looked(),
         0,
-        "who has waited for less than a second looks for nothing"
+        "a request sends no probe during its first second"
     );
     net.advance(SECOND);
     net.look_around();
@@ -98,7 +99,8 @@ fn of_two_that_lock_in_opposite_order_the_younger_is_denied_and_the_other_goes_o
     };
     assert_eq!(
         error.to_string(),
-        "deadlock: node-1 \"work 1\" holds rw-lock lock-0 and waits for rw-lock lock-1, which this transaction has: let go of everything it holds, and try again"
+        "deadlock: node-1 \"work 1\" holds rw-lock lock-0 and waits for rw-lock lock-1, \
+         which this transaction holds; release all of its locks and try again"
     );
     assert!(!is_victim(&mut ring[0].1), "the older one is never denied");
     drop(kept);
@@ -107,7 +109,7 @@ fn of_two_that_lock_in_opposite_order_the_younger_is_denied_and_the_other_goes_o
 }
 
 #[test]
-fn a_circle_of_n_is_found_after_a_second_and_takes_four_messages_for_each_in_it() {
+fn cycle_is_found_after_a_second_with_four_messages_per_member() {
     for nodes in [2, 3, 4, 8, 16] {
         let mut net = star(nodes);
         let mut ring = ring(&mut net, nodes);
@@ -119,15 +121,15 @@ fn a_circle_of_n_is_found_after_a_second_and_takes_four_messages_for_each_in_it(
             .collect();
         let youngest: Vec<_> = (1..=nodes).map(|node| node == nodes).collect();
         assert_eq!(victims, youngest);
-        // The others' looks end at one that is younger than they are.
+        // The probes of the other transactions stop at a younger transaction.
         let others = 2 * (nodes - 1);
-        println!("a circle of {nodes}: {} messages", net.looked());
+        println!("a cycle of {nodes}: {} messages", net.looked());
         assert_eq!(net.looked() as usize, 4 * nodes + others, "of {nodes}");
     }
 }
 
 #[test]
-fn who_waits_in_no_circle_costs_two_messages_for_each_look() {
+fn waiter_outside_a_cycle_costs_two_messages_per_probe() {
     for waiters in [1, 10, 100] {
         let mut net = star(waiters + 1);
         let transaction = net.domain(1).transaction();
@@ -146,7 +148,7 @@ fn who_waits_in_no_circle_costs_two_messages_for_each_look() {
 }
 
 #[test]
-fn a_circle_is_found_by_a_later_look_where_the_first_ones_are_lost() {
+fn later_probe_finds_the_cycle_if_earlier_probes_are_lost() {
     let mut net = star(3);
     let mut ring = ring(&mut net, 3);
     for pause in [1, 2] {
@@ -159,8 +161,8 @@ fn a_circle_is_found_by_a_later_look_where_the_first_ones_are_lost() {
 }
 
 #[test]
-fn a_waiter_that_gives_up_between_the_two_looks_leaves_nobody_denied() {
-    // With each number of looks that have gone by when it does.
+fn no_request_is_denied_if_a_waiter_cancels_between_the_two_probes() {
+    // Vary the number of probe messages that are delivered before the waiter cancels.
     for looks in 0..12 {
         let mut net = star(3);
         let mut ring = ring(&mut net, 3);
@@ -172,12 +174,15 @@ fn a_waiter_that_gives_up_between_the_two_looks_leaves_nobody_denied() {
         let (held, request) = ring.remove(0);
         drop((request, held));
         net.look_around();
-        assert!(is_over || !is_victim(&mut ring[1].1), "after {looks} looks");
+        assert!(
+            is_over || !is_victim(&mut ring[1].1),
+            "after {looks} probe messages"
+        );
     }
 }
 
 #[test]
-fn who_names_no_transaction_is_never_denied_and_ends_no_circle() {
+fn request_without_a_transaction_is_never_denied_and_closes_no_cycle() {
     let mut net = star(2);
     let transaction = net.domain(1).transaction();
     let held = write(&mut net, 1, "x", &transaction);
@@ -197,7 +202,7 @@ fn who_names_no_transaction_is_never_denied_and_ends_no_circle() {
 }
 
 #[test]
-fn a_victim_that_tries_again_is_as_old_as_it_was() {
+fn retried_transaction_keeps_its_age() {
     let mut net = star(2);
     let mut ring_of_two = ring(&mut net, 2);
     let first = net.domain(1).transaction().label("first");
@@ -208,7 +213,7 @@ fn a_victim_that_tries_again_is_as_old_as_it_was() {
     drop((held, ring_of_two));
     net.settle();
 
-    // The other one is born before it tries again, and yet is the younger.
+    // The other transaction starts before the retry, but is still the younger one.
     net.advance(SECOND);
     let younger = net.domain(2).transaction();
     let again = first.retry();
@@ -223,7 +228,7 @@ fn a_victim_that_tries_again_is_as_old_as_it_was() {
 }
 
 #[test]
-fn a_reader_that_reads_again_behind_a_waiting_writer_is_in_a_circle_with_itself() {
+fn second_read_behind_a_waiting_writer_deadlocks_with_itself() {
     let mut net = star(2);
     let transaction = net.domain(1).transaction();
     let held = read(&mut net, 1, "x", &transaction);
@@ -239,7 +244,7 @@ fn a_reader_that_reads_again_behind_a_waiting_writer_is_in_a_circle_with_itself(
     net.advance(SECOND);
     net.look_around();
     let Poll::Ready(Err(AcquireError::WouldDeadlock { holders })) = poll(again.as_mut()) else {
-        panic!("it waits for the writer, which waits for it");
+        panic!("the reader and the writer wait for each other");
     };
     assert_eq!(holders.len(), 1);
     assert_eq!(holders[0].kind, BlockerKind::Older);
@@ -247,28 +252,28 @@ fn a_reader_that_reads_again_behind_a_waiting_writer_is_in_a_circle_with_itself(
     net.settle();
     assert!(
         done(writer.as_mut()).is_ok(),
-        "the writer names none, and is served"
+        "the writer has no transaction and gets the lock"
     );
 }
 
 #[test]
-fn who_asks_for_what_its_own_transaction_has_is_told_so() {
+fn request_for_a_lock_held_by_its_own_transaction_reports_that() {
     let mut net = star(1);
     let transaction = net.domain(1).transaction();
     let held = write(&mut net, 1, "x", &transaction);
     let mut again = ask(&mut net, 1, "x", &transaction);
     net.advance(SECOND);
     let Poll::Ready(Err(error)) = poll(again.as_mut()) else {
-        panic!("nobody else can help it");
+        panic!("a self-deadlock must fail the request");
     };
     let said =
-        "deadlock: this transaction waits for rw-lock x, which it has itself: let go of that first";
+        "deadlock: this transaction waits for rw-lock x, which it already holds; release it first";
     assert_eq!((error.to_string().as_str(), net.looked()), (said, 0));
     drop(held);
 }
 
 #[test]
-fn many_readers_with_transactions_of_their_own_are_each_asked_once_in_a_look() {
+fn probe_visits_each_of_many_reader_transactions_once() {
     const READERS: usize = 20;
     let mut net = star(READERS + 1);
     let mut readers = Vec::new();
@@ -293,7 +298,7 @@ fn many_readers_with_transactions_of_their_own_are_each_asked_once_in_a_look() {
     net.advance(SECOND);
     net.look_around();
     assert!(waits.iter_mut().any(is_victim));
-    // Each look meets each of the others at most once: no look goes round and round.
+    // Each probe visits each other transaction at most once, so no probe loops.
     assert!(
         net.looked() <= (3 * READERS * READERS) as u64,
         "{}",
@@ -302,7 +307,7 @@ fn many_readers_with_transactions_of_their_own_are_each_asked_once_in_a_look() {
 }
 
 #[test]
-fn a_request_for_which_credit_is_recalled_waits_behind_older_ones_at_the_node_that_has_it() {
+fn recalling_request_waits_behind_older_requests_at_the_debtor() {
     let mut net = star(2);
     let oldest = net.domain(1).transaction();
     let other = net.domain(2).transaction();
@@ -310,7 +315,7 @@ fn a_request_for_which_credit_is_recalled_waits_behind_older_ones_at_the_node_th
     let youngest = net.domain(1).transaction();
     let reader = read(&mut net, 1, "x", &oldest);
     let theirs = write(&mut net, 2, "y", &other);
-    // Its node has all of the lock, so the server knows nothing of this request.
+    // Node 1 has borrowed the whole lock, so the server does not see this request.
     let mut writer = ask(&mut net, 1, "x", &youngest);
     net.advance(Duration::from_millis(1));
     let mut again = Box::pin(net.lock(2, "x").read_owned().transaction(&other));
@@ -325,8 +330,8 @@ fn a_request_for_which_credit_is_recalled_waits_behind_older_ones_at_the_node_th
 }
 
 #[test]
-fn a_waiter_that_gives_up_behind_the_looks_back_was_in_no_circle() {
-    // The youngest's look has passed the oldest, and is not back yet.
+fn no_request_is_denied_if_a_waiter_cancels_after_the_probe_has_passed() {
+    // The probe of the youngest transaction has passed the oldest one but has not returned yet.
     for looks in 6..10 {
         let mut net = star(3);
         let mut ring = ring(&mut net, 3);
@@ -335,13 +340,13 @@ fn a_waiter_that_gives_up_behind_the_looks_back_was_in_no_circle() {
             net.look_once();
         }
         drop(ring.remove(0));
-        // Nothing that it gave back has arrived anywhere.
+        // Deliver only probes, so that no other node sees the release.
         while net.look_once() {}
-        assert!(!is_victim(&mut ring[1].1), "after {looks} looks");
+        assert!(!is_victim(&mut ring[1].1), "after {looks} probe messages");
     }
 }
 
-/// Returns a genuine probe of `node`, whose request then keeps waiting for a lock that `holder` has.
+/// Returns a genuine probe sent by `node`, whose request keeps waiting for a lock held by `holder`.
 fn probe_of(net: &mut Net, node: usize, holder: usize) -> (Look, impl Sized + use<>) {
     let name = format!("wanted-by-{node}");
     let [older, younger] = [holder, node].map(|node| net.domain(node).transaction());

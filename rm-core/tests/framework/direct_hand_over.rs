@@ -1,32 +1,38 @@
-//! A model of direct hand-over, which shows why a debtor does not hand credit straight to the next one.
+//! A model of direct handover, which shows why a debtor does not pass credit straight to the next
+//! debtor.
 //!
-//! A write that goes from one client to another takes four one-way messages: the want, the recall, the return, the grant.
-//! Three would do if the debtor sent the credit to the next one itself, and word of it to the creditor. This is a model of
-//! that, small enough to be explored to its end: a creditor, two debtors `a` and `b`, one unit of credit, their leases,
-//! messages that take any time or never come, and clocks that are exact (so nothing found here is a matter of drift).
+//! Moving a write lock between two clients takes four one-way messages: the want, the recall, the
+//! return and the grant. Three would suffice if the debtor sent the credit directly to the next
+//! debtor and notified the creditor. This model of that protocol is small enough to explore
+//! exhaustively. It has a creditor, two debtors `a` and `b` with their leases, and one unit of
+//! credit. Messages can be delayed arbitrarily or lost. Clocks are exact, so no result depends on
+//! drift.
 //!
-//! What it shows:
+//! The results are:
 //!
-//! * [`Rule::OwnLease`]: what is handed over runs on the receiver's own lease. Then word of it is lost with `a`, the
-//!   creditor waits for the lease of `a` and lends the unit again, and `b` goes on renewing its own: two holders.
-//! * [`Rule::Remainder`]: it runs on what was left of the sender's lease, until the creditor has confirmed it. Only
-//!   durations can be sent, and a message may be under way for longer than what it says was left: two holders.
-//! * [`Rule::Confirmed`]: the receiver uses it only after the creditor has said that it knows. That is safe, and takes
-//!   four messages again.
+//! * [`Rule::OwnLease`]: the receiver's own lease covers the transferred credit. This allows two
+//!   holders. If the notification from `a` is lost, the creditor waits for the lease of `a` to
+//!   expire and lends the unit again, while `b` keeps renewing its own lease.
+//! * [`Rule::Remainder`]: the remainder of the sender's lease covers the credit until the creditor
+//!   confirms the transfer. This also allows two holders, because only durations can be sent, and a
+//!   message can be in flight for longer than the remainder that it carries.
+//! * [`Rule::Confirmed`]: the receiver uses the credit only after the creditor confirms the
+//!   transfer. This is safe, but again takes four messages.
 //!
-//! What would be safe in three is a lease between the two debtors, that is a session, opened beforehand, between any two
-//! clients that might ever want the same lock; and clients would take credit from clients, so each could forge it. Where
-//! two are so near, one of them borrows from the other to begin with: that is a node in the middle of the tree.
+//! A safe protocol with three messages needs a lease between the two debtors. Any two clients that
+//! might want the same lock would have to open a session in advance. Clients would also accept
+//! credit from other clients, so any client could forge credit. If two clients are that close to
+//! each other, one can already borrow from the other, which then acts as a relay.
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// A lease, in steps of the clock.
+/// The lease duration, in clock ticks.
 const LEASE: u8 = 2;
 
-/// The clock stops here: longer runs show nothing new.
+/// The time at which the clock stops. Longer runs reveal no new behavior.
 const END: u8 = 5;
 
-/// The right under which the receiver uses what was handed over.
+/// The rule that determines when the receiver may use the transferred credit.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Rule {
     OwnLease,
@@ -34,22 +40,24 @@ enum Rule {
     Confirmed,
 }
 
-/// A message; each may be under way for any time.
+/// A message, which can be in flight for any length of time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Mail {
-    /// `b` to the creditor: I want it.
+    /// From `b` to the creditor: requests the unit.
     Want,
-    /// The creditor to `a`: give it to `b`.
+    /// From the creditor to `a`: asks `a` to transfer the unit to `b`.
     Recall,
-    /// `a` to `b`: here it is; so much of my lease was left when I sent it.
+    /// From `a` to `b`: transfers the unit. `left` is the sender's remaining lease time when it
+    /// sent the message.
     Handed { left: u8 },
-    /// `a` to the creditor: `b` has it.
+    /// From `a` to the creditor: reports that `b` now has the unit.
     Word,
-    /// The creditor to `b`: I know.
+    /// From the creditor to `b`: confirms the transfer.
     Confirm,
-    /// A debtor to the creditor: extend my lease, which then counts from when this was sent.
+    /// From a debtor to the creditor: renews the lease, starting from the time at which this
+    /// message was sent.
     Renew { of: Debtor, sent: u8 },
-    /// The answer.
+    /// The response to a renewal.
     Extended { of: Debtor, sent: u8 },
 }
 
@@ -59,12 +67,12 @@ enum Debtor {
     B,
 }
 
-/// The book of the creditor: whom it has lent the unit, as far as it knows.
+/// The creditor's ledger, which records the debtor that has the unit as far as the creditor knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Book {
     LentToA,
     LentToB,
-    /// It is back, so anybody else may be using it now.
+    /// The creditor has reclaimed the unit, so another node may be using it now.
     LentAgain,
 }
 
@@ -72,16 +80,18 @@ enum Book {
 struct World {
     now: u8,
     book: Book,
-    /// When the creditor takes back what each has.
+    /// For each debtor, the time at which the creditor reclaims its credit.
     take_back: [u8; 2],
-    /// Until when each trusts its lease.
+    /// For each debtor, the time until which it considers its lease valid.
     trusted: [u8; 2],
     a_holds: bool,
-    /// `b` has the unit, and may use it until then; `None` in it: by its own lease.
+    /// `Some` if `b` has the unit. The inner value is the time until which `b` may use the unit, or
+    /// `None` if its own lease applies.
     b_has: Option<Option<u8>>,
     is_confirmed: bool,
     b_wants: bool,
-    /// Sorted: any of them may come next.
+    /// The messages in flight, which can arrive in any order. Sorted so that equivalent states
+    /// compare equal.
     under_way: Vec<Mail>,
 }
 
@@ -122,7 +132,7 @@ impl World {
         a_uses_it && b_uses_it || self.book == Book::LentAgain && (a_uses_it || b_uses_it)
     }
 
-    /// Every next world, and what led to it.
+    /// Returns every successor state, with a description of the step that leads to it.
     fn successors(&self, rule: Rule) -> Vec<(String, Self)> {
         let mut next = Vec::new();
         let mut add = |what: String, change: &dyn Fn(&mut Self)| {
@@ -138,7 +148,8 @@ impl World {
                     Book::LentToB => Debtor::B,
                     Book::LentAgain => return,
                 };
-                // Trust ends before the wait: who takes back does so when the debtor has stopped.
+                // The debtor's lease expires no later than the creditor's wait, so the debtor has
+                // stopped using the unit by the time it is reclaimed.
                 if world.now >= world.take_back[holder as usize] {
                     world.book = Book::LentAgain;
                 }
@@ -194,7 +205,7 @@ impl World {
             }
             Mail::Extended { of, sent } => {
                 let trusted = &mut self.trusted[of as usize];
-                // What was lost stays lost.
+                // An expired lease cannot be renewed.
                 if self.now < *trusted {
                     *trusted = (*trusted).max(sent + LEASE);
                 }
@@ -207,9 +218,9 @@ impl World {
 /// The result of exploring every interleaving.
 struct Shown {
     worlds: usize,
-    /// The shortest way to two holders.
+    /// The shortest trace that leads to two holders.
     two_holders: Option<Vec<String>>,
-    /// The shortest way to a use by `b`.
+    /// The shortest trace in which `b` uses the unit.
     used: Option<Vec<String>>,
 }
 
@@ -256,31 +267,35 @@ fn messages(way: &[String]) -> usize {
 }
 
 #[test]
-fn on_its_own_lease_what_was_handed_over_outlives_the_word_of_it() {
+fn using_the_receivers_lease_is_unsafe_if_the_notification_is_lost() {
     let shown = explore(Rule::OwnLease);
-    let way = shown.two_holders.expect("it is not safe");
+    let way = shown.two_holders.expect("the rule is unsafe");
     assert!(
         way.iter().all(|step| step != "Word comes"),
-        "the word is what is missing: {way:?}"
+        "the notification must be missing from the trace: {way:?}"
     );
-    assert_eq!(messages(&shown.used.expect("b gets it")), 3);
+    assert_eq!(messages(&shown.used.expect("b gets the unit")), 3);
 }
 
 #[test]
-fn what_was_left_of_a_lease_is_longer_once_it_was_under_way() {
+fn using_the_remaining_lease_is_unsafe_if_the_transfer_is_delayed() {
     let shown = explore(Rule::Remainder);
-    let way = shown.two_holders.expect("it is not safe");
+    let way = shown.two_holders.expect("the rule is unsafe");
     assert!(way.len() > 3, "{way:?}");
 }
 
 #[test]
-fn what_the_creditor_confirms_is_safe_and_takes_four_messages() {
+fn confirmed_transfer_is_safe_and_takes_four_messages() {
     let shown = explore(Rule::Confirmed);
     assert_eq!(shown.two_holders, None);
-    assert!(shown.worlds > 1_000, "all of it: {} worlds", shown.worlds);
+    assert!(
+        shown.worlds > 1_000,
+        "explored only {} states",
+        shown.worlds
+    );
     assert_eq!(
-        messages(&shown.used.expect("b gets it")),
+        messages(&shown.used.expect("b gets the unit")),
         5,
-        "want, recall, word, confirmation; and beside them the credit"
+        "want, recall, notification and confirmation, plus the parallel credit transfer"
     );
 }

@@ -1,4 +1,4 @@
-//! Tests of a domain and its host: what one node does with its resources, whatever their type.
+//! Tests of a domain and its host, covering how one node manages resources of any type.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use rm_rwlock::{RwCredit, RwLockType};
 
 use crate::single_node::{CREDITOR, DEBTOR, ROOT, order};
 
-/// Another type than the RW lock: one share, no intent.
+/// A resource type other than the read-write lock, with one share and no intent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Mutual;
 
@@ -41,7 +41,7 @@ impl ResourceType for Mutual {
     }
 }
 
-/// A type of 8 shares that says of one resource how it is lent.
+/// A resource type with 8 shares that sets its own lending policy for one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Pool;
 
@@ -100,7 +100,7 @@ fn now_or_never<T: ResourceType<Credit = RwCredit, Level = RwCredit>>(
     }
 }
 
-/// A grant of `credit` of the RW lock `name`.
+/// Builds a want for `level` of the read-write lock `name`.
 fn want(name: &str, level: RwCredit) -> Item {
     Item {
         type_id: RwLockType::ID,
@@ -142,7 +142,7 @@ fn grant(name: &str, credit: RwCredit) -> Item {
 }
 
 #[test]
-fn resources_of_two_types_with_one_name_have_nothing_to_do_with_each_other() {
+fn resources_with_the_same_name_and_different_types_are_independent() {
     let (domain, _) = domain(ROOT, |_| {});
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     let mutual: Handle<Mutual> = domain.resource(&key("x")).expect("room");
@@ -157,15 +157,15 @@ fn resources_of_two_types_with_one_name_have_nothing_to_do_with_each_other() {
 }
 
 #[test]
-fn the_host_is_told_at_once_when_the_last_user_is_gone_though_a_task_of_the_node_looks_in() {
+fn host_is_notified_when_the_last_user_is_dropped_despite_a_background_task() {
     let (domain, fake_host) = domain(ROOT, |_| {});
     let ends = || fake_host.ends();
     let handle = domain.resource::<Mutual>(&key("x")).expect("room");
     let weak = domain.downgrade();
-    let task = weak.upgrade().expect("it is used");
+    let task = weak.upgrade().expect("the domain is in use");
     drop(task.clone());
     drop(domain);
-    assert_eq!(ends(), 0, "a handle is a use");
+    assert_eq!(ends(), 0, "a handle keeps the domain in use");
     drop(handle);
     assert_eq!(ends(), 1);
     assert!(weak.upgrade().is_none());
@@ -174,7 +174,7 @@ fn the_host_is_told_at_once_when_the_last_user_is_gone_though_a_task_of_the_node
 }
 
 #[test]
-fn a_grant_that_there_is_no_room_for_goes_back() {
+fn grant_beyond_the_resource_limit_is_returned() {
     let (domain, fake_host) = domain(Role::Debtor, |settings| settings.resources_max = 1);
     let _full: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     domain.on_creditor_up(
@@ -183,7 +183,7 @@ fn a_grant_that_there_is_no_room_for_goes_back() {
     );
     domain
         .deliver(CREDITOR, grant("y", RwCredit::READ))
-        .expect("no misbehaviour");
+        .expect("no protocol violation");
     let said = fake_host.said();
     let [(CREDITOR, item)] = &said[..] else {
         panic!("one answer: {said:?}");
@@ -193,7 +193,7 @@ fn a_grant_that_there_is_no_room_for_goes_back() {
 }
 
 #[test]
-fn what_moves_away_and_back_without_a_session_with_the_other_root_is_claimed() {
+fn resource_that_moves_to_an_unconnected_root_and_back_is_claimed() {
     let (domain, fake_host) = domain(Role::Debtor, |_| {});
     let member = |(name, reg): (&str, u64)| Member {
         name: name.into(),
@@ -213,7 +213,7 @@ fn what_moves_away_and_back_without_a_session_with_the_other_root_is_claimed() {
     let moves = moves
         .into_iter()
         .find(|key| both.root_id(RwLockType::ID, key) == Some(member(comes).id()));
-    let moves = moves.expect("it is the root of half of them");
+    let moves = moves.expect("the new member is the root of half of the keys");
     assert!(domain.adopt(&view(1, &[stays])).is_some());
     domain.on_root_up(
         member(stays).id(),
@@ -228,7 +228,7 @@ fn what_moves_away_and_back_without_a_session_with_the_other_root_is_claimed() {
     assert!(domain.adopt(&both).is_some());
     assert!(
         fake_host.said().is_empty(),
-        "there is nobody to claim it from"
+        "there is no session with the new root"
     );
     assert!(domain.adopt(&view(3, &[stays])).is_some());
     let said = fake_host.said();
@@ -239,11 +239,11 @@ fn what_moves_away_and_back_without_a_session_with_the_other_root_is_claimed() {
 }
 
 #[test]
-fn a_doubt_outlives_the_resource_that_it_is_about() {
+fn possibly_stale_state_survives_eviction_of_the_resource() {
     let (domain, _) = domain(ROOT, |_| {});
     let all = RwLockType::default().capital(&key("x"));
     let wanted = domain.deliver(DEBTOR, want("x", all));
-    wanted.expect("no misbehaviour");
+    wanted.expect("no protocol violation");
     domain.on_debtor_down(DEBTOR);
     domain.sweep();
     assert_eq!(domain.totals().resources, 0);
@@ -254,7 +254,7 @@ fn a_doubt_outlives_the_resource_that_it_is_about() {
 }
 
 #[test]
-fn a_root_with_a_former_life_knows_no_value_and_says_so() {
+fn restarted_root_reports_values_as_unknown() {
     let (domain, _) = domain(ROOT, |_| {});
     domain.doubt_values();
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
@@ -289,7 +289,7 @@ fn a_resource_with_a_value_stays_until_the_value_is_empty() {
 }
 
 #[test]
-fn the_timer_of_a_request_that_was_served_vanishes_with_its_resource() {
+fn timer_of_a_granted_request_is_removed_with_its_resource() {
     let (domain, _) = domain(ROOT, |_| {});
     {
         let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
@@ -309,7 +309,7 @@ fn the_timer_of_a_request_that_was_served_vanishes_with_its_resource() {
 }
 
 #[test]
-fn a_deadline_told_early_by_the_host_s_clock_is_passed_all_the_same() {
+fn deadline_expires_even_if_the_host_clock_lags_behind() {
     let (domain, fake_host) = domain(ROOT, |_| {});
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     let _reader = now_or_never(lock.clone(), RwCredit::READ).expect("free");
@@ -318,14 +318,14 @@ fn a_deadline_told_early_by_the_host_s_clock_is_passed_all_the_same() {
     let mut writing = pin!(Acquire::new(lock, ask(all, second)));
     let mut cx = Context::from_waker(Waker::noop());
     assert!(writing.as_mut().poll(&mut cx).is_pending());
-    // The host itself says that no time has passed.
+    // The host's own clock has not advanced.
     domain.on_deadline(Time::from_nanos(2_000_000_000));
     assert_eq!(fake_host.now(), Time::ZERO);
     assert!(writing.as_mut().poll(&mut cx).is_ready());
 }
 
 #[test]
-fn a_hold_tells_how_long_it_may_be_used_and_zero_once_its_session_is_over() {
+fn hold_reports_its_remaining_validity_and_zero_after_the_session_ends() {
     let (domain, _) = domain(Role::Debtor, |_| {});
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     domain.on_creditor_up(
@@ -334,7 +334,7 @@ fn a_hold_tells_how_long_it_may_be_used_and_zero_once_its_session_is_over() {
     );
     domain
         .deliver(CREDITOR, grant("x", RwCredit::READ))
-        .expect("no misbehaviour");
+        .expect("no protocol violation");
     let held = now_or_never(lock, RwCredit::READ).expect("it was granted");
     assert_eq!(held.valid_for(), Some(Duration::from_nanos(100)));
     domain.on_creditor_down(CREDITOR, LostReason::SessionEnded);
@@ -342,7 +342,7 @@ fn a_hold_tells_how_long_it_may_be_used_and_zero_once_its_session_is_over() {
 }
 
 #[test]
-fn a_crowded_debtor_sends_home_what_is_too_much_and_no_more() {
+fn debtor_over_its_cache_limit_returns_only_the_excess() {
     let (domain, fake_host) = domain(Role::Debtor, |settings| settings.cached_max = 3);
     domain.on_creditor_up(
         CREDITOR,
@@ -351,9 +351,9 @@ fn a_crowded_debtor_sends_home_what_is_too_much_and_no_more() {
     for name in ["a", "b", "c", "d", "e"] {
         domain
             .deliver(CREDITOR, grant(name, RwCredit::READ))
-            .expect("no misbehaviour");
+            .expect("no protocol violation");
     }
-    // The first sweep only notes that none was used since.
+    // The first sweep only marks the resources as unused.
     domain.sweep();
     assert_eq!(fake_host.said().len(), 0);
     domain.sweep();
@@ -362,7 +362,7 @@ fn a_crowded_debtor_sends_home_what_is_too_much_and_no_more() {
     assert_eq!(domain.totals().resources, 3);
 }
 
-/// Returns whether a wind-up is over, and if so how.
+/// Polls a graceful shutdown and returns its report if it has finished.
 fn report(end: &mut WindUp) -> Option<WindUpReport> {
     let mut cx = Context::from_waker(Waker::noop());
     match Pin::new(end).poll(&mut cx) {
@@ -374,7 +374,7 @@ fn report(end: &mut WindUp) -> Option<WindUpReport> {
 const SOON: Duration = Duration::from_secs(5);
 
 #[test]
-fn a_wind_up_waits_for_holders_and_refuses_requests_also_of_new_resources() {
+fn graceful_shutdown_waits_for_holders_and_rejects_all_new_requests() {
     let (domain, _) = domain(ROOT, |_| {});
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     let held = now_or_never(lock.clone(), RwCredit::READ).expect("free");
@@ -392,12 +392,12 @@ fn a_wind_up_waits_for_holders_and_refuses_requests_also_of_new_resources() {
         ));
     }
     drop(held);
-    let report = report(&mut end).expect("all is home");
+    let report = report(&mut end).expect("all credit was returned");
     assert!(report.is_complete && report.in_the_way.is_empty());
 }
 
 #[test]
-fn a_wind_up_wakes_its_caller_when_the_last_holder_is_done() {
+fn graceful_shutdown_wakes_its_caller_after_the_last_release() {
     struct Count(AtomicU64);
     impl std::task::Wake for Count {
         fn wake(self: Arc<Self>) {
@@ -418,11 +418,11 @@ fn a_wind_up_wakes_its_caller_when_the_last_holder_is_done() {
     drop(last);
     assert_eq!(count.0.load(Ordering::Relaxed), 1);
     assert!(end.as_mut().poll(&mut cx).is_ready());
-    assert_eq!(domain.next_deadline(), None, "nothing is left of it");
+    assert_eq!(domain.next_deadline(), None, "the shutdown leaves no timer");
 }
 
 #[test]
-fn a_wind_up_that_runs_out_of_time_names_who_was_in_the_way_and_goes_on() {
+fn graceful_shutdown_that_times_out_reports_blockers_and_continues() {
     let (domain, fake_host) = domain(Role::Debtor, |_| {});
     domain.on_creditor_up(
         CREDITOR,
@@ -430,13 +430,13 @@ fn a_wind_up_that_runs_out_of_time_names_who_was_in_the_way_and_goes_on() {
     );
     domain
         .deliver(CREDITOR, grant("x", RwCredit::READ))
-        .expect("no misbehaviour");
+        .expect("no protocol violation");
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     let held = Held::try_cached(lock, &RwCredit::READ, None, Some("backup")).expect("it is cached");
     let mut end = domain.wind_up(Scope::Everything, SOON);
     fake_host.clock.set(Time::from_nanos(6_000_000_000));
     domain.on_deadline(fake_host.now());
-    let report = report(&mut end).expect("its time is over");
+    let report = report(&mut end).expect("the shutdown timed out");
     assert!(!report.is_complete);
     let [held_here] = &report.in_the_way[..] else {
         panic!("one holder: {report:?}");
@@ -448,11 +448,11 @@ fn a_wind_up_that_runs_out_of_time_names_who_was_in_the_way_and_goes_on() {
     );
     assert_eq!(fake_host.said().len(), 0);
     drop(held);
-    assert_eq!(fake_host.said().len(), 1, "it is returned all the same");
+    assert_eq!(fake_host.said().len(), 1, "the credit is still returned");
 }
 
 #[test]
-fn a_wind_up_whose_future_is_dropped_goes_on() {
+fn graceful_shutdown_continues_after_its_future_is_dropped() {
     let (domain, fake_host) = domain(Role::Debtor, |_| {});
     domain.on_creditor_up(
         CREDITOR,
@@ -460,7 +460,7 @@ fn a_wind_up_whose_future_is_dropped_goes_on() {
     );
     domain
         .deliver(CREDITOR, grant("x", RwCredit::READ))
-        .expect("no misbehaviour");
+        .expect("no protocol violation");
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     let held = now_or_never(lock, RwCredit::READ).expect("it is cached");
     drop(domain.wind_up(Scope::Everything, SOON));
@@ -479,7 +479,7 @@ fn a_wind_up_whose_future_is_dropped_goes_on() {
 }
 
 #[test]
-fn a_wind_up_of_one_type_or_one_resource_leaves_the_others_alone() {
+fn graceful_shutdown_of_one_type_or_resource_does_not_affect_others() {
     let (domain, _) = domain(ROOT, |_| {});
     let lock = |name| -> Handle<RwLockType> { domain.resource(&key(name)).expect("room") };
     let mutual = |name| -> Handle<Mutual> { domain.resource(&key(name)).expect("room") };
@@ -496,7 +496,7 @@ fn a_wind_up_of_one_type_or_one_resource_leaves_the_others_alone() {
 }
 
 #[test]
-fn a_node_that_is_shut_down_ends_its_wind_up() {
+fn immediate_shutdown_completes_a_graceful_shutdown() {
     let (domain, _) = domain(ROOT, |_| {});
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     let held = now_or_never(lock, RwCredit::READ).expect("free");
@@ -508,9 +508,9 @@ fn a_node_that_is_shut_down_ends_its_wind_up() {
     assert!(report(&mut domain.wind_up(Scope::Everything, SOON)).is_some());
 }
 
-/// All returns at once would not fit into the window of a session.
+/// The returns would not fit into a session's window if they were all sent together.
 #[test]
-fn a_wind_up_of_many_resources_returns_in_turns() {
+fn graceful_shutdown_returns_many_resources_in_batches() {
     const MANY: usize = 20_000;
     let (domain, fake_host) = domain(Role::Debtor, |_| {});
     domain.on_creditor_up(
@@ -520,20 +520,25 @@ fn a_wind_up_of_many_resources_returns_in_turns() {
     for number in 0..MANY {
         domain
             .deliver(CREDITOR, grant(&number.to_string(), RwCredit::READ))
-            .expect("no misbehaviour");
+            .expect("no protocol violation");
     }
     let mut end = domain.wind_up(Scope::Everything, SOON);
     let first = fake_host.said().len();
-    assert!((16_384..17_500).contains(&first), "{first} in one turn");
+    assert!((16_384..17_500).contains(&first), "{first} in one batch");
     assert_eq!(report(&mut end), None);
-    let next = domain.next_deadline().expect("another turn");
+    let next = domain.next_deadline().expect("another batch is scheduled");
     fake_host.clock.set(next);
     domain.on_deadline(next);
     assert_eq!(first + fake_host.said().len(), MANY);
-    assert!(report(&mut end).expect("all is home").is_complete);
+    assert!(
+        report(&mut end)
+            .expect("all credit was returned")
+            .is_complete
+    );
 }
 
-/// Returns what a root that has these settings lends of a pool to a debtor that asks for one share.
+/// Returns the credit that a root with these settings lends to a debtor that requests one share of
+/// a pool, and the number of grants with extra credit.
 fn lent_of(name: &str, change: impl FnOnce(&mut DomainSettings)) -> (RwCredit, u64) {
     let (domain, fake_host) = domain(ROOT, change);
     let want = Want {
@@ -569,7 +574,7 @@ fn lent_of(name: &str, change: impl FnOnce(&mut DomainSettings)) -> (RwCredit, u
 }
 
 #[test]
-fn the_policy_is_the_domain_s_for_the_type_else_the_type_s_for_the_resource_else_the_domain_s() {
+fn policy_precedence_is_type_setting_then_resource_type_then_domain_default() {
     let halves = |settings: &mut DomainSettings| settings.owner.policy = Policy::slice(2);
     assert_eq!(lent_of("any", halves), (shares(1 + 3), 1));
     assert_eq!(lent_of("exact", halves), (shares(1), 0));

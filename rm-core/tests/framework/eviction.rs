@@ -1,4 +1,5 @@
-//! Tests of eviction: what is not used goes home and vanishes, and what is used stays.
+//! Tests of eviction. Unused credit is returned and its resource is evicted, while resources in use
+//! stay cached.
 
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -14,7 +15,7 @@ use crate::net::{Net, key};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// A root, and a debtor with these settings.
+/// Creates a root and a debtor, and applies `change` to the debtor's settings.
 fn pair(change: impl Fn(&mut DomainSettings)) -> Net {
     Net::new(&[0], 1, |node, settings| {
         if node == 1 {
@@ -23,7 +24,7 @@ fn pair(change: impl Fn(&mut DomainSettings)) -> Net {
     })
 }
 
-/// Runs a request to its end: nobody is in its way.
+/// Runs an uncontended request to completion.
 fn now<F: Future>(net: &mut Net, future: F) -> F::Output {
     let mut future = pin!(future);
     let mut cx = Context::from_waker(Waker::noop());
@@ -31,11 +32,14 @@ fn now<F: Future>(net: &mut Net, future: F) -> F::Output {
         if let Poll::Ready(output) = future.as_mut().poll(&mut cx) {
             return output;
         }
-        assert!(net.deliver_one(), "it waits for nothing");
+        assert!(
+            net.deliver_one(),
+            "the request is pending, but no message is in flight"
+        );
     }
 }
 
-/// Reads the lock `name` at the debtor, and lets go of everything at once.
+/// Acquires the read lock `name` at the debtor, and immediately drops the guard and the handle.
 fn read(net: &mut Net, name: &str) {
     let lock = net.lock(1, name);
     drop(now(net, async { lock.read().await.expect("free") }));
@@ -50,14 +54,15 @@ fn is_cached(net: &Net, name: &str) -> bool {
     net.lock(1, name).try_read_cached().is_some()
 }
 
-/// Wakes the debtor's book of a lock, which is compact after its first use: a sweep goes another way for a book that is awake.
+/// Expands the debtor's ledger for a lock if `is_awake` is set. A ledger is compact after its first
+/// use, and a sweep handles expanded ledgers differently.
 fn wake_if(is_awake: bool, net: &Net, name: &str) {
     if is_awake {
         net.handle(1, name).with_owner(|_| ());
     }
 }
 
-/// As many sweeps as it takes to meet everything a few times.
+/// Runs enough sweeps to visit every resource several times.
 fn sweeps(net: &mut Net) {
     for _ in 0..6 {
         net.sweep();
@@ -65,7 +70,7 @@ fn sweeps(net: &mut Net) {
 }
 
 #[test]
-fn credit_goes_home_when_it_was_not_used_for_the_idle_time_and_not_before() {
+fn credit_is_returned_after_the_idle_time_and_not_before() {
     for is_awake in [false, true] {
         let mut net = pair(|settings| settings.idle_time = Some(10 * MINUTE));
         read(&mut net, "x");
@@ -78,7 +83,7 @@ fn credit_goes_home_when_it_was_not_used_for_the_idle_time_and_not_before() {
         net.advance(Duration::from_secs(2));
         sweeps(&mut net);
         assert_eq!(net.domain(1).totals().idle_returns, 1);
-        assert_eq!(net.sent().1, 1, "it went home once");
+        assert_eq!(net.sent().1, 1, "the credit was returned once");
         for node in [0, 1] {
             assert_eq!(net.domain(node).totals().resources, 0);
         }
@@ -86,7 +91,7 @@ fn credit_goes_home_when_it_was_not_used_for_the_idle_time_and_not_before() {
 }
 
 #[test]
-fn a_sweep_tells_whether_anything_was_used_since_the_one_before() {
+fn sweep_reports_whether_anything_was_used_since_the_last_sweep() {
     let mut net = pair(|_| {});
     for _ in 0..2 {
         read(&mut net, "x");
@@ -108,7 +113,7 @@ fn without_an_idle_time_credit_stays() {
 }
 
 #[test]
-fn credit_beside_a_hold_stays_and_its_age_counts_from_the_release() {
+fn spare_credit_of_a_held_lock_stays_and_ages_from_the_release() {
     let mut net = pair(|settings| {
         settings.owner = settings.owner.clone().with_policy(Policy::Max);
         settings.idle_time = Some(MINUTE);
@@ -128,12 +133,12 @@ fn credit_beside_a_hold_stays_and_its_age_counts_from_the_release() {
 }
 
 #[test]
-fn what_becomes_of_sessions_with_others_is_no_use_of_idle_credit() {
+fn events_of_unrelated_sessions_do_not_reset_the_idle_time() {
     let mut net = pair(|settings| settings.idle_time = Some(2 * MINUTE));
     let kept = net.lock(1, "x");
     drop(now(&mut net, async { kept.read().await.expect("free") }));
     sweeps(&mut net);
-    // Short clients come and go there, and none of them ever asked for it.
+    // Short-lived clients connect to the debtor and disconnect without requesting the lock.
     for client in 1_000..1_030 {
         net.advance(Duration::from_secs(5));
         net.domain(1).on_debtor_silent(PeerId(client));
@@ -144,7 +149,7 @@ fn what_becomes_of_sessions_with_others_is_no_use_of_idle_credit() {
 }
 
 #[test]
-fn a_lock_that_its_user_keeps_but_does_not_use_goes_home_and_works_again() {
+fn idle_lock_with_a_live_handle_is_returned_and_stays_usable() {
     for is_awake in [false, true] {
         let mut net = pair(|settings| settings.idle_time = Some(MINUTE));
         let lock = net.lock(1, "x");
@@ -160,7 +165,7 @@ fn a_lock_that_its_user_keeps_but_does_not_use_goes_home_and_works_again() {
 }
 
 #[test]
-fn a_crowd_is_no_larger_than_its_limit_by_more_than_a_few() {
+fn cache_exceeds_its_entry_limit_only_slightly() {
     let mut net = pair(|settings| settings.cached_max = 1000);
     for number in 0..4_000 {
         read(&mut net, &format!("name-{number}"));
@@ -175,19 +180,19 @@ fn a_crowd_is_no_larger_than_its_limit_by_more_than_a_few() {
 }
 
 #[test]
-fn a_crowd_takes_no_more_memory_than_it_may() {
+fn cache_respects_its_memory_limit() {
     let mut net = pair(|settings| settings.cached_bytes_max = 200_000);
     for number in 0..5_000 {
         read(&mut net, &format!("name-{number}"));
     }
     sweeps(&mut net);
     let totals = net.domain(1).totals();
-    // 150 to 1,100 bytes each.
+    // Each resource takes 150 to 1,100 bytes.
     assert!((180..=1400).contains(&totals.resources), "{totals:?}");
 }
 
 #[test]
-fn what_was_used_longest_ago_goes_first() {
+fn least_recently_used_resources_are_evicted_first() {
     let mut net = pair(|settings| {
         settings.cached_max = 512;
         settings.idle_time = None;
@@ -202,7 +207,7 @@ fn what_was_used_longest_ago_goes_first() {
         read(&mut net, &name(number));
         net.advance(Duration::from_secs(1));
     }
-    // The root is asked: a look at the debtor would be a use.
+    // Query the root, because a check at the debtor would count as a use.
     let is_lent = |number: &u32| {
         !net.domain(0)
             .debtors(RwLockType::ID, &key(&name(*number)))
@@ -210,7 +215,7 @@ fn what_was_used_longest_ago_goes_first() {
     };
     let stayed = |numbers: core::ops::Range<u32>| numbers.filter(is_lent).count();
     let (first, second, last) = (stayed(0..256), stayed(256..512), stayed(512..768));
-    // By true order of use 0, 256 and 256.
+    // Exact LRU would give 0, 256 and 256.
     assert!(
         first <= 100 && second >= 160 && last >= 230,
         "{first}, {second}, {last}"
@@ -232,8 +237,8 @@ fn a_scan_over_many_names_leaves_most_of_the_working_set_cached() {
     for number in 0..4096 {
         read(&mut net, &format!("scanned-{number}"));
         net.advance(Duration::from_millis(100));
-        // Each of the working set is used once among 1,024 names of the scan: a list in order of use would have lost
-        // it each time.
+        // Each lock in the working set is used once per 1,024 scanned names, so an LRU list would
+        // evict it every time.
         if number % 8 == 0 {
             read(&mut net, &working[number / 8 % working.len()]);
         }
@@ -243,12 +248,12 @@ fn a_scan_over_many_names_leaves_most_of_the_working_set_cached() {
 }
 
 #[test]
-fn credit_that_is_recalled_goes_home_once() {
+fn recalled_idle_credit_is_returned_once() {
     let mut net = pair(|settings| settings.idle_time = Some(MINUTE));
     read(&mut net, "x");
     sweeps(&mut net);
     net.advance(2 * MINUTE);
-    // The recall is under way when the debtor sends its credit home.
+    // The recall is in flight when the debtor returns its credit.
     let lock = net.lock(0, "x");
     let mut writing = pin!(async { lock.write().await.expect("granted").fence() });
     let mut cx = Context::from_waker(Waker::noop());
@@ -261,22 +266,25 @@ fn credit_that_is_recalled_goes_home_once() {
 }
 
 #[test]
-fn a_lock_at_rest_is_cached_still() {
+fn lock_at_rest_is_still_cached() {
     let mut net = pair(|_| {});
     let first = write(&mut net, 1, "x");
     sweeps(&mut net);
     let sent = net.sent();
     let second = write(&mut net, 1, "x");
-    assert_eq!(net.sent(), sent, "it took no message");
+    assert_eq!(net.sent(), sent, "no message was sent");
     assert!(second > first);
     sweeps(&mut net);
     let third = write(&mut net, 0, "x");
-    assert!(third > second, "the root at rest knew whom to ask");
+    assert!(
+        third > second,
+        "the root at rest recalled from the right debtor"
+    );
     net.check("x");
 }
 
 #[test]
-fn a_lock_whose_handle_is_kept_is_cached_still_when_it_was_not_used_for_a_while() {
+fn unused_lock_with_a_live_handle_is_still_cached() {
     for is_awake in [false, true] {
         let mut net = pair(|_| {});
         let lock = net.lock(1, "x");
@@ -290,17 +298,17 @@ fn a_lock_whose_handle_is_kept_is_cached_still_when_it_was_not_used_for_a_while(
         let second = now(&mut net, async {
             lock.write().await.expect("free").fence()
         });
-        assert_eq!(net.sent(), sent, "it took no message");
+        assert_eq!(net.sent(), sent, "no message was sent");
         assert!(second > first);
         sweeps(&mut net);
         let third = write(&mut net, 0, "x");
-        assert!(third > second, "what slept answered the recall");
+        assert!(third > second, "the compacted lock answered the recall");
         net.check("x");
     }
 }
 
 #[test]
-fn a_lock_whose_handle_is_kept_is_lost_with_its_session_though_it_sleeps() {
+fn compacted_lock_with_a_live_handle_is_lost_with_its_session() {
     for is_awake in [false, true] {
         let mut net = pair(|_| {});
         let lock = net.lock(1, "x");
@@ -318,7 +326,7 @@ fn a_lock_whose_handle_is_kept_is_lost_with_its_session_though_it_sleeps() {
 }
 
 #[test]
-fn a_guard_and_a_watch_keep_their_lock_awake() {
+fn guard_or_watcher_prevents_compaction() {
     let mut net = pair(|_| {});
     let (held, watched) = (net.lock(1, "held"), net.handle(1, "watched"));
     let guard = now(&mut net, async { held.read().await.expect("free") });
@@ -330,7 +338,7 @@ fn a_guard_and_a_watch_keep_their_lock_awake() {
     let mut cx = Context::from_waker(Waker::noop());
     assert!(
         leaving.as_mut().poll(&mut cx).is_ready(),
-        "what left was seen"
+        "the watcher saw the credit leave"
     );
     drop(guard);
     write(&mut net, 0, "held");
@@ -338,7 +346,7 @@ fn a_guard_and_a_watch_keep_their_lock_awake() {
 }
 
 #[test]
-fn what_rests_at_a_debtor_is_lost_with_its_session() {
+fn credit_at_rest_is_lost_with_its_session() {
     for is_awake in [false, true] {
         let mut net = pair(|_| {});
         write(&mut net, 1, "x");
@@ -355,18 +363,22 @@ fn what_rests_at_a_debtor_is_lost_with_its_session() {
 }
 
 #[test]
-fn what_rests_at_a_root_comes_back_when_its_debtor_is_gone_and_tokens_go_on_rising() {
+fn loan_at_rest_is_reclaimed_when_the_session_ends_and_tokens_keep_increasing() {
     let mut net = pair(|_| {});
     let before = write(&mut net, 1, "x");
     sweeps(&mut net);
     net.end(1);
-    assert_eq!(net.domain(0).totals().resources, 0, "nothing of it is left");
+    assert_eq!(
+        net.domain(0).totals().resources,
+        0,
+        "the resource was evicted"
+    );
     let after = write(&mut net, 0, "x");
     assert!(after > before);
 }
 
 #[test]
-fn a_debtor_that_fell_silent_while_its_loan_rested_is_lent_nothing_until_it_is_heard() {
+fn unresponsive_debtor_with_a_loan_at_rest_gets_no_credit_until_it_responds() {
     let mut net = pair(|_| {});
     read(&mut net, "x");
     sweeps(&mut net);
@@ -384,7 +396,7 @@ fn a_debtor_that_fell_silent_while_its_loan_rested_is_lent_nothing_until_it_is_h
 }
 
 #[test]
-fn a_root_at_rest_wakes_in_the_epoch_that_began_meanwhile() {
+fn root_resource_at_rest_resumes_in_the_current_epoch() {
     let mut net = pair(|_| {});
     read(&mut net, "x");
     sweeps(&mut net);
@@ -393,7 +405,7 @@ fn a_root_at_rest_wakes_in_the_epoch_that_began_meanwhile() {
 }
 
 #[test]
-fn one_sweep_sends_a_bounded_number_home() {
+fn one_sweep_returns_a_bounded_number_of_loans() {
     let mut net = pair(|settings| settings.idle_time = Some(MINUTE));
     for number in 0..17_000 {
         read(&mut net, &format!("name-{number}"));
@@ -410,7 +422,7 @@ fn one_sweep_sends_a_bounded_number_home() {
 }
 
 #[test]
-fn what_is_listed_and_counted_is_the_same_at_rest() {
+fn listings_and_totals_are_unchanged_for_resources_at_rest() {
     for is_awake in [false, true] {
         let mut net = pair(|_| {});
         for name in ["a", "b", "c"] {
@@ -436,7 +448,7 @@ fn what_is_listed_and_counted_is_the_same_at_rest() {
 }
 
 #[test]
-fn the_value_of_a_lock_outlives_the_rest_of_its_root() {
+fn lock_value_survives_while_its_root_is_at_rest() {
     let mut net = pair(|settings| settings.idle_time = Some(MINUTE));
     let lock = net.handle(0, "x");
     let ask = rm_core::runtime::Ask::new(*lock.capital());
@@ -452,7 +464,7 @@ fn the_value_of_a_lock_outlives_the_rest_of_its_root() {
 }
 
 #[test]
-fn a_hold_of_a_compact_book_is_counted_as_one_that_is_awake() {
+fn hold_is_counted_the_same_in_compact_and_expanded_ledgers() {
     let mut net = pair(|_| {});
     let lock = net.lock(1, "x");
     let held = now(&mut net, lock.write()).expect("free");
@@ -477,7 +489,7 @@ fn a_hold_of_a_compact_book_is_counted_as_one_that_is_awake() {
 }
 
 #[test]
-fn a_compact_book_keeps_the_amount_token_and_label_of_its_hold() {
+fn compact_ledger_keeps_the_amount_token_and_label_of_its_hold() {
     for policy in [Policy::Exact, Policy::Max] {
         let mut net = Net::new(&[0], 1, |_, settings| settings.owner.policy = policy);
         let (x, y) = (net.lock(1, "x"), net.lock(1, "y"));
@@ -500,7 +512,7 @@ fn a_compact_book_keeps_the_amount_token_and_label_of_its_hold() {
 }
 
 #[test]
-fn a_hold_of_a_compact_book_is_lost_with_its_lease() {
+fn hold_in_a_compact_ledger_is_lost_with_its_lease() {
     let mut net = pair(|_| {});
     net.end(1);
     net.join_until(1, net.now().after(MINUTE));

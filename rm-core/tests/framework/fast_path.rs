@@ -1,4 +1,5 @@
-//! Tests of the gate: what is cached is taken and given back without the resource's lock, and nobody can tell.
+//! Tests of the fast path, which acquires and releases cached credit without locking the resource's
+//! mutex. Its behavior must be indistinguishable from that of the slow path.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -18,7 +19,7 @@ use rm_rwlock::{RwCredit, RwLockType};
 
 use crate::single_node::*;
 
-/// Takes what is cached, by the fast path that is meant for it.
+/// Tries to acquire cached credit through the given fast path.
 fn enter(lock: &Lock, path: FastPath) -> Option<Hold> {
     let level = match path {
         FastPath::Shared => READ,
@@ -42,7 +43,7 @@ fn asks_to_write(lock: &Lock) -> Acquire<RwLockType, Lock> {
     )
 }
 
-/// Returns what the owner's book says is held, in how many holds.
+/// Returns the total held credit and the number of holds in the owner's ledger.
 fn held(lock: &Lock) -> (RwCredit, usize) {
     lock.with_owner(|owner| {
         owner.check();
@@ -52,7 +53,8 @@ fn held(lock: &Lock) -> (RwCredit, usize) {
     })
 }
 
-/// The creditor recalls all that it has lent, for a writer elsewhere; or no longer does.
+/// Delivers a recall of the whole loan on behalf of a remote writer, or cancels the recall if
+/// `is_wanted` is `false`.
 fn recall(domain: &Domain, is_wanted: bool) {
     let step = Step {
         order: order(),
@@ -70,11 +72,11 @@ fn recall(domain: &Domain, is_wanted: bool) {
         |level: RwCredit| Ok(Opaque::of(&level)),
     );
     let delivered = domain.deliver(CREDITOR, item(message));
-    delivered.expect("no misbehaviour");
+    delivered.expect("no protocol violation");
 }
 
 #[test]
-fn readers_share_one_hold_of_one_share_in_the_book() {
+fn readers_share_one_hold_of_one_share_in_the_ledger() {
     let lock = lock(&domain(ROOT).0);
     let readers: Vec<_> = (0..5).map(|_| read(&lock)).collect();
     assert_eq!(held(&lock), (READ, 1));
@@ -95,16 +97,16 @@ fn readers_share_one_hold_of_one_share_in_the_book() {
 }
 
 #[test]
-fn a_writer_is_alone_and_every_token_is_above_those_before_it() {
+fn writer_is_exclusive_and_tokens_increase() {
     let lock = lock(&domain(ROOT).0);
     let mut before = read(&lock).fence();
     for round in 0..20 {
         let writer = write(&lock);
-        assert_eq!(writer.fence() % 2, 1, "a writer's is odd");
+        assert_eq!(writer.fence() % 2, 1, "a writer's token is odd");
         assert!(writer.fence() > before);
         assert!(enter(&lock, FastPath::Shared).is_none() && enter(&lock, FastPath::Sole).is_none());
         if round % 3 == 0 {
-            // The book is asked while it is inside.
+            // Inspect the ledger while the writer holds the lock.
             assert_eq!(held(&lock), (*lock.capital(), 1));
         }
         let fence = writer.fence();
@@ -120,7 +122,7 @@ fn a_writer_is_alone_and_every_token_is_above_those_before_it() {
 }
 
 #[test]
-fn the_book_has_the_number_of_a_writer_that_is_inside() {
+fn ledger_records_the_token_of_a_fast_path_writer() {
     let lock = lock(&domain(ROOT).0);
     drop(write(&lock));
     let writer = write(&lock);
@@ -144,7 +146,7 @@ fn a_cancelled_writer_lets_readers_pass_again() {
 }
 
 #[test]
-fn a_recall_waits_for_readers_inside_and_not_for_an_open_gate() {
+fn recall_waits_for_active_readers_but_not_for_an_idle_fast_path() {
     let (domain, fake_host) = debtor();
     let lock = lock(&domain);
     drop(read(&lock));
@@ -154,7 +156,7 @@ fn a_recall_waits_for_readers_inside_and_not_for_an_open_gate() {
     assert!(enter(&lock, FastPath::Shared).is_none(), "it is recalled");
     assert!(
         fake_host.said().is_empty(),
-        "it needs all, and a reader is inside"
+        "the recall needs all credit, and a reader holds some"
     );
     drop(reader);
     assert_eq!(
@@ -164,7 +166,7 @@ fn a_recall_waits_for_readers_inside_and_not_for_an_open_gate() {
 }
 
 #[test]
-fn nobody_passes_after_the_lease_even_where_nobody_was_told() {
+fn fast_path_fails_after_lease_expiry_without_a_notification() {
     for path in [FastPath::Shared, FastPath::Sole] {
         let (domain, fake_host) = debtor();
         let lock = lock(&domain);
@@ -172,7 +174,10 @@ fn nobody_passes_after_the_lease_even_where_nobody_was_told() {
         let inside = enter(&lock, path).expect("it is cached");
         assert!(inside.is_valid());
         fake_host.clock.set(LEASE);
-        assert!(enter(&lock, path).is_none(), "the machine slept");
+        assert!(
+            enter(&lock, path).is_none(),
+            "the lease expired while the machine was suspended"
+        );
         assert!(!inside.is_valid());
         let why = pin!(inside.lost()).poll(&mut cx());
         assert_eq!(why, Poll::Ready(LostReason::LeaseExpired));
@@ -180,7 +185,7 @@ fn nobody_passes_after_the_lease_even_where_nobody_was_told() {
 }
 
 #[test]
-fn nobody_passes_once_the_session_has_ended_before_any_resource_hears_of_it() {
+fn fast_path_fails_after_the_session_ends_before_resources_are_notified() {
     let (domain, _) = domain(Role::Debtor);
     let lease = Arc::new(LeaseDeadline::until(LEASE));
     domain.on_creditor_up(CREDITOR, Arc::clone(&lease));
@@ -196,7 +201,10 @@ fn nobody_passes_once_the_session_has_ended_before_any_resource_hears_of_it() {
     domain.on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(LEASE)));
     lend_all(&domain);
     drop(read(&lock));
-    assert!(read(&lock).is_valid(), "the next session has a gate, too");
+    assert!(
+        read(&lock).is_valid(),
+        "the fast path also works in the next session"
+    );
 }
 
 #[test]
@@ -217,7 +225,7 @@ fn a_lost_reader_shares_nothing_with_those_of_the_next_session() {
 }
 
 #[test]
-fn a_longer_lease_is_found_by_the_first_who_comes_after_the_shorter() {
+fn renewed_lease_is_noticed_by_the_first_acquire_after_the_old_deadline() {
     let (domain, fake_host) = domain(Role::Debtor);
     let lease = Arc::new(LeaseDeadline::until(LEASE));
     domain.on_creditor_up(CREDITOR, Arc::clone(&lease));
@@ -231,7 +239,7 @@ fn a_longer_lease_is_found_by_the_first_who_comes_after_the_shorter() {
 }
 
 #[test]
-fn a_writer_that_passed_converts_without_a_gap() {
+fn fast_path_writer_downgrades_atomically() {
     let lock = lock(&domain(ROOT).0);
     drop(write(&lock));
     let mut writer = write(&lock);
@@ -247,7 +255,7 @@ fn a_writer_that_passed_converts_without_a_gap() {
 }
 
 #[test]
-fn guards_that_share_a_hold_give_it_back_when_the_last_is_dropped() {
+fn shared_hold_is_released_when_the_last_guard_is_dropped() {
     let lock = lock(&domain(ROOT).0);
     for passes in [true, false] {
         let first = if passes {
@@ -268,7 +276,7 @@ fn guards_that_share_a_hold_give_it_back_when_the_last_is_dropped() {
 }
 
 #[test]
-fn a_hold_that_is_shared_does_not_convert_until_it_is_alone() {
+fn shared_hold_cannot_convert_until_only_one_guard_remains() {
     let lock = lock(&domain(ROOT).0);
     let mut first = hold(&lock, UPGRADABLE);
     let second = first.share();
@@ -283,7 +291,7 @@ fn a_hold_that_is_shared_does_not_convert_until_it_is_alone() {
 }
 
 #[test]
-fn each_reader_that_passed_is_told_of_a_writer() {
+fn each_fast_path_reader_is_notified_of_a_waiting_writer() {
     let lock = lock(&domain(ROOT).0);
     let readers = [read(&lock), read(&lock)];
     let mut writing = pin!(asks_to_write(&lock));
@@ -299,7 +307,7 @@ fn each_reader_that_passed_is_told_of_a_writer() {
 }
 
 #[test]
-fn what_passed_is_counted_as_served_by_the_cache_and_as_held() {
+fn fast_path_acquires_count_as_cached_acquires_and_as_holds() {
     let (domain, _) = domain(ROOT);
     let lock = lock(&domain);
     for _ in 0..10 {
@@ -314,19 +322,19 @@ fn what_passed_is_counted_as_served_by_the_cache_and_as_held() {
 }
 
 #[test]
-fn who_looks_at_the_books_does_not_shut_out_those_who_come() {
+fn inspecting_the_ledger_does_not_close_the_fast_path() {
     let lock = lock(&domain(ROOT).0);
     let reader = read(&lock);
     assert_eq!(held(&lock), (READ, 1));
     assert!(reader.value().is_ok() && reader.valid_for().is_none());
-    // Without the lock, which would open the gate again.
-    let second = Held::pass(lock.clone(), FastPath::Shared).expect("the gate is open");
+    // Bypass the mutex, because the slow path would reopen the fast path.
+    let second = Held::pass(lock.clone(), FastPath::Shared).expect("the fast path is open");
     assert_eq!(held(&lock), (READ, 1));
     drop((reader, second));
 }
 
 #[test]
-fn one_hold_for_the_gate_leaves_the_other_shares_to_others() {
+fn fast_path_hold_leaves_the_other_shares_available() {
     let lock = lock(&domain(ROOT).0);
     let (inside, own) = (read(&lock), hold(&lock, READ));
     let upgradable = hold(&lock, UPGRADABLE);
@@ -338,8 +346,8 @@ fn one_hold_for_the_gate_leaves_the_other_shares_to_others() {
 }
 
 #[test]
-fn a_writers_numbers_end_where_more_must_be_asked_for() {
-    // The loan allows numbers up to 100: far fewer than are asked for here.
+fn fast_path_writes_stop_when_the_token_range_needs_extending() {
+    // The loan allows fencing tokens only up to 100, so the loop soon exhausts them.
     let (domain, fake_host) = debtor();
     let lock = lock(&domain);
     let mut last = 0;
@@ -347,18 +355,19 @@ fn a_writers_numbers_end_where_more_must_be_asked_for() {
         assert!(writer.fence() > last && writer.fence() < 100);
         last = writer.fence();
     }
-    assert!(last > 40, "half of the room was there");
+    assert!(last > 40, "the fast path used half of the token range");
     fake_host.said();
     let asking = pin!(asks_to_write(&lock)).poll(&mut cx());
-    assert!(asking.is_ready(), "there are numbers left");
+    assert!(asking.is_ready(), "tokens remain for the slow path");
     let said = fake_host.said();
     let asks = |item: &Item| matches!(item.message, Message::AskLimit { .. });
     assert!(said.iter().any(|(_, item)| asks(item)));
 }
 
 #[test]
-fn a_hot_gate_has_words_for_its_threads_and_keeps_nobody_inside() {
-    // So many that it is found hot, if the machine is not very slow; nothing here depends on it.
+fn contended_fast_path_uses_per_thread_counters_and_leaks_no_reader() {
+    // Enough rounds for the fast path to detect contention, unless the machine is very slow. The
+    // test passes either way.
     const ROUNDS: u64 = if cfg!(miri) { 100 } else { 400_000 };
     let lock = lock(&domain(ROOT).0);
     thread::scope(|scope| {
@@ -382,12 +391,17 @@ fn a_hot_gate_has_words_for_its_threads_and_keeps_nobody_inside() {
 }
 
 #[test]
-fn who_came_by_a_word_of_a_hot_gate_is_inside_when_it_has_cooled_down() {
+fn reader_in_a_per_thread_counter_still_holds_after_contention_ends() {
     let (domain, fake_host) = domain(ROOT);
     let lock = lock(&domain);
     let hammer = || (0..200_000).for_each(|_| drop(read(&lock)));
     hammer();
-    thread::scope(|scope| scope.spawn(hammer).join().expect("it reads"));
+    thread::scope(|scope| {
+        scope
+            .spawn(hammer)
+            .join()
+            .expect("the reader thread does not panic")
+    });
     let inside = read(&lock);
     let closes_it = || {
         let mut writing = pin!(asks_to_write(&lock));
@@ -398,14 +412,14 @@ fn who_came_by_a_word_of_a_hot_gate_is_inside_when_it_has_cooled_down() {
     let opens_it = read(&lock);
     assert_eq!(held(&lock), (READ, 1));
     drop(opens_it);
-    assert_eq!(held(&lock), (READ, 1), "one is still inside");
+    assert_eq!(held(&lock), (READ, 1), "one reader still holds the lock");
     closes_it();
     drop(inside);
     assert_eq!(held(&lock), (RwCredit::empty(), 0));
 }
 
 #[test]
-fn many_threads_pass_and_each_writer_is_alone() {
+fn writers_are_exclusive_when_many_threads_take_the_fast_path() {
     const ROUNDS: u64 = if cfg!(miri) { 50 } else { 20_000 };
     let (domain, _) = domain(ROOT);
     let lock = lock(&domain);
@@ -425,7 +439,11 @@ fn many_threads_pass_and_each_writer_is_alone() {
             if wants_to_write {
                 sum.store(before + 1, Ordering::Relaxed);
             } else {
-                assert_eq!(sum.load(Ordering::Relaxed), before, "a writer came in");
+                assert_eq!(
+                    sum.load(Ordering::Relaxed),
+                    before,
+                    "a writer ran during a read"
+                );
             }
             drop(held);
         }
@@ -440,7 +458,7 @@ fn many_threads_pass_and_each_writer_is_alone() {
 }
 
 #[test]
-fn readers_that_were_lost_are_counted_as_holders_no_more() {
+fn lost_readers_no_longer_count_as_holders() {
     let (domain, _) = debtor();
     let lock = lock(&domain);
     drop(read(&lock));
@@ -456,7 +474,7 @@ fn readers_that_were_lost_are_counted_as_holders_no_more() {
 
 #[test]
 #[should_panic(expected = "shares with nobody")]
-fn what_passed_alone_is_not_shared() {
+fn exclusive_fast_path_hold_cannot_be_shared() {
     let lock = lock(&domain(ROOT).0);
     drop(write(&lock));
     let writer = write(&lock);
@@ -464,11 +482,12 @@ fn what_passed_alone_is_not_shared() {
 }
 
 #[test]
-fn credit_that_served_those_who_passed_was_not_cached_in_vain() {
+fn credit_used_through_the_fast_path_does_not_count_as_unused() {
     let (domain, _) = debtor();
     let lock = lock(&domain);
     let (own, inside) = (hold(&lock, READ), read(&lock));
-    // A writer elsewhere asks for it and goes away. Whether it is cached in vain is counted from here on.
+    // A remote writer requests the lock and then cancels. Whether the cached credit goes unused is
+    // tracked from this point.
     recall(&domain, true);
     recall(&domain, false);
     let late = read(&lock);
@@ -482,8 +501,8 @@ fn credit_that_served_those_who_passed_was_not_cached_in_vain() {
 
 #[cfg(not(miri))] // Millions of guards.
 #[test]
-fn a_reader_whom_the_gate_cannot_count_any_more_has_a_hold_of_its_own() {
-    /// So many are let in by one word.
+fn reader_gets_its_own_hold_when_the_fast_path_counter_is_full() {
+    /// The maximum number of readers in one counter word.
     const FULL: u64 = 1 << 23;
     let lock = lock(&domain(ROOT).0);
     let read =
@@ -496,14 +515,14 @@ fn a_reader_whom_the_gate_cannot_count_any_more_has_a_hold_of_its_own() {
     let more = [read(), read()];
     assert_eq!(held(&lock).1, 3);
     drop((first, more));
-    assert_eq!(held(&lock).1, 1, "many are still inside");
+    assert_eq!(held(&lock).1, 1, "many readers still hold the lock");
     assert!(enter(&lock, FastPath::Sole).is_none());
 }
 
 #[cfg(debug_assertions)]
 #[test]
 #[should_panic(expected = "what its type names")]
-fn who_comes_by_a_door_that_is_meant_for_less_is_told() {
+fn fast_path_that_does_not_match_the_level_panics() {
     let lock = lock(&domain(ROOT).0);
     let all = *lock.capital();
     let _held = Held::try_cached(lock, &all, Some(FastPath::Shared), None);

@@ -1,4 +1,5 @@
-//! Tests of holds while they last: they convert, shrink, are split and merged, or stay with the node.
+//! Tests of operations on existing holds: converting, reducing, splitting, merging, and keeping
+//! credit at the node.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
@@ -15,7 +16,7 @@ use rm_rwlock::RwCredit;
 use crate::single_node::*;
 
 #[test]
-fn a_holder_that_asks_for_more_gets_it_when_others_let_go_with_a_new_token() {
+fn upgrade_is_granted_with_a_new_token_when_other_holders_release() {
     let lock = lock(&domain(ROOT).0);
     let (mut one, other) = (hold(&lock, UPGRADABLE), hold(&lock, READ));
     let fence = one.fence();
@@ -30,7 +31,7 @@ fn a_holder_that_asks_for_more_gets_it_when_others_let_go_with_a_new_token() {
 }
 
 #[test]
-fn a_dropped_conversion_is_withdrawn_and_what_was_granted_unseen_goes_back() {
+fn dropped_conversion_is_cancelled_and_an_unobserved_grant_is_undone() {
     let lock = lock(&domain(ROOT).0);
     let (mut one, other) = (hold(&lock, UPGRADABLE), hold(&lock, READ));
     {
@@ -51,7 +52,7 @@ fn a_dropped_conversion_is_withdrawn_and_what_was_granted_unseen_goes_back() {
 }
 
 #[test]
-fn a_conversion_never_polled_asks_nothing() {
+fn unpolled_conversion_has_no_effect() {
     let lock = lock(&domain(ROOT).0);
     let mut one = hold(&lock, READ);
     drop(one.convert(*lock.capital()));
@@ -60,7 +61,7 @@ fn a_conversion_never_polled_asks_nothing() {
 }
 
 #[test]
-fn the_younger_of_two_that_wait_for_each_other_is_told_and_holds_what_it_held() {
+fn younger_of_two_deadlocked_conversions_fails_and_keeps_its_hold() {
     let lock = lock(&domain(ROOT).0);
     let (mut one, mut two) = (hold(&lock, READ), hold(&lock, READ));
     let all = *lock.capital();
@@ -71,7 +72,7 @@ fn the_younger_of_two_that_wait_for_each_other_is_told_and_holds_what_it_held() 
         let Poll::Ready(Err(AcquireError::WouldDeadlock { holders })) =
             second.as_mut().poll(&mut cx())
         else {
-            panic!("told at once");
+            panic!("the conversion must fail immediately");
         };
         assert!(!holders.is_empty());
     }
@@ -82,7 +83,7 @@ fn the_younger_of_two_that_wait_for_each_other_is_told_and_holds_what_it_held() 
 }
 
 #[test]
-fn more_than_there_is_is_refused_and_the_hold_stays() {
+fn conversion_beyond_the_capital_is_refused_and_keeps_the_hold() {
     let lock = lock(&domain(ROOT).0);
     let mut one = hold(&lock, READ);
     let two_intents = RwCredit {
@@ -98,7 +99,7 @@ fn more_than_there_is_is_refused_and_the_hold_stays() {
 }
 
 #[test]
-fn the_future_of_a_conversion_that_is_forgotten_does_no_harm() {
+fn leaked_conversion_future_is_harmless() {
     let lock = lock(&domain(ROOT).0);
     let (mut one, other) = (hold(&lock, READ), hold(&lock, READ));
     let forget = |one: &mut Hold| {
@@ -120,7 +121,7 @@ fn the_future_of_a_conversion_that_is_forgotten_does_no_harm() {
 }
 
 #[test]
-fn a_hold_that_is_lost_while_it_converts_is_lost() {
+fn losing_a_hold_fails_its_pending_conversion() {
     let (domain, fake_host) = debtor();
     let lock = lock(&domain);
     let (mut one, _other) = (hold(&lock, READ), hold(&lock, READ));
@@ -138,7 +139,7 @@ fn a_hold_that_is_lost_while_it_converts_is_lost() {
 }
 
 #[test]
-fn what_was_lost_is_lost_in_both_parts_and_merges_with_nothing() {
+fn lost_hold_splits_into_lost_parts_and_cannot_be_merged() {
     let (domain, _) = debtor();
     let lock = lock(&domain);
     let (mut one, other) = (hold(&lock, UPGRADABLE), hold(&lock, READ));
@@ -154,7 +155,7 @@ fn what_was_lost_is_lost_in_both_parts_and_merges_with_nothing() {
 }
 
 #[test]
-fn a_hold_is_split_and_merged_with_one_of_its_own_resource_only() {
+fn hold_merges_only_with_a_hold_of_the_same_resource() {
     let (domain, _) = domain(ROOT);
     let lock = lock(&domain);
     let other: Lock = domain
@@ -163,15 +164,17 @@ fn a_hold_is_split_and_merged_with_one_of_its_own_resource_only() {
     let mut one = hold(&lock, UPGRADABLE);
     let part = one.split(&READ);
     assert_eq!((one.credit().intent, part.credit()), (1, READ));
-    let stranger = one.merge(hold(&other, READ)).expect_err("another lock's");
+    let stranger = one
+        .merge(hold(&other, READ))
+        .expect_err("the hold belongs to another lock");
     drop(stranger);
-    one.merge(part).expect("the same lock's");
+    one.merge(part).expect("the hold belongs to the same lock");
     assert_eq!(one.credit(), UPGRADABLE);
     assert_eq!(domain.totals().holds, 1);
 }
 
 #[test]
-fn what_a_node_keeps_stays_without_a_handle_until_it_is_given_back() {
+fn kept_credit_stays_held_without_a_handle_until_given_back() {
     let (domain, _) = domain(ROOT);
     for _ in 0..3 {
         hold(&lock(&domain), READ).keep().expect("it was not lost");
@@ -180,7 +183,11 @@ fn what_a_node_keeps_stays_without_a_handle_until_it_is_given_back() {
     domain.sweep();
     let lock = lock(&domain);
     assert_eq!(lock.kept().shares, 3);
-    assert_eq!(domain.totals().holds, 1, "it adds up");
+    assert_eq!(
+        domain.totals().holds,
+        1,
+        "kept credit is merged into one hold"
+    );
     assert!(!is_free(&lock, *lock.capital()));
     let two = RwCredit {
         shares: 2,
@@ -193,7 +200,7 @@ fn what_a_node_keeps_stays_without_a_handle_until_it_is_given_back() {
 }
 
 #[test]
-fn what_a_node_keeps_is_lost_with_its_lease() {
+fn kept_credit_is_lost_with_the_lease() {
     let (domain, fake_host) = debtor();
     {
         let lock = lock(&domain);
@@ -204,7 +211,7 @@ fn what_a_node_keeps_is_lost_with_its_lease() {
     }
     domain.sweep();
     domain.sweep();
-    assert_eq!(domain.totals().resources, 0, "nothing of it is left");
+    assert_eq!(domain.totals().resources, 0, "the resource was evicted");
 }
 
 fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
@@ -212,7 +219,7 @@ fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
 }
 
 #[test]
-fn a_holder_is_not_told_of_one_who_no_longer_waits() {
+fn holder_is_not_notified_of_a_cancelled_waiter() {
     let lock = lock(&domain(ROOT).0);
     let held = hold(&lock, READ);
     let all = *lock.capital();
@@ -222,14 +229,14 @@ fn a_holder_is_not_told_of_one_who_no_longer_waits() {
     }
     assert!(!held.is_wanted());
     let mut wanted = pin!(held.wanted());
-    assert!(poll(wanted.as_mut()).is_pending(), "nobody waits");
+    assert!(poll(wanted.as_mut()).is_pending(), "no request is waiting");
     let mut writing = pin!(Acquire::new(lock.clone(), Ask::new(all)));
     assert!(poll(writing.as_mut()).is_pending());
-    assert!(poll(wanted.as_mut()).is_ready(), "somebody waits");
+    assert!(poll(wanted.as_mut()).is_ready(), "a request is waiting");
 }
 
 #[test]
-fn a_node_is_told_of_cached_credit_that_it_lends_to_a_debtor() {
+fn node_is_notified_when_cached_credit_is_lent_to_a_debtor() {
     let (domain, _) = domain(ROOT);
     let lock = lock(&domain);
     drop(hold(&lock, READ));
@@ -243,12 +250,14 @@ fn a_node_is_told_of_cached_credit_that_it_lends_to_a_debtor() {
         deadline: None,
         note: None,
     });
-    domain.deliver(DEBTOR, item(want)).expect("no misbehaviour");
+    domain
+        .deliver(DEBTOR, item(want))
+        .expect("no protocol violation");
     assert!(poll(leaving.as_mut()).is_ready());
 }
 
 #[test]
-fn a_node_is_told_of_cached_credit_that_is_lost_with_the_session_or_the_lease() {
+fn node_is_notified_when_cached_credit_is_lost_with_the_session_or_lease() {
     for is_lease in [true, false] {
         let (domain, fake_host) = debtor();
         let lock = lock(&domain);
@@ -266,7 +275,7 @@ fn a_node_is_told_of_cached_credit_that_is_lost_with_the_session_or_the_lease() 
 }
 
 #[test]
-fn a_member_of_a_group_keeps_nothing_for_its_node() {
+fn group_member_cannot_keep_its_credit() {
     let lock = lock(&domain(ROOT).0);
     let mut ask = Ask::new(READ);
     ask.options().group = Some(GroupId(1));
@@ -274,12 +283,15 @@ fn a_member_of_a_group_keeps_nothing_for_its_node() {
         panic!("it is free");
     };
     let kept = catch_unwind(AssertUnwindSafe(|| member.keep()));
-    assert!(kept.is_err(), "the group has it, not the member");
+    assert!(
+        kept.is_err(),
+        "the credit belongs to the group, not to the member"
+    );
     assert!(is_free(&lock, *lock.capital()), "it was released");
 }
 
 #[test]
-fn a_relay_lends_nothing_after_its_lease_though_the_packet_came_in_time() {
+fn relay_lends_nothing_after_lease_expiry_even_if_the_packet_arrived_earlier() {
     let lends_at = |now| {
         let (domain, fake_host) = debtor();
         fake_host.clock.set(now);
@@ -292,7 +304,7 @@ fn a_relay_lends_nothing_after_its_lease_though_the_packet_came_in_time() {
             note: None,
         });
         let delivered = domain.deliver_at(Some(Time::ZERO), DEBTOR, item(want));
-        delivered.expect("no misbehaviour");
+        delivered.expect("no protocol violation");
         let said = fake_host.said();
         said.iter()
             .any(|(_, item)| matches!(item.message, Message::Grant(_)))

@@ -1,4 +1,5 @@
-//! Tests of the reports between two members whose connection comes late: no timer runs, so only the connection can repeat them.
+//! Tests of reports between two members that connect late. No timer runs, so only a new connection
+//! can trigger a retransmission.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ const CLIENT: Party = Party {
     boot: Boot(7),
 };
 
-/// A member, and what it has said that is still on its way.
+/// A member and its undelivered outgoing messages.
 struct Side {
     lender: Lender,
     said: Vec<Body>,
@@ -27,13 +28,13 @@ struct Side {
 }
 
 impl Side {
-    /// Collects what is due for the other member.
+    /// Queues the messages that are due for the other member.
     fn speak(&mut self, to: RootId) {
         let due = std::iter::from_fn(|| self.lender.say(NOW, to));
         self.said.extend(due);
     }
 
-    /// Delivers all that this member has to say.
+    /// Delivers all of this member's pending messages.
     fn tell(&mut self, to: &mut Self) {
         self.speak(to.lender.id());
         let from = self.lender.id();
@@ -57,7 +58,7 @@ impl Side {
         }
     }
 
-    /// Loses all that this member has to say, and gives it a new connection.
+    /// Drops all of this member's pending messages and gives it a new connection.
     fn reconnect(&mut self, to: &Self) {
         self.speak(to.lender.id());
         self.said.clear();
@@ -65,7 +66,7 @@ impl Side {
     }
 }
 
-/// Two members that have adopted the first view of their cluster, and have said nothing yet.
+/// Creates two members that have adopted their cluster's first view and have sent nothing yet.
 fn founders() -> [Side; 2] {
     let members = [("one", 1), ("two", 2)].map(|(name, reg)| Member {
         name: name.into(),
@@ -89,7 +90,7 @@ fn founders() -> [Side; 2] {
     })
 }
 
-/// Lets both speak until neither has anything to say.
+/// Exchanges messages until neither member has any left to send.
 fn converse(one: &mut Side, two: &mut Side) {
     for _ in 0..8 {
         one.tell(two);
@@ -99,7 +100,7 @@ fn converse(one: &mut Side, two: &mut Side) {
     assert_eq!(one.said, []);
 }
 
-/// Two members, of which the first waits for the second to know of a client.
+/// Creates two members, where the first is waiting for the second to acknowledge a new client.
 fn with_new_client() -> [Side; 2] {
     let [mut one, mut two] = founders();
     converse(&mut one, &mut two);
@@ -108,7 +109,7 @@ fn with_new_client() -> [Side; 2] {
 }
 
 #[test]
-fn a_member_whose_report_came_before_it_could_be_answered_tells_its_borrowers() {
+fn member_announces_its_borrowers_if_its_report_arrived_before_it_could_be_answered() {
     let [mut one, mut two] = founders();
     one.tell(&mut two);
     two.reconnect(&one);
@@ -119,7 +120,7 @@ fn a_member_whose_report_came_before_it_could_be_answered_tells_its_borrowers() 
 }
 
 #[test]
-fn a_change_of_the_list_that_was_lost_is_said_over_the_next_connection() {
+fn lost_borrower_list_update_is_resent_on_the_next_connection() {
     let [mut one, mut two] = with_new_client();
     one.reconnect(&two);
     converse(&mut one, &mut two);
@@ -127,7 +128,7 @@ fn a_change_of_the_list_that_was_lost_is_said_over_the_next_connection() {
 }
 
 #[test]
-fn a_change_of_the_list_whose_answer_was_lost_is_answered_over_the_next_connection() {
+fn lost_acknowledgment_of_a_borrower_list_update_is_resent_on_the_next_connection() {
     let [mut one, mut two] = with_new_client();
     one.tell(&mut two);
     two.reconnect(&one);
@@ -136,7 +137,7 @@ fn a_change_of_the_list_whose_answer_was_lost_is_answered_over_the_next_connecti
 }
 
 #[test]
-fn a_new_connection_acknowledges_no_change_that_did_not_come() {
+fn new_connection_does_not_acknowledge_an_undelivered_update() {
     let [mut one, mut two] = with_new_client();
     one.speak(two.lender.id());
     one.said.clear();
@@ -146,7 +147,7 @@ fn a_new_connection_acknowledges_no_change_that_did_not_come() {
 }
 
 #[test]
-fn a_new_connection_acknowledges_no_report_that_did_not_come() {
+fn new_connection_does_not_acknowledge_an_undelivered_report() {
     let [one, mut two] = founders();
     two.reconnect(&one);
     two.speak(one.lender.id());

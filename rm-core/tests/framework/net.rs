@@ -1,9 +1,14 @@
-//! A network in one process, which joins domains to a tree: their sessions are queues that a test empties as it likes.
+//! An in-process network that connects domains into a tree. Sessions are queues, and the test
+//! decides when messages are delivered.
 //!
-//! Time stands still until the test moves it. Messages of one session arrive in order, those of two in any; the
-//! seed of a [`Net`] decides which, so a run is replayed by its seed.
+//! Time advances only when the test advances it. Messages within a session arrive in order. The
+//! seed of a [`Net`] decides how sessions interleave, so the same seed replays a run.
 
-#![allow(dead_code, unreachable_pub, reason = "each test program uses its part")]
+#![allow(
+    dead_code,
+    unreachable_pub,
+    reason = "each test binary uses only some of the items"
+)]
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,10 +26,10 @@ use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
 
-/// How long leases last, unless a test says otherwise: for ever.
+/// The default lease deadline, which never expires.
 const FOR_EVER: Time = Time::MAX;
 
-/// All nodes. The first is the root.
+/// A tree of nodes. Node 0 is the root.
 #[derive(Debug)]
 pub struct Net {
     nodes: Vec<Node>,
@@ -35,30 +40,30 @@ pub struct Net {
 #[derive(Debug)]
 struct Node {
     domain: Domain,
-    /// The creditor, and the session with it as both sides name it.
+    /// The index of the node's creditor, or `None` for the root.
     creditor: Option<usize>,
     session: Option<Session>,
 }
 
 #[derive(Clone, Debug)]
 struct Session {
-    /// The creditor, as the debtor calls it.
+    /// The debtor's ID for the creditor.
     up: PeerId,
-    /// The debtor, as the creditor calls it.
+    /// The creditor's ID for the debtor.
     down: PeerId,
     lease: Arc<LeaseDeadline>,
 }
 
 impl Net {
-    /// A node starts anew: a domain that knows nothing. Its sessions have ended before.
+    /// Restarts a node with an empty domain. The node's sessions must have ended already.
     pub fn replace(&mut self, node: usize) {
         let host = Arc::clone(&self.network) as Arc<dyn Host>;
-        let settings = DomainSettings::new("anew", Settings::default());
+        let settings = DomainSettings::new("restarted", Settings::default());
         let domain = Domain::new(settings, Role::Debtor, host);
         self.nodes[node].domain = domain.with_type(RwLockType::default());
     }
 
-    /// Nodes of which each borrows from the one named, in a tree: `creditors[0]` is of node 1.
+    /// Creates a tree in which node `i + 1` borrows from node `creditors[i]`.
     pub fn new(
         creditors: &[usize],
         seed: u64,
@@ -98,7 +103,7 @@ impl Net {
         net
     }
 
-    /// Every node under the one before it.
+    /// Creates a chain in which each node borrows from the previous one.
     pub fn chain(nodes: usize) -> Self {
         let creditors: Vec<_> = (0..nodes - 1).collect();
         Self::new(&creditors, 0, |_, _| {})
@@ -126,7 +131,7 @@ impl Net {
     }
 
     pub fn join_until(&mut self, node: usize, deadline: Time) {
-        let creditor = self.nodes[node].creditor.expect("no root");
+        let creditor = self.nodes[node].creditor.expect("the node is not the root");
         let (up, down) = self.network.connect(node, creditor);
         self.network.introduce(up, party(creditor));
         self.network.introduce(down, party(node));
@@ -140,8 +145,8 @@ impl Net {
         self.nodes[node].session = Some(session);
     }
 
-    /// The session of a node with its creditor ends: first at the node, then, if no less than all below it have
-    /// ended, at its creditor.
+    /// Ends the session between a node and its creditor. The session ends at the node first. It
+    /// ends at the creditor after all sessions below the node have ended.
     pub fn end(&mut self, node: usize) {
         let session = self.nodes[node].session.take().expect("a session");
         self.network.cut(session.up, session.down);
@@ -152,11 +157,11 @@ impl Net {
                 self.end(below);
             }
         }
-        let creditor = self.nodes[node].creditor.expect("no root");
+        let creditor = self.nodes[node].creditor.expect("the node is not the root");
         self.domain(creditor).on_debtor_down(session.down);
     }
 
-    /// The number by which a node calls the session with its creditor, and that with a debtor.
+    /// Returns the ID by which the creditor of `debtor` identifies their session.
     pub fn peer_of_debtor(&self, debtor: usize) -> PeerId {
         self.nodes[debtor].session.as_ref().expect("a session").down
     }
@@ -165,12 +170,12 @@ impl Net {
         self.nodes[debtor].session.as_ref().expect("a session").up
     }
 
-    /// Takes what is under way to a peer.
+    /// Removes and returns the messages in flight to a peer.
     pub fn take_for(&self, peer: PeerId) -> VecDeque<Item> {
         self.network.take_for(peer)
     }
 
-    /// The number of messages that were sent so far, and how many of them were returns.
+    /// Returns the number of messages sent so far, and the number of those that returned credit.
     pub fn sent(&self) -> (u64, u64) {
         let sent = self.network.sent();
         (sent.messages, sent.returns)
@@ -187,29 +192,33 @@ impl Net {
         self.network.now()
     }
 
-    /// Delivers one message of a session that the seed chooses. Returns whether there was any.
+    /// Delivers one message from a randomly chosen session. Returns `false` if no message is in
+    /// flight.
     pub fn deliver_one(&mut self) -> bool {
         let Some(peer) = self.random.choice(self.network.busy()) else {
             return false;
         };
-        let (to, from, item) = self.network.next_message(peer).expect("it is busy");
+        let (to, from, item) = self
+            .network
+            .next_message(peer)
+            .expect("the session has a message");
         self.domain(to)
             .deliver(from, item)
             .expect("no peer misbehaves");
         true
     }
 
-    /// Delivers all messages, and those that they bring about.
+    /// Delivers messages until none is in flight.
     pub fn settle(&mut self) {
         while self.deliver_one() {}
     }
 
-    /// The number of looks for deadlocks that were sent so far.
+    /// Returns the number of deadlock probes sent so far.
     pub fn looked(&self) -> u64 {
         self.network.sent().looks
     }
 
-    /// Delivers the oldest look. Returns whether there was any.
+    /// Delivers the oldest probe. Returns `false` if no probe is in flight.
     pub fn look_once(&mut self) -> bool {
         let Some((peer, look)) = self.network.next_look() else {
             return false;
@@ -220,19 +229,19 @@ impl Net {
         true
     }
 
-    /// Takes the oldest probe off the network, with its receiver and the session that it came by.
+    /// Removes the oldest probe from the network, and returns it with its receiver and session.
     pub fn take_look(&mut self) -> Option<(usize, PeerId, Look)> {
         let (peer, look) = self.network.next_look()?;
         let (to, from) = self.network.address(peer)?;
         Some((to, from, look))
     }
 
-    /// Drops all looks that are under way.
+    /// Drops all probes in flight.
     pub fn lose_looks(&mut self) {
         self.network.lose_looks();
     }
 
-    /// Delivers all looks and messages, and those that they bring about.
+    /// Delivers probes and messages until none is in flight.
     pub fn look_around(&mut self) {
         self.settle();
         while self.look_once() {
@@ -240,7 +249,7 @@ impl Net {
         }
     }
 
-    /// A sweep at every node, and what it brings about.
+    /// Runs a sweep at every node and delivers the resulting messages.
     pub fn sweep(&mut self) {
         for node in 0..self.len() {
             self.domain(node).sweep();
@@ -248,9 +257,10 @@ impl Net {
         self.settle();
     }
 
-    /// Asserts, where nothing is under way, that the credit of a lock is all there, each unit in one book.
+    /// Asserts that all credit of a lock is accounted for, with each unit in exactly one ledger. No
+    /// message may be in flight.
     pub fn check(&self, name: &str) {
-        assert!(self.network.busy().is_empty(), "all has settled");
+        assert!(self.network.busy().is_empty(), "no message is in flight");
         let handles: Vec<_> = (0..self.len())
             .map(|node| self.handle(node, name))
             .collect();
@@ -260,14 +270,21 @@ impl Net {
                 (*owner.borrowed(), *owner.lent())
             });
             match self.nodes[node].creditor {
-                None => assert_eq!(borrowed, *handle.capital(), "the root has all of it"),
+                None => assert_eq!(
+                    borrowed,
+                    *handle.capital(),
+                    "the root owns the whole capital"
+                ),
                 Some(creditor) => {
                     let session = self.nodes[node].session.as_ref();
                     let loan = session.and_then(|session| {
                         handles[creditor].with_owner(|owner| owner.loan(session.down).copied())
                     });
                     let loan = loan.unwrap_or_else(RwCredit::empty);
-                    assert_eq!(loan, borrowed, "both books of node {node} say the same");
+                    assert_eq!(
+                        loan, borrowed,
+                        "node {node} and its creditor agree on the loan"
+                    );
                 }
             }
             let debtors = handles.iter().enumerate();
@@ -276,7 +293,10 @@ impl Net {
                 let borrowed = handle.with_owner(|owner| *owner.borrowed());
                 sum.join(&borrowed).expect("parts of one capital")
             });
-            assert_eq!(loans, lent, "what node {node} lent is below it");
+            assert_eq!(
+                loans, lent,
+                "the debtors of node {node} have borrowed what it lent"
+            );
         }
     }
 }

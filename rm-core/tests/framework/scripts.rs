@@ -1,13 +1,13 @@
-//! Tests of scripts: some that are read, some that are not, and some that go another way than they say.
+//! Tests of the script language, covering valid scripts, parse errors and failed expectations.
 //!
-//! What is random follows from a seed. A failure prints it; `RM_SEED=n` runs it again.
+//! Random input is derived from a seed, which is printed on failure. `RM_SEED=n` replays it.
 
 use rm_core::testing::fresh_seed;
 use rm_core::testing::random::Random;
 use rm_core::testing::script::{Failure, Language, SCRIPT_BYTES_MAX};
 use rm_rwlock::{RwCredit, RwLockType};
 
-/// Texts that each test with random ones tries.
+/// The number of random inputs per test.
 const TEXTS: u64 = 300;
 
 fn lock() -> Language<RwLockType> {
@@ -22,25 +22,25 @@ fn lock() -> Language<RwLockType> {
         .word_with("shares", "3", shares)
 }
 
-/// Returns what is said of a text that is no script, after the number of its last line.
+/// Returns the parse error message for `text`, and asserts that the error is on the last line.
 #[track_caller]
 fn mistake(text: &str) -> String {
-    let mistake = lock().parse(text).expect_err("it is no script");
+    let mistake = lock().parse(text).expect_err("the script is invalid");
     assert_eq!(mistake.line, text.lines().count(), "{mistake}");
     mistake.what
 }
 
 #[track_caller]
 fn failure(text: &str) -> Failure {
-    let script = lock().parse(text).expect("it is a script");
+    let script = lock().parse(text).expect("the script is valid");
     match script.run() {
-        Ok(cluster) => panic!("it goes as it says:\n{text}\n{cluster}"),
+        Ok(cluster) => panic!("the script unexpectedly passed:\n{text}\n{cluster}"),
         Err(failure) => failure,
     }
 }
 
 #[test]
-fn a_lock_goes_from_hand_to_hand() {
+fn lock_passes_from_one_node_to_another() {
     lock().play(
         "
         tree T; A, B < T
@@ -70,7 +70,7 @@ fn messages_arrive_one_by_one_in_rounds_or_all() {
 }
 
 #[test]
-fn a_request_may_be_older_than_one_that_was_made_before() {
+fn request_can_be_declared_older_than_an_earlier_one() {
     lock().play(
         "
         tree T
@@ -85,7 +85,7 @@ fn a_request_may_be_older_than_one_that_was_made_before() {
 }
 
 #[test]
-fn holds_convert_reduce_and_give_up_a_conversion() {
+fn holds_convert_reduce_and_cancel_a_conversion() {
     lock().play(
         "
         tree T; A < T
@@ -102,7 +102,7 @@ fn holds_convert_reduce_and_give_up_a_conversion() {
 }
 
 #[test]
-fn a_denial_has_a_reason_and_names_who_is_in_the_way() {
+fn denial_reports_its_reason_and_blockers() {
     lock().play(
         "
         tree T; A < T
@@ -118,7 +118,7 @@ fn a_denial_has_a_reason_and_names_who_is_in_the_way() {
 }
 
 #[test]
-fn a_holder_is_told_once_of_each_who_waits_and_a_node_of_credit_that_leaves() {
+fn holder_is_notified_once_per_waiter_and_node_once_per_leaving_credit() {
     lock().play(
         "
         tree T; A < T
@@ -134,7 +134,7 @@ fn a_holder_is_told_once_of_each_who_waits_and_a_node_of_credit_that_leaves() {
 }
 
 #[test]
-fn a_promise_to_give_way_ends_a_hold_and_a_group_shares_one() {
+fn promise_to_yield_ends_a_hold_and_a_group_shares_one_hold() {
     lock().play(
         "
         tree T
@@ -154,7 +154,7 @@ fn a_promise_to_give_way_ends_a_hold_and_a_group_shares_one() {
 }
 
 #[test]
-fn a_conversion_may_try_or_wait_so_long() {
+fn conversion_supports_try_and_timeout() {
     lock().play(
         "
         tree T
@@ -173,7 +173,7 @@ fn under_another_policy_a_grant_is_larger() {
 }
 
 #[test]
-fn a_line_that_cannot_be_read_is_named_with_what_could_stand_there() {
+fn parse_error_names_the_line_and_the_expected_tokens() {
     let unknown = "an amount is expected instead of `reed`: its words are `read`, `upgradable`, \
                    `write`, `shares`, `all`, `nothing`";
     assert_eq!(mistake("tree T\nR at T: reed"), unknown);
@@ -208,7 +208,7 @@ fn a_line_that_cannot_be_read_is_named_with_what_could_stand_there() {
 }
 
 #[test]
-fn what_would_mean_two_things_is_no_script() {
+fn ambiguous_or_inconsistent_scripts_are_rejected() {
     for text in [
         "tree T; T < T",
         "tree T; tree R",
@@ -234,14 +234,14 @@ fn what_would_mean_two_things_is_no_script() {
 }
 
 #[test]
-fn a_script_that_is_too_long_is_none() {
+fn overlong_script_is_rejected() {
     let text = "# ".repeat(SCRIPT_BYTES_MAX);
     let mistake = lock().parse(&text).expect_err("too long");
     assert!(mistake.what.contains("65536 bytes"), "{}", mistake.what);
 }
 
 #[test]
-fn a_failure_shows_the_script_with_a_mark_what_was_expected_and_what_was() {
+fn failure_shows_the_marked_line_and_the_expected_and_actual_state() {
     let failure = failure("tree T; A < T\nR at A: read # one\nexpect R holds, R waits\nsettle");
     let text = failure.to_string();
     let start = "line 3 of the script: expected that R holds, but it waits\n\n    1 | tree T; A < T\n    \
@@ -249,7 +249,7 @@ fn a_failure_shows_the_script_with_a_mark_what_was_expected_and_what_was() {
     assert!(text.starts_with(start), "{text}");
     assert!(
         text.contains("A -> T: Want"),
-        "what is under way is shown: {text}"
+        "messages in flight are shown: {text}"
     );
 }
 
@@ -286,7 +286,7 @@ fn each_expectation_can_fail() {
 }
 
 #[test]
-fn a_step_that_cannot_be_taken_is_a_failure() {
+fn impossible_step_is_a_failure() {
     let start = "tree T; A < T; H at T: write; W at T: write\n";
     for step in [
         "W releases",
@@ -303,7 +303,7 @@ fn a_step_that_cannot_be_taken_is_a_failure() {
 }
 
 #[test]
-fn between_two_requests_there_is_room_for_32() {
+fn at_most_32_requests_can_be_inserted_between_two_requests() {
     let mut text = String::from("tree T; H at T: write; R at T: read\n");
     for number in 0..32 {
         text += &format!("R{number} at T: read older than R;");
@@ -313,7 +313,7 @@ fn between_two_requests_there_is_room_for_32() {
     assert_eq!(failure.found, "there is no room for it");
 }
 
-/// Calls `test` with random numbers, and prints their seed if it panics.
+/// Calls `test` repeatedly with a random generator, and prints the seed if `test` panics.
 fn with_seeds(test: impl Fn(&mut Random)) {
     struct Seed(u64);
     impl Drop for Seed {
@@ -331,7 +331,7 @@ fn with_seeds(test: impl Fn(&mut Random)) {
 }
 
 #[test]
-fn any_text_is_a_script_or_a_mistake() {
+fn parser_never_panics_on_random_text() {
     let alphabet: Vec<char> = "TARW 019;:,<=+->#\n\t.`\u{e9}\u{1f512}\u{0}\\"
         .chars()
         .collect();
@@ -345,7 +345,8 @@ fn any_text_is_a_script_or_a_mistake() {
     });
 }
 
-/// Steps of a small world. They parse one by one; whether they can be taken is another matter.
+/// Step templates for a small cluster. Each one parses on its own, but may be impossible in a given
+/// state.
 const STEPS: [&str; 28] = [
     "{n} at {a}: read",
     "{n} at {a}: write",
@@ -378,12 +379,13 @@ const STEPS: [&str; 28] = [
 ];
 
 #[test]
-fn any_script_runs_to_its_end_or_to_a_failure() {
+fn random_script_passes_or_fails_without_panicking() {
     with_seeds(|random| {
         let nodes = ["T", "A", "B", "C"];
         let mut text = String::from("tree T; A, B < T; C < B\nR0 at T: read; R1 at C: read\n");
         let mut requests = 2;
-        // Most random steps cannot be taken, so each is tried on what went well so far.
+        // Most random steps are impossible, so a step is kept only if the extended script still
+        // passes.
         for _ in 0..random.index(30) {
             let step = STEPS[random.index(STEPS.len())];
             let step = step

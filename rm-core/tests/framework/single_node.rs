@@ -1,6 +1,7 @@
-//! A node with a fake host: a clock that is set by hand, peers that only listen, and one RW lock that it has or has borrowed.
+//! A single node with a fake host. It has a manual clock, peers that never respond, and one
+//! read-write lock that it owns or has borrowed.
 
-#![allow(dead_code, reason = "each test program uses some of it")]
+#![allow(dead_code, reason = "each test binary uses only some of the items")]
 
 use std::sync::Arc;
 use std::task::{Context, Waker};
@@ -69,7 +70,7 @@ pub(crate) fn item(message: Message<Opaque>) -> Item {
     }
 }
 
-/// A debtor to which the whole of its lock was lent, until its lease runs out.
+/// Creates a debtor that has borrowed the whole lock until its lease expires.
 pub(crate) fn debtor() -> (Domain, Arc<FakeHost>) {
     let (domain, fake_host) = domain(Role::Debtor);
     domain.on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(LEASE)));
@@ -77,7 +78,7 @@ pub(crate) fn debtor() -> (Domain, Arc<FakeHost>) {
     (domain, fake_host)
 }
 
-/// The creditor lends the whole of the lock.
+/// Delivers a grant of the whole lock from the creditor.
 pub(crate) fn lend_all(domain: &Domain) {
     let counter = 1 + lock(domain).with_owner(|owner| owner.last_loan().counter);
     let grant = Message::Grant(Grant {
@@ -92,7 +93,7 @@ pub(crate) fn lend_all(domain: &Domain) {
         colour: None,
     });
     let delivered = domain.deliver(CREDITOR, item(grant));
-    delivered.expect("no misbehaviour");
+    delivered.expect("no protocol violation");
 }
 
 pub(crate) fn cx() -> Context<'static> {

@@ -1,4 +1,4 @@
-//! Tests of trees of domains: nodes in the middle borrow and lend at once, and their own callers use locks too.
+//! Tests of trees of domains, in which relays borrow, lend and serve local callers concurrently.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -24,12 +24,12 @@ use rm_rwlock::{RwCredit, RwLock, RwLockType};
 
 use crate::net::{Net, key};
 
-/// Four levels: a root, two nodes under it, two under each of them, and two under each of these.
+/// A complete binary tree with four levels.
 const FOUR_LEVELS: [usize; 14] = [0, 0, 1, 1, 2, 2, 3, 3, 4, 4, 5, 5, 6, 6];
 const NAMES: [&str; 2] = ["x", "y"];
 const ROUNDS: u32 = 12;
 
-/// The present use of a lock, according to those who use it.
+/// The current use of a lock, as recorded by its holders.
 #[derive(Debug, Default)]
 struct Usage {
     readers: u32,
@@ -40,7 +40,7 @@ struct Usage {
 
 type Usages = Rc<RefCell<[Usage; NAMES.len()]>>;
 
-/// A task that runs when its flag is up.
+/// A task that is polled when its wake flag is set.
 struct Task {
     future: Pin<Box<dyn Future<Output = ()>>>,
     flag: Arc<Flag>,
@@ -54,7 +54,7 @@ impl Wake for Flag {
     }
 }
 
-/// Lets others go first.
+/// Yields to other tasks once.
 async fn pause() {
     let mut has_paused = false;
     poll_fn(|cx| {
@@ -74,7 +74,7 @@ async fn pauses(random: &mut fastrand::Rng) {
     }
 }
 
-/// Polls a request a few times, and gives it up if it is not granted by then.
+/// Polls a request a few times and cancels it if it has not been granted by then.
 async fn lose_patience<F: Future>(request: F, polls: u32) -> Option<F::Output> {
     let mut request = pin!(request);
     let mut left = polls;
@@ -96,7 +96,7 @@ async fn reads(lock: &RwLock, which: usize, usages: &Usages, random: &mut fastra
     assert_eq!(
         usages.borrow()[which].writers,
         0,
-        "a reader beside a writer"
+        "a reader and a writer hold the lock together"
     );
     pauses(random).await;
     assert!(guard.is_valid());
@@ -108,8 +108,12 @@ async fn writes(lock: &RwLock, which: usize, usages: &Usages, random: &mut fastr
     {
         let usage = &mut usages.borrow_mut()[which];
         usage.writers += 1;
-        assert_eq!((usage.writers, usage.readers), (1, 0), "a writer is alone");
-        assert!(guard.fence() > usage.fence, "tokens rise");
+        assert_eq!(
+            (usage.writers, usage.readers),
+            (1, 0),
+            "a writer is exclusive"
+        );
+        assert!(guard.fence() > usage.fence, "tokens increase");
         usage.fence = guard.fence();
     }
     pauses(random).await;
@@ -117,7 +121,8 @@ async fn writes(lock: &RwLock, which: usize, usages: &Usages, random: &mut fastr
     usages.borrow_mut()[which].writers -= 1;
 }
 
-/// Does what a caller at one node does. It keeps no lock's handle, so what it does not use may rest or vanish.
+/// Runs the workload of one node. It keeps no lock handles, so unused locks can be compacted or
+/// evicted.
 async fn work(domain: Domain, usages: Usages, mut random: fastrand::Rng) {
     for _ in 0..ROUNDS {
         let which = random.usize(0..NAMES.len());
@@ -136,7 +141,7 @@ async fn work(domain: Domain, usages: Usages, mut random: fastrand::Rng) {
     }
 }
 
-/// Runs tasks and delivers messages, in a sequence that the seed decides, until all tasks are done.
+/// Polls tasks and delivers messages in an order determined by the seed, until all tasks finish.
 fn run(net: &mut Net, futures: Vec<Pin<Box<dyn Future<Output = ()>>>>, seed: u64) {
     let mut random = fastrand::Rng::with_seed(seed);
     let task = |future| Task {
@@ -151,9 +156,9 @@ fn run(net: &mut Net, futures: Vec<Pin<Box<dyn Future<Output = ()>>>>, seed: u64
             net.domain(random.usize(0..net.len())).sweep();
         }
         if ready.is_empty() || random.bool() {
-            // A `try` waits for answers of peers, no longer than its time.
+            // Even a `try` request waits for responses from peers, up to its timeout.
             if !net.deliver_one() && ready.is_empty() {
-                panic!("seed {seed}: {} tasks wait for nothing", tasks.len());
+                panic!("seed {seed}: {} tasks are stuck", tasks.len());
             }
             continue;
         }
@@ -180,7 +185,10 @@ fn now<F: Future>(net: &mut Net, future: F) -> F::Output {
         if let Poll::Ready(output) = future.as_mut().poll(&mut cx) {
             return output;
         }
-        assert!(net.deliver_one(), "it waits for nothing");
+        assert!(
+            net.deliver_one(),
+            "the request is pending, but no message is in flight"
+        );
     }
 }
 
@@ -207,7 +215,7 @@ fn locks_exclude_each_other_at_every_level_of_a_tree_and_no_credit_is_lost() {
         let policy = policies[(seed % 3) as usize];
         let mut net = Net::new(&FOUR_LEVELS, seed, |_, settings| {
             settings.owner = settings.owner.clone().with_policy(policy);
-            // In every second run what a sweep finds unused goes home at once.
+            // In every second run, sweeps return unused credit immediately.
             settings.idle_time = (seed % 2 == 0).then_some(Duration::ZERO);
         });
         let usages = Usages::default();
@@ -229,13 +237,14 @@ fn locks_exclude_each_other_at_every_level_of_a_tree_and_no_credit_is_lost() {
 }
 
 #[test]
-fn unused_credit_goes_home_through_the_whole_tree_and_nothing_is_left_of_it() {
+fn unused_credit_is_returned_through_the_whole_tree_and_evicted() {
     let mut net = Net::chain(4);
     for node in [3, 1, 2, 3] {
         write(&mut net, node, "x");
     }
     assert_eq!(net.domain(1).totals().loans, 1);
-    // Each level lets go once what was lent below has come back and lain idle.
+    // Each level returns its credit after the level below has returned it and the idle time has
+    // passed.
     for _ in 0..3 {
         sweeps(&mut net);
         net.advance(Duration::from_secs(601));
@@ -247,7 +256,7 @@ fn unused_credit_goes_home_through_the_whole_tree_and_nothing_is_left_of_it() {
 }
 
 #[test]
-fn a_middle_that_has_lent_stays_and_sends_home_only_what_it_has_to_spare() {
+fn relay_with_a_loan_keeps_the_resource_and_returns_only_spare_credit() {
     let mut net = Net::new(&[0, 1], 0, |_, settings| {
         settings.owner = settings.owner.clone().with_policy(Policy::Max);
         settings.idle_time = None;
@@ -262,10 +271,10 @@ fn a_middle_that_has_lent_stays_and_sends_home_only_what_it_has_to_spare() {
 }
 
 #[test]
-fn a_middle_gives_new_names_to_its_loans_after_a_resource_vanished() {
+fn relay_uses_new_loan_ids_after_evicting_a_resource() {
     let mut net = Net::chain(3);
     let leaf = net.lock(2, "x");
-    // The leaf has a second loan of the middle's and gives it back.
+    // The leaf borrows from the relay twice and returns each loan.
     for _ in 0..2 {
         now(&mut net, async { drop(leaf.write().await.expect("free")) });
         net.handle(2, "x").return_spare();
@@ -274,14 +283,18 @@ fn a_middle_gives_new_names_to_its_loans_after_a_resource_vanished() {
     net.handle(1, "x").return_spare();
     net.settle();
     sweeps(&mut net);
-    assert_eq!(net.domain(1).totals().resources, 0, "it vanished");
-    // The leaf kept its handle, and knows the names it had seen.
+    assert_eq!(
+        net.domain(1).totals().resources,
+        0,
+        "the resource was evicted"
+    );
+    // The leaf kept its handle, so it remembers the earlier loan IDs.
     now(&mut net, async { drop(leaf.write().await.expect("free")) });
     net.check("x");
 }
 
 #[test]
-fn a_middle_that_started_anew_can_lend_to_those_who_knew_its_former_life() {
+fn restarted_relay_can_lend_to_debtors_of_its_previous_incarnation() {
     let mut net = Net::chain(3);
     let leaf = net.lock(2, "x");
     for _ in 0..3 {
@@ -299,7 +312,7 @@ fn a_middle_that_started_anew_can_lend_to_those_who_knew_its_former_life() {
 }
 
 #[test]
-fn what_a_middle_lent_is_lost_with_its_own_session_and_asked_for_again_over_the_next() {
+fn relay_loans_are_lost_with_its_session_and_wants_are_resent_on_the_next() {
     let mut net = Net::chain(3);
     let leaf = net.lock(2, "x");
     let reading = now(&mut net, async { leaf.read().await.expect("free") });
@@ -310,12 +323,15 @@ fn what_a_middle_lent_is_lost_with_its_own_session_and_asked_for_again_over_the_
     let mut cx = Context::from_waker(Waker::noop());
     assert!(waiting.as_mut().poll(&mut cx).is_pending());
     net.settle();
-    // The leaf's session ends with that of the middle, before the root hears of either.
+    // The leaf's session ends together with the relay's session, before the root learns of either.
     net.end(1);
     assert!(!reading.is_valid());
     assert_eq!(now(&mut net, reading.lost()), LostReason::SessionEnded);
     assert_eq!(net.domain(1).totals().loans, 0);
-    assert!(write(&mut net, 0, "x") > 0, "the root has all of it again");
+    assert!(
+        write(&mut net, 0, "x") > 0,
+        "the root has reclaimed all credit"
+    );
     net.join(1);
     net.join(2);
     net.settle();
@@ -328,7 +344,7 @@ fn what_a_middle_lent_is_lost_with_its_own_session_and_asked_for_again_over_the_
 }
 
 #[test]
-fn a_middle_is_trusted_for_no_longer_than_its_creditor_trusts_it() {
+fn relay_lease_validity_is_bounded_by_its_own_lease() {
     let mut net = Net::chain(2);
     assert_eq!(net.domain(0).trusted_for(), None);
     net.end(1);
@@ -342,7 +358,7 @@ fn a_middle_is_trusted_for_no_longer_than_its_creditor_trusts_it() {
 }
 
 #[test]
-fn a_middle_whose_lease_ran_out_lends_nothing() {
+fn relay_with_an_expired_lease_lends_nothing() {
     let mut net = Net::chain(3);
     write(&mut net, 1, "x");
     net.end(1);
@@ -361,7 +377,7 @@ fn a_middle_whose_lease_ran_out_lends_nothing() {
 }
 
 #[test]
-fn a_middle_refuses_wants_of_types_that_it_does_not_know() {
+fn relay_refuses_wants_for_unknown_types() {
     let net = Net::chain(3);
     let leaf = net.peer_of_debtor(2);
     let want = Want {
@@ -384,7 +400,9 @@ fn a_middle_refuses_wants_of_types_that_it_does_not_know() {
         key: key("x"),
         message: Message::Want(want),
     };
-    net.domain(1).deliver(leaf, item).expect("no offence");
+    net.domain(1)
+        .deliver(leaf, item)
+        .expect("no protocol violation");
     let answers = net.take_for(leaf);
     let Some(Message::Deny { why, .. }) = answers.front().map(|item| &item.message) else {
         panic!("{answers:?}");
@@ -394,7 +412,7 @@ fn a_middle_refuses_wants_of_types_that_it_does_not_know() {
 }
 
 #[test]
-fn a_middle_tells_who_below_has_what() {
+fn relay_reports_the_credit_of_its_debtors() {
     let mut net = Net::chain(3);
     let leaf = net.lock(2, "x");
     let _reading = now(&mut net, async { leaf.read().await.expect("free") });
@@ -406,7 +424,7 @@ fn a_middle_tells_who_below_has_what() {
     };
     let names = |peer: PeerId| (format!("{peer}"), NodeId::default());
     let Answer::Show(Some(view)) = net.domain(1).inspect(&query, &names, &|_, _| true) else {
-        panic!("it is there");
+        panic!("expected the resource to exist");
     };
     let [entry] = &view.entries[..] else {
         panic!("{view:?}");
@@ -418,7 +436,7 @@ fn a_middle_tells_who_below_has_what() {
 }
 
 #[test]
-fn a_clock_that_is_ahead_makes_no_wait_look_longer() {
+fn clock_that_is_ahead_does_not_inflate_wait_times() {
     let mut net = Net::new(&[0, 0], 0, |_, _| {});
     let (held, wanted) = (net.lock(1, "x"), net.lock(2, "x"));
     let holder = now(&mut net, async { held.write().await.expect("free") });
@@ -438,29 +456,30 @@ fn a_clock_that_is_ahead_makes_no_wait_look_longer() {
     let ask = |query| net.domain(0).inspect(&query, &names, &|_, _| true);
     let (type_id, key) = (RwLockType::ID, key("x"));
     let Answer::Show(Some(view)) = ask(Query::Show { type_id, key }) else {
-        panic!("it is there");
+        panic!("expected the resource to exist");
     };
     let waits = view.entries.iter().filter(|it| it.kind == EntryKind::Waits);
     assert_eq!(waits.map(|it| it.age).collect::<Vec<_>>(), [waited]);
     let (prefix, limit) = (Vec::new(), 1);
     let Answer::Top(top) = ask(Query::Top { prefix, limit }) else {
-        panic!("another answer");
+        panic!("unexpected answer");
     };
     assert_eq!(top.waits[0].age, waited);
     assert_eq!(net.domain(0).totals().oldest_wait, waited);
     let Poll::Ready(Ok(waiter)) = pin!(holder.wanted()).poll(&mut cx) else {
-        panic!("it was told");
+        panic!("the holder was notified");
     };
     assert_eq!(waiter.waited, waited);
 }
 
 #[test]
-fn a_debtor_that_dies_below_a_middle_leaves_its_credit_there() {
+fn relay_reclaims_the_credit_of_a_dead_debtor() {
     let mut net = Net::chain(3);
     let before = write(&mut net, 2, "x");
     sweeps(&mut net);
     net.end(2);
-    // The middle may ask for a higher limit of its tokens, since it went to that of the dead one.
+    // The relay may request a higher token limit, because its counter jumped to the limit of the
+    // dead debtor.
     net.settle();
     net.check("x");
     let after = write(&mut net, 1, "x");

@@ -1,16 +1,18 @@
-//! Tests of owners among peers that say anything.
+//! Tests of an owner whose peers send arbitrary messages.
 //!
-//! Random well-typed messages from random peers go to one owner, in both directions, mixed with what correct
-//! callers and a correct driver do. The numbers come from small pools, so that orders, versions and loans collide:
-//! peers use each other's orders, and those of the owner's own requests. After every input:
+//! One owner receives random, well-typed messages from random creditors and debtors, mixed with
+//! valid input from local callers and the driver. Numbers are drawn from small pools so that
+//! request orders, versions and loan IDs collide. Peers therefore reuse each other's orders and
+//! those of the owner's own requests. These invariants are checked after every input:
 //!
-//! * the books agree ([`Owner::check`]), and no two local holds conflict;
-//! * a message that was refused as misbehaviour has changed nothing;
-//! * each local request has at most one outcome, and no effect speaks of one that is over;
-//! * the exclusive tokens of a root rise, whatever numbers its debtors send;
-//! * the lists are no longer than the limits say.
+//! * The ledger is consistent ([`Owner::check`]), and no two local holds conflict.
+//! * A message that was rejected as a protocol violation changed nothing.
+//! * Each local request has at most one outcome, and no effect refers to a finished request.
+//! * A root's exclusive tokens increase, regardless of the numbers that its debtors send.
+//! * No list exceeds its limit.
 //!
-//! Everything follows from the seed. A failure prints it; `RM_SEED=n` runs that seed alone, `RM_SEEDS=n` so many.
+//! A run is determined by its seed, which is printed on failure. `RM_SEED=n` runs only that seed,
+//! and `RM_SEEDS=n` runs the first `n` seeds.
 
 mod moves;
 mod random;
@@ -33,15 +35,15 @@ use rm_rwlock::{RwCredit, RwLockType};
 
 use self::random::Inputs as _;
 
-/// Runs of each test, unless `RM_SEEDS` says otherwise.
+/// The number of runs per test, unless `RM_SEEDS` overrides it.
 const SEEDS: u64 = 200;
-/// Inputs of one run.
+/// The number of inputs per run.
 const INPUTS: usize = 400;
-/// The debtors there may be.
+/// The number of distinct debtors.
 const DEBTORS: u64 = 3;
-/// The requests a local caller has at once.
+/// The maximum number of concurrent local requests.
 const CALLERS: u32 = 5;
-/// How many wants of one debtor the owner lets wait.
+/// The maximum number of waiting wants per debtor.
 const WANTS_MAX: usize = 3;
 const SHARES: u64 = 4;
 
@@ -57,7 +59,7 @@ fn capital() -> RwCredit {
     RwLockType::with_shares(SHARES).capital(&key)
 }
 
-/// The standing of a caller.
+/// The state of a local caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Caller {
     Converts,
@@ -65,7 +67,7 @@ enum Caller {
     Waits,
 }
 
-/// The part that the owner plays at first.
+/// The owner's initial role.
 #[derive(Clone, Copy)]
 enum Part {
     Debtor,
@@ -78,7 +80,7 @@ struct World {
     owner: Owner<RwLockType>,
     now: Time,
     callers: BTreeMap<u32, (Token, Caller)>,
-    /// The last generation of a token, or number of a creditor's session.
+    /// The last number used as a token generation or as a creditor session ID.
     next: u32,
     epoch: u32,
     /// The largest exclusive token so far.
@@ -139,9 +141,9 @@ impl World {
         if outcome.is_err() {
             assert_eq!(
                 self.owner, before,
-                "{described} was refused, and changed something"
+                "{described} was rejected but changed the state"
             );
-            assert!(fx.is_empty(), "{described} was refused, and had effects");
+            assert!(fx.is_empty(), "{described} was rejected but had effects");
         }
         self.owner.check();
         if let Some(from) = merged.filter(|from| self.owner.hold(*from).is_none()) {
@@ -153,11 +155,11 @@ impl World {
         self.check();
     }
 
-    /// Anything a peer may say.
+    /// Generates an arbitrary message from a peer.
     fn message(&mut self) -> Event<RwLockType> {
         let random = &mut self.random;
         let from = PeerId(random.below(DEBTORS));
-        // Half of the time the loan there is.
+        // Usually use the current loan ID.
         let loan = match random.below(4) {
             0 => LoanId {
                 epoch: random.below(3) as u32,
@@ -221,7 +223,7 @@ impl World {
                 note: None,
             }),
         };
-        // Mostly in the right direction.
+        // Usually send the message in its valid direction.
         let from = match self.owner.creditor() {
             Some(creditor) if message.is_downward() != random.one_in(8) => creditor,
             _ => from,
@@ -229,7 +231,7 @@ impl World {
         Event::Message { from, message }
     }
 
-    /// Does what a correct caller does.
+    /// Generates a valid action of a local caller.
     fn local(&mut self) -> Option<Event<RwLockType>> {
         let index = self.random.below(u64::from(CALLERS)) as u32;
         match self.callers.get(&index).copied() {
@@ -254,7 +256,11 @@ impl World {
                     }))
                 }
                 1 => {
-                    let held = self.owner.hold(token).expect("it holds").asked();
+                    let held = self
+                        .owner
+                        .hold(token)
+                        .expect("the caller has a hold")
+                        .asked();
                     let keep = held.meet(&self.random.ask());
                     Some(Event::Reduce { token, keep })
                 }
@@ -272,9 +278,10 @@ impl World {
         }
     }
 
-    /// Members of a group are neither split nor merged.
+    /// Splits a hold, unless it belongs to a group. Holds of group members cannot be split or
+    /// merged.
     fn split(&mut self, token: Token) -> Option<Event<RwLockType>> {
-        let hold = self.owner.hold(token).expect("it holds");
+        let hold = self.owner.hold(token).expect("the caller has a hold");
         let free = (0..CALLERS).find(|index| !self.callers.contains_key(index));
         let index = free.filter(|_| hold.group().is_none())?;
         let part = hold.credit.meet(&self.random.ask());
@@ -307,7 +314,9 @@ impl World {
     fn acquire(&mut self, index: u32) -> Event<RwLockType> {
         let token = self.token(index);
         self.callers.insert(index, (token, Caller::Waits));
-        let order = self.fresh_order(Class::New).expect("no caller has it");
+        let order = self
+            .fresh_order(Class::New)
+            .expect("an unused order exists");
         let ask = self.random.ask();
         Event::Acquire(Request {
             try_only: self.random.one_in(3),
@@ -318,7 +327,7 @@ impl World {
         })
     }
 
-    /// An order that none of the owner's own requests has: a peer may well have used it.
+    /// Returns an order that no local request uses. A peer may have used it.
     fn fresh_order(&mut self, class: Class) -> Option<Order> {
         (0..).find_map(|_| {
             let order = Order {
@@ -334,12 +343,12 @@ impl World {
         })
     }
 
-    /// Does what a correct driver does.
+    /// Generates a valid event from the driver.
     fn driver(&mut self) -> Event<RwLockType> {
         if self.random.one_in(3) {
             return moves::driver(&mut self.random, &self.owner, self.epoch);
         }
-        // Also one that stands for somebody absent.
+        // Include the placeholder for a disconnected loan holder.
         let peer = self.random.pick(&[0, 1, 2, moves::ABSENT]);
         let peer = PeerId(peer);
         match self.random.below(10) {
@@ -396,7 +405,11 @@ impl World {
             }
             Effect::Leaving => {}
             Effect::Wanted { token, .. } => {
-                assert_ne!(self.caller(*token), Caller::Waits, "only a holder is told");
+                assert_ne!(
+                    self.caller(*token),
+                    Caller::Waits,
+                    "only holders are notified"
+                );
             }
             Effect::Lost { token, .. } => {
                 assert_ne!(
@@ -408,25 +421,29 @@ impl World {
             }
             Effect::Send { to, message } => {
                 let down = Some(*to) != self.owner.creditor();
-                // Credit that may not be taken goes back to whoever sent it.
+                // Credit that the owner cannot accept is returned to its sender.
                 let is_back = matches!(message, Message::Return { .. }) && !self.owner.is_root();
                 assert!(message.is_downward() == down || is_back);
-                assert!(to.0 < moves::ABSENT, "nobody is there");
+                assert!(
+                    to.0 < moves::ABSENT,
+                    "a message was sent to a placeholder peer"
+                );
             }
         }
     }
 
     fn caller(&self, token: Token) -> Caller {
         let (of, caller) = self.callers[&token.index];
-        assert_eq!(of, token, "an effect of a request that is over");
+        assert_eq!(of, token, "an effect refers to a finished request");
         caller
     }
 
-    /// At a root a hostile debtor cannot move the clock back, nor past its limit.
+    /// Checks a granted token. At a root, a hostile debtor must not be able to move the fencing
+    /// counter backward or past its limit.
     fn on_token(&mut self, fence: u64, caller: Caller) {
         assert_ne!(fence, 0, "no token is zero");
         if self.owner.is_root() && !fence.is_multiple_of(2) {
-            // Who converts to less may keep its token.
+            // A downgrade may keep its token.
             let may_be_its_own = caller == Caller::Converts && fence == self.highest;
             assert!(
                 fence > self.highest || may_be_its_own,
@@ -458,7 +475,7 @@ impl World {
         }
         let owner = &self.owner;
         let idle = holds.is_empty() && waiting == 0 && owner.lent().is_empty();
-        // A root keeps what only it knows.
+        // A root must keep state that exists nowhere else.
         let is_valued = owner.value().is_some_and(|value| !value.bytes.is_empty());
         let is_settled =
             !owner.is_silent() && !owner.has_claim() && owner.next_deadline().is_none();
@@ -466,7 +483,7 @@ impl World {
         if idle && (owner.is_root() || owner.borrowed().is_empty()) {
             assert!(
                 owner.is_idle(),
-                "debtors without loan or want are remembered"
+                "the owner retains debtors that have neither a loan nor a want"
             );
         }
     }
@@ -482,7 +499,7 @@ fn blockers(random: &mut Random) -> rm_core::message::Blockers {
     (0..random.below(12)).map(|_| blocker.clone()).collect()
 }
 
-/// A register: mostly as a correct creditor sends it, in order.
+/// Generates the steps of a recall. They are usually sorted, as a correct creditor would send them.
 fn steps(random: &mut Random) -> rm_core::message::Steps<RwCredit> {
     let count = match random.below(20) {
         0 => STEPS_MAX as u64 + 1,
@@ -522,7 +539,7 @@ fn seeds() -> std::ops::Range<u64> {
     }
 }
 
-/// A guard that says which seed was running, if the test fails.
+/// A guard that prints the current seed if the test panics.
 struct Replay(u64);
 
 impl Drop for Replay {
@@ -534,7 +551,7 @@ impl Drop for Replay {
 }
 
 #[test]
-fn a_root_keeps_its_books_whatever_its_debtors_say() {
+fn root_ledger_stays_consistent_under_arbitrary_messages() {
     for seed in seeds() {
         let _replay = Replay(seed);
         World::new(seed, Part::Root).run();
@@ -542,7 +559,7 @@ fn a_root_keeps_its_books_whatever_its_debtors_say() {
 }
 
 #[test]
-fn a_debtor_keeps_its_books_whatever_its_creditor_and_its_debtors_say() {
+fn debtor_ledger_stays_consistent_under_arbitrary_messages() {
     for seed in seeds() {
         let _replay = Replay(seed);
         World::new(seed, Part::Debtor).run();
@@ -550,7 +567,7 @@ fn a_debtor_keeps_its_books_whatever_its_creditor_and_its_debtors_say() {
 }
 
 #[test]
-fn a_root_that_takes_over_keeps_its_books_whatever_anybody_claims() {
+fn recovering_root_ledger_stays_consistent_under_arbitrary_claims() {
     for seed in seeds() {
         let _replay = Replay(seed);
         World::new(seed, Part::Gathering).run();

@@ -1,4 +1,4 @@
-//! Random inputs around a change of root, from peers and from a driver.
+//! Random peer messages and driver events related to a change of root.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use rm_rwlock::{RwCredit, RwLockType};
 use crate::random::Inputs as _;
 use crate::{DEBTORS, capital};
 
-/// Stands for somebody absent.
+/// The first placeholder peer ID for disconnected loan holders.
 pub(crate) const ABSENT: u64 = 1_000;
 
-/// A claim, or an answer to one, of an epoch near the present one.
+/// Generates a claim, a claim response or a revocation, with an epoch close to the current one.
 pub(crate) fn message(random: &mut Random, loan: LoanId, epoch: u32) -> Message<RwCredit> {
     let epoch = (epoch + random.below(3) as u32).saturating_sub(1);
     match random.below(5) {
@@ -53,7 +53,7 @@ pub(crate) fn message(random: &mut Random, loan: LoanId, epoch: u32) -> Message<
     }
 }
 
-/// Does what a correct driver does.
+/// Generates a valid event from the driver.
 pub(crate) fn driver(
     random: &mut Random,
     owner: &Owner<RwLockType>,

@@ -1,4 +1,4 @@
-//! A generator of random inputs, out of small pools.
+//! A generator of random inputs, drawn from small pools.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,14 +1,14 @@
-//! The faults of the simulated pair.
+//! Fault injection for the simulated debtor and creditor.
 
 use super::model::{InPause, MS};
 use super::rules::Rules;
 use super::{L, World};
 
-/// The faults that a run may have.
+/// The faults to inject during a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Faults {
     All,
-    /// Connections break, at any moment, and both ends learn of it soon.
+    /// Connections break at arbitrary times, and both ends notice quickly.
     Breaks,
     None,
 }
@@ -45,7 +45,7 @@ impl World {
         }
     }
 
-    /// Cuts the connection, in one direction or both; each end may learn of it, or not.
+    /// Cuts the connection in one or both directions. Each end may or may not notice.
     fn cut(&mut self) {
         let Some(connection) = self.connections.last_mut() else {
             return;
@@ -64,9 +64,10 @@ impl World {
         }
     }
 
-    /// Breaks the connection, with all that is under way. Each end learns of it soon, in any order.
+    /// Breaks the connection and drops all packets in flight. Both ends notice quickly, in either
+    /// order.
     ///
-    /// Not before anything is trusted: until then there is nothing to go on with.
+    /// Does nothing while the debtor has no valid lease, because there is no session to resume.
     fn break_off(&mut self) {
         let is_trusted = self.trusted.is_some();
         let Some(connection) = self.connections.last_mut().filter(|_| is_trusted) else {

@@ -1,24 +1,28 @@
-//! Tests of one debtor and one creditor in simulated time: the lease keeps its promise whatever happens.
+//! Simulation tests of lease safety between one debtor and one creditor under arbitrary faults.
 //!
-//! The two sides run the real state machines, each by its own clock: any offset, a rate within 1 ± 2 %, half
-//! of the runs at the extremes. Connections are streams: what they deliver comes in order, after any delay,
-//! and after a cut, which may be in one direction only, nothing comes any more. Either end may learn of a cut
-//! late or never; a debtor that hears nothing for half a lease gives its connection up. Then it connects again, and
-//! the session goes on; the hello of an earlier connection may come after that of a later one. Either process may
-//! pause for up to two leases.
+//! Both sides run the real state machines. Each has its own clock, with an arbitrary offset and a
+//! rate within 1 ± 2 %. Half of the runs use the extreme rates.
 //!
-//! Checked before and after every event, by true time:
+//! Connections are ordered streams with arbitrary delays. After a cut, which may affect only one
+//! direction, nothing more is delivered. Either end may notice a cut late or never. A debtor that
+//! receives nothing for half a lease period drops its connection, reconnects and resumes the
+//! session. The hello of an earlier connection may arrive after that of a later one. Either process
+//! may pause for up to two lease periods.
 //!
-//! * the debtor trusts no session that the creditor took back;
-//! * trust that ended does not return;
-//! * items arrive in order and once, over however many connections.
+//! These invariants are checked before and after every event, in true time:
 //!
-//! After the faults: trust is back, and all that was said in the session has been heard. Without faults the lease never
-//! ends; where connections break, and nothing else does, the first session lives to the end. To show that the checks can
-//! fail, each rule of the lease is broken in turn, and a violation must turn up.
+//! * The debtor never considers its lease valid after the creditor has reclaimed the session's
+//!   credit.
+//! * An expired lease never becomes valid again.
+//! * Items arrive in order and exactly once, across any number of connections.
 //!
-//! All of a run follows from its seed. A failure prints it; `RM_SEED=n` runs that seed alone, `RM_SEEDS=n`
-//! the first `n`.
+//! After the faults stop, the debtor must have a valid lease again, and every item sent in the last
+//! session must have arrived. Without faults, the lease never expires. If the only faults are
+//! broken connections, the first session lasts for the whole run. To show that the checks can fail,
+//! each lease rule is broken in turn, and the simulation must find a violation.
+//!
+//! A run is determined by its seed, which is printed on failure. `RM_SEED=n` runs only that seed,
+//! and `RM_SEEDS=n` runs the first `n` seeds.
 
 #![allow(
     clippy::disallowed_methods,
@@ -48,10 +52,11 @@ use model::{Connection, MS, Process, SEEDS, seeds};
 use rules::Rules;
 
 const L: u64 = 15_000 * MS;
-/// Faults begin before this; the run ends some time later.
+/// The time at which fault injection stops. The run continues for `HEALED_FOR` afterward.
 const FAULTS_UNTIL: u64 = 12 * L;
 const HEALED_FOR: u64 = 8 * L;
-/// Nothing new is said from here on, so that all can be heard.
+/// The time at which both sides stop sending items, so that all of them can arrive before the run
+/// ends.
 const TALK_UNTIL: u64 = FAULTS_UNTIL + HEALED_FOR - 2 * L;
 const EVENTS_MAX: u32 = 200_000;
 
@@ -59,7 +64,7 @@ const EVENTS_MAX: u32 = 200_000;
 enum Event {
     ConnectDebtor,
     Fault,
-    /// Something arrives at the debtor over that connection.
+    /// A packet or a disconnect reaches the debtor on the given connection.
     Down(usize),
     Up(usize),
     TickCreditor(usize),
@@ -74,29 +79,32 @@ struct World {
     now: u64,
     debtor_process: Process,
     creditor_process: Process,
-    /// The debtor uses the last one.
+    /// All connections so far. The debtor uses the last one.
     connections: Vec<Connection>,
-    /// How many sessions it opened: the last is `sessions - 1`, everywhere here.
+    /// The number of sessions that the debtor has opened. The current session has index
+    /// `sessions - 1`.
     sessions: usize,
     debtor: Option<DebtorSession>,
     connect_at: Option<u64>,
-    /// How often a session went on over another connection.
+    /// The number of times a session was resumed on a new connection.
     resumed: usize,
-    /// Trust by broken rules, by the debtor's clock.
+    /// The lease deadline according to the deliberately broken rules, on the debtor's clock.
     broken_trust: Option<Time>,
     creditors: BTreeMap<usize, CreditorSession>,
-    /// Which connection each of them uses.
+    /// The connection that each creditor session uses.
     used: BTreeMap<usize, usize>,
     registry: CreditorSessions,
-    /// The last renewal the creditor received, by its clock.
+    /// For each session, the time of the last renewal received, on the creditor's clock.
     received: BTreeMap<usize, Time>,
     taken_back: BTreeSet<usize>,
-    /// The session trusted at the last look, and those that once were and are not.
+    /// The session whose lease was valid at the last check. `lost` has the sessions whose leases
+    /// are no longer valid.
     trusted: Option<usize>,
     lost: BTreeSet<usize>,
     fault_at: u64,
     talk_at: u64,
-    /// Items said and heard, by session, upward and downward.
+    /// The number of items sent per session, upward and downward. `heard` counts the items
+    /// received.
     said: BTreeMap<usize, [u64; 2]>,
     heard: BTreeMap<usize, [u64; 2]>,
     jeopardies: u32,
@@ -153,7 +161,8 @@ impl World {
         ))
     }
 
-    /// The earliest event; of several at once, packets before timers.
+    /// Returns the earliest event. Packets take precedence over timers that are due at the same
+    /// time.
     fn next_event(&self) -> (u64, Event) {
         let debtor_runs = |at: u64| at.max(self.debtor_process.paused_until).max(self.now);
         let creditor_runs = |at: u64| at.max(self.creditor_process.paused_until).max(self.now);
@@ -198,13 +207,16 @@ impl World {
             Event::Talk => self.talk(),
             Event::TickCreditor(n) => {
                 let (local, mut fx) = (self.creditor_local(), SessionEffects::new());
-                let session = self.creditors.get_mut(&n).expect("it ticks");
+                let session = self
+                    .creditors
+                    .get_mut(&n)
+                    .expect("a session with a timer exists");
                 session.on_tick(local, &mut fx);
                 self.creditor_did(n, &mut fx)?;
             }
             Event::TickDebtor => {
                 let (local, mut fx) = (self.debtor_local(), SessionEffects::new());
-                let session = self.debtor.as_mut().expect("it ticks");
+                let session = self.debtor.as_mut().expect("a session with a timer exists");
                 session.on_tick(local, &mut fx);
                 self.debtor_did(&mut fx)?;
             }
@@ -214,7 +226,7 @@ impl World {
         Ok(())
     }
 
-    /// Opens a session, or goes on with the one that there is.
+    /// Resumes the current session if possible, and otherwise opens a new one.
     fn connect(&mut self) -> Verdict {
         self.connect_at = None;
         let local = self.debtor_local();
@@ -283,7 +295,10 @@ impl World {
             self.connections[connection].up.end_at = None;
             return Ok(());
         };
-        let session = self.creditors.get_mut(&n).expect("it uses it");
+        let session = self
+            .creditors
+            .get_mut(&n)
+            .expect("the connection has a session");
         match packet {
             Some((_, body)) => {
                 if matches!(body, Body::Renew { .. }) {
@@ -319,7 +334,7 @@ impl World {
             }
             Admission::Resumes { peer } => {
                 let n = peer.0 as usize;
-                let session = self.creditors.get_mut(&n).expect("it is open");
+                let session = self.creditors.get_mut(&n).expect("the session is open");
                 if session.resume(local, hello, &mut fx).is_err() {
                     return self.is_gone(connection);
                 }
@@ -344,7 +359,7 @@ impl World {
         self.creditor_did(n, &mut fx)
     }
 
-    /// The answer to a hello that nothing can be done with: an old one, or of a session that was taken back.
+    /// Responds with `Gone` to a hello that is outdated or belongs to a reclaimed session.
     fn is_gone(&mut self, connection: usize) -> Verdict {
         let reason = String::new();
         let pipe = &mut self.connections[connection].down;
@@ -372,17 +387,18 @@ impl World {
                     if self.faults != Faults::All {
                         return Err(format!("ended without a fault: {why}"));
                     }
-                    // One caller holds on to what it has, another has nothing to lose.
+                    // Model both a debtor that keeps its locks and one that holds nothing and
+                    // disconnects.
                     if self.random.one_in(2) {
                         let local = self.debtor_local();
-                        let debtor = self.debtor.as_mut().expect("it just ended");
+                        let debtor = self.debtor.as_mut().expect("the session just ended");
                         debtor.bye(local, "nothing held", &mut SessionEffects::new());
                         self.broken_trust = None;
                     }
                 }
                 SessionEffect::JeopardyStarted { .. } => self.jeopardies += 1,
                 SessionEffect::Void(why) if self.faults != Faults::All => {
-                    return Err(format!("void without a reason: {why}"));
+                    return Err(format!("terminated without a reason: {why}"));
                 }
                 SessionEffect::Established(_)
                 | SessionEffect::Extended { .. }
@@ -413,7 +429,8 @@ impl World {
         };
         let pipe = &mut self.connections.last_mut().expect("it is connected").up;
         while let Some(body) = session.transmit(local, batch) {
-            // By broken rules it is not over yet.
+            // Under the broken rules, the lease may still be valid, so suppress the disconnect
+            // message.
             if !(trusts && matches!(body, Body::Bye { .. })) {
                 pipe.send(self.now, body, &mut self.random);
             }
@@ -435,7 +452,7 @@ impl World {
                 }
                 SessionEffect::Void(why) => {
                     if self.faults != Faults::All {
-                        return Err(format!("void without a reason: {why}"));
+                        return Err(format!("terminated without a reason: {why}"));
                     }
                     self.taken_back.insert(n);
                     self.registry.remove(session.party(), PeerId(n as u64));
@@ -453,7 +470,7 @@ impl World {
         Ok(())
     }
 
-    /// Both sides say something.
+    /// Sends one item from each side.
     fn talk(&mut self) {
         self.talk_at = self.now + self.random.below(1_500) * MS + MS;
         let Some(n) = self.sessions.checked_sub(1) else {
@@ -471,7 +488,7 @@ impl World {
             creditor.push(talk::downward(said[1])).expect("room");
             let mut nothing = SessionEffects::new();
             self.creditor_did(n, &mut nothing)
-                .expect("no effect, no verdict");
+                .expect("no check can fail without effects");
         }
         if self.now >= self.debtor_process.paused_until {
             self.debtor_transmits();
@@ -494,11 +511,13 @@ impl World {
         let is_trusted = self.trusts();
         if is_trusted && self.taken_back.contains(&n) {
             return Err(format!(
-                "at {at} ms: session {n} is trusted after it was taken back"
+                "at {at} ms: the lease of session {n} is valid after its credit was reclaimed"
             ));
         }
         if is_trusted && self.lost.contains(&n) {
-            return Err(format!("at {at} ms: trust in session {n} came back"));
+            return Err(format!(
+                "at {at} ms: the expired lease of session {n} became valid again"
+            ));
         }
         if let Some(before) = self.trusted
             && (before != n || !is_trusted)
@@ -518,7 +537,7 @@ impl World {
 
     fn check_healed(&self) -> Verdict {
         if !self.trusts() {
-            return Err("trust did not come back after the faults".to_owned());
+            return Err("the debtor has no valid lease after the faults stopped".to_owned());
         }
         if self.faults == Faults::None && (self.connections.len() > 1 || self.jeopardies > 0) {
             return Err("jeopardy without a fault".to_owned());
@@ -530,13 +549,15 @@ impl World {
         let (said, heard) = (self.said.get(&last), self.heard.get(&last));
         let (said, heard) = (said.copied().unwrap_or_default(), heard.copied());
         if heard.unwrap_or_default() != said {
-            return Err(format!("of {said:?} items {heard:?} were heard"));
+            return Err(format!(
+                "{said:?} items were sent, but {heard:?} were received"
+            ));
         }
         Ok(())
     }
 }
 
-/// Runs all seeds. Returns how many sessions there were, and how often one went on over another connection.
+/// Runs all seeds. Returns the number of sessions and the number of times a session was resumed.
 fn run_all(faults: Faults) -> (usize, usize) {
     let (mut sessions, mut resumed) = (0, 0);
     for seed in seeds() {
@@ -552,12 +573,12 @@ fn run_all(faults: Faults) -> (usize, usize) {
 }
 
 #[test]
-fn no_fault_makes_a_debtor_trust_what_was_taken_back() {
+fn debtor_never_has_a_valid_lease_on_reclaimed_credit() {
     run_all(Faults::All);
 }
 
 #[test]
-fn where_only_connections_break_the_first_session_lives_to_the_end_and_nothing_is_lost() {
+fn session_survives_broken_connections_without_losing_items() {
     let (sessions, resumed) = run_all(Faults::Breaks);
     assert_eq!(sessions, seeds().count());
     assert!(resumed >= sessions, "connections broke");

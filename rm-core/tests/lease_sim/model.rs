@@ -1,5 +1,5 @@
-//! The model that the two sides run on: seeds, clocks, connections. All times are true nanoseconds, unless they are a
-//! [`Time`], which is what a process reads off its own clock.
+//! The simulated environment: seeds, clocks and connections. Times are true time in nanoseconds,
+//! except for [`Time`] values, which a process reads from its own clock.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -11,17 +11,18 @@ use rm_core::time::Time;
 /// A millisecond.
 pub(crate) const MS: u64 = 1_000_000;
 
-/// Seeds of a plain run.
+/// The default number of seeds.
 pub(crate) const SEEDS: u64 = 200;
 
-/// The seeds to run: one by `RM_SEED`, the first so many by `RM_SEEDS`, else [`SEEDS`].
+/// Returns the seeds to run. `RM_SEED` selects a single seed, and `RM_SEEDS` sets the number of
+/// seeds, which defaults to [`SEEDS`].
 pub(crate) fn seeds() -> Range<u64> {
     let number = |name| {
         let value = std::env::var(name).ok()?;
         Some(
             value
                 .parse()
-                .unwrap_or_else(|_| panic!("{name} is no number: {value}")),
+                .unwrap_or_else(|_| panic!("{name} is not a number: {value}")),
         )
     };
     match number("RM_SEED") {
@@ -30,23 +31,23 @@ pub(crate) fn seeds() -> Range<u64> {
     }
 }
 
-/// A process: its clock, and when it runs.
+/// A simulated process with its own clock and pauses.
 pub(crate) struct Process {
-    /// What its clock shows at the start of time.
+    /// The clock's reading at true time zero.
     offset: u64,
-    /// Millionths of its own time per true time.
+    /// The clock's rate relative to true time, in millionths.
     rate: u64,
-    /// It does nothing before.
+    /// The time until which the process is paused.
     pub(crate) paused_until: u64,
-    /// Its timers fire so late.
+    /// The delay with which the process's timers fire.
     pub(crate) lateness: u64,
-    /// For how long its clock has stood still, the pause under way included.
+    /// The total time for which the clock has been stopped, including the current pause.
     stopped: u64,
-    /// It shows no less than at the beginning of the last standstill.
+    /// The clock's running time when it last stopped. The clock never shows less than this.
     frozen: u64,
 }
 
-/// The behaviour of a clock while its process is paused.
+/// The behavior of a clock while its process is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InPause {
     Runs,
@@ -70,13 +71,13 @@ impl Process {
         }
     }
 
-    /// Returns what its clock shows at a true time, which is not before the last pause.
+    /// Returns the clock's reading at the true time `at`, which must not precede the last pause.
     pub(crate) fn local(&self, at: u64) -> Time {
         let run = at.saturating_sub(self.stopped).max(self.frozen);
         Time::from_nanos(self.offset + scale(run, self.rate, 1_000_000))
     }
 
-    /// A true time at which its clock shows at least `local`.
+    /// Returns a true time at which the clock shows at least `local`.
     pub(crate) fn true_time(&self, local: Time) -> u64 {
         let run = local.as_nanos().saturating_sub(self.offset);
         scale(run, 1_000_000, self.rate) + 1 + self.stopped
@@ -104,9 +105,9 @@ fn scale(value: u64, numerator: u64, denominator: u64) -> u64 {
 pub(crate) struct Pipe {
     pub(crate) packets: VecDeque<(u64, Body)>,
     cut: bool,
-    /// Nothing arrives before.
+    /// The time before which no packet is delivered.
     stalled_until: u64,
-    /// When its reader learns that the connection is over.
+    /// The time at which the reader notices that the connection has ended.
     pub(crate) end_at: Option<u64>,
 }
 
@@ -125,13 +126,13 @@ impl Pipe {
         self.packets.push_back((at, body));
     }
 
-    /// Nothing arrives any more.
+    /// Drops all queued and future packets.
     pub(crate) fn cut(&mut self) {
         self.cut = true;
         self.packets.clear();
     }
 
-    /// Nothing arrives before `until`; nothing is lost.
+    /// Delays all packets until `until` without dropping any.
     pub(crate) fn stall(&mut self, until: u64) {
         self.stalled_until = until;
         for (at, _) in &mut self.packets {
@@ -139,7 +140,7 @@ impl Pipe {
         }
     }
 
-    /// Returns when its reader next notices something.
+    /// Returns the time at which the reader next receives a packet or notices a disconnect.
     pub(crate) fn next_at(&self) -> Option<u64> {
         let packet = self.packets.front().map(|&(at, _)| at);
         packet.or(self.end_at)

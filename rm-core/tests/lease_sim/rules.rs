@@ -1,4 +1,4 @@
-//! Rules of the lease that are broken on purpose, to show that the checks can fail.
+//! Deliberately broken lease rules, which show that the checks can fail.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use rm_core::time::Time;
 
 use super::World;
 
-/// The rules that a run keeps, or breaks. All but the first must be caught.
+/// The lease rules of a run. Every variant except the first is broken and must cause a violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rules {
     AsTheyAre,
@@ -16,11 +16,12 @@ pub(crate) enum Rules {
     BreakTakesBack,
     /// The debtor's clock stops while it is paused.
     ClockStopsInPause,
-    /// The debtor counts from the receipt of the answer, not from the sending of the renewal.
+    /// The debtor measures the lease from when it receives the acknowledgment instead of when it
+    /// sent the renewal.
     DeadlineFromAck,
     /// Neither side allows for drift.
     NoDriftMargin,
-    /// An answer after the deadline revives trust.
+    /// An acknowledgment that arrives after the deadline makes the lease valid again.
     NotSticky,
 }
 

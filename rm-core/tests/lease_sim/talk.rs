@@ -1,11 +1,12 @@
-//! The conversation of the two sides in sequence: numbers, in messages that mean nothing here.
+//! The numbered items that the two sides exchange. The messages serve only to carry sequence
+//! numbers.
 
 use rm_core::credit::Opaque;
 use rm_core::id::{Class, LoanId, Order, Party, ResourceKey, Stamp, TypeId};
 use rm_core::message::Message;
 use rm_core::session::packet::Item;
 
-/// The `number`th item upward.
+/// Builds the upward item with the given sequence number.
 pub(crate) fn upward(number: u64) -> Item {
     let order = Order {
         class: Class::New,
@@ -16,7 +17,7 @@ pub(crate) fn upward(number: u64) -> Item {
     item(Message::Unwant { order })
 }
 
-/// The `number`th item downward.
+/// Builds the downward item with the given sequence number.
 pub(crate) fn downward(number: u64) -> Item {
     let loan = LoanId {
         epoch: 0,
@@ -25,23 +26,23 @@ pub(crate) fn downward(number: u64) -> Item {
     item(Message::Limit { loan, limit: 0 })
 }
 
-/// An item came after `heard` others of its session and direction: it is the next one.
+/// Counts a received item and checks that it is the next one in its session and direction.
 pub(crate) fn hear(heard: &mut u64, item: &Item) -> Result<(), String> {
     let number = match &item.message {
         Message::Unwant { order } => order.seq,
         Message::Limit { loan, .. } => u64::from(loan.counter),
-        other => return Err(format!("nobody said {other:?}")),
+        other => return Err(format!("unexpected message {other:?}")),
     };
     *heard += 1;
     if *heard == number {
         Ok(())
     } else {
-        Err(format!("item {number} came as the {heard}th"))
+        Err(format!("expected item {heard}, but received item {number}"))
     }
 }
 
 fn item(message: Message<Opaque>) -> Item {
-    let key = ResourceKey::new(b"r").expect("one byte is a name");
+    let key = ResourceKey::new(b"r").expect("a one-byte name is valid");
     Item {
         type_id: TypeId(1),
         let_go: None,

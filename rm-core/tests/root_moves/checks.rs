@@ -1,4 +1,4 @@
-//! The invariants of the moving resource: at any time, and where nothing can happen any more.
+//! The invariants of the moving resource, for every state and for final states.
 
 use rm_core::credit::Credit as _;
 use rm_rwlock::RwCredit;
@@ -6,7 +6,8 @@ use rm_rwlock::RwCredit;
 use crate::world::{World, capital};
 
 impl World {
-    /// A writer's token is above all, a reader's above every writer's.
+    /// Checks that a writer's token exceeds all earlier tokens, and that a reader's token exceeds
+    /// those of all earlier writers.
     pub(crate) fn on_token(&mut self, fence: u64) -> Result<(), String> {
         let (writers, all) = &mut self.tokens;
         let is_writer = !fence.is_multiple_of(2);
@@ -20,7 +21,7 @@ impl World {
         Ok(())
     }
 
-    /// Checks what is true at any time.
+    /// Checks the invariants that hold in every state.
     pub(crate) fn check(&self) -> Result<(), String> {
         let mut trusted = RwCredit::empty();
         for debtor in &self.debtors {
@@ -28,7 +29,7 @@ impl World {
             trusted = trusted
                 .join(debtor.owner.borrowed())
                 .filter(|all| capital().covers(all))
-                .ok_or("more is trusted than there is")?;
+                .ok_or("the debtors have more valid credit than the capital")?;
         }
         for lender in &self.lenders {
             if let Some(owner) = &lender.owner {
@@ -38,16 +39,16 @@ impl World {
         Ok(())
     }
 
-    /// Checks what is true when nothing can happen any more.
+    /// Checks the invariants that hold when no further step is possible.
     pub(crate) fn check_end(&self) -> Result<(), String> {
         for (index, debtor) in self.debtors.iter().enumerate() {
             if debtor.current.is_some() || debtor.owner.has_claim() {
-                return Err(format!("debtor {index} waits for ever"));
+                return Err(format!("debtor {index} waits forever"));
             }
         }
         let last = self.root(self.last_epoch());
         let owner = self.lenders[last].owner.as_ref();
-        let owner = owner.ok_or("the last root has no book")?;
+        let owner = owner.ok_or("the last root has no ledger")?;
         if owner.is_gathering() {
             return Err("the last root never became active".into());
         }
@@ -55,14 +56,16 @@ impl World {
             let (_, peer) = self.peers(index, last);
             let lent = owner.loan(peer).copied().unwrap_or_else(RwCredit::empty);
             if lent != *debtor.owner.borrowed() {
-                return Err(format!("debtor {index} is lent {lent:?}, and has another"));
+                return Err(format!(
+                    "the root has lent {lent:?} to debtor {index}, which has borrowed a different amount"
+                ));
             }
         }
         let all = owner.loans().count();
         let here = self.debtors.iter();
         let known = here.filter(|debtor| !debtor.owner.borrowed().is_empty());
         if all != known.count() {
-            return Err("something is lent to nobody".into());
+            return Err("the root has a loan that no debtor holds".into());
         }
         Ok(())
     }

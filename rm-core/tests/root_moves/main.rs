@@ -1,15 +1,18 @@
-//! An exploration of a resource that moves from root to root, in every interleaving.
+//! Explores all interleavings of a resource moving from one root to another.
 //!
-//! Two lenders, two debtors that read and write, and views that move the resource there and back. A step is a request or
-//! a release, one delivery of a message, the adoption of a view by one node (in turn, or skipping some), an activation, the
-//! end of a lease or of a session. Where there is one move, every sequence of steps is taken, and states that are the
-//! same are visited once; where there are more, sequences are drawn from a seed. A failure prints it; `RM_SEED=n` runs that
-//! seed alone, `RM_SEEDS=n` so many.
+//! The model has two lenders, two debtors that read and write, and views that move the resource
+//! back and forth. A step is a request, a release, a message delivery, a node adopting a view
+//! (possibly skipping some), an activation, or the end of a lease or session. Scenarios with one
+//! move are explored exhaustively, visiting each distinct state once. Scenarios with more moves use
+//! random walks. A failure prints the seed. `RM_SEED=n` runs only that seed, and `RM_SEEDS=n` runs
+//! the first `n` seeds.
 //!
-//! In every state: the books of each owner agree; what all debtors trust together is no more than there is, so no two
-//! conflicting holds; tokens rise over conflicting holds; no correct peer is found to misbehave. Where nothing more can
-//! happen: every request was granted, or lost by a lease that ended; no claim is open; the book of the last root says of
-//! each debtor what it has.
+//! In every state, each owner's ledger is consistent, and the debtors' valid credit does not exceed
+//! the capital, so no two holds conflict. Tokens increase across conflicting holds, and no correct
+//! peer is accused of a protocol violation.
+//!
+//! In a final state, every request has been granted or lost through lease expiry, no claim is
+//! outstanding, and the last root's ledger matches each debtor's credit.
 
 mod checks;
 mod world;
@@ -22,18 +25,18 @@ use xxhash_rust::xxh3::Xxh3;
 
 use self::world::{Plan, Step, World, capital};
 
-/// No scenario has more states than this.
+/// The maximum number of states per scenario.
 const STATES_MAX: usize = 100_000;
-/// No sequence is longer: beyond it the owners talk in a circle.
+/// The maximum length of a random walk. A longer walk indicates a livelock.
 const STEPS_MAX: usize = 2_000;
-/// Sequences drawn for each scenario, unless `RM_SEEDS` says otherwise.
+/// The number of random walks per scenario, unless `RM_SEEDS` overrides it.
 const SEEDS: u64 = 150;
 
 fn explore(plan: Plan) -> usize {
     let start = World::new(plan);
     let mut seen = BTreeSet::from([digest(&start)]);
     let steps = start.steps();
-    // The way here: each world, and the steps out of it that are still to be taken.
+    // The depth-first search stack, with each state on the current path and its unexplored steps.
     let mut way: Vec<(World, Vec<Step>, Option<Step>)> = vec![(start, steps, None)];
     while let Some((world, steps, _)) = way.last_mut() {
         let Some(step) = steps.pop() else {
@@ -60,7 +63,7 @@ fn explore(plan: Plan) -> usize {
     seen.len()
 }
 
-/// Takes steps at random until nothing can happen any more, from many seeds.
+/// Runs one random walk per seed, until no further step is possible.
 #[expect(
     clippy::disallowed_methods,
     reason = "the seed to replay comes from the environment"
@@ -99,7 +102,7 @@ fn walk(plan: Plan, seed: u64) -> Result<(), String> {
         let result = world.take(step).and_then(|()| world.check());
         result.map_err(|fault| told(&fault, &taken, &world))?;
     }
-    Err(told("there is no end of it", &taken, &world))
+    Err(told("the walk did not terminate", &taken, &world))
 }
 
 fn told(fault: &str, taken: &[Step], world: &World) -> String {
@@ -130,19 +133,19 @@ fn plan(roots: &[usize], asks: [&[RwCredit]; 2]) -> Plan {
 const READ: RwCredit = RwCredit::READ;
 
 #[test]
-fn a_move_among_a_reader_and_a_writer() {
+fn root_moves_with_a_reader_and_a_writer() {
     explore(plan(&[0, 1], [&[READ], &[capital()]]));
 }
 
 #[test]
-fn a_move_among_two_writers_and_their_returns() {
+fn root_moves_with_two_writers_that_return_credit() {
     let mut plan = plan(&[0, 1], [&[capital()], &[capital()]]);
     plan.returns = true;
     explore(plan);
 }
 
 #[test]
-fn a_move_among_readers_that_cache_a_share_more() {
+fn root_moves_with_readers_that_cache_an_extra_share() {
     let mut plan = plan(&[0, 1], [&[READ], &[READ, capital()]]);
     plan.policy = Policy::Max;
     explore(plan);
@@ -156,21 +159,22 @@ fn a_move_while_an_orphan_may_be_lost() {
 }
 
 #[test]
-fn a_root_that_dies_with_its_book() {
+fn root_dies_and_loses_its_ledger() {
     let mut plan = plan(&[0, 1], [&[READ], &[capital()]]);
     plan.death = true;
     explore(plan);
 }
 
 #[test]
-fn a_root_that_dies_with_its_book_while_an_orphan_may_be_lost() {
+fn root_dies_and_loses_its_ledger_while_an_orphan_may_be_lost() {
     let mut plan = plan(&[0, 1], [&[READ], &[capital()]]);
     plan.death = true;
     plan.losses = 1;
     explore(plan);
 }
 
-/// Two moves and a view that moves nothing, with all that can go wrong beside.
+/// Returns a plan for the given roots that allows skipped views, spare returns, a lost orphan and
+/// an ended session.
 fn everything(roots: &[usize]) -> Plan {
     let mut plan = plan(roots, [&[READ, capital()], &[capital(), READ, capital()]]);
     plan.skips = true;
@@ -181,17 +185,17 @@ fn everything(roots: &[usize]) -> Plan {
 }
 
 #[test]
-fn moves_away_and_back_in_turn() {
+fn root_moves_away_and_back_without_skipped_views() {
     let mut plan = everything(&[0, 1, 1, 0]);
     plan.skips = false;
     wander(&plan);
 }
 
 #[test]
-fn moves_away_and_back_that_some_skip() {
+fn root_moves_away_and_back_with_skipped_views() {
     wander(&everything(&[0, 1, 0]));
     wander(&everything(&[0, 1, 0, 0, 1]));
-    // A root that stays one is claimed of again.
+    // A debtor that skips a view claims its credit again, even if the root is unchanged.
     wander(&everything(&[0, 1, 1, 1, 1]));
 }
 
@@ -212,7 +216,7 @@ fn moves_without_losses_lose_no_hold() {
 }
 
 #[test]
-fn deaths_with_all_that_can_go_wrong_beside() {
+fn root_dies_while_all_other_faults_are_possible() {
     let mut plan = everything(&[0, 1, 1]);
     plan.death = true;
     wander(&plan);

@@ -1,8 +1,10 @@
-//! The explored world: two lenders, two debtors, one resource, and the views that move it.
+//! The explored model: two lenders, two debtors, one resource, and the views that move the
+//! resource.
 //!
-//! What is here besides the owners is what they rest on, in its plainest form: sessions that deliver in order and once, a
-//! reader that waits where it meets a later epoch than its own, reports, and copies of books. No time passes: a step says
-//! that a lease is over, and may be taken only when nobody trusts it any more.
+//! The owners are real, and their environment is reduced to a minimum. Sessions deliver messages in
+//! order and exactly once. A receiver delays any message from a later epoch than its own. Lenders
+//! exchange reports and ledger copies. Time does not advance. Instead, lease expiry is a step,
+//! which is enabled only when no debtor can still rely on the lease.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -21,30 +23,30 @@ use rm_core::resource::ResourceType as _;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLockType};
 
-/// Lenders, and debtors.
+/// The number of lenders, and also the number of debtors.
 pub(crate) const PAIR: usize = 2;
 const NOW: Time = Time::from_nanos(1);
-/// Stands for everybody when a book is lost.
+/// The placeholder peer that holds all credit after a ledger is lost.
 const UNKNOWN: PeerId = PeerId(900);
 
-/// The plan of an exploration.
+/// The parameters of an exploration.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
-    /// The root of each epoch, from 1 on.
+    /// The root in each epoch, starting with epoch 1.
     pub(crate) roots: Vec<usize>,
-    /// What each debtor's callers ask for, one after the other.
+    /// The sequence of requests at each debtor.
     pub(crate) asks: [Vec<RwCredit>; PAIR],
-    /// Nodes may adopt a later view than the next.
+    /// Whether nodes may skip views.
     pub(crate) skips: bool,
-    /// So many orphans may be lost.
+    /// The maximum number of orphaned loans that may be lost.
     pub(crate) losses: u8,
-    /// So many sessions may end.
+    /// The maximum number of sessions that may end.
     pub(crate) ends: u8,
-    /// The first root dies with its book before the second view is there.
+    /// Whether the first root dies and loses its ledger before the second view is published.
     pub(crate) death: bool,
-    /// Debtors may return what is spare, once each.
+    /// Whether each debtor may return its spare credit once.
     pub(crate) returns: bool,
-    /// No hold may be lost.
+    /// Whether losing a hold is a violation.
     pub(crate) keeps_all: bool,
     pub(crate) policy: Policy,
 }
@@ -55,7 +57,7 @@ pub(crate) fn capital() -> RwCredit {
 
 type Mail = (u32, Message<RwCredit>);
 
-/// A book that a former root wrote down.
+/// A copy of a ledger, saved by a former root.
 #[derive(Clone, Debug, Hash)]
 struct Copy {
     version: u32,
@@ -66,10 +68,10 @@ struct Copy {
 pub(crate) struct Lender {
     pub(crate) epoch: u32,
     pub(crate) owner: Option<Owner<RwLockType>>,
-    /// The newest view in which its book was active.
+    /// The latest epoch in which the lender's ledger was active.
     version: u32,
     copy: Option<Copy>,
-    /// What it reported of each view that it adopted.
+    /// The lender's report for each view that it adopted.
     reports: Vec<(u32, Option<Copy>)>,
 }
 
@@ -77,9 +79,9 @@ pub(crate) struct Lender {
 pub(crate) struct Debtor {
     pub(crate) epoch: u32,
     pub(crate) owner: Owner<RwLockType>,
-    /// The next of its asks.
+    /// The index of the debtor's next request.
     next: usize,
-    /// What is waited for or held.
+    /// The current request, and whether it has been granted.
     pub(crate) current: Option<(Token, bool)>,
     has_returned: bool,
 }
@@ -89,7 +91,7 @@ pub(crate) struct World {
     pub(crate) plan: Arc<Plan>,
     pub(crate) lenders: [Lender; PAIR],
     pub(crate) debtors: [Debtor; PAIR],
-    /// From debtor to lender, and back.
+    /// The messages in flight from debtors to lenders. `down` has the opposite direction.
     up: [[VecDeque<Mail>; PAIR]; PAIR],
     down: [[VecDeque<Mail>; PAIR]; PAIR],
     /// How many sessions each pair has had.
@@ -97,11 +99,11 @@ pub(crate) struct World {
     is_dead: bool,
     losses: u8,
     ends: u8,
-    /// The largest token of a writer, and of anybody.
+    /// The largest writer token, and the largest token of any kind.
     pub(crate) tokens: (u64, u64),
 }
 
-/// The plan is the same for all.
+/// Omits the plan, which is the same in every state.
 impl Hash for World {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (&self.lenders, &self.debtors, &self.up, &self.down).hash(state);
@@ -116,7 +118,7 @@ impl Hash for World {
     }
 }
 
-/// One thing that can happen.
+/// A state transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Acquire(usize),
@@ -127,7 +129,7 @@ pub(crate) enum Step {
     LenderAdopts(usize, u32),
     DebtorAdopts(usize, u32),
     Activate(usize),
-    /// The lease of a loan that is in a lender's book without a session is over.
+    /// The lease expires for a loan that has no session at the lender.
     Expire(usize, PeerId),
     LoseOrphan(usize),
     EndSession(usize, usize),
@@ -187,7 +189,7 @@ impl World {
         self.plan.roots[epoch as usize - 1]
     }
 
-    /// A debtor's name for its session with a lender, and the lender's for the same.
+    /// Returns the debtor's ID and the lender's ID for the session between them.
     pub(crate) fn peers(&self, debtor: usize, lender: usize) -> (PeerId, PeerId) {
         let session = self.sessions[debtor][lender];
         (
@@ -207,7 +209,7 @@ impl World {
         !(self.plan.death && lender == self.plan.roots[0] && epoch > 1)
     }
 
-    /// Returns whether a debtor may still use what it has under that loan, or may come to.
+    /// Returns `true` if the debtor may use credit from that loan, now or in the future.
     fn is_trusted(&self, debtor: usize, loan: LoanId, epoch: u32) -> bool {
         let Debtor {
             owner, epoch: own, ..
@@ -216,7 +218,7 @@ impl World {
         *own < epoch || owner.is_orphan() || has_it
     }
 
-    /// All that can happen now.
+    /// Returns all enabled steps.
     pub(crate) fn steps(&self) -> Vec<Step> {
         let mut steps = Vec::new();
         for (index, debtor) in self.debtors.iter().enumerate() {
@@ -294,7 +296,7 @@ impl World {
                 !self.debtors.iter().any(trusts)
             } else if peer.0 >= 1_000 {
                 let debtor = (peer.0 / 1_000) as usize - 1;
-                let loan = owner.loan_id(peer).expect("it has a name");
+                let loan = owner.loan_id(peer).expect("the loan has an ID");
                 !self.is_trusted(debtor, loan, lender.epoch)
             } else {
                 false
@@ -305,7 +307,7 @@ impl World {
         }
     }
 
-    /// Lets one step happen.
+    /// Executes one step.
     pub(crate) fn take(&mut self, step: Step) -> Result<(), String> {
         let mut fx = Effects::new();
         match step {
@@ -330,7 +332,7 @@ impl World {
             }
             Step::Release(index) => {
                 let debtor = &mut self.debtors[index];
-                let (token, _) = debtor.current.take().expect("it holds");
+                let (token, _) = debtor.current.take().expect("the debtor has a hold");
                 debtor.owner.release(NOW, token, &mut fx);
                 self.of_debtor(index, &mut fx)?;
             }
@@ -363,7 +365,10 @@ impl World {
             }
             Step::Activate(index) => self.activate(index)?,
             Step::Expire(index, peer) => {
-                let owner = self.lenders[index].owner.as_mut().expect("it has a book");
+                let owner = self.lenders[index]
+                    .owner
+                    .as_mut()
+                    .expect("the lender has a ledger");
                 owner.on_debtor_down(NOW, peer, &mut fx);
                 self.of_lender(index, &mut fx);
             }
@@ -376,7 +381,7 @@ impl World {
         Ok(())
     }
 
-    /// The debtor's session with the root of its view.
+    /// Connects the debtor to the root of its current view.
     fn connect(&mut self, debtor: usize) {
         let epoch = self.debtors[debtor].epoch;
         let (peer, _) = self.peers(debtor, self.root(epoch));
@@ -384,11 +389,13 @@ impl World {
         let owner = &mut self.debtors[debtor].owner;
         owner.on_creditor_up(NOW, peer, epoch, &mut fx);
         self.of_debtor(debtor, &mut fx)
-            .expect("a session grants nothing");
+            .expect("opening a session grants nothing");
     }
 
     fn deliver_up(&mut self, debtor: usize, lender: usize) -> Result<(), String> {
-        let (epoch, message) = self.up[debtor][lender].pop_front().expect("it is there");
+        let (epoch, message) = self.up[debtor][lender]
+            .pop_front()
+            .expect("a message is queued");
         let (_, peer) = self.peers(debtor, lender);
         let origin = Origin {
             peer,
@@ -397,7 +404,7 @@ impl World {
             may_have: Access::Exclusive,
         };
         let mut fx = Effects::new();
-        // Who is not the root drops it.
+        // A lender that is not the root drops the message.
         if let Some(owner) = &mut self.lenders[lender].owner {
             owner
                 .on_message(NOW, origin, message, &mut fx)
@@ -408,7 +415,9 @@ impl World {
     }
 
     fn deliver_down(&mut self, debtor: usize, lender: usize) -> Result<(), String> {
-        let (epoch, message) = self.down[debtor][lender].pop_front().expect("it is there");
+        let (epoch, message) = self.down[debtor][lender]
+            .pop_front()
+            .expect("a message is queued");
         let origin = Origin {
             peer: self.peers(debtor, lender).0,
             party: Party::default(),
@@ -423,7 +432,7 @@ impl World {
         self.of_debtor(debtor, &mut fx)
     }
 
-    /// A lender adopts a view, and says so to the other.
+    /// Makes a lender adopt a view and report it to the other lender.
     fn adopt(&mut self, index: usize, epoch: u32) -> Result<(), String> {
         let root = self.root(epoch);
         let lender = &mut self.lenders[index];
@@ -476,13 +485,14 @@ impl World {
         let lender = &mut self.lenders[index];
         lender.version = epoch;
         let mut fx = Effects::new();
-        let owner = lender.owner.as_mut().expect("it gathers");
+        let owner = lender.owner.as_mut().expect("the lender is recovering");
         owner.activate(NOW, epoch, opening, &mut fx);
         self.of_lender(index, &mut fx);
         Ok(())
     }
 
-    /// The debtor opens the next session with its creditor, which takes back what went over the former.
+    /// Replaces the debtor's session with a new one. The creditor reclaims the credit of the old
+    /// session.
     fn end_session(&mut self, debtor: usize, lender: usize) -> Result<(), String> {
         self.ends -= 1;
         let (_, peer) = self.peers(debtor, lender);
@@ -532,7 +542,7 @@ impl World {
                     self.on_token(fence)?;
                 }
                 Effect::Lost { .. } if self.plan.keeps_all => {
-                    return Err("a hold was lost without need".into());
+                    return Err("a hold was lost unnecessarily".into());
                 }
                 Effect::Lost { .. } => self.debtors[index].current = None,
                 Effect::Deny { .. } => return Err("a request was denied".into()),

@@ -1,1 +1,1 @@
-//! The package of tests of `rmd`'s page in a browser: everything is in `tests/`.
+//! Browser tests of the `rmd` web page. All code is in `tests/`.

@@ -1,8 +1,9 @@
-//! Tests of the page of `rmd` in a real browser, headless: what it shows of locks, and that it does what it says.
+//! Tests of the content and behavior of the `rmd` web page in a headless browser.
 //!
-//! The programs are `chromium` and `chromedriver` on the path, or what `RM_CHROMIUM` and `RM_CHROMEDRIVER` name. Where there
-//! are none, a test says so and passes, but not under `CI`. With `RM_SHOTS` each leaves a picture in that directory.
-#![allow(clippy::print_stderr, reason = "a test that is skipped says so")]
+//! The tests use `chromium` and `chromedriver` from the path, or the programs named by
+//! `RM_CHROMIUM` and `RM_CHROMEDRIVER`. If these are missing, each test prints a notice and passes,
+//! unless `CI` is set. If `RM_SHOTS` names a directory, the tests save screenshots there.
+#![allow(clippy::print_stderr, reason = "a skipped test prints a notice")]
 
 use std::env;
 use std::path::Path;
@@ -15,12 +16,12 @@ use tempfile::TempDir;
 use thirtyfour::Key;
 use thirtyfour::prelude::*;
 
-/// How often the page is looked at for what it is to show.
+/// The interval at which the page is polled for the expected content.
 const LOOK: Duration = Duration::from_millis(100);
-/// A name that would run a script if it were ever taken for markup.
+/// A name that would run a script if the page interpreted it as markup.
 const HOSTILE: &str = "<img src=x onerror=\"document.title='owned'\">";
 
-/// A browser and what drives it. Both end with it.
+/// A browser and its driver process. Both are stopped on drop.
 struct Browser {
     _process: ChildGuard,
     driver: WebDriver,
@@ -28,7 +29,7 @@ struct Browser {
 }
 
 impl Browser {
-    /// One with a window of that size, or `None` where there is none.
+    /// Starts a browser with the given window size. Returns `None` if no browser is installed.
     async fn start(width: u32, height: u32) -> Option<Self> {
         let chromedriver = named("RM_CHROMEDRIVER", "chromedriver");
         let chromium = named("RM_CHROMIUM", "chromium");
@@ -49,7 +50,7 @@ impl Browser {
         let lines = process.stdout_lines();
         let line = lines
             .find("started successfully on port")
-            .expect("it says its port");
+            .expect("chromedriver prints its port");
         let port = line
             .trim_end_matches('.')
             .rsplit(' ')
@@ -57,7 +58,7 @@ impl Browser {
             .expect("a port")
             .to_owned();
         let mut wanted = DesiredCapabilities::chrome();
-        // Without a path the driver looks where the system puts browsers.
+        // Without an explicit path, the driver searches the default locations.
         if env::var_os("RM_CHROMIUM").is_some() {
             wanted.set_binary(&chromium).expect("a path");
         }
@@ -86,7 +87,7 @@ impl Browser {
         })
     }
 
-    /// The text of an element, once it is as wanted.
+    /// Waits until the text of an element satisfies `wanted`, and returns the text.
     async fn shows(&self, id: &str, wanted: impl Fn(&str) -> bool) -> String {
         let look = async {
             loop {
@@ -99,12 +100,16 @@ impl Browser {
         };
         match tokio::time::timeout(PATIENCE, look).await {
             Ok(text) => text,
-            Err(_) => panic!("#{id} stays at {:?}", self.text(id).await),
+            Err(_) => panic!("#{id} still shows {:?}", self.text(id).await),
         }
     }
 
     async fn text(&self, id: &str) -> String {
-        let element = self.driver.find(By::Id(id)).await.expect("it is there");
+        let element = self
+            .driver
+            .find(By::Id(id))
+            .await
+            .expect("the element exists");
         element.text().await.expect("its text")
     }
 
@@ -117,11 +122,11 @@ impl Browser {
 
     async fn script(&self, script: &str) -> serde_json::Value {
         let done = self.driver.execute(script, Vec::new()).await;
-        done.expect("it runs").json().clone()
+        done.expect("the script runs").json().clone()
     }
 
     async fn end(self) {
-        self.driver.clone().quit().await.expect("it ends");
+        self.driver.clone().quit().await.expect("the browser quits");
     }
 }
 
@@ -134,7 +139,7 @@ fn waiter(daemon: &Daemon, label: &str, name: &str) -> Running {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_page_shows_who_waits_for_whom_and_forgets_what_is_over() {
+async fn page_shows_holders_and_waiters_and_removes_finished_requests() {
     let Some(browser) = Browser::start(1_280, 1_000).await else {
         return;
     };
@@ -147,7 +152,7 @@ async fn the_page_shows_who_waits_for_whom_and_forgets_what_is_over() {
         .driver
         .goto(format!("http://{page}/"))
         .await
-        .expect("it opens");
+        .expect("the page loads");
     browser.shows("standing", |text| text == "lends").await;
     assert!(browser.text("members").await.contains("n1"));
     let listed = browser
@@ -155,7 +160,7 @@ async fn the_page_shows_who_waits_for_whom_and_forgets_what_is_over() {
         .await;
     assert!(listed.contains("config"), "{listed}");
 
-    // By keyboard alone.
+    // Navigate with the keyboard only.
     let link = browser
         .driver
         .find(By::LinkText("volumes/42"))
@@ -196,7 +201,7 @@ async fn the_page_shows_who_waits_for_whom_and_forgets_what_is_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_that_waits_itself_is_not_the_end_of_the_chain() {
+async fn wait_chain_continues_through_a_holder_that_is_waiting() {
     let Some(browser) = Browser::start(1_280, 1_000).await else {
         return;
     };
@@ -210,7 +215,7 @@ async fn a_holder_that_waits_itself_is_not_the_end_of_the_chain() {
         .driver
         .goto(format!("http://{page}/#1:61"))
         .await
-        .expect("it opens");
+        .expect("the page loads");
     let holders = browser
         .shows("holders", |text| text.contains("itself waits for b"))
         .await;
@@ -227,7 +232,7 @@ async fn a_holder_that_waits_itself_is_not_the_end_of_the_chain() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn on_a_phone_the_details_stand_below_what_was_tapped() {
+async fn on_a_phone_details_appear_below_the_tapped_row() {
     let Some(browser) = Browser::start(500, 900).await else {
         return;
     };
@@ -240,8 +245,8 @@ async fn on_a_phone_the_details_stand_below_what_was_tapped() {
         .driver
         .goto(format!("http://{page}/"))
         .await
-        .expect("it opens");
-    // The one who waits stands first, though its lock is far down in the list.
+        .expect("the page loads");
+    // The waiter is listed first, although its lock is far down in the resource list.
     browser
         .shows("longest", |text| text.starts_with("job 20"))
         .await;
@@ -254,14 +259,14 @@ async fn on_a_phone_the_details_stand_below_what_was_tapped() {
             .shows("holders", |text| text.contains("holds it"))
             .await;
         let gap = browser.script(GAP).await;
-        let gap = gap.as_f64().expect("it is in the row that was tapped");
+        let gap = gap.as_f64().expect("the details are in the tapped row");
         assert!((0.0..100.0).contains(&gap), "{gap}");
         browser.shot(&format!("phone {name}.png")).await;
     }
     browser.end().await;
 }
 
-/// How far below the name that was tapped the details begin.
+/// A script that returns the vertical distance between the tapped name and the details.
 const GAP: &str = "
     const detail = document.getElementById('detail');
     const link = detail.closest('li')?.querySelector('a[aria-current]');
@@ -269,7 +274,7 @@ const GAP: &str = "
 ";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_strangers_chose_is_text_and_never_markup() {
+async fn untrusted_strings_are_rendered_as_text_and_never_as_markup() {
     let Some(browser) = Browser::start(500, 1_600).await else {
         return;
     };
@@ -288,7 +293,7 @@ async fn what_strangers_chose_is_text_and_never_markup() {
         .driver
         .goto(format!("http://{page}/#1:{hex}"))
         .await
-        .expect("it opens");
+        .expect("the page loads");
     browser
         .shows("resources", |text| text.contains(HOSTILE))
         .await;
@@ -311,7 +316,7 @@ async fn what_strangers_chose_is_text_and_never_markup() {
         browser.driver.title().await.expect("a title"),
         "<b>n1</b>: locks"
     );
-    // At the width of a phone nothing runs out of the side.
+    // The page must not overflow horizontally at phone width.
     let overhang = browser
         .script(
             "return document.documentElement.scrollWidth - document.documentElement.clientWidth",
@@ -323,7 +328,7 @@ async fn what_strangers_chose_is_text_and_never_markup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_is_gone_is_missed_and_what_was_seen_stays() {
+async fn page_reports_an_unreachable_server_and_keeps_the_last_data() {
     let Some(browser) = Browser::start(1_000, 900).await else {
         return;
     };
@@ -332,7 +337,7 @@ async fn a_server_that_is_gone_is_missed_and_what_was_seen_stays() {
         .driver
         .goto(format!("http://{page}/"))
         .await
-        .expect("it opens");
+        .expect("the page loads");
     browser.shows("standing", |text| text == "lends").await;
     assert_eq!(browser.text("gone").await, "");
     daemon.child.kill().expect("killed");
@@ -345,7 +350,7 @@ async fn a_server_that_is_gone_is_missed_and_what_was_seen_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_page_has_landmarks_labels_and_texts_that_can_be_told_from_their_ground() {
+async fn page_has_landmarks_labels_and_sufficient_contrast() {
     let Some(browser) = Browser::start(1_000, 900).await else {
         return;
     };
@@ -354,7 +359,7 @@ async fn the_page_has_landmarks_labels_and_texts_that_can_be_told_from_their_gro
         .driver
         .goto(format!("http://{page}/"))
         .await
-        .expect("it opens");
+        .expect("the page loads");
     browser.shows("standing", |text| text == "lends").await;
     for selector in [
         "header",
@@ -381,7 +386,8 @@ async fn the_page_has_landmarks_labels_and_texts_that_can_be_told_from_their_gro
     browser.end().await;
 }
 
-/// The texts of the page whose colour is too near to that of their ground: WCAG asks for 4.5 to 1.
+/// A script that returns the text elements whose contrast with their background is below the WCAG
+/// minimum of 4.5 to 1.
 const CONTRAST: &str = "
     const rgb = (text) => text.match(/[\\d.]+/g).map(Number);
     const light = ([r, g, b]) => [r, g, b].map((v) => v / 255)

@@ -1,8 +1,10 @@
-//! An example of fencing: two clients write to SQLite under one lock. The first is suspended, loses its session, and wakes up too
-//! late: its write is refused. Run it with `cargo run -p rm-integrations --example fenced_sqlite`.
+//! An example of fencing, in which two clients write to SQLite under one lock. The first client is
+//! suspended and loses its session. When it resumes, the database rejects its write. Run the
+//! example with `cargo run -p rm-integrations --example fenced_sqlite`.
 //!
-//! Both do what most programs do: take the lock, and write, without asking in between whether the guard is still
-//! valid. To ask would not help. The suspension may come between the answer and the write.
+//! Like most programs, both clients acquire the lock and write without checking that the guard is
+//! still valid. A check would not help, because the process could be suspended between the check
+//! and the write.
 
 use std::error::Error;
 use std::path::Path;
@@ -18,9 +20,9 @@ use tokio::sync::oneshot;
 type Failure = Box<dyn Error + Send + Sync>;
 
 const LOCK: &str = "volumes/42";
-/// As short as can be: so long the second client waits for the first.
+/// The shortest allowed lease. The second client waits this long for the first.
 const LEASE: Duration = Duration::from_secs(1);
-/// A machine may be slow, but not for ever.
+/// A generous timeout that allows for slow machines.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
@@ -33,7 +35,10 @@ pub(crate) async fn main() -> Result<(), Failure> {
 
     let server = Node::builder().listen("127.0.0.1:0").lease(LEASE);
     let server = server.data_dir(dir.path().join("server")).start().await?;
-    let address = server.local_addr().ok_or("it listens")?.to_string();
+    let address = server
+        .local_addr()
+        .ok_or("the server has no address")?
+        .to_string();
 
     let (holds, held) = oneshot::channel();
     let (wake, suspension) = mpsc::channel();
@@ -45,7 +50,8 @@ pub(crate) async fn main() -> Result<(), Failure> {
 
     let client = Client::connect(&address).await?;
     let lock = client.rw_lock(LOCK);
-    // The server hears nothing of the first one, waits its lease out, and takes the lock back.
+    // The server receives no renewal from the first client, waits for its lease to expire, and
+    // reclaims the lock.
     let writer = lock.write().timeout(PATIENCE).await?;
     println!("second: holds the lock, token {}", writer.fence());
     let is_admitted = resize(&database, writer.fence(), 20)?;
@@ -65,8 +71,9 @@ pub(crate) async fn main() -> Result<(), Failure> {
     }
 }
 
-/// The first client. It lives in one thread, and that thread is stopped while it holds the lock: no renewal is sent, no
-/// clock is looked at. Returns whether its write was admitted.
+/// Runs the first client on a single thread, and blocks that thread while it holds the lock. The
+/// client can then neither renew its lease nor notice the expiry. Returns whether its write was
+/// admitted.
 fn suspended(
     address: &str,
     database: &Path,
@@ -77,13 +84,13 @@ fn suspended(
         .enable_all()
         .build()?;
     runtime.block_on(async {
-        // The library's own thread would go on renewing the lease.
+        // The library's background thread would keep renewing the lease.
         let client = Client::builder().endpoint(address).without_thread();
         let client = client.connect().await?;
         let lock = client.rw_lock(LOCK);
         let writer = lock.write().timeout(PATIENCE).await?;
         let fence = writer.fence();
-        holds.send(fence).map_err(|_| "nobody waits for it")?;
+        holds.send(fence).map_err(|_| "the receiver was dropped")?;
         suspension.recv_timeout(PATIENCE)?;
         let is_admitted = resize(database, fence, 10)?;
         println!("first:  wakes up, sets the size to 10, admitted: {is_admitted}");
@@ -101,7 +108,7 @@ fn resize(database: &Path, fence: u64, size: u32) -> Result<bool, Failure> {
     transaction.execute(SQLITE.register, params![LOCK.as_bytes()])?;
     let admit = params![LOCK.as_bytes(), bind(fence)?];
     if transaction.execute(SQLITE.admit_write, admit)? == 0 {
-        return Ok(false); // dropped, and thereby rolled back
+        return Ok(false); // dropping the transaction rolls it back
     }
     transaction.execute("UPDATE volumes SET size = ? WHERE id = 42", params![size])?;
     transaction.commit()?;

@@ -1,18 +1,21 @@
-//! An example of a job queue: jobs in a database, and workers that die. Run it with `cargo run -p rm-integrations --example
-//! job_queue`.
+//! An example of a job queue that stores jobs in a database and tolerates worker crashes. Run it
+//! with `cargo run -p rm-integrations --example job_queue`.
 //!
-//! To copy from here are [`work`] and [`finish`]. The jobs are rows of a table; which worker has which is in no row, but
-//! is a lock for each:
+//! The reusable parts are [`work`] and [`finish`]. Jobs are rows in a table. The table does not
+//! record which worker has a job. Instead, each job has a lock:
 //!
-//! - **A worker takes** the first job whose lock is free (`try_write`): no column of leases, no timestamps to compare, no
-//!   process that looks for jobs whose worker died. If it dies, its lock is free when its lease is over.
-//! - **Each job is done at least once.** A worker that is lost on the way is replaced, so what a job does outside of the
-//!   database must bear to be done twice.
-//! - **Its result is written once.** The token is compared in the transaction that writes it, so a worker that was thought
-//!   dead and comes back late changes nothing.
-//! - **Where all that is left is taken**, a worker waits for the first of those instead of asking again and again.
+//! - **A worker takes the first job whose lock is free** (`try_write`). This needs no lease column,
+//!   no timestamp comparison and no process that scans for abandoned jobs. If a worker dies, its
+//!   lock is released when its lease expires.
+//! - **Each job runs at least once.** If a worker fails during a job, another worker restarts the
+//!   job. Side effects outside the database must therefore be idempotent.
+//! - **Each result is written once.** The transaction that writes the result checks the fencing
+//!   token, so a worker that was presumed dead cannot overwrite the result later.
+//! - **If all remaining jobs are taken**, a worker waits for the lock of the first one instead of
+//!   polling.
 //!
-//! The rest plays it through: three workers as processes, and one is killed in the midst of a job.
+//! The rest of the file is a demonstration. It starts three worker processes and kills one in the
+//! middle of a job.
 
 #[path = "../../../rm-net/examples/children/mod.rs"]
 mod children;
@@ -31,19 +34,19 @@ use rustix::process::Signal;
 type Failure = Box<dyn Error + Send + Sync>;
 
 const JOBS: u32 = 12;
-/// As short as can be: so long the job of a worker that died waits.
+/// The shortest allowed lease. The job of a dead worker is delayed by this long.
 const LEASE: Duration = Duration::from_secs(1);
-/// The worker that takes this one first hangs in it.
+/// The job that hangs on its first attempt.
 const HANGS: u32 = 3;
 
-/// Takes one job after the other, until all are done.
+/// Processes jobs one at a time until all are done.
 async fn work(name: &str, address: &str, database: &Path) -> Result<(), Failure> {
     let client = Client::builder().name(name).endpoint(address);
     let client = client.connect().await?;
     let mut db = open(database)?;
     while let Some((job, lock)) = take(&client, &db, name).await? {
         if is_done(&db, job)? {
-            continue; // somebody was faster, between the list and the lock
+            continue; // another worker finished the job before we got the lock
         }
         println!("{name} has job {job}");
         tokio::select! {
@@ -58,7 +61,7 @@ async fn work(name: &str, address: &str, database: &Path) -> Result<(), Failure>
     Ok(())
 }
 
-/// A job that is not done, and its lock; `None` when all are done.
+/// Returns an unfinished job with its lock guard, or `None` if all jobs are done.
 async fn take(
     client: &Client,
     db: &Connection,
@@ -76,19 +79,20 @@ async fn take(
     let Some(&first) = open.first() else {
         return Ok(None);
     };
-    // Its worker has it until it is done, or lost.
+    // The current worker holds the lock until it finishes the job or loses its lease.
     let lock = client.rw_lock(name_of(first));
     let guard = lock.write_owned().label(worker).timeout(PATIENCE).await?;
     Ok(Some((first, guard)))
 }
 
-/// Writes the result, unless a later holder of the job's lock has written one. Returns whether it did.
+/// Writes the result, unless the job already has one or a later lock holder has written. Returns
+/// whether the result was written.
 fn finish(db: &mut Connection, job: u32, fence: u64, result: &str) -> Result<bool, Failure> {
     let lock = name_of(job);
     let transaction = db.transaction_with_behavior(TransactionBehavior::Immediate)?;
     transaction.execute(SQLITE.register, params![lock.as_bytes()])?;
     if transaction.execute(SQLITE.admit_write, params![lock.as_bytes(), bind(fence)?])? == 0 {
-        return Ok(false); // dropped, and thereby rolled back
+        return Ok(false); // dropping the transaction rolls it back
     }
     let update = "UPDATE jobs SET result = ? WHERE id = ? AND result IS NULL";
     let is_first = transaction.execute(update, params![result, job])? == 1;
@@ -96,7 +100,7 @@ fn finish(db: &mut Connection, job: u32, fence: u64, result: &str) -> Result<boo
     Ok(is_first)
 }
 
-/// The work itself. It counts how often it was begun.
+/// Performs the job and counts the attempt.
 async fn run(db: &Connection, name: &str, job: u32) -> Result<String, Failure> {
     db.execute(
         "UPDATE jobs SET begun = begun + 1 WHERE id = ?",
@@ -153,7 +157,10 @@ async fn factory() -> Result<(), Failure> {
     }
     let server = Node::builder().listen("127.0.0.1:0").lease(LEASE);
     let server = server.data_dir(dir.path().join("server")).start().await?;
-    let address = server.local_addr().ok_or("it listens")?.to_string();
+    let address = server
+        .local_addr()
+        .ok_or("the server has no address")?
+        .to_string();
     tokio::task::spawn_blocking(move || play(&address, &database)).await??;
     server.stop().await;
 
@@ -168,13 +175,16 @@ async fn factory() -> Result<(), Failure> {
 }
 
 fn play(address: &str, database: &Path) -> Result<(), Failure> {
-    let database = database.to_str().ok_or("a path of text")?;
+    let database = database.to_str().ok_or("the path is not valid UTF-8")?;
     let mut workers = Children::new();
     for name in ["anna", "ben", "carla"] {
         workers.start(name, &[name, address, database])?;
     }
     let line = workers.next(&format!("hangs in job {HANGS}"))?;
-    let victim = line.split(' ').next().ok_or("it says its name")?;
+    let victim = line
+        .split(' ')
+        .next()
+        .ok_or("the line does not name a worker")?;
     println!("-- {victim} is killed");
     workers.signal(victim, Signal::KILL)?;
     workers.next(&format!("has done job {HANGS}, first: true"))?;

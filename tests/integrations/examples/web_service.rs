@@ -1,15 +1,19 @@
-//! An example of a web service in several instances that change the same volumes. Run it with `cargo run -p rm-integrations
-//! --example web_service`.
+//! An example of a web service with several instances that modify the same volumes. Run it with
+//! `cargo run -p rm-integrations --example web_service`.
 //!
-//! To copy from here are [`Service`], [`grow`] and [`Failure`]:
+//! The reusable parts are [`Service`], [`grow`] and [`Failure`]:
 //!
-//! - The lock is taken with a limit of time. Who does not get it answers 503 with `Retry-After`, and says who has it.
-//! - The token goes to the store with each access, which refuses who comes late.
-//! - A lock that is lost while the handler works ends the work. The answer says that nobody knows how far it came.
-//! - A client that hangs up drops the handler's future, and with it the request for the lock, or the lock.
+//! - A handler acquires the lock with a timeout. If that fails, it responds with 503 and
+//!   `Retry-After`, and names the current holder.
+//! - Every access passes the fencing token to the store, which rejects stale tokens.
+//! - If the lock is lost while a handler is working, the handler stops. Its response states that
+//!   the outcome is unknown.
+//! - If an HTTP client disconnects, the handler's future is dropped, which cancels the lock request
+//!   or releases the lock.
 //!
-//! The rest plays it through: two instances on loopback, twenty requests at once to both, one request that meets a lock which
-//! is held for too long, and one that loses its lock to an operator.
+//! The rest of the file is a demonstration with two instances on loopback. It sends twenty
+//! concurrent requests, one request that times out on a held lock, and one whose lock is revoked by
+//! an operator.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -35,14 +39,14 @@ use tokio::task::JoinSet;
 
 type Outcome = Result<(), Box<dyn Error + Send + Sync>>;
 
-/// A request waits so long for the lock. It should be well below the patience of those who call.
+/// How long a request waits for the lock. This should be well below the callers' own timeout.
 const WAIT: Duration = Duration::from_millis(500);
-/// Who waited for too long is told in whose way it was, where that is known within so long.
+/// How long to spend identifying the blockers after a request has timed out.
 const NAMING: Duration = Duration::from_millis(250);
-/// Who got no lock should ask again after so many seconds.
+/// The number of seconds after which a caller that did not get the lock should retry.
 const RETRY_AFTER: &str = "1";
 
-/// An instance of the service: its client, and the store that all instances share.
+/// An instance of the service, with its own lock client and the store that all instances share.
 #[derive(Clone)]
 struct Service {
     locks: Client,
@@ -58,7 +62,7 @@ impl Service {
     }
 }
 
-/// Tells the size. Readers do not keep each other out.
+/// Returns the size of a volume. Readers do not block each other.
 async fn size(State(service): State<Service>, Path(name): Path<String>) -> Result<String, Failure> {
     let lock = service.locks.rw_lock(format!("volumes/{name}"));
     let mut reader = lock.read().timeout(WAIT).label("GET size").await;
@@ -70,7 +74,8 @@ async fn size(State(service): State<Service>, Path(name): Path<String>) -> Resul
     Ok(format!("{size}\n"))
 }
 
-/// Makes the volume larger by one. It reads, and acts on what it read; so the store hears of the token first.
+/// Increases the size of a volume by one. This is a read-modify-write operation, so the store must
+/// record the token before the read.
 async fn grow(State(service): State<Service>, Path(name): Path<String>) -> Result<String, Failure> {
     let lock = service.locks.rw_lock(format!("volumes/{name}"));
     let mut writer = lock.write().timeout(WAIT).label("POST grow").await;
@@ -90,13 +95,15 @@ async fn grow(State(service): State<Service>, Path(name): Path<String>) -> Resul
     }
 }
 
-/// A request that waited for too long tries once more without waiting. That costs a round trip, and the answer names those in the
-/// way; one that waits is not told who they are while they are at another node.
+/// Returns `true` if the request timed out. The handler then tries once more without waiting. That
+/// costs a round trip, but its error names the blockers, whereas a timeout does not name blockers
+/// on other nodes.
 const fn is_timeout<G>(outcome: &Result<G, AcquireError>) -> bool {
     matches!(outcome, Err(AcquireError::Timeout { .. }))
 }
 
-/// Returns what the second try comes to; where that takes too long, the first.
+/// Returns the result of the second attempt, or the original result if the second attempt takes too
+/// long.
 async fn named<G>(
     late: Result<G, AcquireError>,
     again: impl IntoFuture<Output = Result<G, AcquireError>>,
@@ -108,11 +115,11 @@ async fn named<G>(
 /// The reason why a request was not served.
 #[derive(Debug)]
 enum Failure {
-    /// There was no lock: nothing was done.
+    /// The lock was not acquired, so nothing was changed.
     NoLock(AcquireError),
-    /// It was lost on the way: something may have been done.
+    /// The lock was lost during the work, so the volume may have changed.
     Lost(LostReason),
-    /// The store knows of a later holder.
+    /// The store has seen the token of a later holder.
     Late(Refused),
 }
 
@@ -131,10 +138,10 @@ impl From<Refused> for Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // It names those in the way.
+            // The error names the blockers.
             Self::NoLock(error) => write!(f, "nothing was changed: {error}"),
-            Self::Lost(why) => write!(f, "look at the volume before you ask again: {why}"),
-            Self::Late(refused) => write!(f, "look at the volume before you ask again: {refused}"),
+            Self::Lost(why) => write!(f, "check the volume before retrying: {why}"),
+            Self::Late(refused) => write!(f, "check the volume before retrying: {refused}"),
         }
     }
 }
@@ -142,7 +149,7 @@ impl fmt::Display for Failure {
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         let status = match &self {
-            // A name that is none, or more than the server allows: to ask again is of no use.
+            // The lock name is invalid or too long, so a retry cannot succeed.
             Self::NoLock(AcquireError::BadName(_)) => StatusCode::BAD_REQUEST,
             Self::NoLock(_) | Self::Lost(_) | Self::Late(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
@@ -151,10 +158,11 @@ impl IntoResponse for Failure {
     }
 }
 
-/// A store that stands for a database: the size of each volume, and the mark of its lock, changed together.
+/// A stand-in for a database. It atomically updates each volume's size together with the high-water
+/// mark of its fencing tokens.
 struct Store {
     volumes: Mutex<BTreeMap<String, (Mark, u64)>>,
-    /// Work on the volume called `slow` takes until somebody adds a permit here.
+    /// Blocks work on the volume named `slow` until a permit is added.
     go_on: Semaphore,
 }
 
@@ -166,7 +174,7 @@ impl Store {
         })
     }
 
-    /// The size, for who will write. From here on nobody with a smaller token gets in.
+    /// Returns the size for a writer, and rejects smaller tokens from now on.
     fn open(&self, name: &str, token: u64) -> Result<u64, Refused> {
         self.with(name, |mark, size| {
             *mark = mark.admit_write(token)?;
@@ -186,7 +194,7 @@ impl Store {
         if name == "slow"
             && let Ok(permit) = self.go_on.acquire().await
         {
-            permit.forget(); // each lets one go on
+            permit.forget(); // each permit unblocks one request
         }
         tokio::task::yield_now().await;
     }
@@ -203,7 +211,10 @@ pub(crate) async fn main() -> Outcome {
     let dir = tempfile::tempdir()?;
     let server = Node::builder().listen("127.0.0.1:0").data_dir(dir.path());
     let server = server.start().await?;
-    let endpoint = server.local_addr().ok_or("it listens")?.to_string();
+    let endpoint = server
+        .local_addr()
+        .ok_or("the server has no address")?
+        .to_string();
     let store = Arc::new(Store {
         volumes: Mutex::default(),
         go_on: Semaphore::new(0),
@@ -219,7 +230,7 @@ pub(crate) async fn main() -> Outcome {
         tokio::spawn(async move { axum::serve(listener, service.router()).await });
     }
     let [one, other] = &instances[..] else {
-        return Err("there are two".into());
+        return Err("expected two instances".into());
     };
 
     many_at_once(&instances).await?;
@@ -229,7 +240,7 @@ pub(crate) async fn main() -> Outcome {
     Ok(())
 }
 
-/// A request that reads and writes under the lock loses no update.
+/// Shows that concurrent read-modify-write requests lose no updates.
 async fn many_at_once(instances: &[String]) -> Outcome {
     let mut requests = JoinSet::new();
     for turn in 0..20 {
@@ -248,26 +259,26 @@ async fn many_at_once(instances: &[String]) -> Outcome {
     expect(body(&size) == grown.to_string(), "no update was lost")
 }
 
-/// A request that waits for too long is told who is in the way.
+/// Shows that the response to a timed-out request names the lock holder.
 async fn held_for_too_long(one: &str, other: &str, store: &Store) -> Outcome {
     let slow = start(one, "POST /volumes/slow/grow");
     let answer = poll_until(other, "GET /volumes/slow", |it| it.contains(" 503 ")).await?;
     println!("503: {}", body(&answer));
     expect(
         answer.contains("retry-after: 1"),
-        "it says when to come again",
+        "the response says when to retry",
     )?;
     expect(
         answer.contains("web-1") && answer.contains("POST grow"),
-        "it says who",
+        "the response names the holder",
     )?;
     store.go_on.add_permits(1);
     let answer = slow.await??;
     println!("then the first one ends, and the size is {}", body(&answer));
-    expect(body(&answer) == "1", "it was served")
+    expect(body(&answer) == "1", "the first request succeeded")
 }
 
-/// A request that loses the lock stops.
+/// Shows that a request stops when it loses its lock.
 async fn taken_away(one: &str, endpoint: &str) -> Outcome {
     let slow = start(one, "POST /volumes/slow/grow");
     poll_until(one, "GET /volumes/slow", |it| it.contains(" 503 ")).await?;
@@ -281,12 +292,15 @@ async fn taken_away(one: &str, endpoint: &str) -> Outcome {
     operator.order(Command { action, reason, by }).await?;
     let answer = slow.await??;
     println!("503: {}", body(&answer));
-    expect(answer.contains("released by force"), "it was told")?;
+    expect(
+        answer.contains("released by force"),
+        "the response reports the forced release",
+    )?;
     operator.close().await;
     Ok(())
 }
 
-/// Sends a request in a task of its own.
+/// Sends a request from a new task.
 fn start(
     address: &str,
     line: &'static str,
@@ -295,7 +309,7 @@ fn start(
     tokio::spawn(async move { http(&address, line).await })
 }
 
-/// Asks until the answer is like that.
+/// Repeats a request until the response satisfies `is_right`.
 async fn poll_until(
     address: &str,
     line: &str,
@@ -307,10 +321,10 @@ async fn poll_until(
             return Ok(answer);
         }
     }
-    Err(format!("{line} is not answered as it should be").into())
+    Err(format!("{line} never returned the expected response").into())
 }
 
-/// As small as a client of HTTP can be.
+/// Sends a minimal HTTP request and returns the raw response.
 async fn http(address: &str, line: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     let request = format!("{line} HTTP/1.0\r\nHost: {address}\r\n\r\n");

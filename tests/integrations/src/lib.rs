@@ -1,46 +1,41 @@
-//! The examples of documents that use crates of others, compiled and run.
+//! Compiles and runs the documentation examples that depend on third-party crates.
 
-/// The layer for `tower`, in a router of `axum`.
+/// The example of the `tower` layer in an `axum` router.
 #[cfg(doctest)]
 #[doc = include_str!("../../../rm-net/node/src/tower_example.md")]
 struct Tower;
 
-/// Fencing in SQL, with SQLite.
+/// The example of fencing in SQL, using SQLite.
 #[cfg(doctest)]
 #[doc = include_str!("../../../rm-rwlock/src/fencing/sql_example.md")]
 struct Sql;
 
-/// The page on observability.
+/// The observability guide.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/observability.md")]
 struct Observability;
 
-/// README.
+/// The README.
 #[cfg(doctest)]
 #[doc = include_str!("../../../README.md")]
 struct Readme;
 
-/// The tutorial on locks in a Rust service.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/tutorial/rust-service.md")]
-struct RustService;
-
-/// The page on using locks.
+/// The guide to using locks.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/using-locks.md")]
 struct UsingLocks;
 
-/// The page on deadlocks.
+/// The guide to deadlocks.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/deadlocks.md")]
 struct Deadlocks;
 
-/// The page on objects and transactions.
+/// The guide to objects and transactions.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/transactions.md")]
 struct Transactions;
 
-/// The page for those who come from other locks.
+/// The guide to porting from other lock libraries.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/porting.md")]
 struct Porting;

@@ -1,6 +1,7 @@
-//! A test of the metrics that a Prometheus recorder has after some use of locks: every one, under its name.
+//! Tests that a Prometheus recorder has every metric under its documented name after some locks
+//! have been used.
 //!
-//! One test, because a process has one recorder.
+//! This file has a single test, because a process has only one global recorder.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rm_net::telemetry::{describe, names};
 use rm_test_support::net::{Cluster, until, within};
 
-/// The value of a series as Prometheus reads it.
+/// Returns the value of a series in the Prometheus text output.
 fn value(handle: &PrometheusHandle, series: &str) -> Option<f64> {
     let text = handle.render();
     let line = text.lines().find_map(|line| line.strip_prefix(series))?;
@@ -20,10 +21,10 @@ fn value(handle: &PrometheusHandle, series: &str) -> Option<f64> {
 async fn each_metric_is_recorded_under_its_name() {
     let builder = PrometheusBuilder::new()
         .set_buckets(&names::BUCKETS_SECONDS)
-        .expect("there are some");
+        .expect("the bucket list is not empty");
     let recorder = builder.build_recorder();
     let handle = recorder.handle();
-    metrics::set_global_recorder(recorder).expect("the only one");
+    metrics::set_global_recorder(recorder).expect("no other recorder is installed");
     describe();
 
     let cluster = Cluster::with(Duration::from_secs(10), |builder| builder.objects()).await;
@@ -90,7 +91,11 @@ async fn each_metric_is_recorded_under_its_name() {
     let cached = value(&handle, "rm_lock_cached_acquires_total{type=\"rw-lock\"}");
     assert_eq!(cached, Some(2.0));
     assert!(value(&handle, "rm_recalls_received_total").is_some_and(|count| count >= 2.0));
-    assert_eq!(value(&handle, "rm_sessions"), Some(2.0), "of the server");
+    assert_eq!(
+        value(&handle, "rm_sessions"),
+        Some(2.0),
+        "the server's sessions"
+    );
     let text = handle.render();
     for metric in names::ALL {
         assert!(

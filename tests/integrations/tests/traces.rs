@@ -1,6 +1,7 @@
-//! Tests of trace contexts between clients over real sockets, and of what becomes of them in OpenTelemetry.
+//! Tests that trace contexts propagate between clients over real sockets and appear as links in
+//! OpenTelemetry.
 //!
-//! One test, because a process has one source of trace contexts.
+//! This file has a single test, because a process has only one source of trace contexts.
 
 use std::time::Duration;
 
@@ -13,9 +14,9 @@ use rm_test_support::net::{Cluster, within};
 use tracing::Instrument as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 
-/// The finished span of that name with that label.
+/// Returns the finished span with the given name and label.
 fn finished(exporter: &InMemorySpanExporter, name: &str, label: &str) -> Option<SpanData> {
-    let spans = exporter.get_finished_spans().expect("it exports");
+    let spans = exporter.get_finished_spans().expect("the exporter works");
     spans.into_iter().find(|span| {
         let mut attributes = span.attributes.iter();
         span.name == name
@@ -32,18 +33,20 @@ fn is_linked(span: &SpanData, to: &SpanContext) -> bool {
     })
 }
 
-// One thread: the subscriber is that thread's.
+// Use a single-threaded runtime, because the subscriber is thread-local.
 #[tokio::test]
-async fn a_waiter_is_linked_to_its_holder_over_real_sockets_and_the_holder_learns_whose_trace_it_is()
- {
+async fn waiter_links_to_its_holder_and_the_holder_receives_the_waiters_trace() {
     let exporter = InMemorySpanExporter::default();
     let provider = SdkTracerProvider::builder()
         .with_simple_exporter(exporter.clone())
         .build();
     let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));
     let _listening = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
-    set_source(OpenTelemetry).expect("the first");
-    assert!(set_source(OpenTelemetry).is_err(), "there is one source");
+    set_source(OpenTelemetry).expect("no other source is set");
+    assert!(
+        set_source(OpenTelemetry).is_err(),
+        "the source can be set only once"
+    );
 
     let cluster = Cluster::new(Duration::from_secs(10)).await;
     let (one, two) = (cluster.client("one").await, cluster.client("two").await);
@@ -53,7 +56,7 @@ async fn a_waiter_is_linked_to_its_holder_over_real_sockets_and_the_holder_learn
         .into_future()
         .instrument(tracing::info_span!("holds"));
     let writer = within("granted", writer).await.expect("free");
-    let holding = finished(&exporter, "lock.acquire", "resize").expect("it is over");
+    let holding = finished(&exporter, "lock.acquire", "resize").expect("the span has finished");
 
     let wanted = two.rw_lock("x");
     let busy = within("denied", wanted.try_write().into_future())
@@ -75,13 +78,13 @@ async fn a_waiter_is_linked_to_its_holder_over_real_sockets_and_the_holder_learn
     let (granted, waiter) = within("handed over", both).await;
     drop(granted.expect("free now"));
 
-    let waited = finished(&exporter, "lock.acquire", "move").expect("it is over");
+    let waited = finished(&exporter, "lock.acquire", "move").expect("the span has finished");
     assert_eq!(waiter.trace, trace_context(&waited.span_context));
     assert!(
         is_linked(&waited, &holding.span_context),
         "{:?}",
         waited.links
     );
-    let caller = finished(&exporter, "waits", "").expect("it is over");
+    let caller = finished(&exporter, "waits", "").expect("the span has finished");
     assert_eq!(waited.parent_span_id, caller.span_context.span_id());
 }

@@ -1,6 +1,7 @@
-//! The long form of the simulation of clusters that fail: `cargo xtask simulate`.
+//! The long-running simulation of cluster failures, started by `cargo xtask simulate`.
 //!
-//! Each thread takes the next seed. The first failure of each ends it, and is printed with its trace.
+//! Each thread repeatedly takes the next seed. A thread stops at its first failure, which is
+//! printed with its trace.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +11,7 @@ use std::time::Instant;
 use rm_core::testing::failover::{Counts, Failure, Kind};
 use rm_tests::failover::run;
 
-/// The job that the command line asks for.
+/// The parsed command-line options.
 struct Job {
     kinds: Vec<Kind>,
     schedules: u64,
@@ -26,7 +27,7 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    // A broken assertion is reported with the schedule.
+    // Silence the panic hook, because a failed assertion is reported together with its schedule.
     std::panic::set_hook(Box::new(|_| ()));
     let mut code = ExitCode::SUCCESS;
     for &kind in &job.kinds {
@@ -98,14 +99,16 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Job, String> {
             "--kind" => {
                 let names = Kind::ALL.map(Kind::name).join(", ");
                 let kind = Kind::ALL.into_iter().find(|kind| kind.name() == value);
-                job.kinds = vec![kind.ok_or_else(|| format!("no kind {value}: one of {names}"))?];
+                job.kinds = vec![
+                    kind.ok_or_else(|| format!("unknown kind {value}; expected one of {names}"))?,
+                ];
             }
             "--schedules" => job.schedules = number()?,
             "--seed" => job.seed = number()?,
             "--threads" => job.threads = number()?.max(1) as usize,
             _ => {
                 return Err(format!(
-                    "no flag {flag}: --kind, --schedules, --seed, --threads"
+                    "unknown flag {flag}; expected --kind, --schedules, --seed or --threads"
                 ));
             }
         }

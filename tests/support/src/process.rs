@@ -134,7 +134,7 @@ impl Running {
 
     /// Discards the remaining output, and waits for the process to exit.
     pub fn end(&mut self) -> ExitStatus {
-        // Reading has a timeout, and waiting has none.
+        // Drain the output first, because reads have a timeout and `wait` does not.
         while self.lines.next().is_some() {}
         while self.errors.next().is_some() {}
         self.child.wait().expect("waited for")
@@ -167,7 +167,9 @@ impl Lines {
         match lines.recv_timeout(PATIENCE) {
             Ok(line) => Some(line),
             Err(mpsc::RecvTimeoutError::Disconnected) => None,
-            Err(mpsc::RecvTimeoutError::Timeout) => panic!("neither a line nor an end came"),
+            Err(mpsc::RecvTimeoutError::Timeout) => {
+                panic!("timed out waiting for a line or the end of the stream")
+            }
         }
     }
 
@@ -206,7 +208,7 @@ pub fn finish(mut command: Command) -> Output {
         Ok(output) => output.expect("waited for"),
         Err(_) => {
             let _ = kill_process(id, Signal::KILL);
-            panic!("{command:?} does not end");
+            panic!("{command:?} did not exit in time");
         }
     }
 }
@@ -233,5 +235,5 @@ pub fn pid(child: &Child) -> Pid {
 
 /// Sends a signal to `child`, which must not have been reaped.
 pub fn send(child: &Child, signal: Signal) {
-    kill_process(pid(child), signal).expect("it was not waited for yet");
+    kill_process(pid(child), signal).expect("the child has not been reaped");
 }

@@ -1,7 +1,8 @@
-//! A test of the question that Cinder asked in 2015: volumes are created from a snapshot while somebody deletes it.
+//! Tests of the problem that OpenStack Cinder faced in 2015: volumes are created from a snapshot
+//! while another operation deletes it.
 //!
-//! Who creates reads the source's lock, who deletes writes it. The lock says nothing about whether the source is
-//! still there: whoever gets it looks.
+//! A create takes the source's read lock, and a delete takes its write lock. The lock does not
+//! record whether the source still exists, so each holder must check that itself.
 
 use std::cell::Cell;
 
@@ -10,11 +11,11 @@ use rm_tests::star::{Asking, Star};
 
 use crate::play;
 
-/// The lock of each kind of source.
+/// The lock name for each kind of source.
 const SOURCES: [&str; 2] = ["snapshot/S", "volume/V"];
 
 #[test]
-fn cinder_c1_c7_creates_run_side_by_side_on_any_hosts_and_a_delete_on_another_is_kept_out() {
+fn cinder_c1_c7_creates_run_concurrently_on_any_hosts_and_block_a_delete() {
     for source in SOURCES {
         let nodes = Star::new(3);
         let creates =
@@ -41,7 +42,7 @@ fn cinder_c2_c6_a_delete_waits_for_every_create_that_runs() {
 }
 
 #[test]
-fn cinder_c3_c5_who_waited_for_a_delete_finds_the_source_gone() {
+fn cinder_c3_c5_requests_queued_behind_a_delete_find_the_source_gone() {
     for source in SOURCES {
         let nodes = Star::new(2);
         let exists = Cell::new(true);
@@ -93,12 +94,12 @@ fn cinder_c10_a_hundred_creates_cost_messages_for_each_host_and_not_for_each_cre
         guards.push(asking.guard());
     }
     assert_eq!(guards.len(), 100);
-    // The first host got all there is along, and is asked for a part of it once.
+    // The first host was also granted all spare credit, and one recall takes part of it back.
     assert_eq!(messages, 2 * 4 + 2);
 }
 
 #[test]
-fn cinder_c11_a_delete_that_does_not_wait_is_told_who_creates() {
+fn cinder_c11_a_non_blocking_delete_reports_the_running_create() {
     let nodes = Star::new(2);
     let lock = nodes.lock(1, "snapshot/S");
     let _create = nodes.ask(lock.read().label("volume 7 from S")).guard();

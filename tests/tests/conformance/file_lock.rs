@@ -1,4 +1,4 @@
-//! Group F of the classic scenarios: one exclusive lock, which a client C borrows from a server S.
+//! Group F of the classic scenarios: a client C borrows one exclusive lock from a server S.
 
 use crate::play;
 
@@ -31,7 +31,7 @@ fn f2_a_client_that_has_the_lock_takes_it_twice_in_turn_and_sends_nothing() {
 }
 
 #[test]
-fn f3_the_server_takes_the_lock_back_that_a_client_has_cached() {
+fn f3_the_server_recalls_a_lock_that_a_client_has_cached() {
     play(
         "
         tree S; C < S

@@ -1,10 +1,11 @@
 //! Group G of the classic scenarios: members of one group, on one node and on several.
 //!
-//! On one node they share a hold. Over nodes credit is conserved, so there a group is a name and nothing more.
+//! Group members on one node share a hold. Credit is conserved across nodes, so group membership
+//! has no effect between nodes.
 
 use rm_tests::rings::by_name;
 
-/// Motr lends the same ring to both.
+/// Motr would lend the same ring to both nodes.
 #[test]
 fn g1_g2_members_on_different_nodes_wait_for_each_other() {
     by_name().play(
@@ -30,7 +31,7 @@ fn g1_g2_members_on_one_node_have_the_same_ring() {
 }
 
 #[test]
-fn g3_who_asks_for_another_ring_is_granted_and_the_members_keep_theirs() {
+fn g3_a_request_for_another_ring_is_granted_and_the_members_keep_theirs() {
     by_name().play(
         "
         tree T; A < T
@@ -42,7 +43,7 @@ fn g3_who_asks_for_another_ring_is_granted_and_the_members_keep_theirs() {
 }
 
 #[test]
-fn g4_who_is_not_in_the_group_gets_the_ring_when_all_members_are_done() {
+fn g4_a_non_member_gets_the_ring_when_all_members_have_released_it() {
     by_name().play(
         "
         tree T; A < T

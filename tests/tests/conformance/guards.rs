@@ -1,7 +1,8 @@
-//! Tests of guards as users of local read-write locks expect them, over processes: upgradable guards as in `async-lock` and
-//! `parking_lot`, downgrades as in `tokio`, reads within reads, several locks at once, and data beside a lock.
+//! Tests that guards behave across processes as users of local read-write locks expect. They cover
+//! upgradable guards as in `async-lock` and `parking_lot`, downgrades as in `tokio`, recursive
+//! reads, acquiring several locks together, and data protected by a lock.
 //!
-//! `n0` is the root; the others borrow from it, as other processes do.
+//! `n0` is the root. The other nodes represent processes that borrow from it.
 
 use rm_core::runtime::AcquireError;
 use rm_rwlock::all::{Named, lock_all, try_lock_all};
@@ -9,7 +10,7 @@ use rm_rwlock::guarded::{Guarded, OpenRefused, Opened};
 use rm_tests::star::{Asking, Star};
 
 #[test]
-fn an_upgradable_guard_is_beside_readers_of_other_processes_and_alone_of_its_kind_in_all() {
+fn upgradable_guard_admits_remote_readers_but_no_other_upgradable_guard() {
     let nodes = Star::new(2);
     let (here, there) = (nodes.lock(1, "x"), nodes.lock(2, "x"));
     let _upgradable = nodes.ask(here.upgradable_read()).guard();
@@ -20,7 +21,7 @@ fn an_upgradable_guard_is_beside_readers_of_other_processes_and_alone_of_its_kin
 }
 
 #[test]
-fn an_upgrade_waits_for_a_reader_of_another_process_and_no_writer_comes_between() {
+fn upgrade_waits_for_a_remote_reader_and_no_writer_intervenes() {
     let nodes = Star::new(2);
     let (here, there) = (nodes.lock(1, "x"), nodes.lock(2, "x"));
     let upgradable = nodes.ask(here.upgradable_read()).guard();
@@ -38,7 +39,7 @@ fn an_upgrade_waits_for_a_reader_of_another_process_and_no_writer_comes_between(
 }
 
 #[test]
-fn an_upgrade_that_is_given_up_lets_readers_of_other_processes_in_again() {
+fn cancelled_upgrade_unblocks_remote_readers() {
     let nodes = Star::new(2);
     let (here, there) = (nodes.lock(1, "x"), nodes.lock(2, "x"));
     let upgradable = nodes.ask(here.upgradable_read()).guard();
@@ -50,25 +51,25 @@ fn an_upgrade_that_is_given_up_lets_readers_of_other_processes_in_again() {
     assert!(nodes.ask(there.try_read()).holds());
     assert!(
         nodes.ask(there.upgradable_read()).holds(),
-        "its place is free"
+        "the upgradable slot is free"
     );
 }
 
 #[test]
-fn a_try_to_upgrade_past_a_reader_of_another_process_gives_the_guard_back() {
+fn try_upgrade_blocked_by_a_remote_reader_returns_the_guard() {
     let nodes = Star::new(2);
     let (here, there) = (nodes.lock(1, "x"), nodes.lock(2, "x"));
     let upgradable = nodes.ask(here.upgradable_read()).guard();
     let reader = nodes.ask(there.read()).guard();
     let error = nodes.ask(upgradable.try_upgrade()).outcome();
-    let error = error.expect_err("a reader is in the way");
+    let error = error.expect_err("a reader blocks the upgrade");
     assert!(matches!(error.why, AcquireError::Busy { .. }));
     drop(reader);
     assert!(nodes.ask(error.into_guard().try_upgrade()).holds());
 }
 
 #[test]
-fn a_downgrade_lets_readers_of_other_processes_in_and_no_writer() {
+fn downgrade_admits_remote_readers_but_no_writer() {
     let nodes = Star::new(2);
     let (here, there) = (nodes.lock(1, "x"), nodes.lock(2, "x"));
     let writer = nodes.ask(here.write()).guard();
@@ -84,7 +85,7 @@ fn a_downgrade_lets_readers_of_other_processes_in_and_no_writer() {
 }
 
 #[test]
-fn a_downgrade_and_an_upgrade_of_what_nobody_else_wants_send_nothing() {
+fn uncontended_downgrade_and_upgrade_send_no_messages() {
     let nodes = Star::new(1);
     let lock = nodes.lock(1, "x");
     let writer = nodes.ask(lock.write()).guard();
@@ -97,12 +98,15 @@ fn a_downgrade_and_an_upgrade_of_what_nobody_else_wants_send_nothing() {
 }
 
 #[test]
-fn a_read_within_a_read_passes_a_writer_of_another_process_and_sends_nothing() {
+fn recursive_read_bypasses_a_remote_writer_and_sends_no_messages() {
     let nodes = Star::new(2);
     let (here, there) = (nodes.lock(1, "x"), nodes.lock(2, "x"));
     let first = nodes.ask(here.read()).guard();
     let mut writing = nodes.ask(there.write());
-    assert!(nodes.ask(here.read()).waits(), "it would wait for ever");
+    assert!(
+        nodes.ask(here.read()).waits(),
+        "a plain second read would deadlock"
+    );
     nodes.settle();
     let second = first.read_recursive();
     assert_eq!(nodes.settle(), 0);
@@ -122,13 +126,16 @@ fn two_processes_that_name_several_locks_in_opposite_orders_both_get_them() {
     turned.reverse();
     let mut first = Asking::begin(lock_all(nodes.domain(1), names));
     let mut second = Asking::begin(lock_all(nodes.domain(2), turned));
-    // A lock is asked for when the one before it is had, so it takes a few rounds.
+    // Each lock is requested only after the previous one is acquired, so this takes several rounds.
     for _ in 0..2 {
         nodes.settle();
         let _waits = (first.waits(), second.waits());
     }
     nodes.settle();
-    assert!(first.holds() != second.holds(), "one of them, and wholly");
+    assert!(
+        first.holds() != second.holds(),
+        "exactly one request has all its locks"
+    );
     let (winner, mut loser) = if first.holds() {
         (first, second)
     } else {
@@ -172,7 +179,7 @@ fn data_is_current_until_another_process_has_written() {
 }
 
 #[test]
-fn data_that_a_lost_guard_has_open_is_kept_from_its_successor_of_the_next_session() {
+fn data_opened_by_a_lost_guard_cannot_be_opened_in_the_next_session() {
     let nodes = Star::new(1);
     let data = Guarded::new(nodes.lock(1, "x"), 1);
     let former = nodes.ask(data.write()).guard();
@@ -180,11 +187,13 @@ fn data_that_a_lost_guard_has_open_is_kept_from_its_successor_of_the_next_sessio
     assert!(!Opened::guard(&former).is_valid());
     assert!(
         nodes.ask(nodes.lock(0, "x").try_write()).holds(),
-        "it is lent anew"
+        "the lock is available again"
     );
     nodes.connect(1);
     let guard = nodes.ask(data.lock().write()).guard();
-    let refused = data.open(guard).expect_err("the former has it open");
+    let refused = data
+        .open(guard)
+        .expect_err("the lost guard still has the data open");
     assert_eq!(refused.why, OpenRefused::InUse);
     drop(former);
     assert!(data.open(refused.guard).is_ok());

@@ -1,7 +1,8 @@
-//! Tests of handles as users of lock libraries expect them: the scenarios of fasteners (locks between processes and between
-//! threads) and of tooz (locks of a coordination service), on whole domains.
+//! Tests that handles behave as users of other lock libraries expect. The scenarios come from
+//! fasteners (interprocess and interthread locks) and tooz (locks in a coordination service), and
+//! run on complete domains.
 //!
-//! `n0` is the root; the others borrow from it, as other processes do.
+//! `n0` is the root. The other nodes represent processes that borrow from it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
@@ -38,9 +39,10 @@ fn fasteners_f1_f24_a_lock_is_written_then_read_then_written_in_turn() {
     }
 }
 
-/// Elsewhere the second succeeds: it is the process that holds. Here it is the guard.
+/// In fasteners, the second request succeeds because the process owns the lock. Here the guard owns
+/// it.
 #[test]
-fn fasteners_f9_f20_who_has_the_lock_and_asks_again_waits_for_its_own_guard() {
+fn fasteners_f9_f20_a_second_request_by_the_holder_waits_for_its_own_guard() {
     let nodes = Star::new(1);
     let lock = nodes.lock(1, "x");
     let first = nodes.ask(lock.write()).guard();
@@ -65,7 +67,7 @@ fn fasteners_f11_none_of_ten_gets_a_lock_that_is_held_and_some_do_when_it_is_rel
 }
 
 #[test]
-fn fasteners_f12_t9_two_locks_are_held_together_and_let_go_one_by_one() {
+fn fasteners_f12_t9_two_locks_are_held_together_and_released_one_by_one() {
     let nodes = Star::new(2);
     let (one, two) = (nodes.lock(1, "one"), nodes.lock(1, "two"));
     let first = nodes.ask(one.write()).guard();
@@ -88,7 +90,7 @@ fn fasteners_f17_t8_another_process_fails_while_the_lock_is_held_and_succeeds_af
 }
 
 #[test]
-fn fasteners_f21_a_panic_lets_go_of_a_writer_s_guard_and_of_a_reader_s() {
+fn fasteners_f21_a_panic_releases_write_and_read_guards() {
     let nodes = Star::new(1);
     let lock = nodes.lock(1, "x");
     for asks in ["write", "read"] {
@@ -108,7 +110,7 @@ fn fasteners_f21_a_panic_lets_go_of_a_writer_s_guard_and_of_a_reader_s() {
 }
 
 #[test]
-fn fasteners_f22_nested_readers_let_go_both_when_the_inner_one_panics() {
+fn fasteners_f22_both_nested_readers_release_when_the_inner_one_panics() {
     let nodes = Star::new(0);
     let lock = nodes.lock(0, "x");
     let panicked = catch_unwind(AssertUnwindSafe(|| {
@@ -120,10 +122,11 @@ fn fasteners_f22_nested_readers_let_go_both_when_the_inner_one_panics() {
     assert!(lock.try_write_cached().is_some());
 }
 
-/// Elsewhere the second read of a thread passes the writer. Here a request knows nothing of the thread that makes it;
-/// whoever reads already has a guard to use. It does not hang in silence: the error names both.
+/// In fasteners, a thread's second read bypasses the writer. Here requests are not associated with
+/// threads, and a reader should reuse its existing guard. The timeout error names both the reader
+/// and the writer, so the hang can be diagnosed.
 #[test]
-fn fasteners_f23_a_reader_that_asks_again_waits_behind_a_writer_and_is_told_so() {
+fn fasteners_f23_a_second_read_waits_behind_a_writer_and_the_timeout_names_it() {
     let nodes = Star::new(0);
     let lock = nodes.lock(0, "x");
     let _outer = nodes.ask(lock.read()).guard();
@@ -142,7 +145,7 @@ fn fasteners_f23_a_reader_that_asks_again_waits_behind_a_writer_and_is_told_so()
 }
 
 #[test]
-fn fasteners_f25_f26_who_asks_for_the_other_mode_beside_its_own_guard_or_request_waits_for_it() {
+fn fasteners_f25_f26_a_request_waits_for_its_own_conflicting_guard_or_request() {
     let nodes = Star::new(0);
     let lock = nodes.lock(0, "x");
     let reader = nodes.ask(lock.read()).guard();
@@ -166,7 +169,7 @@ fn fasteners_f28_writers_are_served_in_the_order_in_which_they_asked() {
     );
 }
 
-/// The readers hold 50 ms each, and there is always one.
+/// Each reader holds the lock for 50 ms, and the reads overlap continuously.
 #[test]
 fn fasteners_f29_a_writer_is_granted_within_one_read_among_readers_that_overlap() {
     play(
@@ -193,7 +196,7 @@ fn tooz_t1_t11_a_request_ends_in_a_guard_or_in_an_error_and_never_in_neither() {
 }
 
 #[test]
-fn tooz_t3_one_handle_reads_twice_and_lets_go_twice() {
+fn tooz_t3_one_handle_reads_twice_and_releases_twice() {
     let nodes = Star::new(2);
     let lock = nodes.lock(1, "x");
     let first = nodes.ask(lock.read()).guard();
@@ -215,7 +218,7 @@ fn tooz_t4_t14_two_processes_read_together() {
 }
 
 #[test]
-fn tooz_t5_t6_a_try_beside_a_guard_of_the_other_mode_is_busy_and_leaves_the_guard_alone() {
+fn tooz_t5_t6_a_conflicting_try_is_busy_and_does_not_affect_the_guard() {
     let nodes = Star::new(2);
     let reader = nodes.ask(nodes.lock(1, "x").read_owned()).guard();
     assert!(write_is_busy(&nodes, 2, "x"));
@@ -237,7 +240,7 @@ fn tooz_t7_t13_two_threads_on_one_handle_take_turns() {
             scope.spawn(|| {
                 for _ in 0..1_000 {
                     if let Some(_guard) = lock.try_write_cached() {
-                        // Nobody else is here, or this would fail.
+                        // This would fail if another thread held the lock too.
                         let mut inside = inside.try_lock().expect("alone");
                         *inside += 1;
                     }
@@ -245,11 +248,11 @@ fn tooz_t7_t13_two_threads_on_one_handle_take_turns() {
             });
         }
     });
-    assert!(*inside.lock().expect("nobody panicked") > 0);
+    assert!(*inside.lock().expect("no thread panicked") > 0);
 }
 
 #[test]
-fn tooz_t10_letting_go_of_one_guard_never_frees_another() {
+fn tooz_t10_dropping_one_request_never_releases_another_guard() {
     let nodes = Star::new(2);
     let (one, two) = (nodes.lock(1, "x"), nodes.lock(1, "x"));
     let kept = nodes.ask(one.write()).guard();
@@ -261,7 +264,7 @@ fn tooz_t10_letting_go_of_one_guard_never_frees_another() {
 }
 
 #[test]
-fn tooz_t12_a_holder_whose_lock_was_taken_away_does_not_free_its_successor_s() {
+fn tooz_t12_dropping_a_lost_guard_does_not_release_the_next_holders_lock() {
     let nodes = Star::new(3);
     let first = nodes.ask(nodes.lock(1, "x").write_owned()).guard();
     let (fence, mut second) = (first.fence(), nodes.ask(nodes.lock(2, "x").write_owned()));

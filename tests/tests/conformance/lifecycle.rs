@@ -1,4 +1,5 @@
-//! Groups A and J of the classic scenarios: domains, resources and requests from beginning to end; names. On whole domains.
+//! Groups A and J of the classic scenarios: the lifecycle of domains, resources and requests, and
+//! resource names. The tests run on complete domains.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -18,13 +19,13 @@ fn a1_a_new_domain_has_nothing() {
 }
 
 #[test]
-fn a3_a4_a_resource_is_there_once_it_is_named_and_vanishes_when_nobody_names_or_uses_it() {
+fn a3_a4_a_resource_is_created_when_named_and_evicted_when_unused() {
     let nodes = Star::new(0);
     let lock = nodes.lock(0, "x");
     let same = nodes.lock(0, "x");
     assert_eq!(nodes.domain(0).totals().resources, 1);
     drop((lock, same));
-    // The first sweep notes that nobody used it, the second drops it.
+    // The first sweep marks the resource as unused, and the second evicts it.
     nodes.domain(0).sweep();
     nodes.domain(0).sweep();
     assert_eq!(nodes.domain(0).totals().resources, 0);
@@ -44,7 +45,7 @@ fn a5_a11_the_root_of_a_resource_has_its_capital_and_a_debtor_nothing() {
 }
 
 #[test]
-fn a13_a_request_for_all_there_is_is_granted_and_given_back() {
+fn a13_a_request_for_the_whole_capital_is_granted_and_released() {
     let nodes = Star::new(0);
     let lock = nodes.lock(0, "x");
     let guard = nodes.ask(lock.write()).guard();
@@ -54,7 +55,7 @@ fn a13_a_request_for_all_there_is_is_granted_and_given_back() {
 }
 
 #[test]
-fn a14_a_domain_that_was_shut_down_denies_what_comes() {
+fn a14_a_domain_that_was_shut_down_denies_new_requests() {
     let nodes = Star::new(0);
     nodes.domain(0).shut_down();
     let denied = nodes.ask(nodes.lock(0, "x").read_owned()).outcome();
@@ -91,7 +92,7 @@ fn dlm_a5_names_have_1_to_255_bytes_of_any_value_and_a_prefix_is_another_name() 
 }
 
 #[test]
-fn dlm_a9_what_can_be_had_now_is_there_at_the_first_poll_and_anything_else_later() {
+fn dlm_a9_an_available_lock_is_granted_at_the_first_poll_and_others_later() {
     let nodes = Star::new(1);
     let lock = nodes.lock(1, "x");
     drop(nodes.ask(lock.write()));
@@ -104,7 +105,7 @@ fn dlm_a9_what_can_be_had_now_is_there_at_the_first_poll_and_anything_else_later
 }
 
 #[test]
-fn dlm_g11_letting_go_of_what_was_lost_is_no_error() {
+fn dlm_g11_releasing_a_lost_guard_is_not_an_error() {
     let nodes = Star::new(2);
     let (first, second) = (nodes.lock(1, "x"), nodes.lock(2, "x"));
     let lost = nodes.ask(first.write()).guard();
@@ -134,7 +135,7 @@ fn dlm_g12_a_request_that_is_dropped_before_its_grant_was_seen_leaves_no_hold() 
 }
 
 #[test]
-fn j1_ten_locks_are_taken_and_let_go_side_by_side() {
+fn j1_ten_locks_are_held_concurrently_and_released() {
     let nodes = Star::new(1);
     let locks: Vec<_> = (0..10)
         .map(|n| nodes.lock(1, &format!("file/{n}")))
@@ -150,7 +151,7 @@ fn j1_ten_locks_are_taken_and_let_go_side_by_side() {
 }
 
 #[test]
-fn j2_three_who_ask_one_handle_at_once_are_served_one_after_the_other() {
+fn j2_three_concurrent_requests_on_one_handle_are_served_in_turn() {
     let nodes = Star::new(1);
     let lock = nodes.lock(1, "x");
     let mut all = [0; 3].map(|_| Some(nodes.ask(lock.write())));
@@ -158,7 +159,7 @@ fn j2_three_who_ask_one_handle_at_once_are_served_one_after_the_other() {
         let waiting = all[turn..].iter_mut().flatten();
         let states: Vec<_> = waiting.map(|asking| asking.holds()).collect();
         assert_eq!(states.iter().filter(|&&holds| holds).count(), 1);
-        assert!(states[0], "the first of them");
+        assert!(states[0], "the oldest request holds the lock");
         all[turn] = None;
         nodes.settle();
     }
@@ -178,7 +179,7 @@ fn j3_a_refusal_ends_the_request_and_leaves_nothing() {
 }
 
 #[test]
-fn dlm_b7_priority_puts_a_request_before_those_made_up_to_so_long_before_it_and_no_others() {
+fn dlm_b7_a_request_overtakes_only_those_within_its_priority_duration() {
     let nodes = Star::new(0);
     let lock = nodes.lock(0, "x");
     nodes.advance(Duration::from_secs(10));
@@ -191,16 +192,19 @@ fn dlm_b7_priority_puts_a_request_before_those_made_up_to_so_long_before_it_and_
     drop(held);
     assert!(
         old.holds() && young.waits() && urgent.waits(),
-        "900 ms are too much"
+        "a request 900 ms older is not overtaken"
     );
     drop(old);
-    assert!(urgent.holds() && young.waits(), "300 ms are not");
+    assert!(
+        urgent.holds() && young.waits(),
+        "a request 300 ms older is overtaken"
+    );
     drop(urgent);
     assert!(young.holds());
 }
 
 #[test]
-fn j5_a_reader_that_is_told_of_a_writer_lets_go_and_reads_the_new_version() {
+fn j5_a_reader_notified_of_a_writer_releases_and_reads_the_new_version() {
     let nodes = Star::new(2);
     let (reads, writes) = (
         nodes.lock(1, "configuration"),
@@ -211,7 +215,9 @@ fn j5_a_reader_that_is_told_of_a_writer_lets_go_and_reads_the_new_version() {
     let mut told = nodes.ask(reader.wanted());
     assert!(told.waits() && !reader.is_wanted());
     let writer = nodes.ask(writes.write().label("new version"));
-    let waiter = told.outcome().expect("it is told, not lost");
+    let waiter = told
+        .outcome()
+        .expect("the reader is notified and its lock is not lost");
     assert_eq!(waiter.label, "new version");
     drop(reader);
     let mut again = nodes.ask(reads.read());

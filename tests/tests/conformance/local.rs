@@ -1,7 +1,8 @@
-//! Group B of the classic scenarios: requests at one owner that has everything.
+//! Group B of the classic scenarios: requests at a single owner that has the whole capital.
 //!
-//! Here a request waits or it does not; there is no third kind that shares what conflicts, and every request that
-//! waits is a barrier. So the flags of the originals come down to `acquire` and `try_acquire`.
+//! Here a conflicting request either waits or fails. No request can share conflicting credit, and
+//! every waiting request acts as a barrier. The flags in Motr's tests therefore reduce to `acquire`
+//! and `try_acquire`.
 
 use rm_core::credit::Credit as _;
 use rm_core::error::Denied;
@@ -15,7 +16,7 @@ fn is_busy(outcome: &Outcome) -> bool {
 }
 
 #[test]
-fn b1_requests_that_do_not_conflict_are_granted_at_once() {
+fn b1_requests_that_do_not_conflict_are_granted_immediately() {
     let mut lock = star();
     let first = lock.acquire(T, READ);
     let second = lock.try_acquire(T, READ);
@@ -50,9 +51,9 @@ fn b2_a_try_that_conflicts_with_a_local_holder_is_busy() {
     }
 }
 
-/// The upgradable reader has the one intent, which no plain reader needs.
+/// The upgradable reader holds the single intent unit, which plain readers do not need.
 #[test]
-fn b3_b4_a_holder_that_does_not_conflict_is_in_nobody_s_way_and_one_share_is_taken() {
+fn b3_b4_a_compatible_holder_blocks_nothing_and_a_reader_takes_one_share() {
     let mut lock = star();
     let upgradable = lock.acquire(T, RwCredit::UPGRADABLE);
     let read = lock.acquire(T, READ);
@@ -65,7 +66,7 @@ fn b3_b4_a_holder_that_does_not_conflict_is_in_nobody_s_way_and_one_share_is_tak
 }
 
 #[test]
-fn b5_b6_what_a_waiting_request_needs_is_withheld_from_younger_ones() {
+fn b5_b6_a_waiting_request_blocks_younger_conflicting_requests() {
     let mut lock = star();
     let early = lock.acquire(T, READ);
     let write = lock.acquire(T, ALL);
@@ -80,7 +81,7 @@ fn b5_b6_what_a_waiting_request_needs_is_withheld_from_younger_ones() {
 }
 
 #[test]
-fn b7_a_try_that_meets_an_older_waiting_request_is_busy_and_does_it_no_harm() {
+fn b7_a_try_behind_an_older_waiting_request_is_busy_and_does_not_delay_it() {
     let mut lock = star();
     let early = lock.acquire(T, READ);
     let write = lock.acquire(T, ALL);
@@ -101,7 +102,7 @@ fn b8_waiting_requests_are_granted_in_the_order_in_which_they_were_made() {
 }
 
 #[test]
-fn b9_more_than_there_is_is_refused() {
+fn b9_a_request_beyond_the_capital_is_refused() {
     let mut lock = star();
     let more = ALL.join(&READ).expect("a number");
     let asked = lock.acquire(T, more);
@@ -110,7 +111,7 @@ fn b9_more_than_there_is_is_refused() {
 }
 
 #[test]
-fn b10_an_owner_that_was_shut_down_denies_what_waits_and_what_comes() {
+fn b10_an_owner_that_was_shut_down_denies_waiting_and_new_requests() {
     let mut lock = star();
     let held = lock.acquire(T, ALL);
     let waiting = lock.acquire(T, READ);

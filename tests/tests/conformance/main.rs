@@ -1,11 +1,12 @@
-//! The classic scenarios of a credit manager, as tables of books.
+//! The classic scenarios of a credit manager, checked against tables of expected ledgers.
 //!
-//! Their numbers are those of the tests of Motr's resource manager and of the faults that are known of it:
-//! `docs/CONFORMANCE.md` lists them all, with what differs here and why. They run on the lock as it is in production
-//! (2^32 shares and the intent), under the policy `Exact`, so that every unit and every message can be counted.
+//! The scenario numbers refer to the tests and known bugs of Motr's resource manager.
+//! `docs/CONFORMANCE.md` lists them all and explains where this project differs. The scenarios use
+//! the production lock (2^32 shares and the intent) with the `Exact` policy, so that every unit and
+//! message can be counted.
 //!
-//! In a star, T is the root and D2, D3, D4 borrow from it. In a chain L borrows from M, and M from T. Many scenarios
-//! are scripts: `rm_core::testing::script` has their language.
+//! In a star, T is the root, and D2, D3 and D4 borrow from it. In a chain, L borrows from M, and M
+//! borrows from T. Many scenarios are scripts in the language of `rm_core::testing::script`.
 
 mod cinder;
 mod file_lock;
@@ -40,12 +41,12 @@ const L: usize = 2;
 
 const NONE: RwCredit = shares(0);
 const READ: RwCredit = RwCredit::READ;
-/// All there is: what a writer asks for.
+/// The whole capital, which a writer requests.
 const ALL: RwCredit = RwLockType::with_shares(SHARES).write();
 
 type Lock = Cluster<RwLockType>;
 
-/// Plays a script about one lock.
+/// Runs a script against one lock.
 #[track_caller]
 fn play(script: &str) {
     let write = RwLockType::default().write();
@@ -56,7 +57,7 @@ fn play(script: &str) {
     language.play(script);
 }
 
-/// Plays a script about a semaphore with so many units.
+/// Runs a script against a semaphore with `units` units.
 #[track_caller]
 fn play_units(units: u64, script: &str) {
     let language = Language::of(SemaphoreType::with_units(units));
@@ -80,8 +81,8 @@ fn all_but(count: u64) -> RwCredit {
     ALL.less(&shares(count))
 }
 
-/// Asserts where all credit is: of each node that is named what it has cached, held and lent, and of the others that
-/// they have nothing. What a node borrowed is the sum of the three.
+/// Asserts the cached, held and lent credit of each listed node, and that all other nodes have
+/// none. A node's borrowed credit must be the sum of those three amounts.
 #[track_caller]
 fn assert_books<const N: usize>(lock: &Lock, rows: [(usize, RwCredit, RwCredit, RwCredit); N]) {
     for node in 0..lock.size() {
@@ -95,11 +96,11 @@ fn assert_books<const N: usize>(lock: &Lock, rows: [(usize, RwCredit, RwCredit, 
     }
 }
 
-/// Takes and gives back at once, so that the credit is cached there. All messages arrive.
+/// Caches `credit` at `node` by acquiring and releasing it. Delivers all messages.
 #[track_caller]
 fn cache(lock: &mut Lock, node: usize, credit: RwCredit) {
     let asked = lock.acquire(node, credit);
     lock.settle();
     lock.release(asked);
-    assert_eq!(lock.settle(), 0, "nobody waits for it");
+    assert_eq!(lock.settle(), 0, "the receiver was dropped");
 }

@@ -1,4 +1,5 @@
-//! Groups C and D of the classic scenarios: what each message says, and what it does where it arrives.
+//! Groups C and D of the classic scenarios: the content of each message and its effect on the
+//! receiver.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,7 +68,7 @@ const fn want(level: RwCredit) -> Want<RwCredit> {
     }
 }
 
-/// The messages that an input sends.
+/// Returns the messages that `input` sends.
 fn sent(input: impl FnOnce(&mut Effects<RwLockType>)) -> Vec<Words> {
     let mut fx = Effects::new();
     input(&mut fx);
@@ -82,7 +83,7 @@ fn sent(input: impl FnOnce(&mut Effects<RwLockType>)) -> Vec<Words> {
 }
 
 #[test]
-fn c1_a_want_says_what_for_whom_and_how_patiently() {
+fn c1_a_want_carries_the_level_order_and_wait_mode() {
     let second = Duration::from_secs(1);
     let deadline = Some(Time::ZERO.after(second));
     let requests = [
@@ -108,13 +109,13 @@ fn c1_a_want_says_what_for_whom_and_how_patiently() {
 }
 
 #[test]
-fn c2_a_recall_says_what_to_keep_for_whom_and_how_patiently() {
+fn c2_a_recall_carries_the_credit_to_keep_the_order_and_the_wait_mode() {
     for try_only in [false, true] {
         let mut root = root();
         let lent = sent(|fx| {
             let want = Message::Want(want(READ));
             root.on_message(Time::ZERO, DEBTOR, want, fx)
-                .expect("in order");
+                .expect("a valid message");
         });
         let [Message::Grant(grant)] = &lent[..] else {
             panic!("one grant: {lent:?}");
@@ -166,7 +167,7 @@ fn c4_a_denial_brings_no_credit() {
 }
 
 #[test]
-fn c5_c6_what_is_recalled_is_lent_until_the_return_arrives() {
+fn c5_c6_recalled_credit_counts_as_lent_until_the_return_arrives() {
     by_name().play(
         "
         tree T; D < T
@@ -180,7 +181,7 @@ fn c5_c6_what_is_recalled_is_lent_until_the_return_arrives() {
 }
 
 #[test]
-fn d5_a_want_for_more_than_there_is_is_refused() {
+fn d5_a_want_beyond_the_capital_is_refused() {
     let mut root = root();
     let more = ALL.join(&READ).expect("a number");
     let messages = sent(|fx| {
@@ -196,7 +197,7 @@ fn d5_a_want_for_more_than_there_is_is_refused() {
 }
 
 #[test]
-fn d9_a_recall_of_what_a_debtor_has_not_is_met_already() {
+fn d9_a_recall_of_credit_that_the_debtor_lacks_is_already_satisfied() {
     let mut root = root();
     let mut debtor = debtor();
     let read = Request {
@@ -207,13 +208,13 @@ fn d9_a_recall_of_what_a_debtor_has_not_is_met_already() {
     let grants = sent(|fx| {
         let want = Message::Want(want(READ));
         root.on_message(Time::ZERO, DEBTOR, want, fx)
-            .expect("in order");
+            .expect("a valid message");
     });
     for grant in grants {
         sent(|fx| {
             debtor
                 .on_message(Time::ZERO, CREDITOR, grant, fx)
-                .expect("in order")
+                .expect("a valid message")
         });
     }
     let step = Step {
@@ -229,7 +230,7 @@ fn d9_a_recall_of_what_a_debtor_has_not_is_met_already() {
         let recall = Message::Recall { loan, steps };
         debtor
             .on_message(Time::ZERO, CREDITOR, recall, fx)
-            .expect("in order");
+            .expect("a valid message");
     });
     assert!(answers.is_empty() && !debtor.is_recalled());
     assert_eq!(*debtor.borrowed(), READ);

@@ -1,7 +1,9 @@
-//! Groups A and B of the lock manager of the VMS line (`dlm`), with its modes none, shared and exclusive.
+//! Groups A and B of the scenarios from the VMS-style lock manager (`dlm`), using its null, shared
+//! and exclusive modes.
 //!
-//! None is a hold of nothing, as a placeholder has it. A mode of another name (concurrent read, protected write and
-//! the like) is not here, nor are flags: a request waits or tries.
+//! The null mode is a hold of no credit, as used by a placeholder. The other modes, such as
+//! concurrent read and protected write, are not covered here. Neither are flags, so a request
+//! either waits or tries.
 
 use rm_core::credit::Credit as _;
 use rm_core::testing::cluster::Cluster;
@@ -18,7 +20,7 @@ fn go_together(held: &str, asked: &str) -> bool {
     )
 }
 
-/// Where the resource is: at the holder, at the one that asks, at a third node, or beyond a middle owner.
+/// The locations of the root: at the holder, at the requester, at a third node, or behind a relay.
 const TREES: [&str; 4] = [
     "tree H; A < H",
     "tree A; H < A",
@@ -27,7 +29,7 @@ const TREES: [&str; 4] = [
 ];
 
 #[test]
-fn dlm_a1_a_try_is_granted_if_and_only_if_its_mode_goes_with_the_one_that_is_held() {
+fn dlm_a1_a_try_is_granted_if_and_only_if_its_mode_is_compatible() {
     for (held, asked) in MODES
         .iter()
         .flat_map(|held| MODES.map(|asked| (*held, asked)))
@@ -50,7 +52,7 @@ fn dlm_a1_a_try_is_granted_if_and_only_if_its_mode_goes_with_the_one_that_is_hel
 }
 
 #[test]
-fn dlm_a2_a_request_that_does_not_go_with_a_holder_is_granted_once_when_the_holder_releases() {
+fn dlm_a2_an_incompatible_request_is_granted_once_when_the_holder_releases() {
     for (held, asked) in MODES
         .iter()
         .flat_map(|held| MODES.map(|asked| (*held, asked)))
@@ -73,9 +75,9 @@ fn dlm_a2_a_request_that_does_not_go_with_a_holder_is_granted_once_when_the_hold
     }
 }
 
-/// After every message it is asserted that no two holds conflict.
+/// The cluster asserts after every message that no two holds conflict.
 #[test]
-fn dlm_a3_of_three_requests_in_any_modes_at_any_nodes_all_are_granted_in_the_end() {
+fn dlm_a3_three_requests_in_any_modes_at_any_nodes_are_all_granted_eventually() {
     let modes = [NONE, READ, ALL];
     for number in 0..27 * 6 {
         let (modes, nodes) = (
@@ -117,7 +119,7 @@ fn dlm_a4_a_try_that_was_refused_leaves_nothing_behind() {
 }
 
 #[test]
-fn dlm_a8_nothing_is_granted_at_once_behind_a_holder_and_a_queue() {
+fn dlm_a8_a_null_request_is_granted_immediately_despite_a_holder_and_a_queue() {
     play(
         "
         tree T; A < T
@@ -129,7 +131,7 @@ fn dlm_a8_nothing_is_granted_at_once_behind_a_holder_and_a_queue() {
 }
 
 #[test]
-fn dlm_a10_a_value_is_there_although_nobody_held_or_cached_anything_in_between() {
+fn dlm_a10_a_value_survives_while_the_lock_is_neither_held_nor_cached() {
     let mut lock = Cluster::star(&RwLockType::default(), 2);
     let writer = lock.acquire(1, ALL);
     lock.settle();
@@ -200,7 +202,8 @@ fn dlm_b3_a_conversion_goes_before_an_older_request_that_fits_as_well() {
     );
 }
 
-/// Elsewhere it would be granted in place; a queue for conversions is the only way here.
+/// Other lock managers would grant the conversion in place. Here every conversion goes through the
+/// conversion queue.
 #[test]
 fn dlm_b4_b5_a_conversion_goes_behind_an_older_one_that_it_conflicts_with() {
     play(
@@ -266,7 +269,7 @@ fn dlm_b10_a_writer_that_becomes_a_reader_lets_in_readers_up_to_the_next_writer(
 }
 
 #[test]
-fn dlm_b11_a_writer_becomes_a_reader_at_once_and_its_creditor_learns_of_it_once() {
+fn dlm_b11_a_downgrade_is_immediate_and_notifies_the_creditor_once() {
     play(
         "
         tree T; A, B < T
@@ -280,7 +283,7 @@ fn dlm_b11_a_writer_becomes_a_reader_at_once_and_its_creditor_learns_of_it_once(
 }
 
 #[test]
-fn dlm_b14_a_conversion_that_does_not_wait_leaves_the_hold_as_it_was_if_it_cannot_be_had() {
+fn dlm_b14_a_failed_try_conversion_leaves_the_hold_unchanged() {
     play(
         "
         tree T; A, B < T
@@ -294,7 +297,7 @@ fn dlm_b14_a_conversion_that_does_not_wait_leaves_the_hold_as_it_was_if_it_canno
 }
 
 #[test]
-fn dlm_b17_one_release_lets_in_all_that_fit_conversions_first() {
+fn dlm_b17_one_release_grants_all_compatible_requests_conversions_first() {
     play(
         "
         tree T; A, B < T

@@ -1,7 +1,8 @@
-//! Scenarios F4, J8 and the many processes of fasteners, over real sockets: a server and clients, each with a handle of its own.
+//! Scenarios F4 and J8 and the multiprocess tests of fasteners, run over real sockets. The server
+//! and each client use their own handle.
 //!
-//! Tasks stand for processes. What they do under the lock is not atomic and waits in the middle, so that two who
-//! overlap are seen.
+//! Tasks stand in for processes. Their critical sections are not atomic and yield partway through,
+//! so overlapping holders are detected.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -12,7 +13,7 @@ use rm_rwlock::RwLock;
 use tempfile::TempDir;
 use tokio::task::{JoinSet, yield_now};
 
-/// Nothing here takes as long; whoever waits longer has found a fault.
+/// A timeout that expires only if there is a bug.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 struct Cluster {
@@ -26,7 +27,10 @@ impl Cluster {
         let dir = tempfile::tempdir().expect("a directory");
         let server = Node::builder().name("server").listen("127.0.0.1:0");
         let server = server.data_dir(dir.path()).start().await.expect("started");
-        let endpoint = server.local_addr().expect("it listens").to_string();
+        let endpoint = server
+            .local_addr()
+            .expect("the server is listening")
+            .to_string();
         let mut cluster = Self {
             server,
             clients: Vec::new(),
@@ -40,7 +44,7 @@ impl Cluster {
         cluster
     }
 
-    /// A handle at one of the nodes: the server is one of them.
+    /// Returns a lock handle at one of the nodes, which include the server.
     fn lock(&self, number: usize) -> RwLock {
         match number % (self.clients.len() + 1) {
             0 => self.server.rw_lock("x"),
@@ -59,9 +63,9 @@ async fn finish(mut tasks: JoinSet<()>) {
     tokio::time::timeout(PATIENCE, all).await.expect("in time");
 }
 
-/// Reads, lets others run, writes one more.
+/// Adds `number` to the counter non-atomically, yielding between the read and the write.
 async fn add(counter: &AtomicU64, number: u64) {
-    // Relaxed: the lock orders them, which is what is tried here.
+    // Relaxed: the lock orders these accesses, which is the property under test.
     let before = counter.load(Ordering::Relaxed);
     yield_now().await;
     counter.store(before + number, Ordering::Relaxed);
@@ -82,13 +86,13 @@ async fn f4_ten_at_the_server_and_ten_at_a_client_add_and_no_sum_is_lost() {
     }
     finish(tasks).await;
     for sum in sums.iter() {
-        // Relaxed: all tasks are over.
+        // Relaxed: all tasks have finished.
         assert_eq!(sum.load(Ordering::Relaxed), 45);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn fasteners_f2_twenty_visit_ten_times_each_and_never_two_at_once() {
+async fn fasteners_f2_twenty_tasks_lock_ten_times_each_without_overlap() {
     let cluster = Cluster::start(3).await;
     let visits = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
@@ -103,15 +107,19 @@ async fn fasteners_f2_twenty_visit_ten_times_each_and_never_two_at_once() {
         });
     }
     finish(tasks).await;
-    // Relaxed: all tasks are over.
+    // Relaxed: all tasks have finished.
     assert_eq!(visits.load(Ordering::Relaxed), 200);
 }
 
-/// The log of who came and went: `true` for a writer.
+/// A log of entries into and exits from the critical section. The flag is `true` for a writer.
 type Log = Arc<Mutex<Vec<(bool, usize)>>>;
 
 async fn visit(lock: RwLock, writes: bool, number: usize, log: Log) {
-    let note = || log.lock().expect("nobody panicked").push((writes, number));
+    let note = || {
+        log.lock()
+            .expect("no thread panicked")
+            .push((writes, number))
+    };
     if writes {
         let guard = lock.write().await.expect("granted");
         note();
@@ -127,7 +135,8 @@ async fn visit(lock: RwLock, writes: bool, number: usize, log: Log) {
     }
 }
 
-/// Lets so many readers and writers visit once, and asserts that no writer was there with anybody else.
+/// Runs the given numbers of readers and writers once each, and asserts that no writer overlapped
+/// with another holder.
 async fn visit_once(readers: usize, writers: usize) {
     let cluster = Cluster::start(3).await;
     let log = Log::default();
@@ -142,7 +151,7 @@ async fn visit_once(readers: usize, writers: usize) {
         ));
     }
     finish(tasks).await;
-    let log = log.lock().expect("nobody panicked");
+    let log = log.lock().expect("no thread panicked");
     assert_eq!(log.len(), 2 * (readers + writers));
     assert_eq!(
         log.iter().filter(|(writes, _)| *writes).count(),
@@ -174,9 +183,9 @@ async fn fasteners_f8_ten_writers_never_meet() {
     visit_once(0, 10).await;
 }
 
-/// Checks that what is kept under the lock has two halves, which are never the same moment's unless the lock is held.
+/// The protected data has two halves, which are consistent only while the lock is held.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn j8_five_readers_see_whole_versions_of_what_five_writers_update_and_never_an_older_one() {
+async fn j8_five_readers_see_consistent_and_monotonic_versions_from_five_writers() {
     let cluster = Cluster::start(4).await;
     let halves = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
     let mut tasks = JoinSet::new();
@@ -197,18 +206,18 @@ async fn j8_five_readers_see_whole_versions_of_what_five_writers_update_and_neve
             let mut last = 0;
             for _ in 0..20 {
                 let guard = lock.read().await.expect("granted");
-                // Relaxed: the lock orders them, which is what is tried here.
+                // Relaxed: the lock orders these accesses, which is the property under test.
                 let first = halves[0].load(Ordering::Relaxed);
                 yield_now().await;
                 let second = halves[1].load(Ordering::Relaxed);
-                assert_eq!(first, second, "a whole version");
-                assert!(first >= last, "no older version than before");
+                assert_eq!(first, second, "both halves have the same version");
+                assert!(first >= last, "versions never decrease");
                 last = first;
                 drop(guard);
             }
         });
     }
     finish(tasks).await;
-    // Relaxed: all tasks are over.
+    // Relaxed: all tasks have finished.
     assert_eq!(halves[0].load(Ordering::Relaxed), 100);
 }

@@ -1,4 +1,5 @@
-//! Groups F and G of the lock manager of the VMS line (`dlm`): notices that cross, requests that are given up.
+//! Groups F and G of the scenarios from the VMS-style lock manager (`dlm`): crossing messages and
+//! canceled requests.
 
 use rm_core::credit::Credit as _;
 use rm_core::id::GroupId;
@@ -13,8 +14,7 @@ use rm_rwlock::credit::{RwCredit, RwLockType};
 use crate::{ALL, NONE, READ, play};
 
 #[test]
-fn dlm_f1_a_holder_is_told_once_of_those_who_wait_for_the_same_and_again_of_one_who_waits_for_more()
-{
+fn dlm_f1_a_holder_is_notified_once_per_mode_and_again_for_a_stronger_mode() {
     play(
         "
         tree T; A, B < T
@@ -28,7 +28,7 @@ fn dlm_f1_a_holder_is_told_once_of_those_who_wait_for_the_same_and_again_of_one_
 }
 
 #[test]
-fn dlm_f2_a_holder_that_gave_way_by_itself_is_asked_for_nothing() {
+fn dlm_f2_a_holder_that_already_downgraded_is_not_notified() {
     play(
         "
         tree T; A, B < T
@@ -55,7 +55,7 @@ fn dlm_f4_a_recall_that_follows_its_grant_finds_the_holder() {
 }
 
 #[test]
-fn dlm_f5_g13_a_recall_that_crosses_what_it_asks_for_takes_nothing_twice() {
+fn dlm_f5_g13_a_recall_that_crosses_the_return_takes_nothing_twice() {
     play(
         "
         tree T; A, B < T
@@ -69,7 +69,7 @@ fn dlm_f5_g13_a_recall_that_crosses_what_it_asks_for_takes_nothing_twice() {
 }
 
 #[test]
-fn dlm_g1_whoever_waits_behind_a_request_that_is_cancelled_is_next() {
+fn dlm_g1_the_request_behind_a_cancelled_one_is_granted_next() {
     play(
         "
         tree T; A, B < T
@@ -126,7 +126,7 @@ fn dlm_g4_a_request_that_is_cancelled_before_its_want_arrives_leaves_no_want_beh
 }
 
 #[test]
-fn dlm_g7_a_request_that_is_given_up_and_made_again_at_once_is_granted() {
+fn dlm_g7_a_request_that_is_cancelled_and_immediately_repeated_is_granted() {
     play(
         "
         tree T; A < T
@@ -140,7 +140,7 @@ fn dlm_g7_a_request_that_is_given_up_and_made_again_at_once_is_granted() {
 }
 
 #[test]
-fn dlm_g8_a_release_ends_a_conversion_too_and_one_that_was_granted_is_not_given_up() {
+fn dlm_g8_a_release_cancels_a_pending_conversion_and_a_granted_one_stays_cached() {
     play(
         "
         tree T; A, B < T
@@ -162,7 +162,7 @@ fn dlm_g8_a_release_ends_a_conversion_too_and_one_that_was_granted_is_not_given_
 }
 
 #[test]
-fn dlm_g9_a_release_is_over_at_once_although_nothing_was_heard_of_it() {
+fn dlm_g9_a_release_completes_immediately_without_a_message() {
     play(
         "
         tree T; A, B < T
@@ -177,7 +177,7 @@ fn dlm_g9_a_release_is_over_at_once_although_nothing_was_heard_of_it() {
 }
 
 #[test]
-fn dlm_g10_the_answer_to_a_request_that_is_over_is_dropped() {
+fn dlm_g10_the_response_to_a_cancelled_request_is_dropped() {
     play(
         "
         tree T; A < T
@@ -189,7 +189,7 @@ fn dlm_g10_the_answer_to_a_request_that_is_over_is_dropped() {
     );
 }
 
-/// The number of times that each thing happened, to show that the storm tries all.
+/// Counts of each kind of event, used to check that the stress test covers all of them.
 #[derive(Debug, Default)]
 struct Tally {
     cancelled: u32,
@@ -199,7 +199,7 @@ struct Tally {
     reduced: u32,
 }
 
-/// One thing happens to one of 16 requests of one resource.
+/// Applies a random operation to one of up to 16 requests for a resource.
 fn stir(
     lock: &mut Cluster<RwLockType>,
     asked: &mut Vec<Asked>,
@@ -246,7 +246,7 @@ fn stir(
     }
 }
 
-/// Lets all that hold release until nobody holds or waits.
+/// Releases holds until no request holds or waits.
 fn calm(lock: &mut Cluster<RwLockType>, asked: &[Asked]) {
     for _ in 0..=asked.len() {
         lock.settle();
@@ -259,7 +259,7 @@ fn calm(lock: &mut Cluster<RwLockType>, asked: &[Asked]) {
 }
 
 #[test]
-fn dlm_g15_after_a_storm_on_16_resources_nobody_holds_and_all_credit_is_there() {
+fn dlm_g15_a_stress_test_on_16_resources_leaves_no_holds_and_loses_no_credit() {
     struct Seed(u64);
     impl Drop for Seed {
         fn drop(&mut self) {
@@ -280,7 +280,7 @@ fn dlm_g15_after_a_storm_on_16_resources_nobody_holds_and_all_credit_is_there() 
             stir(&mut lock, &mut asked, &mut random, &mut tally);
         }
         calm(&mut lock, &asked);
-        // Of a chain the last one first.
+        // In a chain, start with the node farthest from the root.
         for node in (1..lock.size()).rev() {
             lock.return_spare(node);
             lock.settle();

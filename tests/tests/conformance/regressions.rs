@@ -1,4 +1,4 @@
-//! Group K of the classic scenarios: what is known to go wrong in credit managers, and must not here.
+//! Group K of the classic scenarios: known bugs of credit managers that must not occur here.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use crate::{
 };
 
 #[test]
-fn k1_a_cached_reader_that_writes_is_asked_for_nothing_itself() {
+fn k1_a_cached_reader_that_writes_is_not_itself_recalled() {
     let mut lock = star();
     cache(&mut lock, D3, READ);
     cache(&mut lock, D2, READ);
     let write = lock.acquire(D2, ALL);
     lock.deliver(D2, T);
     lock.deliver(T, D3);
-    assert!(!lock.is_recalled(D2), "it is the one that asks");
+    assert!(!lock.is_recalled(D2), "the requester is not recalled");
     assert_eq!(lock.settle(), 2);
     assert!(lock.holds(write));
     assert_books(&lock, [(T, NONE, NONE, ALL), (D2, NONE, ALL, NONE)]);
@@ -69,7 +69,7 @@ fn k4_a_remote_reader_waits_for_a_writer_at_the_root_whose_credit_came_back_in_p
 }
 
 #[test]
-fn k5_what_was_lent_in_two_parts_is_recalled_as_one() {
+fn k5_credit_lent_in_two_parts_is_recalled_as_one() {
     let mut lock = star();
     cache(&mut lock, D2, READ);
     cache(&mut lock, D2, ALL);
@@ -79,9 +79,9 @@ fn k5_what_was_lent_in_two_parts_is_recalled_as_one() {
     assert_books(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
 }
 
-/// M gives back all it can, and that is nothing.
+/// M tries to return its spare credit but has none.
 #[test]
-fn k6_what_a_debtor_below_holds_is_not_given_back_by_the_owner_in_the_middle() {
+fn k6_a_relay_does_not_return_credit_that_its_debtor_holds() {
     let mut lock = chain();
     let below = lock.acquire(L, ALL);
     lock.settle();
@@ -97,7 +97,7 @@ fn k6_what_a_debtor_below_holds_is_not_given_back_by_the_owner_in_the_middle() {
 }
 
 #[test]
-fn k7_what_is_held_is_not_given_back() {
+fn k7_held_credit_is_not_returned() {
     let mut lock = star();
     let first = lock.acquire(D2, ALL);
     lock.settle();
@@ -111,7 +111,7 @@ fn k7_what_is_held_is_not_given_back() {
     assert!(lock.holds(second));
 }
 
-/// Two units and three, borrowed one after the other.
+/// Creates a cluster in which D2 caches five units, borrowed as two and then three.
 fn five_cached_units() -> Cluster<SemaphoreType> {
     let mut units = Cluster::star(&SemaphoreType::with_units(8), 2);
     let parts = [2, 3].map(|count| units.acquire(D2, Units(count)));
@@ -155,14 +155,15 @@ fn k9_a_recall_that_crosses_the_return_it_asks_for_does_no_harm() {
     assert_books(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
 }
 
-/// A session keeps the order of its messages, so a recall arrives after the grant that it speaks of, if only just.
+/// A session delivers messages in order, so a recall always arrives after the grant that it refers
+/// to.
 #[test]
 fn k10_a_recall_on_the_heels_of_its_grant_waits_for_the_holder() {
     let mut lock = star();
     let read = lock.acquire(D2, READ);
     lock.deliver(D2, T);
     let write = lock.acquire(T, ALL);
-    assert!(lock.waits(write), "the grant is still under way");
+    assert!(lock.waits(write), "the grant is still in flight");
     assert_eq!(lock.settle(), 2);
     assert!(lock.holds(read) && lock.waits(write));
     lock.release(read);
@@ -197,7 +198,7 @@ fn k17_a_cancelled_writer_lets_the_readers_behind_it_through() {
     let late = lock.acquire(D4, READ);
     lock.settle();
     lock.cancel(write);
-    // The want is withdrawn, the reader's grant goes out, and D2 need not give way any more.
+    // The three messages cancel the want, grant the late reader and lift the recall from D2.
     assert_eq!(lock.settle(), 3);
     assert!(lock.holds(early) && lock.holds(late));
     assert!(!lock.is_recalled(D2));
@@ -246,7 +247,7 @@ fn k17_a_grant_that_crosses_a_cancellation_is_cached_and_not_lost() {
 }
 
 #[test]
-fn k18_of_two_cached_readers_that_write_at_once_the_older_goes_first_whoever_is_heard_first() {
+fn k18_the_older_of_two_cached_readers_writes_first_whichever_want_arrives_first() {
     for heard_first in [D2, D3] {
         let mut lock = star();
         cache(&mut lock, D2, READ);
@@ -263,9 +264,9 @@ fn k18_of_two_cached_readers_that_write_at_once_the_older_goes_first_whoever_is_
     }
 }
 
-/// D2 has two shares, and its readers take turns so that one always reads.
+/// D2 has two shares, and its readers overlap so that one of them always holds the lock.
 #[test]
-fn k19_readers_that_overlap_pass_a_waiting_writer_only_while_its_recall_is_under_way() {
+fn k19_overlapping_readers_bypass_a_waiting_writer_only_while_its_recall_is_in_flight() {
     let mut lock = star();
     let [mut reading, other] = [0; 2].map(|_| lock.acquire(D2, READ));
     lock.settle();
@@ -276,7 +277,7 @@ fn k19_readers_that_overlap_pass_a_waiting_writer_only_while_its_recall_is_under
         let next = lock.acquire(D2, READ);
         assert!(
             lock.holds(next),
-            "out of the cache, and D2 knows of no writer"
+            "D2 grants from its cache because the recall has not arrived"
         );
         lock.release(reading);
         reading = next;
@@ -336,7 +337,7 @@ fn k20_members_of_a_group_on_one_node_share_the_lock_and_others_wait() {
 }
 
 #[test]
-fn k21_a_node_is_told_when_credit_that_it_has_cached_leaves() {
+fn k21_a_node_is_notified_when_its_cached_credit_leaves() {
     play(
         "
         tree T; A, B < T
@@ -349,7 +350,7 @@ fn k21_a_node_is_told_when_credit_that_it_has_cached_leaves() {
 }
 
 #[test]
-fn k24_a_cached_reader_and_a_stranger_that_is_heard_first_write_in_the_order_of_their_age() {
+fn k24_a_cached_reader_and_another_node_whose_want_arrives_first_write_in_age_order() {
     for (first, second) in [(D2, D4), (D4, D2)] {
         let mut lock = star();
         cache(&mut lock, D2, READ);
@@ -365,9 +366,10 @@ fn k24_a_cached_reader_and_a_stranger_that_is_heard_first_write_in_the_order_of_
     }
 }
 
-/// Age counts among those who wait. Here nobody else is known to when the younger is served.
+/// Age orders only the requests that are known to be waiting. The root does not know of the older
+/// request when it serves the younger one.
 #[test]
-fn k24_a_cached_reader_that_is_heard_first_is_granted_what_is_free_before_an_older_stranger() {
+fn k24_a_cached_reader_whose_want_arrives_first_is_granted_before_an_older_request() {
     let mut lock = star();
     cache(&mut lock, D2, READ);
     let older = lock.acquire(D4, ALL);

@@ -1,10 +1,10 @@
-//! Groups B, D and H of the classic scenarios again, with units that differ: rings that are asked for by name, or of which any
-//! will do.
+//! Groups B, D and H of the classic scenarios, repeated with distinguishable units. These are
+//! rings, which are requested by name or by count.
 
 use rm_tests::rings::{by_name, by_number};
 
 #[test]
-fn b1_different_rings_are_granted_at_once() {
+fn b1_different_rings_are_granted_immediately() {
     by_name().play(
         "
         tree T
@@ -43,7 +43,7 @@ fn b3_any_ring_waits_where_all_are_worn() {
 }
 
 #[test]
-fn b4_any_ring_is_one_that_nobody_wears_and_only_one() {
+fn b4_a_request_for_any_ring_gets_exactly_one_free_ring() {
     by_number().play(
         "
         tree T
@@ -109,13 +109,13 @@ fn b8_two_that_wait_for_one_ring_get_it_in_the_order_in_which_they_asked() {
 }
 
 #[test]
-fn b9_a_ring_that_there_is_not_is_refused() {
+fn b9_a_nonexistent_ring_is_refused() {
     by_name().play("tree T; R at T: forged; expect R denied refused; expect books T: cached all");
     by_number().play("tree T; R at T: any 21; expect R denied refused");
 }
 
 #[test]
-fn d3_d4_what_is_borrowed_leaves_the_cache_of_the_creditor_when_the_want_arrives() {
+fn d3_d4_borrowed_credit_leaves_the_creditors_cache_when_the_want_arrives() {
     by_name().play(
         "
         tree T; D < T
@@ -145,9 +145,9 @@ fn d7_d8_a_recall_takes_what_it_asks_for_and_leaves_the_rest() {
     );
 }
 
-/// A debtor that is recalled from has what it is recalled for: nobody else is asked.
+/// A recall goes only to the debtor that has the requested ring.
 #[test]
-fn d9_nobody_is_asked_for_a_ring_that_somebody_else_has() {
+fn d9_only_the_debtor_that_has_a_ring_is_recalled() {
     by_name().play(
         "
         tree T; A, B < T
@@ -213,7 +213,7 @@ fn h5_a_recall_of_a_ring_travels_down_and_the_ring_up() {
 }
 
 #[test]
-fn h6_a_ring_that_is_worn_below_is_waited_for_and_its_holder_is_told() {
+fn h6_a_ring_held_by_a_debtor_is_waited_for_and_its_holder_is_notified() {
     by_name().play(
         "
         tree T; M < T; L < M
@@ -312,7 +312,7 @@ fn h15_an_older_request_for_two_rings_overtakes_a_younger_one_for_one_of_them() 
 }
 
 #[test]
-fn h16_an_older_request_in_the_middle_overtakes_a_want_that_passes_through() {
+fn h16_an_older_request_at_a_relay_overtakes_a_relayed_want() {
     by_name().play(
         "
         tree T; M < T; L < M
@@ -329,7 +329,7 @@ fn h16_an_older_request_in_the_middle_overtakes_a_want_that_passes_through() {
 }
 
 #[test]
-fn h17_of_two_requests_of_one_time_the_one_of_the_smaller_node_goes_first() {
+fn h17_the_smaller_node_id_wins_between_requests_with_equal_timestamps() {
     by_name().play(
         "
         tree T; A, B < T
@@ -345,7 +345,7 @@ fn h17_of_two_requests_of_one_time_the_one_of_the_smaller_node_goes_first() {
 }
 
 #[test]
-fn h18_what_a_debtor_had_is_taken_back_without_a_word_from_it_when_its_session_is_over() {
+fn h18_a_debtors_credit_is_reclaimed_without_a_message_when_its_session_ends() {
     by_name().play(
         "
         tree T; M < T; L < M
@@ -356,7 +356,7 @@ fn h18_what_a_debtor_had_is_taken_back_without_a_word_from_it_when_its_session_i
 }
 
 #[test]
-fn h19_h20_h21_who_lost_its_creditor_has_nothing_and_borrows_again_when_it_is_back() {
+fn h19_h20_h21_a_debtor_loses_all_credit_with_its_session_and_borrows_again_later() {
     by_name().play(
         "
         tree T; M < T; L < M

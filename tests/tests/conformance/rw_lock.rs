@@ -1,4 +1,5 @@
-//! Group I of the classic scenarios: reads and writes at the root and at three debtors; and what they cost in messages.
+//! Group I of the classic scenarios: reads and writes at the root and three debtors, and the number
+//! of messages they need.
 
 use rm_core::credit::Credit as _;
 use rm_core::id::ResourceKey;
@@ -8,8 +9,8 @@ use rm_rwlock::credit::{RwCredit, RwLockType};
 use crate::{ALL, D2, D3, D4, NONE, READ, T, all_but, assert_books, cache, shares, star};
 
 #[test]
-fn i1_a_name_and_an_amount_come_back_from_their_bytes() {
-    let key = ResourceKey::new(b"volumes/\xff").expect("a good name");
+fn i1_names_and_amounts_round_trip_through_bytes() {
+    let key = ResourceKey::new(b"volumes/\xff").expect("a valid name");
     assert_eq!(ResourceKey::new(key.as_bytes()), Ok(key));
     for credit in [NONE, READ, RwCredit::UPGRADABLE, all_but(1), ALL] {
         let mut bytes = Vec::new();
@@ -109,7 +110,7 @@ fn i5_read_when_another_debtor_writes() {
     lock.release(write);
     assert_eq!(lock.settle(), 2);
     assert!(lock.fence(read) > fence);
-    // `Exact` returns what was asked for, and no more.
+    // `Exact` returns only the recalled amount.
     assert_books(
         &lock,
         [
@@ -182,7 +183,7 @@ fn i8_write_when_another_debtor_writes() {
 }
 
 #[test]
-fn i9_two_reads_go_home_when_their_debtors_return_what_they_have() {
+fn i9_the_root_has_all_credit_after_two_readers_return_theirs() {
     let mut lock = star();
     let reads = [D2, D3].map(|node| lock.acquire(node, READ));
     lock.settle();
@@ -195,7 +196,7 @@ fn i9_two_reads_go_home_when_their_debtors_return_what_they_have() {
     assert_books(&lock, [(T, ALL, NONE, NONE)]);
 }
 
-/// The barrier is there for every writer: nobody has to ask for it.
+/// Every waiting writer sets a barrier without having to request one.
 #[test]
 fn i10_a_waiting_writer_always_bars_later_readers_and_does_not_starve() {
     let mut lock = star();
@@ -243,7 +244,7 @@ fn i11_barriers_do_not_keep_readers_apart() {
     for read in reads {
         lock.release(read);
     }
-    assert_eq!(lock.settle(), 0, "what nobody asks for stays cached");
+    assert_eq!(lock.settle(), 0, "credit that is not recalled stays cached");
     let cached = [D2, D3, D4].map(|node| (node, READ, NONE, NONE));
     let [d2, d3, d4] = cached;
     assert_books(&lock, [(T, all_but(3), NONE, shares(3)), d2, d3, d4]);

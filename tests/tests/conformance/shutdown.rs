@@ -1,5 +1,5 @@
-//! Tests of a graceful drain of an owner, alone, in a star and in a chain; and of what goes wrong where credit goes back too
-//! early.
+//! Tests of an owner's graceful shutdown on its own, in a star and in a chain. They include known
+//! bugs that return credit too early.
 
 use rm_core::error::Denied;
 use rm_core::testing::cluster::{Asked, Cluster, Outcome};
@@ -17,7 +17,7 @@ fn assert_denied(lock: &Lock, asked: Asked) {
 }
 
 #[test]
-fn a6_an_owner_that_has_nothing_is_wound_up_at_once() {
+fn a6_an_owner_without_credit_shuts_down_immediately() {
     let mut lock = Cluster::star(&RwLockType::default(), 1);
     lock.wind_up(D2);
     assert!(lock.is_wound_up(D2));
@@ -25,7 +25,7 @@ fn a6_an_owner_that_has_nothing_is_wound_up_at_once() {
 }
 
 #[test]
-fn a14_an_owner_that_is_wound_up_denies_requests() {
+fn a14_an_owner_denies_requests_after_a_graceful_shutdown() {
     let mut lock = star();
     cache(&mut lock, T, ALL);
     lock.wind_up(T);
@@ -36,14 +36,17 @@ fn a14_an_owner_that_is_wound_up_denies_requests() {
 }
 
 #[test]
-fn e1_e2_a_client_that_winds_up_returns_what_it_cached_in_one_message() {
+fn e1_e2_a_client_that_shuts_down_returns_its_cached_credit_in_one_message() {
     let mut lock = star();
     cache(&mut lock, D2, ALL);
     lock.wind_up(D2);
-    assert!(lock.is_wound_up(D2), "it waits for no answer");
+    assert!(
+        lock.is_wound_up(D2),
+        "the client does not wait for a response"
+    );
     assert_eq!(lock.settle(), 1);
     assert_books(&lock, [(T, ALL, NONE, NONE)]);
-    // Another client finds the root as it was.
+    // The root then serves another client as before.
     cache(&mut lock, D3, ALL);
     lock.wind_up(D3);
     assert_eq!(lock.settle(), 1);
@@ -51,7 +54,7 @@ fn e1_e2_a_client_that_winds_up_returns_what_it_cached_in_one_message() {
 }
 
 #[test]
-fn e3_a_server_that_winds_up_recalls_what_a_client_has_cached() {
+fn e3_a_server_that_shuts_down_recalls_cached_credit() {
     let mut lock = star();
     cache(&mut lock, D2, ALL);
     lock.wind_up(T);
@@ -67,7 +70,7 @@ fn e3_a_server_that_winds_up_recalls_what_a_client_has_cached() {
 }
 
 #[test]
-fn i9_readers_release_and_wind_up_and_all_is_home() {
+fn i9_the_root_has_all_credit_after_readers_release_and_shut_down() {
     let mut lock = star();
     let reads = [lock.acquire(D2, READ), lock.acquire(D3, READ)];
     lock.settle();
@@ -88,7 +91,7 @@ fn i9_readers_release_and_wind_up_and_all_is_home() {
 }
 
 #[test]
-fn i11_three_readers_that_wind_up_while_they_hold_return_when_they_release() {
+fn i11_three_readers_that_shut_down_while_holding_return_credit_on_release() {
     let mut lock = star();
     let nodes = [D2, D3, D4];
     let reads = nodes.map(|node| lock.acquire(node, READ));
@@ -106,9 +109,9 @@ fn i11_three_readers_that_wind_up_while_they_hold_return_when_they_release() {
     assert_books(&lock, [(T, ALL, NONE, NONE)]);
 }
 
-/// The fault: the middle gives back what it has lent on.
+/// Guards against a relay returning credit that it has lent to its own debtor.
 #[test]
-fn k6_a_middle_owner_that_winds_up_waits_for_the_writer_below_it() {
+fn k6_a_relay_that_shuts_down_waits_for_the_writer_below_it() {
     let mut lock = chain();
     let below = lock.acquire(L, ALL);
     lock.settle();
@@ -122,9 +125,9 @@ fn k6_a_middle_owner_that_winds_up_waits_for_the_writer_below_it() {
     assert!(lock.holds(above) && lock.is_wound_up(M));
 }
 
-/// The fault: an owner gives back what is held.
+/// Guards against an owner returning credit that is still held.
 #[test]
-fn k7_an_owner_that_winds_up_waits_for_its_holder() {
+fn k7_an_owner_that_shuts_down_waits_for_its_holder() {
     let mut lock = star();
     let holder = lock.acquire(D2, ALL);
     lock.settle();
@@ -137,15 +140,16 @@ fn k7_an_owner_that_winds_up_waits_for_its_holder() {
     assert!(lock.holds(other) && lock.is_wound_up(D2));
 }
 
-/// The fault: a recall that meets a debtor which winds up fails the request that it is for.
+/// Guards against a request failing because its recall reaches a debtor that is shutting down.
 #[test]
-fn k9_a_recall_that_crosses_the_return_of_a_wind_up_fails_nobody() {
+fn k9_a_recall_that_crosses_the_return_of_a_shutdown_fails_no_request() {
     let mut lock = star();
     cache(&mut lock, D2, ALL);
     lock.wind_up(D2);
     let write = lock.acquire(D3, ALL);
     lock.deliver(D3, T);
-    // The recall arrives where nothing is left, and the return after it was sent.
+    // The recall reaches a debtor that has no credit left, and the return reaches the root after
+    // the recall was sent.
     lock.deliver(T, D2);
     lock.deliver(D2, T);
     lock.deliver(T, D3);
@@ -154,7 +158,7 @@ fn k9_a_recall_that_crosses_the_return_of_a_wind_up_fails_nobody() {
 }
 
 #[test]
-fn k9_a_recall_of_a_holder_that_winds_up_is_met_when_it_releases() {
+fn k9_a_recall_of_a_holder_that_shuts_down_is_satisfied_on_release() {
     let mut lock = star();
     let holder = lock.acquire(D2, ALL);
     lock.settle();
@@ -172,10 +176,10 @@ fn k9_a_recall_of_a_holder_that_winds_up_is_met_when_it_releases() {
     assert!(lock.holds(write) && lock.is_wound_up(D2));
 }
 
-/// A debtor that is used all the time, each hold overlapping the next, would keep its credit for ever if the
-/// wind-up were younger than all of its requests.
+/// A debtor with continuously overlapping holds would keep its credit forever if the shutdown were
+/// ordered after all of its requests.
 #[test]
-fn k6_a_debtor_in_constant_use_lets_go_of_its_credit() {
+fn k6_a_debtor_in_constant_use_still_returns_its_credit() {
     let mut units = Cluster::chain(&SemaphoreType::with_units(4), 1);
     let first = units.acquire(M, Units(4));
     units.settle();
@@ -185,7 +189,10 @@ fn k6_a_debtor_in_constant_use_lets_go_of_its_credit() {
     units.settle();
     units.release(first);
     units.settle();
-    assert!(!units.holds(next), "it is younger than the wind-up");
+    assert!(
+        !units.holds(next),
+        "the request is younger than the shutdown"
+    );
     assert!(units.is_wound_up(T));
     let denied = Outcome::Denied(Denied::ShuttingDown);
     assert_eq!(units.outcome(next), &denied);

@@ -1,4 +1,4 @@
-//! Group H of the classic scenarios: credit over several owners in a chain T - M - L.
+//! Group H of the classic scenarios: credit that moves through a chain of owners, T - M - L.
 
 use rm_core::credit::Credit as _;
 use rm_core::error::Denied;
@@ -9,7 +9,7 @@ use rm_types::{SemaphoreType, Units};
 use crate::{ALL, L, M, NONE, READ, T, all_but, assert_books, cache, chain, shares};
 
 #[test]
-fn h2_a_read_in_the_middle_borrows_from_the_root() {
+fn h2_a_read_at_a_relay_borrows_from_the_root() {
     let mut lock = chain();
     let read = lock.acquire(M, READ);
     assert_eq!(lock.settle(), 2);
@@ -84,7 +84,7 @@ fn h7_a_try_that_meets_a_holder_below_is_busy_and_takes_nothing() {
     let read = lock.acquire(M, READ);
     lock.settle();
     let write = lock.try_acquire(T, ALL);
-    // The recall, the answer, and the lifting of the recall.
+    // The three messages are the recall, the response and the lifting of the recall.
     assert_eq!(lock.settle(), 3);
     assert!(matches!(
         lock.outcome(write),
@@ -94,7 +94,7 @@ fn h7_a_try_that_meets_a_holder_below_is_busy_and_takes_nothing() {
     assert_books(&lock, [(T, all_but(1), NONE, READ), (M, NONE, READ, NONE)]);
 }
 
-/// A reader needs no share that another reader holds, so with the lock there is nothing to recall.
+/// A reader never needs a share that another reader holds, so nothing is recalled.
 #[test]
 fn h9_h10_a_held_share_is_not_recalled_for_a_reader() {
     let mut lock = chain();
@@ -121,7 +121,11 @@ fn h9_units_that_conflict_with_nothing_are_returned_only_when_their_holder_is_do
     units.release(below);
     assert_eq!(units.settle(), 1);
     assert!(units.holds(above));
-    assert_eq!(units.books(M).borrowed, Units(1), "one of two was needed");
+    assert_eq!(
+        units.books(M).borrowed,
+        Units(1),
+        "only one of the two units was recalled"
+    );
     assert_eq!(units.books(T).held, Units(3));
 }
 
@@ -183,9 +187,9 @@ fn h12_a_debtor_waits_for_a_holder_at_its_creditor() {
     }
 }
 
-/// Here no writer has to ask for the barrier; so the starvation that H13 accepts cannot happen.
+/// Every waiting writer sets a barrier here, so the starvation that H13 accepts cannot occur.
 #[test]
-fn h13_h14_what_was_collected_for_a_writer_is_withheld_from_a_reader_that_comes_again() {
+fn h13_h14_credit_collected_for_a_writer_is_withheld_from_a_returning_reader() {
     let mut lock = chain();
     let low = lock.acquire(L, READ);
     let middle = lock.acquire(M, READ);
@@ -233,7 +237,7 @@ fn h15_an_older_request_whose_want_comes_late_goes_first() {
 }
 
 #[test]
-fn h16_an_older_request_in_the_middle_goes_before_a_want_that_passes_through_it() {
+fn h16_an_older_relayed_want_goes_before_a_younger_request_at_the_relay() {
     let mut lock = chain();
     let root = lock.acquire(T, ALL);
     let old = lock.acquire(L, ALL);

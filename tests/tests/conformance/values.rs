@@ -1,8 +1,10 @@
-//! Group D of the lock manager of the VMS line (`dlm`): the lock value block, restricted to the modes none, shared and exclusive.
+//! Group D of the scenarios from the VMS-style lock manager (`dlm`): the lock value block,
+//! restricted to the null, shared and exclusive modes.
 //!
-//! The numbers are those of the scenarios of distributed lock managers in `docs/CONFORMANCE.md`. The rules of the table
-//! of modes differ in one point: there, a value is written when a mode is given up; here, when the holder says so, and
-//! it may say so several times. Others see it when the hold has ended, as there.
+//! The numbers refer to the distributed lock manager scenarios in `docs/CONFORMANCE.md`. One rule
+//! differs from the classic mode table. There, a value is written when a mode is released. Here,
+//! the holder writes explicitly and may do so several times. In both cases, others see the value
+//! after the hold ends.
 
 use core::time::Duration;
 
@@ -20,7 +22,7 @@ fn granted(lock: &mut Lock, node: usize, ask: rm_rwlock::RwCredit) -> Asked {
     asked
 }
 
-/// One exclusive hold, from its grant to its end, that writes.
+/// Acquires the lock exclusively, writes the value and releases the lock.
 fn write(lock: &mut Lock, node: usize, bytes: &[u8]) {
     let asked = granted(lock, node, ALL);
     lock.write_value(asked, bytes).expect("it is exclusive");
@@ -28,7 +30,7 @@ fn write(lock: &mut Lock, node: usize, bytes: &[u8]) {
     lock.settle();
 }
 
-/// Returns what a shared hold reads, from its grant to its end.
+/// Acquires the lock in shared mode, releases it, and returns the value that was read.
 fn read(lock: &mut Lock, node: usize) -> Option<Value> {
     let asked = granted(lock, node, READ);
     let value = lock.value(node).cloned();
@@ -73,7 +75,8 @@ fn d39_an_exclusive_holder_may_write_again_and_the_last_write_counts() {
     let mut lock = star();
     let exclusive = granted(&mut lock, D2, ALL);
     lock.write_value(exclusive, b"v").expect("it is exclusive");
-    lock.write_value(exclusive, b"w").expect("it still is");
+    lock.write_value(exclusive, b"w")
+        .expect("the hold is still exclusive");
     lock.release(exclusive);
     assert_reads(&mut lock, D3, b"w");
 }
@@ -99,13 +102,13 @@ fn d40_a_request_that_fails_leaves_the_value_as_it_is() {
 }
 
 #[test]
-fn d41_a_doubtful_value_stays_so_for_all_until_the_next_write() {
+fn d41_a_possibly_stale_value_stays_marked_until_the_next_write() {
     let mut lock = star();
     write(&mut lock, T, b"v");
     granted(&mut lock, D2, ALL);
     lock.lose(D2);
     for node in NODES {
-        let value = read(&mut lock, node).expect("it is still there");
+        let value = read(&mut lock, node).expect("the value still exists");
         assert_eq!((&*value.bytes, value.is_doubtful()), (&b"v"[..], true));
     }
     write(&mut lock, D3, b"w");
@@ -113,7 +116,7 @@ fn d41_a_doubtful_value_stays_so_for_all_until_the_next_write() {
 }
 
 #[test]
-fn d43_zeros_and_nothing_are_values_like_others() {
+fn d43_all_zero_and_empty_values_are_ordinary_values() {
     let mut lock = star();
     for bytes in [&[0; 32][..], &[]] {
         write(&mut lock, D2, bytes);
@@ -156,7 +159,7 @@ fn d46_writers_take_turns_by_the_value_alone() {
 }
 
 #[test]
-fn d47_the_loss_of_an_exclusive_holder_makes_it_doubtful_that_of_a_shared_one_does_not() {
+fn d47_only_the_loss_of_an_exclusive_holder_marks_the_value_possibly_stale() {
     for (held, is_doubtful) in [(ALL, true), (READ, false)] {
         let mut lock = star();
         write(&mut lock, D3, b"v");
@@ -168,7 +171,7 @@ fn d47_the_loss_of_an_exclusive_holder_makes_it_doubtful_that_of_a_shared_one_do
 }
 
 #[test]
-fn d48_so_it_is_where_the_holder_sat_below_a_middle_owner() {
+fn d48_the_loss_of_an_exclusive_holder_below_a_relay_marks_the_value_possibly_stale() {
     let mut lock = chain();
     write(&mut lock, T, b"v");
     granted(&mut lock, L, ALL);
@@ -180,7 +183,7 @@ fn d48_so_it_is_where_the_holder_sat_below_a_middle_owner() {
 }
 
 #[test]
-fn d49_what_is_doubtful_has_the_bytes_and_the_version_of_the_last_write_that_is_known() {
+fn d49_a_possibly_stale_value_has_the_bytes_and_version_of_the_last_known_write() {
     let mut lock = star();
     write(&mut lock, D2, b"v");
     let before = read(&mut lock, D3).expect("written");

@@ -1,8 +1,9 @@
-//! Explorations of the policy `Adaptive` where it has something to learn: clients that come again and again.
+//! Explorations of the `Adaptive` policy with clients that repeat their requests, so that the
+//! policy has time to adapt.
 //!
-//! A debtor changes its habit after two recalls of unused credit, and changes back after eight returns. So these
-//! scripts are longer than those of the other families, and their clients fewer. They run under the fixed policies
-//! too, for comparison.
+//! A debtor stops caching after two recalls of unused credit, and tries caching again after eight
+//! returns. These scenarios therefore have longer scripts and fewer clients than the other
+//! families. They also run under the fixed policies for comparison.
 
 use rm_core::testing::explore::{Client, Tree};
 use rm_rwlock::credit::RwCredit;
@@ -11,13 +12,13 @@ use rm_tests::exploration::{Family, scenario};
 use crate::rw_lock::{LOCK, READ, WRITE};
 use crate::{L1, L2, L3, ROOT, tree};
 
-/// A client that asks for `ask` so many times.
+/// Returns a client that acquires and releases `ask` repeatedly.
 fn again(node: usize, ask: RwCredit, times: usize) -> Client<RwCredit> {
     (0..times).fold(Client::at(node), |client, _| client.acquire(ask).release())
 }
 
 #[test]
-fn habits_of_two_leaves() {
+fn adaptive_policy_at_two_leaves() {
     let two = &Tree::star(2);
     let scenarios = [
         scenario(
@@ -59,20 +60,20 @@ fn habits_of_two_leaves() {
             ],
         ),
     ];
-    Family::new("RW, habits, root + 2", &LOCK).explore(&scenarios);
+    Family::new("RW, adaptive, root + 2", &LOCK).explore(&scenarios);
 }
 
 #[test]
-fn habits_in_a_tree() {
+fn adaptive_policy_in_a_tree() {
     let tree = &tree();
     let scenarios = [
         scenario(
-            "writers below and beside the middle in turn",
+            "alternating writers below the relay and at its sibling",
             tree,
             [again(L1, WRITE, 4), again(L3, WRITE, 4)],
         ),
         scenario(
-            "writers below the middle, a writer beside it",
+            "writers below the relay, a writer at its sibling",
             tree,
             [
                 again(L1, WRITE, 3),
@@ -81,10 +82,10 @@ fn habits_in_a_tree() {
             ],
         ),
         scenario(
-            "a reader below the middle, a writer beside it",
+            "a reader below the relay, a writer at its sibling",
             tree,
             [again(L1, READ, 4), again(L3, WRITE, 4)],
         ),
     ];
-    Family::new("RW, habits, tree", &LOCK).explore(&scenarios);
+    Family::new("RW, adaptive, tree", &LOCK).explore(&scenarios);
 }

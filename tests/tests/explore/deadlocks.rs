@@ -1,4 +1,5 @@
-//! Deadlocks between transactions over two resources of mixed types, in every interleaving.
+//! Explores every interleaving of transactions that can deadlock over two resources of different
+//! types.
 
 use rm_core::credit::Units;
 use rm_core::resource::ResourceType;
@@ -7,7 +8,7 @@ use rm_dlm::{DlmType, Mode};
 use rm_rwlock::{RwCredit, RwLockType};
 use rm_types::{ByteRangeType, SemaphoreType};
 
-/// Most worlds have fewer.
+/// The state limit. Most scenarios have fewer states.
 const STATES_MAX: u64 = 50_000;
 
 fn locks<L, M>(locks: impl IntoIterator<Item = Lock<L, M>>) -> Task<L, M> {
@@ -17,7 +18,7 @@ fn locks<L, M>(locks: impl IntoIterator<Item = Lock<L, M>>) -> Task<L, M> {
     }
 }
 
-/// One that names no transaction.
+/// Returns a task that does not use a transaction.
 fn bystander<L, M>(locks: impl IntoIterator<Item = Lock<L, M>>) -> Task<L, M> {
     Task {
         is_transaction: false,
@@ -25,19 +26,20 @@ fn bystander<L, M>(locks: impl IntoIterator<Item = Lock<L, M>>) -> Task<L, M> {
     }
 }
 
-/// Explores all of it: who is denied was the youngest in a deadlock, and each deadlock is found.
+/// Explores a scenario, and checks that every deadlock is found and that each victim was the
+/// youngest transaction in a deadlock.
 fn check<A: ResourceType, B: ResourceType>(what: &str, scenario: &Scenario<A, B>) -> Explored {
     let explored = explore(scenario).unwrap_or_else(|fault| panic!("{what}: {fault}"));
     println!("{what}: {explored:?}");
     assert_eq!(
         explored.missed, 0,
-        "{what}: one more look finds each deadlock"
+        "{what}: one more probe finds each deadlock"
     );
     explored
 }
 
 #[test]
-fn of_two_transactions_over_a_lock_and_a_semaphore_the_younger_is_denied() {
+fn younger_of_two_transactions_over_a_lock_and_a_semaphore_is_denied() {
     let lock = RwLockType::with_shares(2);
     for looks in 1..=2 {
         let explored = check(
@@ -48,7 +50,7 @@ fn of_two_transactions_over_a_lock_and_a_semaphore_the_younger_is_denied() {
                     locks([Lock::First(lock.write()), Lock::Second(Units(2))]),
                     locks([Lock::Second(Units(2)), Lock::First(RwCredit::READ)]),
                 ],
-                // With both there would be more worlds than are visited.
+                // Allowing both a cancellation and a second probe would exceed the state limit.
                 withdrawals: 2 - looks,
                 looks,
                 states_max: STATES_MAX,
@@ -59,11 +61,11 @@ fn of_two_transactions_over_a_lock_and_a_semaphore_the_younger_is_denied() {
 }
 
 #[test]
-fn of_three_transactions_over_a_range_and_a_lock_of_six_modes_none_is_denied_in_vain() {
+fn no_false_positives_among_three_transactions_over_a_range_and_a_six_mode_lock() {
     let range = ByteRangeType::with_shares(2);
     let mode = |mode: Mode| mode.level(&DlmType::default().shares());
     let explored = check(
-        "a range and a lock of six modes",
+        "a range and a six-mode lock",
         &Scenario {
             types: (range.clone(), DlmType::default()),
             tasks: vec![
@@ -83,7 +85,7 @@ fn of_three_transactions_over_a_range_and_a_lock_of_six_modes_none_is_denied_in_
 }
 
 #[test]
-fn a_bystander_between_two_readers_and_its_writer_is_looked_through_and_never_denied() {
+fn probe_passes_through_a_writer_without_a_transaction_which_is_never_denied() {
     let lock = RwLockType::with_shares(2);
     let explored = check(
         "a writer without a transaction",
@@ -103,10 +105,10 @@ fn a_bystander_between_two_readers_and_its_writer_is_looked_through_and_never_de
 }
 
 #[test]
-fn nobody_is_denied_for_units_that_a_third_can_give_as_well() {
+fn no_request_is_denied_if_a_third_holder_can_supply_the_units() {
     let lock = RwLockType::with_shares(2);
     let explored = check(
-        "units that are alike",
+        "interchangeable units",
         &Scenario {
             types: (lock.clone(), SemaphoreType::with_units(2)),
             tasks: vec![

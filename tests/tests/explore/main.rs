@@ -1,12 +1,12 @@
-//! Exhaustive exploration of small worlds: every interleaving of scripted clients, for many orders of their
-//! requests, under every policy.
+//! Exhaustive exploration of small clusters. It covers every interleaving of scripted clients, for
+//! many request orders and under every policy.
 //!
-//! Each test is a family of scenarios. Most scenarios are the smallest world in which some simpler rule of
-//! the protocol fails (docs/PROTOCOL.md lists them); their names say what happens in them.
+//! Each test is a family of scenarios, named after what happens in them. Most scenarios are the
+//! smallest case in which a simpler version of a protocol rule fails (docs/PROTOCOL.md lists them).
 //!
-//! `RM_EXPLORE=long` tries more orders and larger worlds, `RM_REDUCTION=none` every interleaving where some are
-//! left out otherwise. Run with `--nocapture` to see the table. A violation prints the order of the requests and the
-//! shortest run that leads to it.
+//! `RM_EXPLORE=long` tries more orders and larger scenarios. `RM_REDUCTION=none` disables the
+//! partial-order reduction and visits every interleaving. Run with `--nocapture` to see the results
+//! table. A violation prints the request order and the shortest trace that leads to it.
 
 mod adaptive;
 mod deadlocks;
@@ -20,15 +20,15 @@ mod verified;
 
 use rm_core::testing::explore::Tree;
 
-// Nodes of the trees.
+// Node indices in the trees.
 const ROOT: usize = 0;
-/// The middle owner of `tree()`; in a star it is the first leaf.
+/// The relay in `tree()`. In a star, this index is the first leaf.
 const M: usize = 1;
 const L1: usize = 2;
 const L2: usize = 3;
 const L3: usize = 4;
 
-/// A middle owner with two leaves below it, and a leaf beside it.
+/// Returns a tree in which the root has one leaf and one relay, and the relay has two leaves.
 fn tree() -> Tree {
     Tree::root()
         .with("M", ROOT)
@@ -37,7 +37,7 @@ fn tree() -> Tree {
         .with("L3", ROOT)
 }
 
-/// Two middle owners in a chain, with two leaves below them.
+/// Returns a chain of two relays with two leaves at the end.
 fn deep_tree() -> Tree {
     Tree::root()
         .with("M", ROOT)

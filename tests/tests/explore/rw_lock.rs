@@ -1,4 +1,5 @@
-//! Explorations of the RW lock: readers, writers, upgrades, downgrades, tries, cancellations and voluntary returns.
+//! Explorations of the RW lock: readers, writers, upgrades, downgrades, tries, cancellations and
+//! voluntary returns.
 
 use rm_core::testing::explore::{Client, Tree};
 use rm_rwlock::credit::{RwCredit, RwLockType};
@@ -8,7 +9,8 @@ use crate::{L1, L2, L3, M, ROOT, deep_tree, tree};
 
 pub(crate) const READ: RwCredit = RwCredit::READ;
 pub(crate) const UPGRADABLE: RwCredit = RwCredit::UPGRADABLE;
-/// The lock under exploration has four shares: enough for one too many readers, and few states.
+/// The lock under exploration. Four shares are enough for several readers and keep the state space
+/// small.
 pub(crate) const LOCK: RwLockType = RwLockType::with_shares(4);
 pub(crate) const WRITE: RwCredit = LOCK.write();
 
@@ -40,7 +42,7 @@ pub(crate) fn cancels_a_write(node: usize) -> Client<RwCredit> {
     at(node).acquire(WRITE).cancel()
 }
 
-/// Three clients at the root and two leaves: all orders.
+/// Explores all request orders of up to three clients at the root and two leaves.
 #[test]
 fn root_and_two_leaves() {
     let two = &Tree::star(2);
@@ -94,7 +96,7 @@ fn root_and_two_leaves() {
     Family::new("RW, root + 2", &LOCK).explore(&scenarios);
 }
 
-/// The same world with requests that do not wait, or not to the end.
+/// Explores the same tree with try requests and canceled requests.
 #[test]
 fn tries_and_cancels_at_two_leaves() {
     let two = &Tree::star(2);
@@ -149,7 +151,8 @@ fn tries_and_cancels_at_two_leaves() {
     Family::new("RW, root + 2, tries and cancels", &LOCK).explore(&scenarios);
 }
 
-/// Four clients, or three of two operations each, at the root and two leaves: many orders.
+/// Explores a sample of request orders for four clients, or three clients with up to two operations
+/// each, at the root and two leaves.
 #[test]
 fn more_clients_at_two_leaves() {
     let two = &Tree::star(2);
@@ -238,21 +241,21 @@ fn root_and_three_leaves() {
 }
 
 #[test]
-fn a_tree_with_a_middle_owner() {
+fn tree_with_a_relay() {
     let tree = &tree();
     let scenarios = [
         scenario(
-            "a writer and a reader below the middle",
+            "a writer and a reader below the relay",
             tree,
             [writes(L1), reads(L2)],
         ),
         scenario(
-            "a reader below, a reader in the middle",
+            "a reader below, a reader at the relay",
             tree,
             [reads(L1), reads(M)],
         ),
         scenario(
-            "readers below and a writer beside",
+            "readers below and a writer at the sibling",
             tree,
             [reads(L1), reads(L2), writes(L3)],
         ),
@@ -262,12 +265,12 @@ fn a_tree_with_a_middle_owner() {
             [writes(L1), writes(L2), writes(L3)],
         ),
         scenario(
-            "writers below and in the middle",
+            "writers below and at the relay",
             tree,
             [writes(L1), writes(M), writes(ROOT)],
         ),
         scenario(
-            "a read in the middle beside upgradables",
+            "a read at the relay among upgradable reads",
             tree,
             [
                 at(L1).acquire(UPGRADABLE).release(),
@@ -276,12 +279,12 @@ fn a_tree_with_a_middle_owner() {
             ],
         ),
         scenario(
-            "an upgrade below against a writer beside",
+            "an upgrade below against a writer at the sibling",
             tree,
             [upgrades(L1), writes(L3), reads(M)],
         ),
         scenario(
-            "two upgrades, below and beside",
+            "two upgrades, below and at the sibling",
             tree,
             [upgrades(L1), upgrades(L3), reads(L2)],
         ),
@@ -299,12 +302,12 @@ fn tries_and_cancels_in_a_tree() {
     let tree = &tree();
     let scenarios = [
         scenario(
-            "tries below, beside and at the root",
+            "tries below and at the sibling, a reader at the root",
             tree,
             [tries_to_write(L1), tries_to_write(L3), reads(ROOT)],
         ),
         scenario(
-            "a try beside what is cached below",
+            "a try at the sibling against credit cached below",
             tree,
             [reads(L1).acquire(READ).release(), tries_to_write(L3)],
         ),
@@ -317,12 +320,12 @@ fn tries_and_cancels_in_a_tree() {
             ],
         ),
         scenario(
-            "a cancelled write beside readers below",
+            "a cancelled write at the sibling, readers below",
             tree,
             [reads(L1), reads(L2), cancels_a_write(L3)],
         ),
         scenario(
-            "a cancelled write below, a writer beside",
+            "a cancelled write below, a writer at the sibling",
             tree,
             [cancels_a_write(L1), writes(L3), reads(M)],
         ),
@@ -335,7 +338,7 @@ fn more_clients_in_a_tree() {
     let tree = &tree();
     let mut scenarios = vec![
         scenario(
-            "readers of every age in the middle, a writer beside",
+            "readers of every age at the relay, a writer at the sibling",
             tree,
             [reads(M), reads(M), reads(L1), writes(L3)],
         ),
@@ -347,7 +350,7 @@ fn more_clients_in_a_tree() {
     ];
     if is_long() {
         scenarios.push(scenario(
-            "writers at all leaves and the middle",
+            "writers at all leaves and the relay",
             tree,
             [writes(L1), writes(L2), writes(L3), writes(M)],
         ));
@@ -393,7 +396,7 @@ fn voluntary_returns() {
             [upgrades(1), returns(reads(2)), returns(at(1))],
         ),
         scenario(
-            "a return in the middle",
+            "a return at the relay",
             tree,
             [returns(reads(L1)), returns(at(M)), writes(L3)],
         ),

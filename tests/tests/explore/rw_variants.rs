@@ -1,7 +1,8 @@
-//! Explorations of the RW lock in other worlds: more levels, more clients in one place, more credit, registers that are merged
-//! while they queue. And the explorer against itself: what it leaves out must not be missed.
+//! Further explorations of the read-write lock, with deeper trees, more clients per node, more
+//! credit, and registers that are merged while queued. One test checks that the explorer's
+//! reduction omits no quiescent state.
 //!
-//! A six-mode lock has its place here as soon as credit can have a colour.
+//! The six-mode lock is explored in `six_mode.rs`.
 
 use rm_core::policy::Policy;
 use rm_core::testing::explore::{Client, Tree};
@@ -14,12 +15,12 @@ use crate::rw_lock::{
 };
 use crate::{L1, L2, L3, M, ROOT, deep_tree, tree};
 
-// Nodes of `deep_tree()`.
+// Node indices in `deep_tree()`.
 const N: usize = 2;
 const LOW1: usize = 3;
 const LOW2: usize = 4;
 
-/// A lock with more shares, of which a part is worth keeping.
+/// A lock with enough shares that a debtor can keep a slice of them.
 const ROOMY: RwLockType = RwLockType::with_shares(8);
 
 fn reads_again(client: Client<RwCredit>) -> Client<RwCredit> {
@@ -41,7 +42,7 @@ fn three_levels() {
             [writes(LOW1), reads(M), reads(ROOT)],
         ),
         scenario(
-            "an upgrade below, a reader beside, a writer above",
+            "an upgrade below, a reader at the sibling, a writer above",
             deep,
             [upgrades(LOW1), reads(LOW2), writes(M)],
         ),
@@ -73,7 +74,7 @@ fn three_levels() {
             [writes(LOW1), reads(LOW2), writes(M), reads(ROOT)],
         ));
         scenarios.push(scenario(
-            "upgrades below and in the middle",
+            "upgrades below and at the relay",
             deep,
             [upgrades(LOW1), upgrades(N), reads(LOW2), writes(M)],
         ));
@@ -81,7 +82,8 @@ fn three_levels() {
     Family::new("RW, three levels", &LOCK).explore(&scenarios);
 }
 
-/// Requests of different modes and ages at one owner, against one elsewhere.
+/// Explores requests of different modes and ages at one owner that compete with a request at
+/// another.
 #[test]
 fn local_mixes() {
     let (two, tree) = (&Tree::star(2), &tree());
@@ -102,7 +104,7 @@ fn local_mixes() {
             [downgrades(1), writes(1), writes(2), reads(2)],
         ),
         scenario(
-            "a mix in the middle",
+            "a mix at the relay",
             tree,
             [writes(M), reads(M), reads(L1), writes(L3)],
         ),
@@ -177,9 +179,10 @@ fn four_clients_at_three_leaves() {
     Family::new("RW, root + 3, 4 clients", &LOCK).explore(&scenarios);
 }
 
-/// A debtor that answers a recall keeps a part of its spare and returns the rest: with eight shares that is some.
+/// A debtor that answers a recall keeps a slice of its spare credit and returns the rest. With
+/// eight shares, that slice is not empty.
 #[test]
-fn slices_beside_what_is_recalled() {
+fn slices_kept_during_a_recall() {
     let (two, tree) = (&Tree::star(2), &tree());
     let scenarios = [
         scenario(
@@ -198,7 +201,7 @@ fn slices_beside_what_is_recalled() {
             [upgrades(1), at(2).acquire(UPGRADABLE).release(), reads(0)],
         ),
         scenario(
-            "a former writer below, readers beside and in the middle",
+            "a former writer below, readers at the sibling and the relay",
             tree,
             [writes(L1), reads(L3), reads(M)],
         ),
@@ -208,7 +211,7 @@ fn slices_beside_what_is_recalled() {
             [writes(L1), reads(L2), writes(L3)],
         ),
     ];
-    Family::new("RW with 8 shares, slices beside returns", &ROOMY)
+    Family::new("RW with 8 shares, slices kept during returns", &ROOMY)
         .policies([Policy::slice(2), Policy::slice(3), Policy::slice(8)])
         .explore(&scenarios);
 }
@@ -248,17 +251,17 @@ fn merged_registers() {
             [reads_again(reads(1)), writes(2), writes(0)],
         ),
         scenario(
-            "readers below and a writer beside",
+            "readers below and a writer at the sibling",
             tree,
             [reads(L1), reads(L2), writes(L3)],
         ),
         scenario(
-            "a cancelled write below, a writer beside",
+            "a cancelled write below, a writer at the sibling",
             tree,
             [cancels_a_write(L1), writes(L3), reads(M)],
         ),
         scenario(
-            "two upgrades, below and beside",
+            "two upgrades, below and at the sibling",
             tree,
             [upgrades(L1), upgrades(L3), reads(L2)],
         ),
@@ -280,9 +283,9 @@ fn merged_registers() {
         .explore(&scenarios);
 }
 
-/// Checks that what the reduction leaves out is the way between quiet states, and no quiet state.
+/// Checks that the reduction omits only intermediate states and never a quiescent one.
 #[test]
-fn a_reduced_exploration_meets_every_quiet_state() {
+fn reduced_exploration_reaches_every_quiescent_state() {
     let (two, three, tree, deep) = (&Tree::star(2), &Tree::star(3), &tree(), &deep_tree());
     let scenarios = [
         scenario(
@@ -296,7 +299,7 @@ fn a_reduced_exploration_meets_every_quiet_state() {
             [downgrades(1), tries_to_write(2), cancels_a_write(3)],
         ),
         scenario(
-            "a return beside an upgrade, and a writer",
+            "a return, an upgrade and a writer",
             tree,
             [reads(L1).return_spare(), upgrades(L3), writes(M)],
         ),

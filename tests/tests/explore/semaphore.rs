@@ -1,4 +1,5 @@
-//! Explorations of a semaphore: any number of units, so that levels rise and fall by less than everything.
+//! Explorations of a semaphore. Requests ask for any number of units, so levels can rise and fall
+//! by part of the capital.
 
 use rm_core::testing::explore::{Client, Tree};
 use rm_tests::exploration::{Family, scenario};
@@ -83,12 +84,12 @@ fn semaphores_in_a_tree() {
             [takes(L1, 2), takes(L3, 3), takes(M, 1)],
         ),
         scenario(
-            "a level of the middle falls",
+            "a level at the relay falls",
             tree,
             [takes(L1, 1), takes(L2, 2), takes(L3, 1)],
         ),
         scenario(
-            "tries below and beside",
+            "tries below and at the sibling",
             tree,
             [tries(L1, 2), tries(L3, 3), takes(M, 1)],
         ),
@@ -145,12 +146,12 @@ fn semaphores_with_fences() {
             [takes(1, 2), takes(2, 2), takes(0, 3)],
         ),
         scenario(
-            "all of them in turn, and one beside",
+            "all units in turn, and a request for one",
             &Tree::star(2),
             [takes(1, 3), takes(2, 3), takes(1, 1)],
         ),
         scenario(
-            "above, below and beside",
+            "below, at the relay and at the sibling",
             &tree(),
             [takes(L1, 2), takes(M, 3), takes(L3, 2)],
         ),

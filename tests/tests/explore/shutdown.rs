@@ -1,6 +1,8 @@
-//! Explorations of owners that wind up while others go on: at a leaf, in the middle, at the root.
+//! Explorations of a leaf, a relay or the root shutting down gracefully while the other nodes keep
+//! running.
 //!
-//! The wind-up is one of the requests: it is tried at every age, and at every moment.
+//! The shutdown is treated like a request, so it is explored at every position in the request order
+//! and at every point in time.
 
 use rm_core::testing::explore::{Client, Orders, Tree};
 use rm_rwlock::credit::RwCredit;
@@ -19,11 +21,11 @@ fn winds_up(node: usize) -> Client<RwCredit> {
 }
 
 #[test]
-fn wind_up_of_a_leaf_and_of_the_root() {
+fn graceful_shutdown_of_a_leaf_and_of_the_root() {
     let two = &Tree::star(2);
     let scenarios = [
         scenario(
-            "a leaf that writes, and a writer beside it",
+            "a leaf that writes, and a writer at another leaf",
             two,
             [writes(1), writes(2), winds_up(1)],
         ),
@@ -33,7 +35,7 @@ fn wind_up_of_a_leaf_and_of_the_root() {
             [reads(1), writes(ROOT), winds_up(1)],
         ),
         scenario(
-            "a leaf that tries, and a reader beside it",
+            "a leaf that tries, and a reader at another leaf",
             two,
             [tries_to_write(1), reads(2), winds_up(1)],
         ),
@@ -71,22 +73,22 @@ fn wind_up_of_a_leaf_and_of_the_root() {
             ],
         ),
         scenario(
-            "the root and a leaf at once",
+            "the root and a leaf concurrently",
             two,
             [reads(1), tries_to_write(2), winds_up(1), winds_up(ROOT)],
         ),
     ];
-    Family::new("RW, root + 2, wind-up", &LOCK)
+    Family::new("RW, root + 2, shutdown", &LOCK)
         .orders(Orders::All)
         .explore(&scenarios);
 }
 
 #[test]
-fn wind_up_in_the_middle() {
+fn graceful_shutdown_of_a_relay() {
     let (tree, deep) = (&tree(), &deep_tree());
     let scenarios = [
         scenario(
-            "a writer below and one beside",
+            "a writer below and one at the sibling",
             tree,
             [writes(L1), writes(L3), winds_up(M)],
         ),
@@ -96,7 +98,7 @@ fn wind_up_in_the_middle() {
             [reads(L1), reads(L2), writes(ROOT), winds_up(M)],
         ),
         scenario(
-            "a reader in the middle, a try beside",
+            "a reader at the relay, a try at the sibling",
             tree,
             [reads(M), reads(L1), tries_to_write(L3), winds_up(M)],
         ),
@@ -115,7 +117,7 @@ fn wind_up_in_the_middle() {
             ],
         ),
         scenario(
-            "a leaf and the middle above it",
+            "a leaf and its relay",
             tree,
             [writes(L1), reads(L2), winds_up(L1), winds_up(M)],
         ),
@@ -125,26 +127,26 @@ fn wind_up_in_the_middle() {
             [reads(3), writes(4), winds_up(1)],
         ),
     ];
-    Family::new("RW, trees, wind-up", &LOCK)
+    Family::new("RW, trees, shutdown", &LOCK)
         .orders(some_orders())
         .explore(&scenarios);
 }
 
 #[test]
-fn wind_up_keeps_tokens_rising() {
+fn tokens_keep_increasing_across_a_graceful_shutdown() {
     let scenarios = [scenario(
         "a writer leaves with its leaf, another follows",
         &Tree::star(2),
         [writes(1), writes(2), winds_up(1)],
     )];
-    Family::new("RW, wind-up, fences", &LOCK)
+    Family::new("RW, shutdown, fences", &LOCK)
         .orders(Orders::All)
         .with_fences()
         .explore(&scenarios);
 }
 
 #[test]
-fn wind_up_of_semaphores() {
+fn graceful_shutdown_of_semaphores() {
     let takes = |node, units| Client::at(node).acquire(Units(units)).release();
     let tries = |node, units| Client::at(node).try_acquire(Units(units)).release();
     let winds_up = |node| Client::at(node).wind_up();
@@ -166,7 +168,7 @@ fn wind_up_of_semaphores() {
             [takes(L1, 1), tries(L3, 3), takes(M, 1), winds_up(M)],
         ),
     ];
-    Family::new("semaphore of 3, wind-up", &SemaphoreType::with_units(3))
+    Family::new("semaphore of 3, shutdown", &SemaphoreType::with_units(3))
         .orders(some_orders())
         .explore(&scenarios);
 }

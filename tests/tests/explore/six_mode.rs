@@ -1,4 +1,5 @@
-//! Explorations of the six-mode lock: colour, and conversions that may deadlock.
+//! Explorations of the six-mode lock, covering compatibility classes and conversions that can
+//! deadlock.
 
 use std::sync::Arc;
 
@@ -57,17 +58,17 @@ fn family(name: &'static str) -> Family<'static, DlmType> {
     Family::new(name, &SIX_MODES)
 }
 
-/// Colours that change hands, in a star of two leaves.
+/// Returns scenarios in which the compatibility class changes in a star with two leaves.
 fn in_a_star() -> Vec<Scenario<DlmType>> {
     let two = &Tree::star(2);
     vec![
         scenario(
-            "a protected read beside a concurrent write",
+            "a protected read against a concurrent write",
             two,
             [takes(1, Mode::Pr), takes(2, Mode::Cw)],
         ),
         scenario(
-            "two of one colour, and one of the other",
+            "two of one class, and one of the other",
             two,
             [takes(1, Mode::Pr), takes(2, Mode::Pr), takes(1, Mode::Cw)],
         ),
@@ -81,22 +82,22 @@ fn in_a_star() -> Vec<Scenario<DlmType>> {
             ],
         ),
         scenario(
-            "colours, and all of B in no colour",
+            "two classes, and all of B without a class",
             two,
             [takes(1, Mode::Pr), takes(2, Mode::Cw), takes(2, Mode::Pw)],
         ),
         scenario(
-            "everything between two colours",
+            "an exclusive request between two classes",
             two,
             [takes(1, Mode::Cw), takes(2, Mode::Ex), takes(1, Mode::Pr)],
         ),
         scenario(
-            "tries of both colours",
+            "tries in both classes",
             two,
             [tries(1, Mode::Pr), tries(2, Mode::Cw), takes(1, Mode::Cw)],
         ),
         scenario(
-            "a cancelled change of colour",
+            "a cancelled change of class",
             two,
             [takes(1, Mode::Pr), cancels(2, Mode::Cw), takes(2, Mode::Pr)],
         ),
@@ -108,7 +109,7 @@ fn six_modes_in_a_star() {
     family("six modes").explore(&in_a_star());
 }
 
-/// Conversions, which may ask for what others hold.
+/// Returns scenarios with conversions, which may need credit that others hold.
 fn with_converts() -> Vec<Scenario<DlmType>> {
     let two = &Tree::star(2);
     vec![
@@ -121,7 +122,7 @@ fn with_converts() -> Vec<Scenario<DlmType>> {
             ],
         ),
         scenario(
-            "two change colour towards each other",
+            "two holders convert to the other class",
             two,
             [
                 changes(1, Mode::Pr, Mode::Cw),
@@ -129,17 +130,17 @@ fn with_converts() -> Vec<Scenario<DlmType>> {
             ],
         ),
         scenario(
-            "a colour is changed in place, beside one that waits",
+            "a class changes in place while a request waits",
             two,
             [changes(1, Mode::Pr, Mode::Cw), takes(2, Mode::Pr)],
         ),
         scenario(
-            "one comes down to the other colour",
+            "a holder downgrades to the other class",
             two,
             [changes(1, Mode::Pw, Mode::Pr), takes(2, Mode::Cw)],
         ),
         scenario(
-            "one keeps a part in the colour there is",
+            "a holder keeps a part in the current class",
             two,
             [
                 reduces(1, Mode::Ex, Mode::Cr),
@@ -174,9 +175,10 @@ fn writes(node: usize, mode: Mode) -> Script {
     asks(Client::at(node), mode).write_value().release()
 }
 
-/// Writers beside each mode, and one after the other: whoever keeps writers out reads what was written last.
+/// Explores writers against each mode and against each other. Every holder whose mode excludes
+/// writers must read the latest value.
 #[test]
-fn values_of_six_modes() {
+fn six_mode_values() {
     let two = &Tree::star(2);
     let beside = Mode::ALL.into_iter().flat_map(|mode| {
         [
@@ -187,7 +189,7 @@ fn values_of_six_modes() {
         ]
     });
     explore_all("values, root + 2", two, beside);
-    // One holder writes twice, and others come and go in between.
+    // One holder writes twice, and others acquire and release in between.
     let twice = |mode| {
         asks(Client::at(1), mode)
             .write_value()
@@ -206,12 +208,12 @@ fn in_a_tree() -> Vec<Scenario<DlmType>> {
     let tree = &tree();
     vec![
         scenario(
-            "colours below and beside a middle owner",
+            "two classes below a relay",
             tree,
             [takes(L1, Mode::Pr), takes(L2, Mode::Cw)],
         ),
         scenario(
-            "a middle owner between two colours",
+            "a relay between two classes",
             tree,
             [takes(L1, Mode::Pr), takes(L3, Mode::Cw), takes(M, Mode::Pr)],
         ),
@@ -224,12 +226,12 @@ fn in_a_tree() -> Vec<Scenario<DlmType>> {
             ],
         ),
         scenario(
-            "a try meets the other colour",
+            "a try against the other class",
             tree,
             [tries(L1, Mode::Cw), takes(L3, Mode::Pr)],
         ),
         scenario(
-            "a colour comes down",
+            "a downgrade into a class",
             tree,
             [changes(L1, Mode::Pw, Mode::Pr), takes(L2, Mode::Cw)],
         ),
@@ -246,7 +248,7 @@ fn six_modes_with_fences() {
     let two = &Tree::star(2);
     let scenarios = [
         scenario(
-            "one colour after the other",
+            "one class after the other",
             two,
             [takes(1, Mode::Pr), takes(2, Mode::Cw)],
         ),
@@ -256,7 +258,7 @@ fn six_modes_with_fences() {
             [takes(1, Mode::Pr), takes(1, Mode::Cw), takes(2, Mode::Pr)],
         ),
         scenario(
-            "two change colour towards each other",
+            "two holders convert to the other class",
             two,
             [
                 changes(1, Mode::Pr, Mode::Cw),
@@ -264,7 +266,7 @@ fn six_modes_with_fences() {
             ],
         ),
         scenario(
-            "colours below and beside a middle owner",
+            "two classes below a relay",
             &tree(),
             [takes(L1, Mode::Pr), takes(L2, Mode::Cw)],
         ),
@@ -279,7 +281,7 @@ fn six_modes_with_merged_registers() {
     let two = &Tree::star(2);
     let scenarios = [
         scenario(
-            "two of one colour, and one of the other",
+            "two of one class, and one of the other",
             two,
             [takes(1, Mode::Pr), takes(2, Mode::Pr), takes(1, Mode::Cw)],
         ),
@@ -292,7 +294,7 @@ fn six_modes_with_merged_registers() {
             ],
         ),
         scenario(
-            "colours below and beside a middle owner",
+            "two classes below a relay",
             &tree(),
             [takes(L1, Mode::Pr), takes(L2, Mode::Cw)],
         ),
@@ -308,7 +310,7 @@ fn six_modes_with_voluntary_returns() {
     let two = &Tree::star(2);
     let scenarios = [
         scenario(
-            "what is spare goes back in its colour",
+            "spare credit is returned with its class",
             two,
             [
                 returns(takes(1, Mode::Pr)),
@@ -317,7 +319,7 @@ fn six_modes_with_voluntary_returns() {
             ],
         ),
         scenario(
-            "B goes home in no colour",
+            "B is returned without a class",
             two,
             [
                 returns(takes(1, Mode::Pw)),
@@ -326,7 +328,7 @@ fn six_modes_with_voluntary_returns() {
             ],
         ),
         scenario(
-            "a middle owner sends back what it knew the colour of",
+            "a relay returns credit whose class it knew",
             &tree(),
             [
                 returns(takes(L1, Mode::Pr)),
@@ -343,7 +345,7 @@ fn six_modes_with_more_clients() {
     let two = &Tree::star(2);
     let scenarios = [
         scenario(
-            "two of each colour",
+            "two of each class",
             two,
             [
                 takes(1, Mode::Pr),
@@ -353,7 +355,7 @@ fn six_modes_with_more_clients() {
             ],
         ),
         scenario(
-            "a try between two colours, and one who changes",
+            "a try between two classes, and a conversion",
             two,
             [
                 tries(1, Mode::Cw),
@@ -362,7 +364,7 @@ fn six_modes_with_more_clients() {
             ],
         ),
         scenario(
-            "three readers change colour, root + 3",
+            "two of three readers convert, root + 3",
             &Tree::star(3),
             [
                 changes(1, Mode::Pr, Mode::Cw),
@@ -376,7 +378,7 @@ fn six_modes_with_more_clients() {
         .explore(&scenarios);
 }
 
-/// The modes that take anything.
+/// The modes that need credit, which are all except the null mode.
 const FIVE: [Mode; 5] = [Mode::Cr, Mode::Cw, Mode::Pr, Mode::Pw, Mode::Ex];
 
 fn policies() -> Vec<Policy> {
@@ -392,7 +394,8 @@ fn policies() -> Vec<Policy> {
     }
 }
 
-/// Explores clients that the explorer alone has to judge.
+/// Explores each set of clients in all request orders, relying only on the explorer's built-in
+/// checks.
 fn explore_all(what: &str, tree: &Tree, worlds: impl IntoIterator<Item = Vec<Script>>) {
     let mut total = Report::default();
     for clients in worlds {
@@ -411,7 +414,7 @@ fn explore_all(what: &str, tree: &Tree, worlds: impl IntoIterator<Item = Vec<Scr
 }
 
 #[test]
-fn every_three_of_six_modes_in_a_star() {
+fn every_triple_of_modes_in_a_star() {
     let three = FIVE.into_iter().flat_map(|a| {
         FIVE.into_iter().flat_map(move |b| {
             FIVE.into_iter()
@@ -422,7 +425,7 @@ fn every_three_of_six_modes_in_a_star() {
 }
 
 #[test]
-fn every_three_of_six_modes_in_a_tree() {
+fn every_triple_of_modes_in_a_tree() {
     let three = FIVE.into_iter().flat_map(|a| {
         FIVE.into_iter().flat_map(move |b| {
             FIVE.into_iter()
@@ -433,8 +436,8 @@ fn every_three_of_six_modes_in_a_tree() {
 }
 
 #[test]
-fn every_two_conversions_of_six_modes() {
-    // Who stays what it was, or comes down from EX to PW, keeps its token.
+fn every_pair_of_mode_conversions() {
+    // A conversion to the same mode, or from EX to PW, keeps its token.
     let keeps_token = |(from, to)| from == to || (from, to) == (Mode::Ex, Mode::Pw);
     let all = || {
         let to = |from| Mode::ALL.into_iter().map(move |to| (from, to));
@@ -447,7 +450,7 @@ fn every_two_conversions_of_six_modes() {
 }
 
 #[test]
-fn every_two_tries_of_six_modes_beside_a_third() {
+fn every_pair_of_tries_against_a_third_request() {
     let three = FIVE.into_iter().flat_map(|a| {
         FIVE.into_iter().flat_map(move |b| {
             [Mode::Cw, Mode::Pr, Mode::Pw]
@@ -455,10 +458,14 @@ fn every_two_tries_of_six_modes_beside_a_third() {
                 .map(move |c| vec![tries(L1, a), tries(L3, b), takes(M, c)])
         })
     });
-    explore_all("every two tries beside a third, tree", &tree(), three);
+    explore_all(
+        "every two tries against a third request, tree",
+        &tree(),
+        three,
+    );
 }
 
-/// The books of a root and two debtors, and what is under way between them.
+/// The owners of a root and two debtors, and the requests granted so far.
 struct Trio {
     owners: [Owner<DlmType>; 3],
     granted: Vec<u32>,
@@ -479,7 +486,8 @@ impl Trio {
         }
     }
 
-    /// Asks for a mode, and delivers every message that follows from it. Returns whether it was granted.
+    /// Requests a mode and delivers all resulting messages. Returns `true` if the request was
+    /// granted.
     fn ask(&mut self, node: usize, number: u32, mode: Mode) -> bool {
         let token = Token {
             index: number,
@@ -507,7 +515,7 @@ impl Trio {
                         let from = PeerId(from as u64);
                         self.owners[to]
                             .on_message(Time::ZERO, from, message, &mut next)
-                            .expect("no misbehaviour");
+                            .expect("no protocol violation");
                         sent.insert(0, (to, next));
                     }
                     _ => {}
@@ -518,9 +526,9 @@ impl Trio {
     }
 }
 
-/// At one owner, and at two that borrow from a third.
+/// Checks pairs of requests at the same owner and at different owners.
 #[test]
-fn six_modes_meet_exactly_as_the_classic_table_says() {
+fn mode_compatibility_matches_the_classic_table() {
     for policy in [
         Policy::Exact,
         Policy::slice(4),
@@ -531,12 +539,12 @@ fn six_modes_meet_exactly_as_the_classic_table_says() {
             for first in Mode::ALL {
                 for second in Mode::ALL {
                     let mut trio = Trio::new(policy);
-                    assert!(trio.ask(one, 0, first), "{first:?} is alone");
+                    assert!(trio.ask(one, 0, first), "{first:?} is uncontended");
                     let meets = trio.ask(other, 1, second);
                     let should = first.is_compatible_with(second);
                     assert_eq!(
                         meets, should,
-                        "{second:?} at {other} beside {first:?} at {one}, {policy:?}"
+                        "{second:?} at {other} while {first:?} is held at {one}, {policy:?}"
                     );
                 }
             }

@@ -1,7 +1,7 @@
-//! Explorations of values: whoever holds reads what was written last in the world.
+//! Explorations of lock values. Every holder must read the most recent write from any node.
 //!
-//! Writers with a value of their own, and readers at other nodes, in every interleaving; what a write must pass on its
-//! way is a recall, a return of its own accord, a downgrade, a middle owner.
+//! The scenarios interleave writers of distinct values with readers at other nodes. A written value
+//! must survive recalls, voluntary returns, downgrades and relays.
 
 use rm_core::testing::explore::{Client, Tree};
 use rm_rwlock::credit::RwCredit;
@@ -41,7 +41,7 @@ fn values_in_a_star() {
             [writes(ROOT), reads(1), reads(2)],
         ),
         scenario(
-            "a downgraded writer reads on beside a reader",
+            "a downgraded writer keeps reading alongside a reader",
             two,
             [downgrades(1), reads(2), writes(2)],
         ),
@@ -65,7 +65,7 @@ fn values_in_a_star() {
             ],
         ),
         scenario(
-            "a return of its own accord crosses a recall",
+            "a voluntary return crosses a recall",
             two,
             [writes(1).return_spare(), reads(2), reads(1)],
         ),
@@ -83,22 +83,22 @@ fn values_in_a_tree() {
     let (tree, deep) = (&tree(), &deep_tree());
     let scenarios = [
         scenario(
-            "writers below and beside, a reader in the middle",
+            "writers below and at the sibling, a reader at the relay",
             tree,
             [writes(L1), writes(L3), reads(M)],
         ),
         scenario(
-            "a writer in the middle, readers below and beside",
+            "a writer at the relay, readers below and at the sibling",
             tree,
             [writes(M), reads(L1), reads(L3)],
         ),
         scenario(
-            "a downgraded writer below, a reader beside it",
+            "a downgraded writer below, readers at other leaves",
             tree,
             [downgrades(L1), reads(L2), reads(L3)],
         ),
         scenario(
-            "the middle returns what a leaf wrote",
+            "the relay returns what a leaf wrote",
             tree,
             [writes(L1).return_spare(), at(M).return_spare(), reads(L2)],
         ),

@@ -1,4 +1,4 @@
-//! The one call that tries everything on a type, on the types that are here.
+//! Runs the complete `verify` check on the project's own resource types.
 
 use rm_core::resource::ResourceType;
 use rm_core::testing::verify::{Budget, Failed, Samples, verify};
@@ -19,12 +19,12 @@ fn passes<T: ResourceType>(resource_type: &T, samples: Samples<T::Credit>) -> Re
 }
 
 #[test]
-fn the_rw_lock_passes_the_one_call() -> Result<(), Failed> {
+fn rw_lock_passes_verification() -> Result<(), Failed> {
     passes(&LOCK, Samples::new([READ, UPGRADABLE, WRITE]))
 }
 
 #[test]
-fn a_semaphore_passes_the_one_call() -> Result<(), Failed> {
+fn semaphore_passes_verification() -> Result<(), Failed> {
     passes(
         &SemaphoreType::with_units(3),
         Samples::new([Units(1), Units(2), Units(3)]),

@@ -1,12 +1,13 @@
-//! Simulations of clusters that fail: members that die, leave, join, are cut off and evicted; servers alone that restart.
+//! Simulations of cluster failures. Members die, leave, join, and are partitioned or evicted, and
+//! standalone servers restart.
 //!
-//! `RM_SEED=n` runs that seed alone. `cargo xtask simulate` is the long form.
+//! `RM_SEED=n` runs only that seed. `cargo xtask simulate` runs many more schedules.
 
 use rm_core::testing::failover::{Counts, Failure, Kind};
 use rm_core::testing::simulate::seeds;
 use rm_tests::failover::{run, run_with_clean_stops};
 
-/// Runs so many schedules of a kind, and prints what they did.
+/// Runs `count` schedules of a kind, and prints and returns their statistics.
 fn run_all(kind: Kind, count: u64, test: &str) -> Counts {
     sum_of(run, kind, count, test)
 }
@@ -24,7 +25,8 @@ fn sum_of(run: Runner, kind: Kind, count: u64, test: &str) -> Counts {
     sum
 }
 
-/// Schedules that found a fault, or find one in which a rule is broken on purpose: `tests/mutants` has some of those.
+/// Schedules that once found a bug, or that detect a deliberately broken rule. Some of those broken
+/// rules are in `tests/mutants`.
 const FOUND: [(Kind, u64); 30] = [
     (Kind::Deaths, 3),
     (Kind::Moves, 5),
@@ -59,20 +61,20 @@ const FOUND: [(Kind, u64); 30] = [
 ];
 
 #[test]
-fn whatever_fails_no_two_conflicting_holds_are_valid_and_all_credit_comes_home() {
+fn whatever_fails_no_two_conflicting_holds_are_valid_and_all_credit_is_returned() {
     let sum = run_all(Kind::Everything, 40, "whatever_fails");
     assert!(sum.granted > 500 && sum.claimed > 100);
     assert!(sum.losses_notified > 0 && sum.waiters_notified > 100);
 }
 
 #[test]
-fn members_that_join_leave_and_are_cut_off_hand_over_what_they_lent() {
+fn members_that_join_leave_or_are_partitioned_hand_over_their_loans() {
     let sum = run_all(Kind::Moves, 40, "members_that_join");
     assert!(sum.granted > 500 && sum.claimed > 100);
 }
 
 #[test]
-fn a_server_alone_that_restarts_knows_what_its_clients_still_trust() {
+fn a_server_alone_recovers_the_valid_loans_of_its_clients_after_a_restart() {
     let sum = run_all(Kind::Standalone, 200, "a_server_alone");
     assert!(sum.granted > 500 && sum.claimed > 100 && sum.settled > 100);
 }
@@ -84,13 +86,13 @@ fn clients_keep_their_holds_when_roots_die() {
 }
 
 #[test]
-fn heirs_wait_only_until_those_who_had_borrowed_have_claimed_theirs() {
+fn heirs_wait_only_until_all_borrowers_have_claimed_their_loans() {
     let sum = run_all(Kind::Heirs, 30, "heirs_wait");
     assert!(sum.claimed > 50 && sum.settled > 50);
 }
 
 #[test]
-fn what_is_released_by_force_at_once_is_protected_by_its_tokens_and_comes_home() {
+fn credit_released_by_force_is_protected_by_tokens_and_is_returned() {
     let sum = run_all(Kind::Forced, 40, "released_by_force");
     assert!(sum.lost > 50);
 }
@@ -102,7 +104,7 @@ fn a_root_and_a_debtor_that_are_cut_off_together_agree_when_the_root_is_back_fir
 }
 
 #[test]
-fn what_moves_to_a_member_that_comes_and_goes_is_claimed_by_clients_that_hear_of_it_late() {
+fn late_clients_claim_credit_that_moved_to_a_member_that_comes_and_goes() {
     let sum = run_all(Kind::Visits, 40, "comes_and_goes");
     assert!(sum.claimed > 100);
 }
@@ -126,7 +128,7 @@ fn a_cluster_that_was_stopped_in_order_never_serves_a_stale_value() {
 }
 
 #[test]
-fn counters_are_current_or_doubtful_whatever_fails() {
+fn counters_are_current_or_doubtful_after_any_failure() {
     let sum = sum_of(
         run_with_clean_stops,
         Kind::Everything,
@@ -137,7 +139,7 @@ fn counters_are_current_or_doubtful_whatever_fails() {
 }
 
 #[test]
-fn schedules_that_found_a_fault_once_find_none_now() {
+fn regression_schedules_pass() {
     for (kind, seed) in FOUND {
         let replay = "cargo test -p rm-tests --test failover";
         run(kind, seed, replay).unwrap_or_else(|failure| panic!("{failure}"));

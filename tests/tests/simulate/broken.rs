@@ -1,5 +1,5 @@
-//! Tests of the simulator's checks, each of which refuses what it is there for: a type that breaks its promises, or a world that
-//! does.
+//! Tests that each of the simulator's checks detects the fault that it targets, using faulty
+//! resource types and sabotaged runs.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use super::MS;
 
 const LOCK: RwLockType = RwLockType::with_shares(1 << 20);
 
-/// A fault of the type, whose credit is sound.
+/// A fault in the resource type, which never advances the fencing counter. Its credit is sound.
 const NEVER_TICKS: u8 = ELSEWHERE;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -39,9 +39,10 @@ impl<const FAULT: u8> ResourceType for Semaphore<FAULT> {
     }
 }
 
-/// Units of a type with that fault, in a world where nothing else is wrong.
+/// Simulates a semaphore that has the given fault and is otherwise correct.
 fn units<const FAULT: u8>() -> Result<(), Failure> {
-    // Where all are said to conflict, ask for what can be had at once.
+    // If all requests are declared to conflict, request single units, which can be granted
+    // concurrently.
     let most = if FAULT == CONFLICT_IS_LOOSE { 1 } else { 3 };
     let clients = Clients::at_leaves()
         .asking(move |random| Units(1 + random.below(most)))
@@ -52,7 +53,7 @@ fn units<const FAULT: u8>() -> Result<(), Failure> {
     simulation.clients(clients).seed(1).run().map(drop)
 }
 
-/// Readers and writers who cancel and try.
+/// Returns a simulation of readers and writers that also try and cancel requests.
 fn locks() -> Simulation<RwLockType> {
     let clients = Clients::everywhere()
         .asking(|random| match random.below(3) {
@@ -67,87 +68,91 @@ fn locks() -> Simulation<RwLockType> {
     simulation.until(100 * MS).seed(1)
 }
 
-/// Returns what the first of the sabotaged runs that fails says. A message that nobody missed may be lost unnoticed.
+/// Returns the failure of the first sabotaged run that fails. Some runs pass, because losing a
+/// redundant message is harmless.
 fn failure_of(sabotage: impl Fn(u64) -> Sabotage) -> Failure {
     let mut runs = (1..200).map(|number| locks().sabotage(sabotage(number)).run());
     let failed = runs.find_map(Result::err);
-    failed.expect("one of so many is missed")
+    failed.expect("one of the sabotaged runs fails")
 }
 
 #[track_caller]
 fn assert_says(failure: &Failure, words: &[&str]) {
     let says = words.iter().any(|words| failure.what.contains(words));
-    assert!(says, "it should say one of {words:?}: {failure}");
+    assert!(
+        says,
+        "the failure should contain one of {words:?}: {failure}"
+    );
 }
 
 #[test]
-fn a_sound_type_in_a_sound_world_passes() {
+fn sound_type_passes_without_sabotage() {
     units::<SOUND>().expect("nothing is wrong");
     locks().run().expect("nothing is wrong");
 }
 
 #[test]
-fn a_type_that_says_conflict_where_the_credit_allows_both_is_refused() {
+fn conflict_that_the_credit_does_not_prevent_is_detected() {
     let failure = units::<CONFLICT_IS_LOOSE>().expect_err("two hold one unit each");
     assert_says(&failure, &["two conflicting holds at once"]);
 }
 
 #[test]
-fn a_type_that_does_not_tick_where_it_should_is_refused() {
-    let failure = units::<NEVER_TICKS>().expect_err("two in a row have one token");
+fn type_that_does_not_advance_the_fencing_counter_is_detected() {
+    let failure = units::<NEVER_TICKS>().expect_err("two consecutive holds have the same token");
     assert_says(&failure, &["the token of this"]);
 }
 
 #[test]
-fn a_type_that_loses_credit_is_refused() {
-    let failure = units::<JOIN_LOSES>().expect_err("2 and 1 are 2");
+fn type_that_loses_credit_is_detected() {
+    let failure = units::<JOIN_LOSES>().expect_err("joining 2 and 1 yields 2");
     assert_says(&failure, &["panic", "the books disagree", "adds up to"]);
 }
 
 #[test]
-fn a_lost_grant_is_missed_in_the_books() {
+fn lost_grant_makes_the_ledgers_disagree() {
     let failure = failure_of(|number| Sabotage::LoseMessage("Grant", number));
     assert_says(&failure, &["the books disagree"]);
 }
 
 #[test]
-fn a_doubled_return_is_one_too_many() {
+fn duplicated_return_is_detected() {
     let failure = failure_of(|number| Sabotage::DoubleMessage("Return", number));
     assert_says(&failure, &["the books disagree", "misbehaved"]);
 }
 
 #[test]
-fn a_lost_want_leaves_somebody_waiting_beside_free_credit() {
+fn lost_want_leaves_a_request_waiting_despite_free_credit() {
     let failure = failure_of(|number| Sabotage::LoseMessage("Want", number));
     assert_says(&failure, &["all is quiet, and", "nothing more can happen"]);
 }
 
 #[test]
-fn a_lost_recall_leaves_somebody_waiting_beside_free_credit() {
+fn lost_recall_leaves_a_request_waiting_despite_free_credit() {
     let failure = failure_of(|number| Sabotage::LoseMessage("Recall", number));
     assert_says(&failure, &["all is quiet, and", "nothing more can happen"]);
 }
 
 #[test]
-fn a_lost_unwant_leaves_a_request_that_is_over() {
+fn lost_unwant_leaves_a_stale_want() {
     let failure = failure_of(|number| Sabotage::LoseMessage("Unwant", number));
     assert_says(&failure, &["all is over, and", "all is quiet, and"]);
 }
 
 #[test]
-fn an_outcome_that_is_not_told_is_missed() {
+fn lost_outcome_is_detected() {
     let failure = failure_of(Sabotage::LoseOutcome);
     let words = ["is still Waiting", "its owner knows nothing of it"];
     assert_says(&failure, &words);
 }
 
 #[test]
-fn an_outcome_that_is_told_twice_is_one_too_many() {
+fn duplicated_outcome_is_detected() {
     let failure = failure_of(Sabotage::DoubleOutcome);
     assert_says(&failure, &["which waits for none"]);
 }
 
-/// One reader after the other at a leaf, and a writer elsewhere.
+/// Returns a simulation with continuous readers at one leaf and a writer at another.
 fn readers_and_a_writer(leaves: usize) -> Simulation<RwLockType> {
     let readers = Clients::at(1)
         .each(3)
@@ -162,16 +167,19 @@ fn readers_and_a_writer(leaves: usize) -> Simulation<RwLockType> {
 }
 
 #[test]
-fn a_wait_above_its_bound_is_refused() {
+fn wait_longer_than_its_bound_is_detected() {
     let bounded = |bound: Duration| readers_and_a_writer(2).bounding_wait("writer", bound).run();
     bounded(6 * MS).expect("a hold and two round trips");
-    let failure = bounded(3 * MS).expect_err("there and back, twice, takes longer");
+    let failure = bounded(3 * MS).expect_err("two round trips take longer");
     assert_says(&failure, &["3ms is the most for a writer"]);
 }
 
 #[test]
-fn a_run_without_end_is_refused() {
-    let failure = locks().events_max(100).run().expect_err("it takes more");
+fn run_that_exceeds_the_event_limit_fails() {
+    let failure = locks()
+        .events_max(100)
+        .run()
+        .expect_err("the run needs more events");
     assert_says(&failure, &["no rest after 100 events"]);
 }
 
@@ -185,11 +193,11 @@ fn a_failure_says_how_to_see_it_again() {
         "{text}"
     );
     assert!(failure.trace.contains("takes from node") && failure.trace.contains("Grant"));
-    assert_eq!(run().expect_err("it is the same run"), failure);
+    assert_eq!(run().expect_err("the run is deterministic"), failure);
 }
 
 #[test]
-fn the_same_seed_is_the_same_run_and_another_one_is_not() {
+fn same_seed_reproduces_a_run_and_another_seed_does_not() {
     let run = |seed| {
         locks()
             .seed(seed)
@@ -201,7 +209,7 @@ fn the_same_seed_is_the_same_run_and_another_one_is_not() {
     assert_ne!(run(7).history, run(8).history);
 }
 
-/// Writers who write the value, and readers.
+/// Returns a simulation of readers and of writers that update the value.
 fn values() -> Simulation<RwLockType> {
     let clients = Clients::everywhere()
         .asking(|random| match random.below(3) {
@@ -216,26 +224,26 @@ fn values() -> Simulation<RwLockType> {
 }
 
 #[test]
-fn a_value_that_is_lost_on_its_way_is_missed_by_the_next_holder() {
-    values()
-        .run()
-        .expect("everybody reads what was written last");
+fn value_lost_in_transit_is_detected_at_the_next_holder() {
+    values().run().expect("every holder reads the latest value");
     let failure = values().sabotage(Sabotage::LoseValue(3)).run();
-    let failure = failure.expect_err("somebody reads what was written before");
+    let failure = failure.expect_err("a holder reads a stale value");
     assert_says(&failure, &["was written last"]);
 }
 
 #[test]
-fn a_holder_who_is_not_told_who_waits_is_found() {
+fn lost_waiter_notification_is_detected() {
     let run = |number| {
         let world = readers_and_a_writer(2);
         world.sabotage(Sabotage::LoseNotice(number)).run().err()
     };
-    let failure = (1..5).find_map(run).expect("one of so many is missed");
+    let failure = (1..5)
+        .find_map(run)
+        .expect("one of the sabotaged runs fails");
     assert_says(&failure, &["was not told that"]);
 }
 
-/// A leaf has everything in its cache when the owner above it winds up.
+/// Returns a simulation in which a relay shuts down gracefully while its leaf caches all credit.
 fn a_middle_winds_up() -> Simulation<RwLockType> {
     let tree = Tree::star(2).with(1);
     let writer = Clients::at(3).rounds(1).holding(MS);
@@ -246,11 +254,11 @@ fn a_middle_winds_up() -> Simulation<RwLockType> {
 }
 
 #[test]
-fn an_owner_that_cannot_wind_up_is_found() {
-    a_middle_winds_up().run().expect("all goes home");
+fn graceful_shutdown_that_never_completes_is_detected() {
+    a_middle_winds_up().run().expect("all credit is returned");
     let deaf = a_middle_winds_up().sabotage(Sabotage::LoseMessage("Recall", 1));
     let failure = deaf
         .run()
-        .expect_err("nobody else asks the leaf for what it has");
+        .expect_err("no other request recalls the leaf's credit");
     assert_says(&failure, &["node 1 is not wound up"]);
 }

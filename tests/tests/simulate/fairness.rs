@@ -1,6 +1,7 @@
-//! Simulations of fairness: who may pass whom, and how long one waits for what nobody uses. In flat trees the simulator looks at
-//! that after each event, so these worlds only have to be hard. Several clients of a node ask for different things, and what
-//! floods the lock changes from world to world.
+//! Simulations of fairness, which limits how requests may overtake each other and how long they
+//! wait for unused credit. In flat trees, the simulator checks fairness after every event, so these
+//! tests only need to supply difficult workloads. Clients on the same node request different modes,
+//! and the dominant mode varies between runs.
 
 use std::time::Duration;
 
@@ -13,13 +14,14 @@ use super::{MS, POLICIES, some_seeds};
 
 const LOCK: RwLockType = RwLockType::with_shares(1 << 20);
 
-/// Of a hundred requests so many write.
+/// The percentages of requests that are writes.
 const WRITES: [u32; 4] = [2, 10, 30, 60];
 
-/// Nodes below the root, and clients at each node: no more than a register has steps.
+/// Pairs of the number of leaves and the number of clients per node. They stay within the number of
+/// steps that a register can hold.
 const SHAPES: [(usize, u32); 3] = [(2, 6), (6, 3), (15, 3)];
 
-/// A mix of readers and writers at every node. Nothing of it is the same for two seeds in a row.
+/// Returns a mix of readers and writers at every node. The parameters vary with the seed.
 fn mix(seed: u64) -> (Tree, Clients<RwLockType>) {
     let pick = |count: usize, every: u64| (seed / every % count as u64) as usize;
     let writes = WRITES[pick(WRITES.len(), 1)];
@@ -37,7 +39,7 @@ fn mix(seed: u64) -> (Tree, Clients<RwLockType>) {
     (Tree::star(leaves), clients)
 }
 
-/// Runs the mixes under every policy, with messages that all take the same time and with such that do not.
+/// Runs the mixes under every policy, with both constant and variable message delays.
 fn run_mixes(seeds: u64, shape: impl Fn(Clients<RwLockType>) -> Clients<RwLockType>) {
     for seed in some_seeds(seeds) {
         for (policy, delay) in POLICIES.iter().flat_map(|&policy| {
@@ -59,12 +61,12 @@ fn run_mixes(seeds: u64, shape: impl Fn(Clients<RwLockType>) -> Clients<RwLockTy
 }
 
 #[test]
-fn among_readers_and_writers_nobody_is_passed_and_who_is_next_gets_it_in_time() {
+fn readers_and_writers_are_not_overtaken_and_are_granted_in_time() {
     run_mixes(12, |clients| clients);
 }
 
 #[test]
-fn that_is_so_where_requests_are_tried_cancelled_and_downgraded() {
+fn fairness_holds_with_tries_cancellations_and_downgrades() {
     run_mixes(12, |clients| {
         clients
             .trying(15)
@@ -78,13 +80,14 @@ fn that_is_so_where_requests_are_tried_cancelled_and_downgraded() {
     });
 }
 
-/// Three readers at one leaf, who go on and on, and somebody at another one.
+/// Returns a simulation with three continuous readers at one leaf, plus the clients in `other`.
 fn readers_and(other: Clients<RwLockType>) -> Simulation<RwLockType> {
     let readers = Clients::at(1)
         .each(3)
         .asking(|_| RwCredit::READ)
         .holding(Span::between(MS, 2 * MS));
-    // In a large world the moments of rest, in which other checks would see it, are not looked at each time.
+    // In a large cluster, the simulator skips some quiescence checks, which would otherwise report
+    // the fault first.
     Simulation::new(&LOCK, Tree::star(4_000))
         .clients(readers)
         .clients(other.starting(20 * MS).rounds(1))
@@ -93,7 +96,7 @@ fn readers_and(other: Clients<RwLockType>) -> Simulation<RwLockType> {
 }
 
 #[test]
-fn nobody_goes_along_with_an_older_request_of_its_node_past_one_in_between() {
+fn request_cannot_follow_an_older_local_one_past_a_request_in_between() {
     for seed in some_seeds(60) {
         for (leaves, each) in [(2, 2), (2, 3), (3, 2), (3, 3)] {
             let clients = Clients::everywhere()
@@ -114,25 +117,27 @@ fn nobody_goes_along_with_an_older_request_of_its_node_past_one_in_between() {
 }
 
 #[test]
-fn readers_who_do_not_hear_of_a_writer_pass_it_for_too_long() {
+fn readers_that_miss_a_recall_overtake_the_writer_for_too_long() {
     let world = || readers_and(Clients::at(2));
-    world().run().expect("they hear of it in time");
+    world().run().expect("the recall arrives in time");
     let deaf = world().sabotage(Sabotage::LoseMessage("Recall", 1));
-    let failure = deaf.run().expect_err("they go on");
+    let failure = deaf
+        .run()
+        .expect_err("the readers keep overtaking the writer");
     assert!(failure.what.contains("though the older"), "{failure}");
 }
 
 #[test]
-fn a_reader_that_is_not_heard_waits_too_long_for_what_nobody_holds() {
+fn reader_whose_want_is_lost_waits_too_long_for_free_credit() {
     let world = || readers_and(Clients::at(2).asking(|_| RwCredit::READ));
-    world().run().expect("it gets a share");
+    world().run().expect("the reader gets a share");
     let unheard = world().sabotage(Sabotage::LoseMessage("Want", 4));
-    let failure = unheard.run().expect_err("nobody gives it one");
+    let failure = unheard.run().expect_err("the reader never gets a share");
     assert!(failure.what.contains("that nobody holds"), "{failure}");
 }
 
 #[test]
-fn what_is_reserved_for_an_older_want_goes_to_no_younger_one_past_a_request_in_between() {
+fn credit_reserved_for_an_older_want_does_not_go_to_a_younger_one_out_of_order() {
     let language = Language::of(LOCK).word("read", RwCredit::READ);
     let language = language.word("write", LOCK.write());
     language.play(
@@ -152,9 +157,9 @@ fn what_is_reserved_for_an_older_want_goes_to_no_younger_one_past_a_request_in_b
     );
 }
 
-/// Shows what is known to be weaker: T takes W for served, until A asks again.
+/// Documents a known weakness. T considers W satisfied until A sends another want.
 #[test]
-fn a_grant_that_crosses_a_return_of_its_node_costs_a_request_its_place_for_a_round_trip() {
+fn grant_that_crosses_a_return_costs_a_request_its_position_for_one_round_trip() {
     let language = Language::of(LOCK).word("read", RwCredit::READ);
     let language = language.word("write", LOCK.write());
     language.play(

@@ -1,4 +1,5 @@
-//! Tests of the history checker: it refuses bad histories, for the right reason, and takes good ones.
+//! Tests that the history checker accepts valid histories and rejects invalid ones for the right
+//! reason.
 
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ fn record<C>(process: &str, at: u64, what: What<C>) -> Record<C> {
     }
 }
 
-/// A request that is made at 0 and holds for a while.
+/// Returns the records of a request that is made at time 0 and holds from `from` to `to`.
 fn held<C>(process: &str, credit: C, from: u64, to: u64, fence: u64) -> [Record<C>; 3] {
     [
         record(process, 0, What::Invoked),
@@ -42,7 +43,7 @@ fn check_lock(records: &[Record<RwCredit>]) -> Result<Summary, Violation> {
 
 #[track_caller]
 fn assert_refused<A: Amount>(capital: &A, records: &[Record<A>], words: &[&str]) {
-    let violation = check(|_| capital.clone(), records).expect_err("something is wrong");
+    let violation = check(|_| capital.clone(), records).expect_err("the history is invalid");
     for words in words {
         assert!(
             violation.what.contains(words),
@@ -52,7 +53,7 @@ fn assert_refused<A: Amount>(capital: &A, records: &[Record<A>], words: &[&str])
 }
 
 #[test]
-fn readers_together_and_writers_in_turn_are_good() {
+fn concurrent_readers_and_sequential_writers_are_accepted() {
     let history = [
         held("a", READ, 10, 50, 2),
         held("b", READ, 20, 40, 2),
@@ -65,14 +66,14 @@ fn readers_together_and_writers_in_turn_are_good() {
 }
 
 #[test]
-fn two_writers_at_once_are_refused_and_both_are_named() {
+fn overlapping_writers_are_rejected_and_both_are_named() {
     let history = [held("ann", WRITE, 10, 50, 3), held("bob", WRITE, 49, 60, 5)];
     let words = ["two holds that conflict at once", "ann", "bob"];
     assert_refused(&WRITE, &history.concat(), &words);
 }
 
 #[test]
-fn holds_of_two_colours_are_refused_at_once_and_need_rising_tokens() {
+fn holds_of_different_classes_must_not_overlap_and_need_increasing_tokens() {
     let [append, read] = [1, 2].map(|colour| InColour::new(Units(1), Colour(colour)));
     let capital = InColour::any(Units(8));
     let good = [
@@ -80,7 +81,7 @@ fn holds_of_two_colours_are_refused_at_once_and_need_rising_tokens() {
         held("b", append, 20, 50, 3),
         held("c", read, 51, 60, 4),
     ];
-    check(|_| capital, &good.concat()).expect("each kind has its turn");
+    check(|_| capital, &good.concat()).expect("the classes do not overlap");
     let at_once = [held("a", append, 10, 50, 3), held("b", read, 20, 60, 4)];
     let words = ["two holds that conflict at once"];
     assert_refused(&capital, &at_once.concat(), &words);
@@ -123,13 +124,13 @@ fn a_token_that_does_not_rise_is_refused() {
 }
 
 #[test]
-fn a_readers_token_below_an_older_readers_is_good() {
+fn reader_token_below_an_earlier_reader_token_is_accepted() {
     let history = [held("a", READ, 10, 20, 8), held("b", READ, 30, 40, 6)];
     check_lock(&history.concat()).expect("readers do not conflict");
 }
 
 #[test]
-fn what_may_have_been_one_after_the_other_is_good() {
+fn overlap_within_the_clock_uncertainty_is_accepted() {
     let mut history = [held("a", WRITE, 10, 50, 5), held("b", WRITE, 45, 60, 3)].concat();
     assert_refused(&WRITE, &history, &["two holds that conflict at once"]);
     for record in &mut history {
@@ -143,7 +144,7 @@ fn what_may_have_been_one_after_the_other_is_good() {
 }
 
 #[test]
-fn a_hold_whose_end_nobody_recorded_proves_nothing() {
+fn hold_without_a_recorded_end_causes_no_violation() {
     let a = held("a", WRITE, 10, 50, 3);
     let b = held("b", WRITE, 20, 30, 5);
     let summary = check_lock(&[&a[..2], &b[..]].concat()).expect("a may have died at 11");
@@ -151,7 +152,7 @@ fn a_hold_whose_end_nobody_recorded_proves_nothing() {
 }
 
 #[test]
-fn a_hold_that_was_lost_ended_then() {
+fn lost_hold_ends_when_it_is_lost() {
     let mut a = held("a", WRITE, 10, 50, 3);
     a[2].what = What::Lost;
     let history = [a.clone(), held("b", WRITE, 60, 70, 5)];
@@ -165,7 +166,7 @@ fn a_hold_that_was_lost_ended_then() {
 }
 
 #[test]
-fn a_changed_hold_counts_as_what_it_became() {
+fn converted_hold_is_checked_in_its_new_mode() {
     let downgraded = [
         record("a", 0, What::Invoked),
         record(
@@ -250,13 +251,13 @@ fn requests_without_an_outcome_are_counted() {
 }
 
 #[test]
-fn a_record_before_the_one_ahead_of_it_is_refused() {
+fn record_with_a_decreasing_timestamp_is_rejected() {
     let history = held("a", READ, 10, 5, 2);
     assert_refused(&WRITE, &history, &["before the record ahead of it"]);
 }
 
 #[test]
-fn resources_have_nothing_to_do_with_each_other() {
+fn resources_are_checked_independently() {
     let mut other = held("b", WRITE, 20, 30, 3);
     for record in &mut other {
         record.resource = Arc::from("another volume");
@@ -265,7 +266,7 @@ fn resources_have_nothing_to_do_with_each_other() {
 }
 
 #[test]
-fn of_several_violations_the_first_in_time_is_told() {
+fn earliest_violation_is_reported() {
     let history = [
         held("a", WRITE, 10, 20, 3),
         held("b", WRITE, 30, 40, 3),
@@ -277,7 +278,7 @@ fn of_several_violations_the_first_in_time_is_told() {
 }
 
 #[test]
-fn a_long_simulated_history_is_good_and_one_token_less_is_not() {
+fn long_simulated_history_is_accepted_until_a_token_is_corrupted() {
     let clients = Clients::everywhere()
         .each(10)
         .asking(|random| if random.percent(5) { WRITE } else { READ })
@@ -297,7 +298,7 @@ fn a_long_simulated_history_is_good_and_one_token_less_is_not() {
 }
 
 #[test]
-fn a_hundred_thousand_records_are_no_burden() {
+fn checker_handles_a_hundred_thousand_records() {
     let mut history = Vec::new();
     for round in 0..10_000_u64 {
         for process in ["a", "b", "c"] {

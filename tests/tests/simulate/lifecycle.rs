@@ -1,5 +1,5 @@
-//! Simulations of the rest of a lock's life besides requests: values that are written and read, and nodes that wind up while all
-//! others go on.
+//! Simulations of lock values, and of nodes that shut down gracefully while the others keep
+//! running.
 
 use rm_core::testing::random::Random;
 use rm_core::testing::simulate::{Clients, Span};
@@ -16,7 +16,8 @@ fn ask(random: &mut Random) -> RwCredit {
     }
 }
 
-/// Everybody reads and writes, and does to requests what can be done to them.
+/// Returns clients at every node that read, write, try, time out, cancel, convert and return spare
+/// credit.
 fn restless() -> Clients<RwLockType> {
     Clients::everywhere()
         .asking(ask)
@@ -30,13 +31,13 @@ fn restless() -> Clients<RwLockType> {
 }
 
 #[test]
-fn every_holder_reads_what_was_written_last() {
+fn every_holder_reads_the_latest_value() {
     run_everywhere("every_holder_reads", &LOCK, &LOCK.write(), |simulation| {
         simulation.clients(restless().writing(50))
     });
 }
 
-/// Node 1 has others below it in all trees but the flat one.
+/// Node 1 is a relay in every tree except the flat one.
 #[test]
 fn a_node_winds_up_and_the_others_go_on() {
     run_everywhere("a_node_winds_up", &LOCK, &LOCK.write(), |simulation| {
@@ -47,7 +48,7 @@ fn a_node_winds_up_and_the_others_go_on() {
 }
 
 #[test]
-fn two_nodes_and_at_last_the_root_wind_up() {
+fn two_nodes_and_then_the_root_shut_down_gracefully() {
     run_everywhere("two_nodes_and", &LOCK, &LOCK.write(), |simulation| {
         simulation
             .clients(restless().writing(50))

@@ -1,4 +1,4 @@
-//! Simulations of liveness: how long a request waits, and who may pass it, in simulated time.
+//! Simulations of liveness, which bound how long a request waits and how often it is overtaken.
 
 use std::time::Duration;
 
@@ -13,12 +13,13 @@ use super::{MS, POLICIES, some_seeds, trees};
 
 const LOCK: RwLockType = RwLockType::with_shares(1 << 20);
 
-/// What a message takes.
+/// The one-way message delay.
 const DELAY: Duration = MS;
 
 const ROUND_TRIP: Duration = Duration::from_millis(2);
 
-/// A flood of readers at 20 nodes, each holding for at most `hold`, and one writer now and then.
+/// Simulates a flood of readers at 20 nodes, each holding for at most `hold`, and an occasional
+/// writer.
 fn flood_of_readers(policy: Policy, hold: Duration, pause: Span, seed: u64) -> Report<RwCredit> {
     let readers = Clients::everywhere()
         .each(3)
@@ -57,10 +58,11 @@ fn a_writer_under_a_flood_of_readers_waits_for_one_hold_and_two_round_trips() {
     }
 }
 
-/// Checks that where a former writer keeps all but the share that a reader asked for, every reader asks for its own, and those
-/// that are older than a writer may still be on their way to one when it asks: they are first.
+/// If a former writer returns only the share that a reader requested, every reader must request its
+/// own share. Readers that are older than the next write may still be waiting for theirs, and they
+/// go first.
 #[test]
-fn where_a_writer_keeps_what_it_can_it_does_so_once_the_readers_before_it_read() {
+fn wait_bound_holds_under_exact_and_max_once_earlier_readers_are_served() {
     for seed in some_seeds(2) {
         for policy in [Policy::Exact, Policy::Max] {
             for hold in [MS, 10 * MS] {
@@ -76,7 +78,8 @@ fn where_a_writer_keeps_what_it_can_it_does_so_once_the_readers_before_it_read()
 fn a_reader_under_a_flood_of_writers_waits_for_the_writers_before_it() {
     const HOLD: Duration = Duration::from_millis(5);
     const WRITERS: u32 = 12;
-    // Each holds and hands over: a return and a grant. One may be younger and get ahead of the word.
+    // Each writer holds the lock and hands it over with a return and a grant. One younger writer
+    // may get ahead before the reader's want arrives.
     let bound = (WRITERS + 1) * (HOLD + ROUND_TRIP);
     for seed in some_seeds(4) {
         for policy in POLICIES {
@@ -103,7 +106,7 @@ fn a_reader_under_a_flood_of_writers_waits_for_the_writers_before_it() {
     }
 }
 
-/// A world in which nobody cancels and nobody is denied.
+/// Returns a simulation in which no request is canceled or denied.
 fn patient<T: ResourceType>(
     resource_type: &T,
     tree: &Tree,
@@ -135,7 +138,7 @@ fn some_units(random: &mut Random) -> Units {
 }
 
 #[test]
-fn in_a_flat_tree_nobody_is_passed_after_word_of_it_can_have_got_there() {
+fn in_a_flat_tree_no_request_is_overtaken_after_its_want_has_propagated() {
     let tree = Tree::star(12);
     for seed in some_seeds(6) {
         for policy in POLICIES {
@@ -156,10 +159,11 @@ fn in_a_flat_tree_nobody_is_passed_after_word_of_it_can_have_got_there() {
     }
 }
 
-/// In a deep tree with readers a request can lose its place on the way for a moment, as where what it was granted
-/// crosses what its node returns. So it is passed more often, and still not for ever.
+/// In a deep tree with readers, a request can briefly lose its position, for example when its grant
+/// crosses a return from its node. It is then overtaken more often, but still a bounded number of
+/// times.
 #[test]
-fn in_any_tree_fewer_pass_one_than_there_are_clients() {
+fn in_any_tree_a_request_is_overtaken_fewer_times_than_there_are_clients() {
     for seed in some_seeds(4) {
         for (tree, policy) in trees().iter().flat_map(|tree| POLICIES.map(|p| (tree, p))) {
             let locks = patient(&LOCK, tree, policy, mostly_reads).seed(seed).run();
@@ -177,11 +181,12 @@ fn in_any_tree_fewer_pass_one_than_there_are_clients() {
     }
 }
 
-/// Down a chain an older writer takes over what was asked for a younger one, at every node. There is always a want for
-/// one of them, so a still younger one elsewhere gets nothing in between.
+/// At every node of a chain, an older writer takes over the credit requested for a younger one. A
+/// want for one of the two is always outstanding, so an even younger writer elsewhere cannot get
+/// the lock in between.
 #[test]
-fn along_a_chain_no_writer_is_passed_after_word_of_it_can_have_got_there() {
-    // Seed 2 is one from which wants that are taken back too early show.
+fn in_a_chain_no_writer_is_overtaken_after_its_want_has_propagated() {
+    // Seed 2 detects wants that are withdrawn too early.
     for seed in some_seeds(30).chain([2]) {
         for policy in POLICIES {
             let writers = Clients::everywhere()
@@ -203,7 +208,7 @@ fn along_a_chain_no_writer_is_passed_after_word_of_it_can_have_got_there() {
 }
 
 #[test]
-fn what_an_acquire_costs_does_not_depend_on_how_many_nodes_are_idle() {
+fn acquire_cost_does_not_depend_on_the_number_of_idle_nodes() {
     let cost = |nodes: usize| {
         let ping = |node: usize, after: u32| {
             let client = Clients::at(node).called("ping").starting(after * MS);

@@ -1,6 +1,7 @@
-//! Simulations of clusters of production owners: many seeds, every policy, trees of every shape.
+//! Simulations of clusters of production owners, with many seeds, every policy and trees of various
+//! shapes.
 //!
-//! `RM_SIM=long` runs a hundred times as many seeds; `RM_SEED=n` runs that seed alone.
+//! `RM_SIM=long` runs a hundred times as many seeds. `RM_SEED=n` runs only that seed.
 
 mod broken;
 mod fairness;
@@ -20,7 +21,7 @@ use rm_core::testing::simulate::{Simulation, Span, Tree, seeds};
 
 const MS: Duration = Duration::from_millis(1);
 
-/// Seeds of one world: a few, or many in the long form.
+/// Returns `few` seeds, or a hundred times as many with `RM_SIM=long`.
 fn some_seeds(few: u64) -> impl Iterator<Item = u64> {
     let is_long = std::env::var("RM_SIM").is_ok_and(|form| form == "long");
     seeds(if is_long { 100 * few } else { few })
@@ -39,13 +40,13 @@ fn trees() -> [Tree; 5] {
         Tree::chain(4),
         Tree::uniform(15, 2),
         Tree::uniform(40, 6),
-        // One branch deep, one flat.
+        // One deep branch and one flat branch.
         Tree::star(3).with(1).with(4).with(5).with(2).with(2),
     ]
 }
 
-/// Runs a world under every policy, in every tree and with every kind of delay, from many seeds; what the clients
-/// saw must be a good history.
+/// Runs a simulation for many seeds with every policy, tree and delay distribution, and checks the
+/// history that the clients observed.
 fn run_everywhere<T: ResourceType>(
     name: &str,
     resource_type: &T,

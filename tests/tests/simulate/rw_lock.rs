@@ -17,7 +17,7 @@ fn modes(random: &mut Random) -> RwCredit {
     }
 }
 
-/// A reader with the intent becomes a writer; a writer becomes a reader.
+/// Converts an upgradable reader to a writer, and a writer to a reader.
 fn up_or_down(_: &mut Random, holds: &RwCredit) -> RwCredit {
     if *holds == RwCredit::UPGRADABLE {
         LOCK.write()

@@ -1,4 +1,5 @@
-//! Simulations of a semaphore: unlike the lock, requests of which any two may or may not fit together.
+//! Simulations of a semaphore. Unlike with a lock, whether two requests fit together depends on
+//! their sizes.
 
 use rm_core::testing::simulate::{Clients, Span};
 use rm_types::{SemaphoreType, Units};

@@ -1,5 +1,5 @@
-//! Simulations of tickets that are used up: a request asks for any so many, every epoch of the root has its own, and none is ever
-//! given twice.
+//! Simulations of consumable tickets. A request asks for any given number of tickets, each epoch of
+//! the root has its own range, and no ticket may be issued twice.
 
 use std::collections::BTreeSet;
 
@@ -53,7 +53,7 @@ impl ResourceType for Counter {
 fn no_ticket_is_given_twice_however_many_epochs_the_root_enters() {
     let mut epochs = 0;
     for seed in some_seeds(1) {
-        // `Max` would give all of an epoch to the first that asks.
+        // `Max` would give an epoch's whole range to the first requester.
         let policies = [Policy::Exact, Policy::slice(4)];
         for (tree, policy) in trees()
             .into_iter()
@@ -72,15 +72,12 @@ fn no_ticket_is_given_twice_however_many_epochs_the_root_enters() {
             let mut given = Ids::empty();
             for record in &report.history {
                 if let What::Granted { credit, .. } = &record.what {
-                    given = given.join(credit).expect("each ticket is given once");
+                    given = given.join(credit).expect("each ticket is issued once");
                 }
             }
             let used: BTreeSet<_> = given.iter().map(|id| id / TICKETS_PER_EPOCH).collect();
             epochs = epochs.max(used.len());
         }
     }
-    assert!(
-        epochs > 2,
-        "one world goes through several epochs: {epochs}"
-    );
+    assert!(epochs > 2, "a run must span several epochs: {epochs}");
 }

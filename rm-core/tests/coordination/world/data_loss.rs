@@ -1,8 +1,9 @@
 //! A coordinator that loses its data while nodes keep running, restart, or are cut off from it.
 //!
-//! A new member grants unclaimed credit one lease after it joins, or immediately if it has founded
-//! the cluster or takes over from a member that is already granting. So whenever a node that
-//! remembers the lost cluster believes in a new membership:
+//! A new member grants unclaimed credit one lease period after it joins. It does so immediately if
+//! it founded the cluster or takes over from a member that is already granting. Therefore, whenever
+//! a node that remembers the lost cluster considers itself a member of a new one, these conditions
+//! must hold:
 //!
 //! * its epoch is above all epochs of the lost cluster;
 //! * its view is not marked as founded, and has no member of a view from before the reset;

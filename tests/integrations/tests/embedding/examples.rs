@@ -1,13 +1,14 @@
-//! Tests of the examples of embedding: each is run as a user runs it, shows what it says, and ends by itself.
+//! Runs the embedding examples as a user would, and checks that they print the expected output and
+//! exit.
 
 use std::process::Command;
 
 use rm_test_support::built;
 
-/// Runs an example. Returns what it printed.
+/// Runs an example and returns its standard output.
 fn shown_by(name: &str) -> String {
     let output = Command::new(built::example("tests/integrations", name)).output();
-    let output = output.expect("it runs");
+    let output = output.expect("the example runs");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{name}: {errors}\n{said}");
@@ -15,7 +16,7 @@ fn shown_by(name: &str) -> String {
 }
 
 #[test]
-fn a_web_service_loses_no_update_and_tells_its_callers_who_is_in_the_way() {
+fn web_service_loses_no_update_and_names_the_lock_holder() {
     let said = shown_by("web_service");
     assert!(said.contains("of 20 requests were served"), "{said}");
     assert!(said.contains("web-1 (write) \"POST grow\""), "{said}");

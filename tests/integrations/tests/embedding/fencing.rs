@@ -1,4 +1,4 @@
-//! A test of fencing between processes that fail: what the example shows is so.
+//! Runs the fencing example as a test.
 
 #[path = "../../examples/fenced_sqlite.rs"]
 mod fenced_sqlite;

@@ -1,4 +1,5 @@
-//! Tests of the statements of [`rm_rwlock::fencing::sql`] in a real SQLite, with a connection for each holder.
+//! Tests of the statements of [`rm_rwlock::fencing::sql`] in a real SQLite, with a connection for
+//! each holder.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use tempfile::TempDir;
 
 const LOCK: &[u8] = b"volumes/42";
 
-/// The journal mode of SQLite, which says how it keeps what is not committed: it decides who waits for whom.
+/// SQLite's journal mode. It determines how uncommitted changes are stored, and therefore which
+/// connections block each other.
 #[derive(Clone, Copy, Debug)]
 enum Journal {
     Rollback,
@@ -68,9 +70,9 @@ impl Database {
 
 fn connect(dir: &TempDir) -> Connection {
     let db = Connection::open(dir.path().join("db")).expect("opened");
-    // Whoever is in the way is another holder of the same test, on the same thread.
+    // A blocking connection always belongs to this thread, so waiting for it cannot help.
     db.busy_timeout(Duration::ZERO).expect("set");
-    // Nobody pulls the plug here.
+    // These tests do not need durability across power loss.
     db.pragma_update(None, "synchronous", "OFF").expect("set");
     db
 }
@@ -80,13 +82,13 @@ fn mark(db: &Connection) -> Mark {
     Mark::stored(found.expect("registered")).expect("odd")
 }
 
-/// A process that believes it holds the lock. Each writes its token as the size.
+/// A process that believes it holds the lock. It writes its own token as the volume's size.
 struct Holder {
     db: Connection,
     fence: u64,
 }
 
-/// The statements of a transaction, one by one.
+/// A statement in a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Statement {
     Begin,
@@ -106,15 +108,15 @@ const TRANSACTION: [Statement; 4] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Ran {
     Done,
-    /// No row changed: the transaction is rolled back.
+    /// The fencing check updated no row, so the transaction was rolled back.
     Refused,
-    /// Another's transaction is open: try later.
+    /// Another transaction is open, so the statement must be retried.
     Busy,
 }
 
 impl Holder {
     fn run(&self, statement: Statement) -> Ran {
-        let token = bind(self.fence).expect("a writer's");
+        let token = bind(self.fence).expect("a writer's token");
         let ran = match statement {
             Statement::Begin => self.db.execute("BEGIN", []),
             Statement::Admit => self.db.execute(SQLITE.admit_write, params![LOCK, token]),
@@ -152,7 +154,8 @@ fn a_writer_that_wakes_late_is_refused() {
     let database = Database::new();
     let domain = domain();
     let lock = RwLock::new(&domain, LOCK);
-    // Two holds after each other; the first process sleeps over its end, as a lost lease would have it.
+    // Take two consecutive holds. The first holder writes after its hold has ended, as if it had
+    // lost its lease while suspended.
     let sleeper = block_on(lock.write().into_future()).expect("free").fence();
     let next = block_on(lock.write().into_future()).expect("free").fence();
     assert_eq!(database.holder(next).write(), Ran::Done);
@@ -160,11 +163,13 @@ fn a_writer_that_wakes_late_is_refused() {
     assert_eq!(database.size(), next);
 }
 
-/// Two transactions in one order of their statements; `order` has a bit for each: who is next. Who is busy tries again.
+/// Interleaves the statements of two transactions. Each bit of `order` selects the holder that runs
+/// next. A busy statement is retried.
 fn interleave(database: &Database, holders: &[Holder; 2], order: u32) -> [Ran; 2] {
     let mut at = [0; 2];
     let mut ended = [None; 2];
-    // Bits first, then both to their ends: one that is busy waits for the other.
+    // Follow the bits first, then alternate until both finish, because a busy holder must wait for
+    // the other.
     let turns = (0..8).map(|turn| (order >> turn & 1) as usize);
     for who in turns.chain([0, 1].into_iter().cycle().take(16)) {
         if ended[who].is_some() {
@@ -180,7 +185,7 @@ fn interleave(database: &Database, holders: &[Holder; 2], order: u32) -> [Ran; 2
             assert_eq!(database.mark().highest(), holders[who].fence);
         }
     }
-    ended.map(|ended| ended.expect("both end"))
+    ended.map(|ended| ended.expect("both transactions finish"))
 }
 
 fn every_order(journal: Journal) {
@@ -198,16 +203,16 @@ fn every_order(journal: Journal) {
         refused += u32::from(first == Ran::Refused);
         admitted += u32::from(first == Ran::Done);
     }
-    assert!(refused > 0 && admitted > 0, "both happen");
+    assert!(refused > 0 && admitted > 0, "both outcomes occur");
 }
 
 #[test]
-fn in_every_order_of_the_statements_of_two_writers_the_later_hold_wins() {
+fn later_hold_wins_in_every_interleaving_of_two_writers() {
     every_order(Journal::Rollback);
 }
 
 #[test]
-fn in_every_order_the_later_hold_wins_with_a_write_ahead_log_too() {
+fn later_hold_wins_in_every_interleaving_with_a_write_ahead_log() {
     every_order(Journal::WriteAhead);
 }
 
@@ -220,7 +225,7 @@ fn the_same_hold_writes_twice() {
 }
 
 #[test]
-fn the_mark_rises_only_with_the_transaction() {
+fn high_water_mark_rises_only_on_commit() {
     let database = Database::new();
     let holder = database.holder(105);
     for statement in &TRANSACTION[..3] {
@@ -235,7 +240,7 @@ fn the_mark_rises_only_with_the_transaction() {
 fn readers_do_not_raise_the_mark() {
     let mut database = Database::new();
     assert_eq!(database.holder(103).write(), Ran::Done);
-    // Side by side: an epoch began between the two, and both are valid.
+    // Two concurrent readers are both valid, although a new epoch began between their grants.
     for reader in [(2 << 32) + 8, 104] {
         let behavior = TransactionBehavior::Deferred;
         let snapshot = database
@@ -294,14 +299,17 @@ fn registering_again_keeps_the_mark() {
 }
 
 #[test]
-fn a_mark_within_the_row_refuses_a_late_writer() {
+fn high_water_mark_stored_in_the_row_rejects_a_late_writer() {
     let db = Connection::open_in_memory().expect("opened");
     let table = "CREATE TABLE volumes (id INTEGER PRIMARY KEY, size INTEGER, fence BIGINT NOT NULL DEFAULT 0);
                  INSERT INTO volumes (id, size) VALUES (42, 0)";
     db.execute_batch(table).expect("made");
     let write = |size: i64, token: u64| {
         let update = "UPDATE volumes SET size = ?1, fence = ?2 WHERE id = 42 AND fence <= ?2";
-        db.execute(update, params![size, bind(token).expect("a writer's")])
+        db.execute(
+            update,
+            params![size, bind(token).expect("a writer's token")],
+        )
     };
     assert_eq!(write(10, 105), Ok(1));
     assert_eq!(write(20, 105), Ok(1));
@@ -309,7 +317,7 @@ fn a_mark_within_the_row_refuses_a_late_writer() {
 }
 
 #[test]
-fn what_no_writer_has_is_not_bound() {
+fn bind_rejects_reader_tokens_and_oversized_tokens() {
     assert_eq!(bind(105), Ok(105));
     let shared = Refused::NotExclusive { token: 104 };
     assert_eq!(bind(104), Err(BindError::Refused(shared)));
@@ -317,7 +325,8 @@ fn what_no_writer_has_is_not_bound() {
     assert_eq!(bind(token), Err(BindError::TooLarge { token }));
 }
 
-/// No server of these runs here. What can be told from the text alone: as many parameters as the documentation says.
+/// The tests run no PostgreSQL or MySQL server, so this only checks that the statements have the
+/// documented number of parameters.
 #[test]
 fn the_other_dialects_take_the_same_parameters() {
     for statement in [POSTGRES.register, POSTGRES.mark] {

@@ -1,4 +1,5 @@
-//! Tests of the layer for services of `tower`: who gets which lock, for how long, and what happens where there is none.
+//! Tests of the `tower` layer: which lock a request gets, how long the lock is held, and what
+//! happens if acquiring it fails.
 
 use std::convert::Infallible;
 use std::future::{Future, Ready, ready};
@@ -12,7 +13,7 @@ use rm_net::tower::{BoxError, LockLayer, RequestLock, by_method};
 use rm_rwlock::{AcquireError, LockMode};
 use tower::{Layer, Service, ServiceExt, service_fn};
 
-/// The answer of a handler: the lock that it found with its request.
+/// A handler's response, which contains the lock that was attached to the request.
 type Answer = Response<Option<RequestLock>>;
 
 fn request(method: Method, path: &str) -> Request<()> {
@@ -27,12 +28,12 @@ fn by_path(node: &Node) -> LockLayer {
     })
 }
 
-/// Hands the lock on in its answer.
+/// Returns the request's lock in the response.
 async fn hand_on(request: Request<()>) -> Result<Answer, Infallible> {
     Ok(Response::new(request.extensions().get().cloned()))
 }
 
-/// Never answers.
+/// Never responds.
 async fn hang(_: Request<()>) -> Result<Answer, Infallible> {
     std::future::pending().await
 }
@@ -43,10 +44,10 @@ async fn answer(layer: &LockLayer, request: Request<()>) -> Option<RequestLock> 
 }
 
 #[tokio::test]
-async fn a_request_that_changes_something_is_alone_and_has_the_token_of_a_writer() {
+async fn mutating_request_gets_an_exclusive_lock_and_a_writer_token() {
     let node = Node::standalone();
     let lock = answer(&by_path(&node), request(Method::POST, "/volumes/a")).await;
-    let lock = lock.expect("it named one");
+    let lock = lock.expect("the path names a lock");
     assert_eq!((lock.mode(), lock.fence() % 2), (LockMode::Write, 1));
     assert!(lock.is_valid() && lock.valid_for().is_none());
     assert!(node.rw_lock("a").try_read().await.is_err());
@@ -54,7 +55,7 @@ async fn a_request_that_changes_something_is_alone_and_has_the_token_of_a_writer
 }
 
 #[tokio::test]
-async fn requests_that_only_read_share() {
+async fn read_only_requests_share_the_lock() {
     let node = Node::standalone();
     let layer = by_path(&node);
     let one = answer(&layer, request(Method::GET, "/volumes/a")).await;
@@ -82,7 +83,7 @@ async fn the_lock_lasts_as_long_as_the_last_clone() {
 }
 
 #[tokio::test]
-async fn who_waits_for_too_long_fails_and_hears_who_is_in_the_way() {
+async fn timed_out_request_fails_and_names_the_holder() {
     let node = Node::standalone();
     let _held = answer(&by_path(&node), request(Method::PUT, "/volumes/a")).await;
     let layer = by_path(&node).timeout(Duration::from_millis(10));
@@ -93,14 +94,14 @@ async fn who_waits_for_too_long_fails_and_hears_who_is_in_the_way() {
     assert!(text.contains("\"PUT\""), "{text}");
     assert!(
         !text.contains("volumes"),
-        "the path is nobody's business: {text}"
+        "the error must not reveal the path: {text}"
     );
-    let error = error.downcast::<AcquireError>().expect("an error of ours");
+    let error = error.downcast::<AcquireError>().expect("an AcquireError");
     assert!(matches!(*error, AcquireError::Busy { .. }), "{error}");
 }
 
 #[tokio::test]
-async fn a_name_that_is_none_fails_the_request() {
+async fn invalid_lock_name_fails_the_request() {
     let node = Node::standalone();
     let service = by_path(&node).layer(service_fn(hand_on));
     let failed = service.oneshot(request(Method::GET, "/volumes/")).await;
@@ -111,7 +112,7 @@ async fn a_name_that_is_none_fails_the_request() {
 }
 
 #[tokio::test]
-async fn a_caller_that_hangs_up_gives_the_lock_back_and_withdraws_its_request() {
+async fn dropped_call_releases_its_lock_or_cancels_its_request() {
     let node = Node::standalone();
     let layer = by_path(&node);
     let mut cx = Context::from_waker(Waker::noop());
@@ -128,7 +129,7 @@ async fn a_caller_that_hangs_up_gives_the_lock_back_and_withdraws_its_request() 
     assert!(node.rw_lock("a").try_write().await.is_ok());
 }
 
-/// A service that answers only where it was ready: a clone of it is not.
+/// A service that panics if it is called before `poll_ready`. Its clones start out not ready.
 #[derive(Default)]
 struct Strict {
     is_ready: bool,

@@ -35,7 +35,7 @@ pub fn daemon(flags: &[&str]) -> (Daemon, String) {
 
 /// Reads the HTTP address from the second line of the daemon's output.
 pub fn page(daemon: &Daemon) -> String {
-    let line = daemon.line().expect("it says where the page is");
+    let line = daemon.line().expect("the daemon prints its HTTP address");
     let event: Value = serde_json::from_str(&line).expect("an object");
     assert_eq!(event["event"], "page");
     event["address"].as_str().expect("an address").to_owned()
@@ -63,7 +63,7 @@ pub fn request(address: &str, method: &str, path: &str, headers: &str, body: &st
 
 /// Sends `text` verbatim, and reads until the server closes the connection.
 pub fn send(address: &str, text: &str) -> Answer {
-    let mut stream = TcpStream::connect(address).expect("it listens");
+    let mut stream = TcpStream::connect(address).expect("the server is listening");
     stream.set_read_timeout(Some(PATIENCE)).expect("set");
     // The server may reject the request and close the connection before the write completes.
     let _ = stream.write_all(text.as_bytes());

@@ -38,7 +38,7 @@ fn faults(root: &Value, schema: &Value, value: &Value, path: &str, found: &mut V
             wrong.is_empty()
         };
         if !variants.iter().any(|variant| fits(&variant)) {
-            found.push(format!("{path}: {value} is none of the variants"));
+            found.push(format!("{path}: {value} matches no variant"));
         }
     }
     if schema
@@ -63,7 +63,7 @@ fn faults(root: &Value, schema: &Value, value: &Value, path: &str, found: &mut V
         _ => false,
     };
     if !kinds.is_empty() && !kinds.iter().any(is) {
-        found.push(format!("{path}: {value} is no {}", schema["type"]));
+        found.push(format!("{path}: {value} is not of type {}", schema["type"]));
     }
     if let Some(items) = value.as_array() {
         for (index, item) in items.iter().enumerate() {

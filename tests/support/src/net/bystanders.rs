@@ -59,7 +59,7 @@ impl Bystanders {
                 let lock = client.rw_lock("undisturbed");
                 while !is_over.load(Ordering::SeqCst) {
                     let guard = lock.write().await.expect("granted");
-                    assert!(guard.is_valid(), "a good client's guard is lost");
+                    assert!(guard.is_valid(), "a well-behaved client lost its lock");
                     turns.fetch_add(1, Ordering::SeqCst);
                     drop(guard);
                     tokio::task::yield_now().await;
@@ -89,7 +89,8 @@ impl Bystanders {
         if tokio::time::timeout(PATIENCE, enough).await.is_err() {
             let turns = self.turns.load(Ordering::SeqCst);
             panic!(
-                "never: the good clients take turns (they took {turns}, of which {before} before)\n{}",
+                "timed out waiting for the well-behaved clients to make progress ({turns} \
+                 acquires in total, {before} before the wait)\n{}",
                 self.state()
             );
         }
@@ -119,7 +120,10 @@ impl Bystanders {
         for task in &mut self.tasks {
             match tokio::time::timeout(PATIENCE, task).await {
                 Ok(ended) => ended.expect("no panic"),
-                Err(_) => panic!("never: a good client ends\n{}", self.state()),
+                Err(_) => panic!(
+                    "timed out waiting for a well-behaved client to stop\n{}",
+                    self.state()
+                ),
             }
         }
     }

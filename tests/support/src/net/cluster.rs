@@ -35,7 +35,10 @@ impl Cluster {
             .data_dir(dir.path())
             .lease(lease);
         let server = more(builder).start().await.expect("started");
-        let endpoint = server.local_addr().expect("it listens").to_string();
+        let endpoint = server
+            .local_addr()
+            .expect("the server is listening")
+            .to_string();
         Self {
             server,
             endpoint,

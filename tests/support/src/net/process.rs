@@ -111,7 +111,7 @@ impl Process {
 
     /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
-        let id = self.child.id().expect("it runs");
+        let id = self.child.id().expect("the process is running");
         let id = Pid::from_raw(id.cast_signed()).expect("not zero");
         kill_process(id, signal).expect("sent");
     }
@@ -178,10 +178,12 @@ impl FromStr for Turns {
     fn from_str(text: &str) -> Result<Self, String> {
         let words: Vec<_> = text.split(' ').collect();
         let [writes, hold, pause] = words[..] else {
-            return Err(format!("`{text}` is no three words"));
+            return Err(format!("expected three words in `{text}`"));
         };
         let micros = |word: &str| {
-            let micros = word.parse().map_err(|_| format!("`{word}` is no number"));
+            let micros = word
+                .parse()
+                .map_err(|_| format!("`{word}` is not a number"));
             micros.map(Duration::from_micros)
         };
         Ok(Self {
@@ -206,21 +208,21 @@ pub fn run() {
             "writer" => write().await.close().await,
             "passer-by" => pass_by().await,
             "hasty writer" => drop(write().await),
-            other => panic!("there is no part {other}"),
+            other => panic!("unknown role {other}"),
         }
     });
 }
 
 async fn pass_by() {
     drop(connected().await.rw_lock("x").write().await);
-    // The test harness would take its time.
+    // Exit immediately, without the delay of the test harness's shutdown.
     std::process::exit(0);
 }
 
 async fn flood() {
     let client = connected().await;
     let lock = client.rw_lock("x");
-    let turns: Turns = variable(TURNS).parse().expect("how it takes turns");
+    let turns: Turns = variable(TURNS).parse().expect("a valid acquire pattern");
     turns.take(&lock).await;
     println!("{MARK}goes 1");
     turns.go_on(&lock).await;
@@ -228,7 +230,7 @@ async fn flood() {
 
 async fn connected() -> Client {
     let client = Client::builder().endpoint(variable(ENDPOINT));
-    // The server may be busy with what other tests do.
+    // The server may be slow because other tests are running.
     let client = client.connect_timeout(PATIENCE).connect().await;
     client.expect("a server")
 }
@@ -294,5 +296,5 @@ async fn serve() {
 }
 
 fn variable(name: &str) -> String {
-    std::env::var(name).expect("set with the part")
+    std::env::var(name).expect("the parent sets this variable for the role")
 }
