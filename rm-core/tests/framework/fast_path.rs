@@ -473,7 +473,7 @@ fn lost_readers_no_longer_count_as_holders() {
 }
 
 #[test]
-#[should_panic(expected = "shares with nobody")]
+#[should_panic(expected = "cannot be shared")]
 fn exclusive_fast_path_hold_cannot_be_shared() {
     let lock = lock(&domain(ROOT).0);
     drop(write(&lock));
@@ -521,7 +521,7 @@ fn reader_gets_its_own_hold_when_the_fast_path_counter_is_full() {
 
 #[cfg(debug_assertions)]
 #[test]
-#[should_panic(expected = "what its type names")]
+#[should_panic(expected = "the level that its resource type defines")]
 fn fast_path_that_does_not_match_the_level_panics() {
     let lock = lock(&domain(ROOT).0);
     let all = *lock.capital();
