@@ -1,7 +1,9 @@
-# Alerts on servers (rmd) for Prometheus. docs/OPERATIONS.md says what each metric means and how to get them.
+# Prometheus alerting rules for rmd. See docs/operations/monitoring.md for the setup and
+# docs/reference/metrics.md for the metrics.
 #
-# Name this file under `rule_files` in prometheus.yml. The scrape job is to be called `rmd`, which RmdDown goes by. Times that
-# depend on the lease fit the usual one of 15 s. `promtool test rules alerts_test.yml` tries each of them.
+# List this file under `rule_files` in prometheus.yml. Name the scrape job `rmd`, because RmdDown
+# and RmdRestartsOften select it by name. Durations assume the default lease of 15 s.
+# To test the rules, run `promtool test rules alerts_test.yml`.
 groups:
   - name: rmd
     rules:
@@ -10,99 +12,99 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not answer Prometheus"
-          description: "Clients lose what they hold when their leases end, unless another member takes over. See whether rmd runs, and its log."
+          summary: "{{ $labels.instance }} is not responding to scrapes"
+          description: "Clients lose their locks when their leases expire, unless another member takes over. Check that rmd is running, and read its log."
 
       - alert: RmdNotReady
         expr: rmd_ready == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not lend"
-          description: "/readyz says why: it has started anew, cannot reach its coordinator, or waits for other members."
+          summary: "{{ $labels.instance }} is not ready to grant locks"
+          description: "See /readyz for the reason. The server may have restarted, lost contact with its cluster coordinator, or be waiting for other members."
 
       - alert: RmdCoordinatorAway
         expr: rmd_coordinator_connected == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot reach its coordinator"
-          description: "A member that cannot is suspended: it grants nothing, and clients lose what they hold. Bring etcd back."
+          summary: "{{ $labels.instance }} cannot reach its cluster coordinator"
+          description: "A member without a coordinator is suspended. It grants no locks, and its clients lose the locks they hold. Restore access to etcd."
 
       - alert: RmdCoordinatorWarns
         expr: rmd_coordinator_warnings > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "something is wrong with the coordinator of {{ $labels.instance }}"
-          description: "rmctl members and rmctl doctor say what, such as an etcd that is nearly full."
+          summary: "{{ $labels.instance }} reports a problem with its cluster coordinator"
+          description: "Run rmctl members or rmctl doctor for details. For example, etcd may be nearly full."
 
       - alert: RmdReportsMissing
         expr: rmd_reports_missing > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} waits for the reports of {{ $value }} members"
-          description: "Until they come it does not lend what it took over. See whether the members reach each other."
+          summary: "{{ $labels.instance }} is waiting for reports from {{ $value }} members"
+          description: "The server cannot grant the locks it took over until the reports arrive. Check connectivity between the members."
 
       - alert: RmdLeasesLost
         expr: increase(rmd_leases_lost_total[5m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "clients of {{ $labels.instance }} lost their leases, and what they had"
-          description: "They were killed, cut off, or paused for longer than a lease. The log of a client says: a hold was lost."
+          summary: "clients of {{ $labels.instance }} lost their leases and locks"
+          description: "The clients were killed, disconnected, or paused for longer than the lease. Check their logs for lost holds."
 
       - alert: RmdOwnLeaseInJeopardy
         expr: increase(rm_lease_jeopardies_total[5m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} nearly lost the lease of what it borrows itself"
-          description: "No answer came in time from the server that it borrows from. Look at the network and the load between them."
+          summary: "{{ $labels.instance }} nearly lost its own lease with an upstream server"
+          description: "The upstream server did not respond in time. Check the network between the servers and the load on both."
 
       - alert: RmdClaimsRefused
         expr: increase(rmd_claims_total{result="refused"}[5m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "holders lost their locks when {{ $labels.instance }} took over"
-          description: "They claimed them too late: they were cut off for longer than a lease."
+          description: "The holders reclaimed their locks too late, because they were disconnected for longer than the lease."
 
       - alert: RmdForcedRelease
         expr: increase(rmd_forced_releases_total[5m]) > 0
         labels: {severity: info}
         annotations:
-          summary: "somebody had locks taken away by force at {{ $labels.instance }}"
-          description: "The log of the server says who, which and why, at rm::audit."
+          summary: "locks were forcibly released on {{ $labels.instance }}"
+          description: "The server logs the caller, the lock and the reason under the target rm::audit."
 
       - alert: RmdLongWait
         expr: rm_lock_oldest_wait_seconds > 60
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "somebody has waited for a {{ $labels.type }} at {{ $labels.instance }} for {{ $value | humanizeDuration }}"
-          description: "The page of the server and rmctl top say for which; rmctl why NAME says for whom."
+          summary: "a request has been waiting for a {{ $labels.type }} on {{ $labels.instance }} for {{ $value | humanizeDuration }}"
+          description: "Find the resource on the server's web page or with rmctl top, then run rmctl why NAME to see what blocks the request."
 
       - alert: RmdSessionsNearLimit
         expr: rmd_sessions / rmd_sessions_max > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the sessions that it admits"
-          description: "Beyond that, new clients are refused. Agents let the processes of a machine share one session."
+          summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of its session limit"
+          description: "At the limit, new clients are refused. Run an agent on each host so that its processes share one session."
 
       - alert: RmdFilesNearLimit
         expr: process_open_fds / rmd_clients_max_fds > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the files open with which it still takes clients"
-          description: "Each session takes one, and beyond that new clients are refused. Raise LimitNOFILE."
+          summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of its open file limit for accepting clients"
+          description: "Each session uses one file descriptor. At the limit, new clients are refused. Raise LimitNOFILE."
 
       - alert: RmdDataDirUnusable
         expr: rmd_data_dir_usable == 0 or rmd_data_dir_free_bytes < 1e7
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot write to its data directory, or soon cannot"
+          summary: "the data directory of {{ $labels.instance }} is unwritable or nearly full"
           description: "The server may refuse new clients and transactions, and may not start again. rmctl doctor shows the cause."
 
       - alert: RmdObjectsSuspended
@@ -118,28 +120,28 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "a transaction has been pending at {{ $labels.instance }} for {{ $value | humanizeDuration }}"
-          description: "Its objects may be locked. rmctl txn ls shows which server it waits for. Start that server, or use rmctl txn settle if its disk is lost."
+          description: "Its objects may be locked. Run rmctl txn ls to see which server it is waiting for. Start that server, or use rmctl txn settle if its disk is lost."
 
-      # A clock is compared with that of Prometheus at the moment of its scrape: servers are not scraped at the same time.
+      # Servers are scraped at different times, so compare each clock with its scrape timestamp.
       - alert: RmdClockWrong
         expr: abs(rmd_clock_seconds - timestamp(rmd_clock_seconds)) > 10
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} off that of Prometheus"
-          description: "Requests are served out of turn. Let NTP set the clocks. Where all servers fire, that of Prometheus is wrong."
+          summary: "the clock on {{ $labels.instance }} differs from the Prometheus clock by {{ $value | humanizeDuration }}"
+          description: "Requests may be served out of order. Synchronize the clocks with NTP. If this alert fires for every server, the Prometheus clock is wrong."
 
       - alert: RmdCertificateExpiresSoon
         expr: rmd_certificate_expiry_seconds - time() < 14 * 86400
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "a certificate in {{ $labels.file }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: "After that, connections with it are refused. Put a new one into the file: it is read again by itself."
+          summary: "a certificate in {{ $labels.file }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: "Connections that use an expired certificate are refused. Replace the file, and the server will reload it automatically."
 
       - alert: RmdRestartsOften
         expr: changes(process_start_time_seconds{job="rmd"}[15m]) > 2
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has started {{ $value }} times in 15 minutes"
-          description: "Its log says why it ended."
+          description: "Check the server's log to see why it exited."

@@ -1,9 +1,9 @@
-# Tries the alerts: promtool test rules alerts_test.yml
+# Unit tests for the alerts. Run: promtool test rules alerts_test.yml
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 
 tests:
-  - name: healthy servers, with clients that come and go, set off nothing
+  - name: no alert fires for healthy servers with normal client activity
     interval: 1m
     input_series:
       - {series: 'up{job="rmd", instance="a"}', values: '1x30'}
@@ -31,7 +31,7 @@ tests:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 11m, exp_samples: []}
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 21m, exp_samples: []}
 
-  - name: right clocks set off nothing, though servers are not scraped at the same time
+  - name: no alert fires for correct clocks that are scraped at different times
     interval: 30s
     input_series:
       - {series: 'rmd_clock_seconds{job="rmd", instance="a"}', values: '0 _ 60 _ 120 _ 180 _ 240 _ 300 _ 360 _ 420 _ 480 _ 540 _ 600 _ 660 _'}
@@ -39,7 +39,7 @@ tests:
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 11m, exp_samples: []}
 
-  - name: each fault sets off its alert, at the server that has it, and no other
+  - name: each fault fires only its own alert, and only for the affected server
     interval: 1m
     input_series:
       - {series: 'up{job="rmd", instance="down"}', values: '0x10'}
@@ -49,7 +49,7 @@ tests:
       - {series: 'rmd_reports_missing{job="rmd", instance="waits"}', values: '1x10'}
       - {series: 'rmd_leases_lost_total{job="rmd", instance="dead client"}', values: '0x7 1x3'}
       - {series: 'rm_lease_jeopardies_total{job="rmd", instance="relay"}', values: '0x7 1x3'}
-      - {series: 'rmd_claims_total{job="rmd", instance="heir", result="refused"}', values: '0x7 1x3'}
+      - {series: 'rmd_claims_total{job="rmd", instance="successor", result="refused"}', values: '0x7 1x3'}
       - {series: 'rmd_forced_releases_total{job="rmd", instance="forced"}', values: '0x7 1x3'}
       - {series: 'rm_lock_oldest_wait_seconds{job="rmd", instance="jam", type="rw-lock"}', values: '0+60x10'}
       - {series: 'rmd_sessions{job="rmd", instance="crowded"}', values: '31000x10'}
@@ -74,7 +74,7 @@ tests:
           - {labels: '{alertname="RmdReportsMissing", instance="waits"}', value: 1}
           - {labels: '{alertname="RmdLeasesLost", instance="dead client"}', value: 1}
           - {labels: '{alertname="RmdOwnLeaseInJeopardy", instance="relay"}', value: 1}
-          - {labels: '{alertname="RmdClaimsRefused", instance="heir"}', value: 1}
+          - {labels: '{alertname="RmdClaimsRefused", instance="successor"}', value: 1}
           - {labels: '{alertname="RmdForcedRelease", instance="forced"}', value: 1}
           - {labels: '{alertname="RmdLongWait", instance="jam"}', value: 1}
           - {labels: '{alertname="RmdSessionsNearLimit", instance="crowded"}', value: 1}

@@ -1,10 +1,12 @@
 #!/bin/sh
-# A control plane in a shell: a volume exists on all nodes, or on none, whichever node is asked and whatever dies on the way.
+# A control plane written as a shell script. A volume exists either on all nodes or on none,
+# regardless of which node handles the request or which process crashes.
 #
 #   volumes.sh create NAME SIZE | resize NAME SIZE | delete NAME
 #
-# NODES names the servers, which run `rmd --objects` as members of one cluster; the first one keeps the journal. If an operation died,
-# the next one on the same volume says so: look at what it left, then repeat it with AFTER=ID.
+# NODES lists the servers, which run `rmd --objects` as members of one cluster. The first server
+# stores the journal. If an operation crashes, the next operation on that volume reports the crash.
+# Inspect the state it left behind, then run the command again with AFTER=ID.
 set -eu
 action=$1 volume=$2 size=${3:-}
 
@@ -13,7 +15,7 @@ if [ -z "${RM_OP:-}" ]; then
         ${AFTER:+--after "$AFTER"} "$action $volume" -- "$0" "$@"
 fi
 
-# Says how far it is. AT_PHASE is a command that hears it too: here a test lets somebody die.
+# Records the current phase and runs the optional AT_PHASE hook, which tests use to inject crashes.
 phase() {
     rmctl op phase "$1"
     ${AT_PHASE:-:} "$1"

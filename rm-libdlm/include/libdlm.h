@@ -1,9 +1,11 @@
-/* libdlm: locks of six modes, for programs that were written for the lock manager of the Linux kernel.
+/* libdlm: six-mode locks for programs written for the Linux kernel's distributed lock manager.
  *
- * A lock has a name in a lockspace, and a number once it is asked for. The outcome of a call is in its status block, whose sb_status is
- * EINPROG until then; after that the routine for outcomes is run. The functions with _wait return when the outcome is there.
+ * A lock is named within a lockspace and gets an ID when it is requested. The result of a call is
+ * stored in its status block, whose sb_status is EINPROG until the call completes. The completion
+ * callback (astaddr) then runs. The _wait functions block until the call completes.
  *
- * Functions return 0, or -1 with the reason in errno. A status block stays where it is until the lock is gone.
+ * Functions return 0 on success, or -1 with errno set. A status block must stay valid at the same
+ * address until its lock is released.
  *
  * After fork, the parent and the child share each open handle and its locks. Closing a handle
  * closes only the caller's copy, and the locks are released with the last copy. Make calls on a
@@ -24,26 +26,26 @@
 extern "C" {
 #endif
 
-/* The bytes of a value block, and the most bytes of names. */
+/* Size of a value block and maximum name lengths, in bytes. */
 #define DLM_LVB_LEN 32
 #define DLM_LOCKSPACE_LEN 64
 #define DLM_RESNAME_MAXLEN 64
 
 /* The status block of a lock. */
 struct dlm_lksb {
-	int sb_status;   /* 0, EINPROG, EUNLOCK, ECANCEL, or as errno: EAGAIN, ETIMEDOUT, EDEADLK, .. */
-	uint32_t sb_lkid; /* the number of the lock */
-	char sb_flags;   /* DLM_SBF_ */
-	char *sb_lvbptr; /* its value block, for calls with LKF_VALBLK */
+	int sb_status;   /* 0, EINPROG, EUNLOCK, ECANCEL, or an errno such as EAGAIN, ETIMEDOUT or EDEADLK */
+	uint32_t sb_lkid; /* lock ID */
+	char sb_flags;   /* DLM_SBF_* flags */
+	char *sb_lvbptr; /* value block buffer, for calls with LKF_VALBLK */
 };
 
-#define DLM_SBF_DEMOTED 0x01     /* the lock was in NL in between */
-#define DLM_SBF_VALNOTVALID 0x02 /* the value block is not to be relied on */
-#define DLM_SBF_ALTMODE 0x04     /* the lock has the other mode, PR or CW */
+#define DLM_SBF_DEMOTED 0x01     /* the lock was temporarily demoted to NL */
+#define DLM_SBF_VALNOTVALID 0x02 /* the value block is invalid */
+#define DLM_SBF_ALTMODE 0x04     /* the lock was granted in the alternate mode, PR or CW */
 
-#define ECANCEL 0x10001 /* the request was withdrawn */
-#define EUNLOCK 0x10002 /* the lock is gone */
-#define EINPROG 0x10003 /* the outcome is not there yet */
+#define ECANCEL 0x10001 /* the request was canceled */
+#define EUNLOCK 0x10002 /* the lock was released */
+#define EINPROG 0x10003 /* the call is still in progress */
 
 /* Modes: null, concurrent read, concurrent write, protected read, protected write, exclusive. */
 #define LKM_NLMODE 0
@@ -53,23 +55,23 @@ struct dlm_lksb {
 #define LKM_PWMODE 4
 #define LKM_EXMODE 5
 
-/* Flags of calls. An unknown flag, or one that the function does not take, fails with EINVAL.
+/* Lock and unlock flags. An unknown flag, or one that the function does not take, gives EINVAL.
  * Unlock functions take CANCEL, FORCEUNLOCK, VALBLK, IVVALBLK and WAIT. Lock functions take every
  * flag except CANCEL and FORCEUNLOCK.
  */
 #define LKF_NOQUEUE 0x00000001     /* fail with EAGAIN instead of waiting */
-#define LKF_CANCEL 0x00000002      /* withdraw the pending request or conversion */
+#define LKF_CANCEL 0x00000002      /* cancel the pending request or conversion */
 #define LKF_CONVERT 0x00000004     /* change the mode of the lock in sb_lkid */
 #define LKF_VALBLK 0x00000008      /* read or write the value block */
 #define LKF_QUECVT 0x00000010      /* wait behind earlier conflicting conversions, which is also the default */
 #define LKF_IVVALBLK 0x00000020    /* invalidate the value block instead of writing it */
-#define LKF_CONVDEADLK 0x00000040  /* resolve a conversion deadlock by going down to NL */
+#define LKF_CONVDEADLK 0x00000040  /* resolve a conversion deadlock by demoting to NL */
 #define LKF_PERSISTENT 0x00000080  /* keep the lock when the process exits */
 #define LKF_NODLCKWT 0x00000100    /* exclude the lock from deadlock detection between xids */
 #define LKF_NODLCKBLK 0x00000200   /* the same as NODLCKWT */
-#define LKF_EXPEDITE 0x00000400    /* grant a new NL lock although requests wait, which is also the default */
+#define LKF_EXPEDITE 0x00000400    /* grant a new NL lock even if requests are waiting (the default) */
 #define LKF_NOQUEUEBAST 0x00000800 /* with NOQUEUE: still send blocking notices to the holders */
-#define LKF_HEADQUE 0x00001000     /* go before waiting requests; see below */
+#define LKF_HEADQUE 0x00001000     /* queue ahead of waiting requests; see below */
 #define LKF_NOORDER 0x00002000     /* do not wait for waiting requests, even those with HEADQUE; see below */
 #define LKF_ORPHAN 0x00004000      /* adopt a persistent lock of a process that has exited */
 #define LKF_ALTPR 0x00008000       /* request PR if the mode is not available immediately */
@@ -78,11 +80,11 @@ struct dlm_lksb {
 #define LKF_TIMEOUT 0x00040000     /* wait at most *timeout hundredths of a second; no limit without one */
 #define LKF_WAIT 0x80000000        /* wait like the _wait functions; astaddr is not called */
 
-/* HEADQUE and NOORDER pass new requests and conversions from NL, however long those have waited.
+/* HEADQUE and NOORDER overtake new requests and conversions from NL, however long those have waited.
  * Conversions from other modes always go first, in the order in which they were requested.
  */
 
-/* Flags of dlm_new_lockspace. It also accepts 0x1 (NODIR in older headers), which has no effect.
+/* Flags for dlm_new_lockspace. It also accepts 0x1 (NODIR in older headers), which has no effect.
  * Other flags fail with EINVAL.
  */
 #define DLM_LSFL_TIMEWARN 0x00000002 /* no effect, as in Linux's libdlm 4.2 */
@@ -98,14 +100,18 @@ typedef void *dlm_lshandle_t;
  */
 extern dlm_lshandle_t dlm_create_lockspace(const char *name, mode_t mode);
 extern dlm_lshandle_t dlm_new_lockspace(const char *name, mode_t mode, uint32_t flags);
-/* Opens one that this host has joined. */
+/* Opens a lockspace that this host has already joined. */
 extern dlm_lshandle_t dlm_open_lockspace(const char *name);
 /* Closes a handle. Closing its last copy releases its locks, except the persistent ones. */
 extern int dlm_close_lockspace(dlm_lshandle_t ls);
-/* Closes and leaves it. Without force it is EBUSY where others have locks in it. */
+/* Closes the handle and leaves the lockspace. Without force, fails with EBUSY if other handles
+ * still have locks in it.
+ */
 extern int dlm_release_lockspace(const char *name, dlm_lshandle_t ls, int force);
 
-/* Locks. parent and range are not used. xid names a transaction for deadlock detection. */
+/* Lock and unlock functions. parent and range are ignored. xid identifies a lock transaction for
+ * deadlock detection.
+ */
 extern int dlm_ls_lock(dlm_lshandle_t ls, uint32_t mode, struct dlm_lksb *lksb, uint32_t flags, const void *name,
 		       unsigned int namelen, uint32_t parent, void (*astaddr)(void *astarg), void *astarg,
 		       void (*bastaddr)(void *astarg), void *range);
@@ -117,14 +123,14 @@ extern int dlm_ls_lock_wait(dlm_lshandle_t ls, uint32_t mode, struct dlm_lksb *l
 			    void *range);
 extern int dlm_ls_unlock(dlm_lshandle_t ls, uint32_t lkid, uint32_t flags, struct dlm_lksb *lksb, void *astarg);
 extern int dlm_ls_unlock_wait(dlm_lshandle_t ls, uint32_t lkid, uint32_t flags, struct dlm_lksb *lksb);
-/* Withdraws a request, with the outcome EDEADLK. Takes the flags CANCEL, VALBLK and IVVALBLK, which
- * change nothing here or in Linux.
+/* Cancels a request, which completes with EDEADLK. Accepts the flags CANCEL, VALBLK and IVVALBLK,
+ * which have no effect here or in Linux.
  */
 extern int dlm_ls_deadlock_cancel(dlm_lshandle_t ls, uint32_t lkid, uint32_t flags);
-/* Releases what a process of this host left behind; pid 0: what all did. */
+/* Releases the orphaned locks of a process on this host, or of all its processes if pid is 0. */
 extern int dlm_ls_purge(dlm_lshandle_t ls, int nodeid, int pid);
 
-/* The same in the lockspace "default". */
+/* Equivalents of the dlm_ls_ functions for the lockspace "default". */
 extern int dlm_lock(uint32_t mode, struct dlm_lksb *lksb, uint32_t flags, const void *name, unsigned int namelen,
 		    uint32_t parent, void (*astaddr)(void *astarg), void *astarg, void (*bastaddr)(void *astarg),
 		    void *range);
@@ -133,7 +139,7 @@ extern int dlm_lock_wait(uint32_t mode, struct dlm_lksb *lksb, uint32_t flags, c
 extern int dlm_unlock(uint32_t lkid, uint32_t flags, struct dlm_lksb *lksb, void *astarg);
 extern int dlm_unlock_wait(uint32_t lkid, uint32_t flags, struct dlm_lksb *lksb);
 
-/* Notices: the descriptor can be read when there are some, and dlm_dispatch runs their routines. */
+/* The descriptor becomes readable when notices are pending. dlm_dispatch runs their callbacks. */
 extern int dlm_get_fd(void);
 extern int dlm_ls_get_fd(dlm_lshandle_t ls);
 extern int dlm_dispatch(int fd);
@@ -141,13 +147,13 @@ extern int dlm_dispatch(int fd);
 extern int dlm_kernel_version(uint32_t *maj, uint32_t *min, uint32_t *patch);
 extern void dlm_library_version(uint32_t *maj, uint32_t *min, uint32_t *patch);
 
-/* Only in libdlm, and not in libdlm_lt. */
+/* Available in libdlm but not in libdlm_lt. */
 #ifdef _REENTRANT
-/* A thread runs the routines. */
+/* Start or stop a background thread that runs the callbacks. */
 extern int dlm_pthread_init(void);
 extern int dlm_ls_pthread_init(dlm_lshandle_t ls);
 extern int dlm_pthread_cleanup(void);
-/* A lock of the lockspace "default", without a status block. */
+/* Take or release a lock in the lockspace "default" without a status block. */
 extern int lock_resource(const char *resource, int mode, int flags, int *lockid);
 extern int unlock_resource(int lockid);
 #endif

@@ -153,7 +153,7 @@ async fn page_shows_holders_and_waiters_and_removes_finished_requests() {
         .goto(format!("http://{page}/"))
         .await
         .expect("the page loads");
-    browser.shows("standing", |text| text == "lends").await;
+    browser.shows("standing", |text| text == "ready").await;
     assert!(browser.text("members").await.contains("n1"));
     let listed = browser
         .shows("resources", |text| text.contains("volumes/42"))
@@ -174,9 +174,10 @@ async fn page_shows_holders_and_waiters_and_removes_finished_requests() {
     let waiters = browser
         .shows("waiters", |text| text.contains("resize job 7"))
         .await;
-    assert!(waiters.contains("waits to write"), "{waiters}");
+    assert!(waiters.contains("is waiting to write"), "{waiters}");
     assert!(
-        waiters.contains("for nightly backup on ") && waiters.contains(", which holds it to write"),
+        waiters.contains("blocked by nightly backup on ")
+            && waiters.contains(", which holds it to write"),
         "{waiters}"
     );
     browser.shot("desktop.png").await;
@@ -217,13 +218,13 @@ async fn wait_chain_continues_through_a_holder_that_is_waiting() {
         .await
         .expect("the page loads");
     let holders = browser
-        .shows("holders", |text| text.contains("itself waits for b"))
+        .shows("holders", |text| text.contains("is itself waiting for b"))
         .await;
     assert!(holders.contains("move on "), "{holders}");
     let paths = browser.shows("paths", |text| !text.is_empty()).await;
     assert!(paths.contains("holds a and waits for b"), "{paths}");
     browser.shot("chain.png").await;
-    let on = browser.driver.find(By::LinkText("Go on to b")).await;
+    let on = browser.driver.find(By::LinkText("Go to b")).await;
     on.expect("a link").click().await.expect("clicked");
     browser
         .shows("holders", |text| text.contains("backup on "))
@@ -338,11 +339,11 @@ async fn page_reports_an_unreachable_server_and_keeps_the_last_data() {
         .goto(format!("http://{page}/"))
         .await
         .expect("the page loads");
-    browser.shows("standing", |text| text == "lends").await;
+    browser.shows("standing", |text| text == "ready").await;
     assert_eq!(browser.text("gone").await, "");
     daemon.child.kill().expect("killed");
     let gone = browser.shows("gone", |text| !text.is_empty()).await;
-    assert!(gone.contains("cannot be reached since"), "{gone}");
+    assert!(gone.contains("has been unreachable since"), "{gone}");
     assert_eq!(browser.text("server").await, "n1");
     assert_eq!(browser.text("standing").await, "unknown");
     browser.shot("gone.png").await;
@@ -360,7 +361,7 @@ async fn page_has_landmarks_labels_and_sufficient_contrast() {
         .goto(format!("http://{page}/"))
         .await
         .expect("the page loads");
-    browser.shows("standing", |text| text == "lends").await;
+    browser.shows("standing", |text| text == "ready").await;
     for selector in [
         "header",
         "main",

@@ -1,19 +1,19 @@
-// The page of rmd: asks the server again and again, and changes on the page only what has changed.
+// The rmd status page. It polls the server and updates only the elements that have changed.
 //
-// Names, labels and modes are what strangers chose. They only ever become text, never markup: nothing here sets innerHTML,
-// and the server forbids every script but this one.
+// Names, labels and modes are untrusted input, so they are inserted as text and never as markup.
+// This script never sets innerHTML, and the server's content security policy blocks other scripts.
 "use strict";
 
-const EVERY_MS = 2000; // how often the server is asked
-const REST = 5; // where answers take long: so many times as long is it left alone
-const PATIENCE_MS = 6000; // an answer that takes longer is none
+const EVERY_MS = 2000; // minimum delay between polls
+const REST = 5; // after a slow poll, wait this multiple of its duration
+const PATIENCE_MS = 6000; // request timeout
 
 const $ = (id) => document.getElementById(id);
-const detail = $("detail"); // it moves, and is in the page no more while its row is taken out
+const detail = $("detail"); // cached, because it leaves the document when its row is removed
 const narrow = matchMedia("(max-width: 52rem)");
 const state = { chosen: null, tapped: null, prefix: "", after: null, paused: false, round: 0, timer: null, asking: new AbortController(), goneSince: null };
 
-// Text and attributes are touched only where they differ: so nothing flickers, and what is selected stays so.
+// Sets the text only if it differs, which avoids flicker and preserves the user's selection.
 function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
@@ -25,7 +25,7 @@ function make(tag, className, text) {
   return element;
 }
 
-// Makes the children of `parent` those for `items`, in their order; what is there for a key is kept and filled anew.
+// Updates the children of `parent` to match `items`, in order. Reuses children with the same key.
 function sync(parent, items, keyOf, create, fill) {
   const present = new Map(Array.from(parent.children, (child) => [child.dataset.key, child]));
   const seen = new Map();
@@ -58,7 +58,7 @@ function span(ms) {
   return `${Math.floor(whole / 86400)} d ${Math.floor(whole / 3600) % 24} h`;
 }
 
-// The bytes of a name, from hexadecimal to what stands in an address.
+// Percent-encodes a hexadecimal name for use in a URL.
 const encodeHex = (hex) => hex.replace(/../g, "%$&");
 const encodeText = (text) => encodeHex(Array.from(new TextEncoder().encode(text), (byte) => byte.toString(16).padStart(2, "0")).join(""));
 
@@ -66,18 +66,18 @@ async function ask(path, signal) {
   const answer = await fetch(path, { cache: "no-store", signal: AbortSignal.any([signal, AbortSignal.timeout(PATIENCE_MS)]) });
   if (answer.status === 404) return null;
   const object = await answer.json();
-  if (!answer.ok) throw new Refusal(object.error || `the server says ${answer.status}`);
+  if (!answer.ok) throw new Refusal(object.error || `HTTP status ${answer.status}`);
   return object;
 }
 
-// The server is there, and says no.
+// An error response from a reachable server.
 class Refusal extends Error {}
 
 function showStatus(status) {
   document.title = `${status.name}: locks`;
   setText($("server"), status.name);
   const pill = $("standing");
-  setText(pill, status.ready ? "lends" : `not ready: ${status.standing}`);
+  setText(pill, status.ready ? "ready" : `not ready: ${status.standing}`);
   pill.className = status.ready ? "pill good" : "pill bad";
   const reasons = $("reasons");
   reasons.hidden = status.ready;
@@ -91,7 +91,7 @@ function showStatus(status) {
     ["Waiting requests", counter("waiting")],
     ["Epoch", String(status.epoch)],
     ["Lease", span(status.lease_ms)],
-    ["Up for", span(status.uptime_ms)],
+    ["Uptime", span(status.uptime_ms)],
     ["Version", status.software],
   ];
   const create = () => {
@@ -113,18 +113,18 @@ function showMembers(cluster) {
     return row;
   };
   sync($("members"), cluster.members, (member) => member.name_hex, create, (row, member) => {
-    const state = cluster.missing.includes(member.name) ? `${member.state}, its report is missing` : member.state;
+    const state = cluster.missing.includes(member.name) ? `${member.state}, report missing` : member.state;
     [member.name, member.address, state, String(member.weight)].forEach((text, at) => setText(row.children[at], text));
   });
   const { kind, connected, last_error: error, warnings } = cluster.coordinator;
-  const parts = [`Coordinator: ${kind}${connected ? "" : ", which cannot be used now"}`];
+  const parts = [`Coordinator: ${kind}${connected ? "" : " (unavailable)"}`];
   if (error) parts.push(`last error: ${error}`);
   setText($("coordinator"), parts.concat(warnings).join("; "));
 }
 
 const idOf = (resource) => `${resource.type_id}:${resource.name_hex}`;
 
-// A row of a list of names: the name, which leads to its details, and a line about it.
+// Creates a list row with a link to the resource's details and a summary line.
 function makeRow() {
   const row = make("li");
   const link = make("a", "name");
@@ -152,18 +152,18 @@ function fillRow(row, resource, facts) {
 function showLongest(all) {
   const key = (wait) => `${idOf(wait)} ${wait.node} ${wait.label} ${wait.mode}`;
   sync($("longest"), all.waits, key, makeRow, (row, wait) => {
-    fillRow(row, wait, `${who(wait)} waits ${inMode(wait.mode || "have it")}, for ${span(wait.waited_ms)}`);
+    fillRow(row, wait, `${who(wait)} is waiting ${inMode(wait.mode || "acquire it")} (${span(wait.waited_ms)})`);
   });
   const calm = $("calm");
   calm.hidden = all.waits.length > 0 && all.omitted === 0;
-  const nobody = state.prefix ? "Nobody waits for a name that starts so." : "Nobody waits.";
-  setText(calm, all.omitted > 0 ? `and ${all.omitted} more` : nobody);
+  const empty = state.prefix ? "No waiting requests match this prefix." : "No requests are waiting.";
+  setText(calm, all.omitted > 0 ? `and ${all.omitted} more` : empty);
 }
 
-// What of the cluster is missing here.
+// Shows which parts of the cluster are missing from the page.
 function showScope(silent, cluster) {
-  const texts = silent.map((name) => `${name} does not answer this server, or may not tell it: what it lends is missing here.`);
-  if (cluster.role === "relay") texts.push("This server is in the middle of a tree: it shows what is below it. The server from which it borrows knows the rest.");
+  const texts = silent.map((name) => `${name} is unresponsive or denies this server access, so its resources are not shown.`);
+  if (cluster.role === "relay") texts.push("This server is a relay and shows only its own subtree. See its upstream server for the rest.");
   const scope = $("scope");
   scope.hidden = texts.length === 0;
   setText(scope, texts.join(" "));
@@ -181,13 +181,13 @@ function showResources(list) {
   });
   const none = $("none");
   none.hidden = list.resources.length > 0;
-  setText(none, state.prefix ? "Nothing that starts so is held, cached or waited for." : "Nothing is held, cached or waited for.");
+  setText(none, state.prefix ? "No held, cached or requested resources match this prefix." : "No resources are held, cached or requested.");
   $("next").disabled = !list.next;
   $("next").dataset.after = list.next || "";
   $("first").disabled = !state.after;
 }
 
-// Where there is no room beside the lists, the details stand below the row that was tapped.
+// Positions the details panel. On narrow screens, it goes below the selected row.
 function place() {
   let to = $("place");
   if (narrow.matches && state.chosen) {
@@ -198,46 +198,46 @@ function place() {
   if (detail.parentNode !== to) to.append(detail);
 }
 
-// A party, by its label where it has one.
+// Describes a holder or waiter by its node and, if it has one, its label.
 function who(party) {
-  const node = party.node || "a node without a name";
-  const via = party.via ? ` (by way of ${party.via})` : "";
+  const node = party.node || "an unnamed node";
+  const via = party.via ? ` (via ${party.via})` : "";
   return (party.label ? `${party.label} on ${node}` : node) + via;
 }
 
-// A mode behind "holds it" or "waits": a verb, or one of the six modes by its letters.
+// Formats a mode to follow "holds it" or "is waiting": "to write" for a verb, "in EX" for a DLM mode.
 function inMode(mode) {
   return `${/^[A-Z]+$/.test(mode) ? "in" : "to"} ${mode}`;
 }
 
-// What a holder does, in a few words. Its token is larger than numbers are exact here.
+// Summarizes a holder's state. Omits the fencing token, which a JavaScript number would round.
 function has(holder) {
-  const times = holder.guards > 1 ? `, ${holder.guards} times` : "";
-  const left = holder.lease_left_ms === null ? "" : `; its lease ends in ${span(holder.lease_left_ms)} at most`;
+  const times = holder.guards > 1 ? `, ${holder.guards} guards` : "";
+  const left = holder.lease_left_ms === null ? "" : `; its lease expires within ${span(holder.lease_left_ms)}`;
   switch (holder.kind) {
-    case "holds": return `holds it ${inMode(holder.mode)}, for ${span(holder.held_ms)}${times}${left}`;
-    case "caches": return `has it cached, and may use it${left}`;
-    default: return `may hold it, and does not answer${left}`;
+    case "holds": return `holds it ${inMode(holder.mode)} (${span(holder.held_ms)}${times})${left}`;
+    case "caches": return `has it cached and may be using it${left}`;
+    default: return `is unresponsive and may hold it${left}`;
   }
 }
 
-const HOLDERS_MAX = 8; // so many are named of those that a request waits for
+const HOLDERS_MAX = 8; // maximum number of blocking holders listed per request
 
-// Whom a request waits for: the one before it, and the holders at the end of the chain.
+// Lists a request's blockers: the request ahead of it and the holders at the end of the chain.
 function reasonsOf(wait, shown) {
   const reasons = [];
   let [last, before] = [wait, 0];
   while (last.behind.length > 0) {
     last = shown.waits[last.behind[0]];
     before += 1;
-    if (before === 1) reasons.push(`behind ${who(last)}, which asked before, to ${last.mode || "have it"}`);
+    if (before === 1) reasons.push(`queued behind ${who(last)}, which is waiting ${inMode(last.mode || "acquire it")}`);
   }
-  if (before > 1) reasons.push(`and behind ${before - 1} more before that`);
+  if (before > 1) reasons.push(`and behind ${many(before - 1, "earlier request", "earlier requests")}`);
   const holders = last.holders.map((place) => shown.holders[place]);
-  const which = before > 0 ? "which waits for" : "for";
+  const which = before > 0 ? "ultimately blocked by" : "blocked by";
   holders.slice(0, HOLDERS_MAX).forEach((holder) => reasons.push(`${which} ${who(holder)}, which ${has(holder)}`));
-  if (holders.length > HOLDERS_MAX) reasons.push(`and for ${holders.length - HOLDERS_MAX} more`);
-  if (holders.length === 0) reasons.push(`${which} credit that is on its way`);
+  if (holders.length > HOLDERS_MAX) reasons.push(`and by ${holders.length - HOLDERS_MAX} more`);
+  if (holders.length === 0) reasons.push(`${which} credit in transit`);
   return reasons;
 }
 
@@ -266,9 +266,9 @@ function showOne(shown) {
   $("shown").hidden = !hasOne;
   if (!hasOne || !shown) return;
   setText($("name"), shown.name);
-  const about = [shown.type || "nobody holds it, nobody waits"];
-  if (shown.caches > 0) about.push(many(shown.caches, "node has it cached and is in nobody's way", "nodes have it cached and are in nobody's way"));
-  if (shown.omitted > 0) about.push(`${shown.omitted} more parties are not shown`);
+  const about = [shown.type || "no holders or waiters"];
+  if (shown.caches > 0) about.push(many(shown.caches, "node has it cached without blocking any request", "nodes have it cached without blocking any request"));
+  if (shown.omitted > 0) about.push(`${shown.omitted} more holders or waiters are not shown`);
   setText($("about"), about.join("; "));
   $("doubts").hidden = shown.doubts.length === 0;
   showTexts($("doubts"), shown.doubts);
@@ -276,34 +276,34 @@ function showOne(shown) {
   showTexts($("paths"), shown.path_texts);
   shown.paths.forEach((path, index) => $("paths").children[index].classList.toggle("silent", path.deadlock || path.perhaps));
   showElsewhere(shown.next);
-  // A holder that waits itself is not the one to blame.
+  // A holder that is itself waiting is not the root cause, so show what it is waiting for.
   const links = shown.paths.flatMap((path) => path.links).filter((link) => link.holds === shown.name);
   const ownWaits = (holder) => {
     const own = links.filter((link) => link.node === holder.node && link.label === holder.label);
-    const texts = own.map((link) => `itself waits for ${link.waits_for}, for ${span(link.waited_ms)}`);
+    const texts = own.map((link) => `is itself waiting for ${link.waits_for} (${span(link.waited_ms)})`);
     return texts.filter((text, index) => texts.indexOf(text) === index);
   };
   const kinds = { holds: "", caches: "cached", silent: "silent" };
   const holders = shown.holders.map((holder) => [who(holder), has(holder), kinds[holder.kind], ownWaits(holder)]);
-  // They answer in any order; here each keeps its place.
+  // Holders respond in any order. Sort them so that rows do not move between polls.
   holders.sort(([one], [other]) => (one < other ? -1 : one > other ? 1 : 0));
   $("holders").classList.toggle("unsure", shown.doubts.length > 0 || shown.omitted > 0);
   sync($("holders"), holders, ([name, , kind]) => `${kind} ${name}`, makeParty, fillParty);
   const waiters = shown.waits.map((wait) => {
-    const what = wait.converts ? `waits to go over to ${wait.mode}` : `waits ${inMode(wait.mode || "have it")}`;
-    return [who(wait), `${what}, for ${span(wait.waited_ms)}`, "", reasonsOf(wait, shown)];
+    const what = wait.converts ? `is waiting to convert to ${wait.mode}` : `is waiting ${inMode(wait.mode || "acquire it")}`;
+    return [who(wait), `${what} (${span(wait.waited_ms)})`, "", reasonsOf(wait, shown)];
   });
   sync($("waiters"), waiters, ([name]) => name, makeParty, fillParty);
   $("help").hidden = shown.advice.length === 0;
   showTexts($("advice"), shown.advice);
 }
 
-// The names for which holders wait, to go on there.
+// Shows links to the resources that the holders are waiting for.
 function showElsewhere(names) {
   const elsewhere = $("elsewhere");
   elsewhere.hidden = names.length === 0;
   sync(elsewhere, names, idOf, () => make("a", "name"), (link, name) => {
-    setText(link, `Go on to ${name.name}`);
+    setText(link, `Go to ${name.name}`);
     link.setAttribute("href", `#${idOf(name)}`);
   });
 }
@@ -319,18 +319,18 @@ function showGone(error) {
   state.goneSince = state.goneSince || new Date();
   const since = state.goneSince.toLocaleTimeString();
   const gone = $("gone");
-  const what = error instanceof Refusal ? `The server refuses to answer (${error.message})` : "The server cannot be reached";
-  setText(gone, `${what} since ${since}. What is shown below is from before. It is asked again every few seconds.`);
+  const what = error instanceof Refusal ? `The server has been returning an error (${error.message})` : "The server has been unreachable";
+  setText(gone, `${what} since ${since}. The data below may be out of date. Retrying every few seconds.`);
   gone.hidden = false;
   $("main").classList.add("stale");
   setText($("standing"), "unknown");
   $("standing").className = "pill bad";
-  setText($("fresh"), "no answer");
+  setText($("fresh"), "no response");
 }
 
 async function refresh() {
   clearTimeout(state.timer);
-  state.asking.abort(); // what was asked before is of no interest any more
+  state.asking.abort(); // cancel the previous poll
   state.asking = new AbortController();
   const { signal } = state.asking;
   const round = ++state.round;
@@ -345,7 +345,7 @@ async function refresh() {
       ask(`resources?of=cluster&limit=100&prefix=${prefix}${after}`, signal),
       state.chosen ? ask(`why?type=${type}&name=${encodeHex(hex)}`, signal) : null,
     ]);
-    if (round !== state.round) return; // somebody has asked for something else since
+    if (round !== state.round) return; // a newer poll has started
     showStatus(status);
     showScope(list.silent, status.cluster);
     showLongest(longest);
@@ -389,7 +389,7 @@ $("first").addEventListener("click", () => {
 $("pause").addEventListener("click", (event) => {
   state.paused = !state.paused;
   event.currentTarget.setAttribute("aria-pressed", String(state.paused));
-  setText(event.currentTarget, state.paused ? "Go on" : "Pause");
+  setText(event.currentTarget, state.paused ? "Resume" : "Pause");
   refresh();
 });
 $("close").addEventListener("click", () => {
@@ -397,10 +397,10 @@ $("close").addEventListener("click", () => {
 });
 narrow.addEventListener("change", place);
 addEventListener("hashchange", () => {
-  // The link to skip to the locks is no choice.
+  // The "Skip to the locks" link does not change the selection.
   if (location.hash === "#locks") return;
   choose();
-  // Whoever listens wants to hear it.
+  // Move the focus so that screen readers announce the details.
   if (state.chosen) $("detail-title").focus();
 });
 choose();
