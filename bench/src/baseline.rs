@@ -33,11 +33,12 @@ pub fn load() -> io::Result<f64> {
     first.parse().map_err(io::Error::other)
 }
 
-/// The times of all processors since the machine started, in ticks.
+/// Cumulative time of all CPUs since boot, in ticks.
 #[derive(Clone, Copy, Debug)]
 pub struct ProcessorTimes {
     all: u64,
-    /// Steal time: a virtual machine had work, and its host ran something else. The load does not show it.
+    /// Time during which the hypervisor ran something else although this virtual machine had work.
+    /// The load average does not include it.
     stolen: u64,
 }
 
@@ -49,7 +50,7 @@ impl ProcessorTimes {
     }
 
     fn parse(stat: &str) -> Option<Self> {
-        // Steal time is the eighth figure. Those after it are counted in the first two as well.
+        // Steal time is the eighth field. Later fields are already included in the first two.
         let words = stat.strip_prefix("cpu ")?.split_whitespace().take(8);
         let ticks: Vec<u64> = words.map_while(|word| word.parse().ok()).collect();
         Some(Self {
@@ -58,14 +59,14 @@ impl ProcessorTimes {
         })
     }
 
-    /// The steal time since `earlier`, in percent of all time.
+    /// Returns the steal time since `earlier` as a percentage of total CPU time.
     pub fn steal_since(self, earlier: Self) -> f64 {
         let all = self.all.saturating_sub(earlier.all).max(1);
         self.stolen.saturating_sub(earlier.stolen) as f64 * 100.0 / all as f64
     }
 }
 
-/// The median round trip to one thread, which sends back what it reads.
+/// Returns the median round-trip time to an echo thread over loopback.
 pub fn echo() -> io::Result<Duration> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
@@ -84,12 +85,12 @@ pub fn echo() -> io::Result<Duration> {
     round_trip(&address.to_string(), b"hello")
 }
 
-/// The median round trip of `PING` to the Redis that listens there.
+/// Returns the median round-trip time of a `PING` to the Redis server at `address`.
 pub fn ping(address: &str) -> io::Result<Duration> {
     round_trip(address, b"PING\r\n")
 }
 
-/// The median time from a message to the answer.
+/// Returns the median time from sending `message` to receiving a response.
 fn round_trip(address: &str, message: &[u8]) -> io::Result<Duration> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
@@ -111,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steal_time_is_a_share_of_the_time_between_two_readings() {
+    fn steal_time_is_relative_to_the_interval_between_readings() {
         let read = |stat| ProcessorTimes::parse(stat).expect("eight figures");
         let earlier = read("cpu  100 0 100 700 0 0 0 100 50 0\ncpu0 1 2 3 4 5 6 7 8 9 0\n");
         let later = read("cpu  200 0 120 770 0 0 0 110 90 0\ncpu0 1 2 3 4 5 6 7 8 9 0\n");

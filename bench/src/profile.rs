@@ -18,7 +18,7 @@ pub fn functions(file: &str) -> Counts {
         if let Some(name) = line.strip_prefix("fn=") {
             function = name;
         } else if line.starts_with("calls=") {
-            // The next line is what was called, with all that it called.
+            // The next line is the callee's inclusive cost.
             is_call = true;
         } else if line.starts_with(|c: char| c.is_ascii_digit()) {
             let count = line
@@ -58,7 +58,7 @@ pub fn allocations(file: &str) -> u64 {
 pub fn calls(file: &str) -> Counts {
     let row = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
-        // % time, seconds, usecs/call, calls, perhaps errors, syscall.
+        // The columns are: % time, seconds, usecs/call, calls, errors (optional), syscall.
         let count = words.get(3)?.parse().ok()?;
         let name = words.last().filter(|&&name| name != "total")?;
         Some(((*name).into(), count))
@@ -71,14 +71,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_function_costs_what_it_does_itself() {
+    fn function_cost_excludes_callees() {
         let file = "fn=a\n10 5\ncfn=b\ncalls=2 7\n11 900\n12 1\nfn=b\n7 450\n";
         let expected = [("a".into(), 6), ("b".into(), 450)];
         assert_eq!(functions(file), Counts::from(expected));
     }
 
     #[test]
-    fn an_allocation_is_a_call_of_the_allocator_from_outside() {
+    fn nested_allocator_calls_are_not_counted() {
         let file = "fn=a\ncfn=malloc\ncalls=2 7\n11 90\ncfn=b\ncalls=5 7\n11 90\ncfn=realloc\ncalls=1 7\n11 90\n\
                     fn=realloc\ncfn=malloc\ncalls=1 7\n11 45\n";
         assert_eq!(allocations(file), 3);

@@ -1,4 +1,4 @@
 #![no_main]
-#![expect(missing_docs, reason = "a program of the fuzzer")]
+#![expect(missing_docs, reason = "a fuzzer entry point")]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| rm_fuzz::codec::run(bytes));

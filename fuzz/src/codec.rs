@@ -1,7 +1,8 @@
-//! The fuzz target of the codec: bytes from a connection, through frames and packets.
+//! The codec fuzz target, which decodes connection bytes into frames and packets.
 //!
-//! The first byte says whether a session stands, since a stranger may say less. The rest comes in pieces, whose sizes
-//! are taken from the bytes themselves, so a frame is cut anywhere.
+//! The first byte selects whether a session is established, because stricter limits apply to an
+//! untrusted peer. It also selects where the remaining bytes are split, so a frame can be cut at
+//! any point.
 
 use bytes::{Bytes, BytesMut};
 use rm_core::session::packet::{Body, Packet};
@@ -9,10 +10,12 @@ use rm_net::frame::{FrameError, PacketCodec};
 use rm_net::wire;
 use tokio_util::codec::{Decoder as _, Encoder as _};
 
-/// Reads `bytes` as a connection would bring them.
+/// Decodes `bytes` as data received on a connection.
 ///
 /// # Panics
-/// Where a packet is not the same after it was written and read again, or cutting a stream changes what it says.
+///
+/// Panics if a packet changes when it is encoded and decoded again, or if splitting the stream
+/// changes the result.
 pub fn run(bytes: &[u8]) {
     let Some((&head, stream)) = bytes.split_first() else {
         return;
@@ -24,18 +27,18 @@ pub fn run(bytes: &[u8]) {
     let pieces = read(head, [first, second]);
     assert_eq!(
         whole, pieces,
-        "where a stream is cut changes nothing of what it says"
+        "splitting the stream must not change the decoded packets"
     );
     for packet in &whole.packets {
         check_round_trip(packet);
     }
-    // And what stands alone, without a frame.
+    // Also decode the input as a bare packet without a frame.
     if let Ok(packet) = wire::decode(Bytes::copy_from_slice(stream)) {
         check_round_trip(&packet);
     }
 }
 
-/// The packets that a stream said, and how it ended.
+/// The packets decoded from a stream, and the error that ended it, if any.
 #[derive(Debug, PartialEq)]
 struct Read {
     packets: Vec<Packet>,
@@ -79,7 +82,7 @@ fn drain(
     }
 }
 
-/// Checks that what was understood is said again in the same words, but for what only says that it was not understood.
+/// Checks that a packet survives encoding and decoding. Skips packets with `Unknown` placeholders.
 fn check_round_trip(packet: &Packet) {
     if !can_be_said(&packet.body) {
         return;
@@ -89,16 +92,21 @@ fn check_round_trip(packet: &Packet) {
     let mut bytes = BytesMut::new();
     match codec.encode(packet, &mut bytes) {
         Ok(()) => {}
-        // It was read in a tighter form than ours.
+        // The input used a more compact encoding than ours.
         Err(FrameError::TooLarge { .. }) => return,
-        Err(error) => panic!("{packet:?} was read and cannot be written: {error}"),
+        Err(error) => panic!("{packet:?} was decoded but cannot be encoded: {error}"),
     }
     let mut again = Vec::new();
-    drain(&mut codec, &mut bytes, &mut again).expect("what we write can be read");
-    assert_eq!(again, std::slice::from_ref(packet), "read, written, read");
+    drain(&mut codec, &mut bytes, &mut again).expect("an encoded packet can be decoded");
+    assert_eq!(
+        again,
+        std::slice::from_ref(packet),
+        "the round trip must preserve the value"
+    );
 }
 
-/// Questions, orders and answers of a later version are read as unknown, and never said.
+/// Returns `false` for queries, commands and responses from a later version. They decode as
+/// `Unknown` and are never encoded.
 const fn can_be_said(body: &Body) -> bool {
     use rm_core::command::{Action, Command, Outcome};
     use rm_core::inspect::{Answer, Query};

@@ -1,17 +1,22 @@
-//! The fuzz target of owners: a root, two honest debtors of it, and a hostile one, all of one RW lock, with the messages between
-//! them in the hands of the fuzzer.
+//! The owner fuzz target: a root with two honest debtors and one hostile debtor, all sharing one
+//! read-write lock. The fuzzer controls message delivery.
 //!
-//! Honest messages arrive in the order in which they were sent, as over a session; those of the hostile peer are
-//! whatever the bytes make of them, and it may take what another one is due: names of loans, orders of requests. Where
-//! the root says that it broke the rules its loan is taken back, as its lease would do, and another hostile peer comes.
+//! Honest messages arrive in order, as they do over a session. The hostile peer's messages are
+//! generated from the input and may reuse other nodes' loan IDs and request orders. When the root
+//! reports a protocol violation, the hostile peer's loan is reclaimed as if its lease had expired,
+//! and a new hostile peer replaces it.
 //!
-//! **Invariants**, asserted after every step: each owner's own (`Owner::check`); on each honest link, what is lent is
-//! what is borrowed and what is under way; no two honest holds conflict, and none conflicts with what the books say that
-//! the hostile one may use. And at the end, with the hostile one gone and all holders done: every honest request
-//! was granted, and all credit can be had by one writer.
+//! **Invariants.** After every step:
 //!
-//! A second play has an honest debtor below a hostile creditor. Nothing can be promised there but that its book stays
-//! sound.
+//! - Each owner passes `Owner::check`.
+//! - On each honest link, the lent credit equals the borrowed credit plus the credit in flight.
+//! - No honest hold conflicts with another, or with the hostile peer's loan in the ledger.
+//!
+//! At the end, the hostile peer is removed and all holders release. Every honest request must then
+//! have been served, and all credit must be available to one writer.
+//!
+//! A second scenario puts an honest debtor under a hostile creditor. The only guarantee there is
+//! that the debtor's ledger stays consistent.
 
 use core::num::NonZero;
 use core::time::Duration;
@@ -30,28 +35,29 @@ use rm_rwlock::{RwCredit, RwLockType};
 
 use crate::hostile::{self, RwMessage};
 
-/// Shares: few, so that they run out.
+/// Number of shares, kept small so that they run out.
 const SHARES: u64 = 4;
 
-/// More steps than this show nothing new.
+/// Maximum number of steps. Longer runs find nothing new.
 const STEPS_MAX: usize = 400;
 
-/// More honest requests than this show nothing new.
+/// Maximum number of honest requests. More find nothing new.
 const REQUESTS_MAX: usize = 24;
 
-/// The root, as its debtors call it.
+/// The root's peer ID at its debtors.
 const ROOT: PeerId = PeerId(0);
 
 /// The first hostile peer; the honest ones are 1 and 2.
 const FIRST_HOSTILE: u64 = 10;
 
-/// Plays what `bytes` say.
+/// Runs the scenario encoded in `bytes`.
 ///
 /// # Panics
-/// Where an invariant does not hold.
+///
+/// Panics if an invariant is violated.
 pub fn run(bytes: &[u8]) {
     let mut bytes = Unstructured::new(bytes);
-    // What is left when the bytes are over is a play that ends there.
+    // Running out of input simply ends the scenario.
     if bytes.ratio(1, 8).unwrap_or_default() {
         let _ = below_a_hostile_creditor(&mut bytes);
         return;
@@ -67,7 +73,7 @@ struct Debtor {
     owner: Owner<RwLockType>,
     up: VecDeque<RwMessage>,
     down: VecDeque<RwMessage>,
-    /// Requests that are not over, and whether they hold.
+    /// The active requests, each mapped to whether it has been granted.
     requests: BTreeMap<Token, bool>,
 }
 
@@ -170,13 +176,17 @@ impl World {
         Ok(())
     }
 
-    /// One of the requests of a node is over: it lets go, or gives up.
+    /// Releases or cancels one of a node's requests.
     fn finish(&mut self, node: Node, which: u8) {
         let debtor = &mut self.debtors[node];
         let Some(nth) = usize::from(which).checked_rem(debtor.requests.len()) else {
             return;
         };
-        let (&token, &holds) = debtor.requests.iter().nth(nth).expect("it is one of them");
+        let (&token, &holds) = debtor
+            .requests
+            .iter()
+            .nth(nth)
+            .expect("the index is in range");
         debtor.requests.remove(&token);
         if holds {
             debtor.owner.release(self.now, token, &mut self.fx);
@@ -229,9 +239,9 @@ impl World {
 
     fn misbehave(&mut self, bytes: &mut Unstructured<'_>) -> Result<()> {
         let message = match bytes.int_in_range(0..=7)? {
-            // What only a creditor says.
+            // A message that only a creditor may send.
             0 => hostile::downward(bytes)?,
-            // Some or all of what it has, by its right name; or more.
+            // Return part of the loan, all of it, or too much, under the correct loan ID.
             1 | 2 => match (
                 self.root.loan_id(self.hostile),
                 self.root.loan(self.hostile),
@@ -279,7 +289,7 @@ impl World {
             };
             match to.0 {
                 1 | 2 => self.debtors[to.0 as usize - 1].down.push_back(message),
-                // It may do with it what it likes.
+                // Messages to the hostile peer are discarded.
                 _ => {}
             }
         }
@@ -295,9 +305,9 @@ impl World {
                 Effect::Deny { token, .. } => {
                     debtor.requests.remove(&token);
                 }
-                Effect::Lost { .. } => panic!("nobody loses what no one took"),
+                Effect::Lost { .. } => panic!("a hold was lost without being revoked"),
                 Effect::Send { to, message } => {
-                    assert_eq!(to, ROOT, "a debtor speaks to its creditor");
+                    assert_eq!(to, ROOT, "a debtor sends only to its creditor");
                     debtor.up.push_back(message);
                 }
                 Effect::Leaving | Effect::Wanted { .. } => {}
@@ -324,19 +334,19 @@ impl World {
             );
             holds.extend(debtor.owner.holds().map(|(_, hold)| hold.credit));
         }
-        // Whatever the hostile one does with what it was lent: it is its own, and nobody else's.
+        // The hostile peer may use its whole loan in any way, so treat the loan as a hold.
         holds.extend(self.root.loan(self.hostile).copied());
         for (index, one) in holds.iter().enumerate() {
             for other in &holds[..index] {
                 assert!(
                     !one.conflicts(other, &capital),
-                    "{one:?} and {other:?} are held at once"
+                    "{one:?} and {other:?} are held concurrently"
                 );
             }
         }
     }
 
-    /// The hostile one is gone, and everybody else comes to an end.
+    /// Removes the hostile peer, completes all honest requests, and checks the final state.
     fn end(&mut self) {
         self.root
             .on_debtor_down(self.now, self.hostile, &mut self.fx);
@@ -344,7 +354,7 @@ impl World {
         self.exhaust();
         for node in 0..self.debtors.len() {
             let left = &self.debtors[node].requests;
-            assert!(left.is_empty(), "requests that nobody serves: {left:?}");
+            assert!(left.is_empty(), "requests were never served: {left:?}");
             self.debtors[node]
                 .owner
                 .return_spare(self.now, &mut self.fx);
@@ -354,11 +364,11 @@ impl World {
         assert_eq!(
             self.root.cached(),
             self.root.capital(),
-            "all credit is home when nobody uses any"
+            "all unused credit returns to the root"
         );
     }
 
-    /// Delivers everything, and ends every hold, until nothing is left to do.
+    /// Delivers all messages and releases all holds until the system is idle.
     fn exhaust(&mut self) {
         for _ in 0..10_000 {
             let busy = |debtor: &Debtor| !debtor.up.is_empty() || !debtor.down.is_empty();
@@ -369,7 +379,7 @@ impl World {
                 };
                 let debtor = &mut self.debtors[node];
                 let token = debtor.requests.iter().find(|(_, holds)| **holds);
-                let token = *token.expect("it has a holder").0;
+                let token = *token.expect("the node has a holder").0;
                 debtor.requests.remove(&token);
                 debtor.owner.release(self.now, token, &mut self.fx);
                 self.settle_debtor(node);
@@ -379,11 +389,11 @@ impl World {
             self.deliver_down(node);
             self.check();
         }
-        panic!("the owners talk in a circle");
+        panic!("the owners exchange messages endlessly");
     }
 }
 
-/// An honest debtor, whose creditor says what the bytes make of it.
+/// Runs an honest debtor whose creditor's messages are generated from the input.
 #[expect(clippy::too_many_lines, reason = "one scenario")]
 fn below_a_hostile_creditor(bytes: &mut Unstructured<'_>) -> Result<()> {
     let capital = RwLockType::with_shares(SHARES).write();
@@ -453,7 +463,7 @@ fn below_a_hostile_creditor(bytes: &mut Unstructured<'_>) -> Result<()> {
         });
         assert!(
             owner.borrowed().covers(&used),
-            "nobody holds what was not lent"
+            "holds must not exceed the borrowed credit"
         );
     }
     Ok(())

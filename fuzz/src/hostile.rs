@@ -1,5 +1,5 @@
-//! Messages of a hostile peer, made from bytes: well formed, with numbers that are small, or true of somebody else, or at the
-//! ends of their range.
+//! Generates a hostile peer's messages from fuzzer input. The messages are well formed, and their
+//! numbers are small, valid for another node, or at the limits of their range.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use rm_rwlock::RwCredit;
 /// Messages about RW locks.
 pub(crate) type RwMessage = Message<RwCredit>;
 
-/// A message that a debtor sends.
+/// Generates a message from a debtor to its creditor.
 pub(crate) fn upward(bytes: &mut Unstructured<'_>) -> Result<RwMessage> {
     Ok(match bytes.int_in_range(0..=5)? {
         0 => Message::AskLimit { loan: loan(bytes)? },
@@ -54,7 +54,7 @@ pub(crate) fn upward(bytes: &mut Unstructured<'_>) -> Result<RwMessage> {
     })
 }
 
-/// A message that a creditor sends.
+/// Generates a message from a creditor to its debtor.
 pub(crate) fn downward(bytes: &mut Unstructured<'_>) -> Result<RwMessage> {
     Ok(match bytes.int_in_range(0..=6)? {
         0 => Message::Claimed(Claimed {
@@ -108,7 +108,7 @@ pub(crate) fn downward(bytes: &mut Unstructured<'_>) -> Result<RwMessage> {
     })
 }
 
-/// Small, or at an end of the range, or any.
+/// Generates a number that is usually small, and sometimes a boundary or arbitrary value.
 pub(crate) fn number(bytes: &mut Unstructured<'_>) -> Result<u64> {
     Ok(match bytes.arbitrary::<u8>()? {
         small @ 0..=0xf0 => u64::from(small & 0x0f),
@@ -119,7 +119,8 @@ pub(crate) fn number(bytes: &mut Unstructured<'_>) -> Result<u64> {
     })
 }
 
-/// An order that may be an honest node's: their parties are 0 to 3, too.
+/// Generates a request order that may collide with an honest node's, because both use node IDs 0
+/// to 3.
 pub(crate) fn order(bytes: &mut Unstructured<'_>) -> Result<Order> {
     Ok(Order {
         class: if bytes.ratio(1, 4)? {
@@ -133,7 +134,7 @@ pub(crate) fn order(bytes: &mut Unstructured<'_>) -> Result<Order> {
     })
 }
 
-/// The run of the node of that number.
+/// Returns the process incarnation of node number `node`.
 pub(crate) fn party(node: u64) -> Party {
     Party {
         node: NodeId(node),

@@ -1,17 +1,18 @@
-//! The fuzz targets: what reads bytes of strangers, as functions of bytes that a fuzzer led by coverage calls.
+//! Fuzz targets for the code that handles untrusted input. Each is a function of a byte slice,
+//! called by a coverage-guided fuzzer.
 //!
-//! | module | the bytes are | what must hold |
+//! | Module | Input | Invariants |
 //! |---|---|---|
-//! | [`codec`] | what comes over a lock session or an [object connection](objects) | a packet, or an error; what was read says the same when it is written and read again |
-//! | [`session`] | frames of a hostile debtor, and of a hostile creditor | no panic; trust never lasts beyond the lease; nothing is delivered twice or after the end |
-//! | [`engine`] | what honest nodes do, and the messages of a hostile debtor beside them | the books of the creditor are exact, honest holders never conflict, and all honest requests are served when the hostile one is gone |
-//! | [`texts`] | names, values of etcd | a value, or an error; what was read says the same when it is written and read again |
+//! | [`codec`] | data on a lock session or an [object connection](objects) | decoding yields a packet or an error; packets survive a round trip |
+//! | [`session`] | frames from a hostile debtor or creditor | no panic; validity never outlasts the lease; nothing is delivered twice or after termination |
+//! | [`engine`] | actions of honest nodes and messages from a hostile debtor | the creditor's ledger is exact; honest holders never conflict; all honest requests are served once the hostile debtor is removed |
+//! | [`texts`] | names and etcd values | parsing yields a value or an error; values survive a round trip |
 //!
-//! Each panics where something does not hold, so a failing input is a failing test: `tests/corpus.rs` runs every input in
-//! `corpus` and `regressions` as an ordinary test, with no fuzzer at all. `cargo xtask fuzz` runs the fuzzer itself, and
-//! keeps what finds new paths.
+//! Each target panics when an invariant is violated, so a failing input is also a failing test.
+//! `tests/corpus.rs` runs every input in `corpus` and `regressions` as an ordinary test, without a
+//! fuzzer. `cargo xtask fuzz` runs the fuzzer and saves inputs that reach new paths.
 //!
-//! Everything here is a function of its bytes alone: no clock, no randomness, no thread.
+//! The targets are deterministic. They use no clock, randomness or threads.
 
 pub mod codec;
 pub mod engine;
@@ -21,10 +22,10 @@ pub mod texts;
 
 mod hostile;
 
-/// A target: its name, and what it does with an input.
+/// A fuzz target's name and entry point.
 pub type Target = (&'static str, fn(&[u8]));
 
-/// All targets, by the names of their folders and programs.
+/// All targets, named like their corpus directories and binaries.
 pub const TARGETS: [Target; 4] = [
     ("codec", codec::run),
     ("engine", engine::run),

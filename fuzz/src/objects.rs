@@ -45,9 +45,11 @@ fn read<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Body>, Option<St
 /// Wraps the encoding of a `Said` in a packet and a frame.
 fn framed(said: &[u8]) -> Vec<u8> {
     let said = &said[..said.len().min((1 << 14) - 1)];
-    let [high, low] = u16::try_from(said.len()).expect("it was cut").to_be_bytes();
+    let [high, low] = u16::try_from(said.len())
+        .expect("the input was truncated")
+        .to_be_bytes();
     let length = [low | 0x80, high << 1 | low >> 7];
-    let head = u32::try_from(4 + said.len()).expect("it was cut");
+    let head = u32::try_from(4 + said.len()).expect("the input was truncated");
     [&head.to_be_bytes()[..], &SAID_KEY, &length, said].concat()
 }
 

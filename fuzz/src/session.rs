@@ -1,9 +1,10 @@
-//! The fuzz target of sessions: both sides of one, each with a hostile other side, over connections that break.
+//! The session fuzz target. It runs each side of a session against a hostile peer, over connections
+//! that break.
 //!
-//! **Invariants.** Items are delivered in the order of their numbers, each once, and none after the session is void. A
-//! debtor trusts no longer than the longest lease after it asked last, whatever it is told; a session that is void is
-//! never trusted again. A creditor takes nothing back before the lease that it promised is over, unless the debtor says
-//! goodbye.
+//! **Invariants.** Items are delivered once, in sequence order, and never after the session has
+//! terminated. Whatever a debtor receives, its lease validity never extends more than the maximum
+//! lease past its last renewal request. A terminated session never becomes valid again. A creditor
+//! reclaims nothing before the promised lease expires, unless the debtor disconnects explicitly.
 
 use core::time::Duration;
 
@@ -23,22 +24,23 @@ use rm_core::time::Time;
 
 use crate::hostile;
 
-/// More steps than this show nothing new.
+/// Maximum number of steps. Longer runs find nothing new.
 const STEPS_MAX: usize = 300;
 
-/// Little, so that it fills up.
+/// A small window that fills up quickly.
 const WINDOW: Window = Window {
     items: 8,
     bytes: 4_096,
 };
 
-/// Plays what `bytes` say.
+/// Runs the scenario encoded in `bytes`.
 ///
 /// # Panics
-/// Where an invariant does not hold.
+///
+/// Panics if an invariant is violated.
 pub fn run(bytes: &[u8]) {
     let mut bytes = Unstructured::new(bytes);
-    // What is left when the bytes are over is a play that ends there.
+    // Running out of input simply ends the scenario.
     let _ = if bytes.arbitrary().unwrap_or_default() {
         creditor(&mut bytes)
     } else {
@@ -46,7 +48,7 @@ pub fn run(bytes: &[u8]) {
     };
 }
 
-/// The items that came out of a session.
+/// Tracks the items that a session has delivered.
 #[derive(Default)]
 struct Delivered {
     count: u64,
@@ -58,17 +60,17 @@ impl Delivered {
         for effect in fx.drain() {
             match effect {
                 SessionEffect::Deliver(item) => {
-                    assert!(!self.is_void, "nothing comes after the end");
+                    assert!(!self.is_void, "an item was delivered after termination");
                     self.count += 1;
-                    // Each item bears its number.
+                    // Each item's key is its sequence number.
                     assert_eq!(
                         item.key.as_bytes(),
                         self.count.to_be_bytes(),
-                        "in order, and once"
+                        "items are delivered once and in order"
                     );
                 }
                 SessionEffect::Void(_) => {
-                    assert!(!self.is_void, "it ends once");
+                    assert!(!self.is_void, "the session terminated twice");
                     self.is_void = true;
                 }
                 _ => {}
@@ -105,7 +107,7 @@ fn items(bytes: &mut Unstructured<'_>, first: u64, downward: bool) -> Result<Vec
         .collect()
 }
 
-/// Returns what either side may say, right or wrong.
+/// Generates any packet body, whether or not it is valid in the current state.
 fn body(bytes: &mut Unstructured<'_>, next: u64, downward: bool) -> Result<Body> {
     Ok(match bytes.int_in_range(0..=10)? {
         0 => Body::Bye {
@@ -148,7 +150,7 @@ fn hello(bytes: &mut Unstructured<'_>) -> Result<Hello> {
     Ok(Hello {
         version: if bytes.ratio(1, 16)? { 0 } else { WIRE_VERSION },
         name: b"web".to_vec(),
-        // Now and then a number that the ticket does not prove.
+        // Occasionally use a boot ID that does not match the ticket.
         boot: if bytes.ratio(1, 16)? {
             Boot(1)
         } else {
@@ -181,7 +183,7 @@ fn welcome(bytes: &mut Unstructured<'_>) -> Result<Welcome> {
     })
 }
 
-/// A server's side, and its list of sessions.
+/// Fuzzes the creditor side and its session table.
 #[expect(clippy::too_many_lines, reason = "one scenario")]
 fn creditor(bytes: &mut Unstructured<'_>) -> Result<()> {
     let terms = LeaseTerms::new(Duration::from_secs(2)).expect("a lease");
@@ -196,9 +198,10 @@ fn creditor(bytes: &mut Unstructured<'_>) -> Result<()> {
     let mut sessions = CreditorSessions::new(1, 4);
     let mut now = Time::from_nanos(1_000_000_000);
     let mut fx = SessionEffects::new();
-    // The one that is watched; what comes of others is not its business.
+    // The session under test. Other sessions are ignored.
     let mut watched: Option<(PeerId, CreditorSession, Delivered)> = None;
-    // A debtor counts from when it asked, which is before that came here.
+    // A debtor measures its lease from when it sent the renewal, which is before the renewal
+    // arrives here.
     let mut asked = now;
     let mut promised = now;
     for peer in 0..STEPS_MAX as u64 {
@@ -218,7 +221,10 @@ fn creditor(bytes: &mut Unstructured<'_>) -> Result<()> {
                 now = now.after(Duration::from_millis(hostile::number(bytes)? % 3_000));
                 session.on_tick(now, &mut fx);
                 if matches!(session.void_reason(), Some(VoidReason::TakenBack)) {
-                    assert!(now >= promised, "taken back before the promise was over");
+                    assert!(
+                        now >= promised,
+                        "credit was reclaimed before the promised lease expired"
+                    );
                 }
             }
             1 => session.on_disconnect(&mut fx),
@@ -264,7 +270,7 @@ fn creditor(bytes: &mut Unstructured<'_>) -> Result<()> {
     Ok(())
 }
 
-/// A client's side.
+/// Fuzzes the debtor side.
 fn debtor(bytes: &mut Unstructured<'_>) -> Result<()> {
     let mut now = Time::from_nanos(1_000_000_000);
     let mut fx = SessionEffects::new();
@@ -307,7 +313,7 @@ fn debtor(bytes: &mut Unstructured<'_>) -> Result<()> {
                     }
                 }
             }
-            // An answer that fits.
+            // An acknowledgment that matches the last renewal.
             6 | 7 => {
                 let length = Duration::from_millis(hostile::number(bytes)?);
                 let sent = last_sent;
@@ -324,10 +330,13 @@ fn debtor(bytes: &mut Unstructured<'_>) -> Result<()> {
         }
         delivered.take(&mut fx);
         let is_void = session.void_reason().is_some();
-        assert!(!(is_void && session.is_trusted(now)), "void and trusted");
+        assert!(
+            !(is_void && session.is_trusted(now)),
+            "a terminated session is still valid"
+        );
         if let Some(deadline) = session.deadline() {
             let longest = Time::from_nanos(last_sent).after(LEASE_MAX);
-            assert!(deadline <= longest, "trust beyond any lease");
+            assert!(deadline <= longest, "validity exceeds the maximum lease");
         }
         let _ = session.next_tick();
     }

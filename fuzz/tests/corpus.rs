@@ -1,14 +1,14 @@
-//! The corpus of the fuzzer as ordinary tests: every input that it kept, and some drawn at random.
+//! Runs the fuzzer's saved corpus and some random inputs as ordinary tests.
 
 use std::fs;
 use std::path::Path;
 
 use rm_fuzz::TARGETS;
 
-/// Inputs drawn at random, for each target.
+/// Number of random inputs per target.
 const DRAWN: usize = 2_000;
 
-/// The files of one folder, in the order of their names.
+/// Reads the files in one directory, sorted by name.
 fn inputs(folder: &str, target: &str) -> Vec<(String, Vec<u8>)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join(folder)
@@ -28,7 +28,7 @@ fn inputs(folder: &str, target: &str) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn every_kept_input_is_harmless() {
+fn corpus_inputs_pass() {
     for (target, run) in TARGETS {
         let mut count = 0;
         for (name, bytes) in inputs("corpus", target)
@@ -44,7 +44,7 @@ fn every_kept_input_is_harmless() {
 }
 
 #[test]
-fn inputs_drawn_at_random_are_harmless() {
+fn random_inputs_pass() {
     let seed = rm_core::testing::fresh_seed();
     println!("RM_SEED={seed}");
     let mut random = fastrand::Rng::with_seed(seed);

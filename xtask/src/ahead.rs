@@ -1,9 +1,10 @@
-//! Work for later steps, done with the processor time that earlier steps leave over.
+//! Runs work for later steps in the background, on the CPU time that earlier steps leave idle.
 //!
-//! Models, simulations and the fuzzer need builds of their own, minutes of work each, and their tests work without a pause, while
-//! tests with real servers mostly wait. So all that runs beside the steps, at the lowest priority. A build that a step needs is made
-//! again there, which takes no time where it is there, and waits for cargo's lock where it is under way. Tests that ran ahead are
-//! told when their step comes.
+//! Models, simulations and the fuzzer each need a separate build that takes minutes, and their
+//! tests are CPU-bound. Tests with real servers mostly wait. The CPU-bound work therefore runs
+//! concurrently with the steps, at the lowest priority. A step still runs its own build, which is
+//! instant if the background build has finished and otherwise waits for cargo's lock. The results
+//! of background tests are reported when their step is reached.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
@@ -16,19 +17,19 @@ use std::time::Duration;
 use crate::cargo::Cargo;
 use crate::report::{Report, Tally};
 
-/// What is under way is looked at this often.
+/// Polling interval for the running job.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// Something that can be done ahead.
+/// A background job.
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// A build. That it fails is told by whoever needs it.
+    /// A build. Failures are reported by the step that needs it.
     Build(Cargo),
-    /// The tests of the step of that name.
+    /// The tests of the named step.
     Tests(String, Cargo),
 }
 
-/// The jobs that are under way, still to come, or done. They end with this.
+/// The pending, running and finished background jobs. Dropping this value cancels them.
 #[derive(Debug, Default)]
 pub(crate) struct Ahead(Arc<Mutex<State>>);
 
@@ -36,13 +37,13 @@ pub(crate) struct Ahead(Arc<Mutex<State>>);
 struct State {
     waiting: VecDeque<Job>,
     child: Option<Child>,
-    /// The step whose tests are under way.
+    /// The step whose tests are running.
     running: Option<String>,
     done: BTreeMap<String, Outcome>,
     is_over: bool,
 }
 
-/// The outcome of tests that ran ahead.
+/// The outcome of tests that ran in the background.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     line: String,
@@ -51,7 +52,7 @@ pub(crate) struct Outcome {
 }
 
 impl Ahead {
-    /// Begins with these, one after the other. What tests print is kept in `folder`.
+    /// Starts running `jobs` sequentially. Test output is saved in `folder`.
     pub(crate) fn start(jobs: Vec<Job>, folder: PathBuf) -> Self {
         let state = State {
             waiting: jobs.into(),
@@ -63,7 +64,8 @@ impl Ahead {
         ahead
     }
 
-    /// The outcome of the tests of that step, waited for where they are under way. `None`: they have not begun, and will not.
+    /// Returns the outcome of a step's tests, waiting if they are running. If they have not
+    /// started, cancels them and returns `None`.
     pub(crate) fn outcome(&self, step: &str) -> Option<Outcome> {
         loop {
             let mut state = lock(&self.0);
@@ -86,7 +88,8 @@ impl Drop for Ahead {
         let mut state = lock(&self.0);
         state.is_over = true;
         if let Some(mut child) = state.child.take() {
-            // Cargo's own children would go on without it. Each may have ended by itself.
+            // Kill cargo's children too, or they would keep running. Any of them may have exited
+            // already.
             let parent = child.id().to_string();
             let _ = Command::new("pkill")
                 .args(["-KILL", "-P", &parent])
@@ -101,7 +104,7 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Does the next job. Returns whether another one may follow.
+/// Runs the next job. Returns `true` if more jobs may follow.
 fn next(state: &Mutex<State>, folder: &Path) -> bool {
     let tests = {
         let mut state = lock(state);
@@ -114,7 +117,7 @@ fn next(state: &Mutex<State>, folder: &Path) -> bool {
             Some(Job::Tests(step, cargo)) => {
                 let log = folder.join(format!("{step}.log"));
                 let _ = fs::create_dir_all(folder);
-                // Where nothing can be kept, they run when their turn comes.
+                // If the log cannot be created, leave the tests to their own step.
                 let Ok(file) = File::create(&log) else {
                     return true;
                 };
@@ -129,7 +132,7 @@ fn next(state: &Mutex<State>, folder: &Path) -> bool {
         let (tests, log) = tests.map_or((None, None), |(step, outcome, log)| {
             (Some((step, outcome)), Some(log))
         });
-        // Without `nice`, nothing is done ahead.
+        // If `nice` is unavailable, run nothing in the background.
         state.child = cargo.idly(log).ok();
         if state.child.is_none() {
             return false;
@@ -164,11 +167,11 @@ fn next(state: &Mutex<State>, folder: &Path) -> bool {
 }
 
 impl Outcome {
-    /// Prints what the tests printed, and adds them to the report.
+    /// Prints the tests' output and adds their counts to the report.
     ///
     /// # Errors
     ///
-    /// When one failed, or none ran.
+    /// Fails if a test failed or no test ran.
     pub(crate) fn tell(self, report: &mut Report) -> Result<(), String> {
         let Self {
             line,
@@ -177,12 +180,12 @@ impl Outcome {
         } = self;
         let printed = fs::read(&log).map_err(|error| format!("{}: {error}", log.display()))?;
         let printed = String::from_utf8_lossy(&printed);
-        println!("$ {line}    # ran beside earlier steps\n{printed}");
+        println!("$ {line}    # ran in the background\n{printed}");
         let tally = Tally::of_output(&printed);
         report.tally += tally;
         match (is_success, tally.passed) {
             (false, _) => Err(format!("`{line}` failed")),
-            (true, 0) => Err(format!("`{line}` ran no test: is the name right?")),
+            (true, 0) => Err(format!("`{line}` ran no tests; check the name")),
             (true, _) => Ok(()),
         }
     }
@@ -194,22 +197,22 @@ mod tests {
     use crate::workspace::Workspace;
 
     fn cargo(arg: &str) -> Cargo {
-        let workspace = Workspace::locate().expect("these tests are part of it");
+        let workspace = Workspace::locate().expect("the tests run inside the workspace");
         Cargo::new(&workspace, [arg])
     }
 
     #[test]
-    fn what_is_under_way_ends_with_whoever_asked_for_it() {
+    fn drop_cancels_running_jobs() {
         let folder = tempfile::tempdir().expect("a directory");
         let ahead = Ahead::start(vec![Job::Build(cargo("--version"))], folder.path().into());
         let state = Arc::clone(&ahead.0);
         drop(ahead);
-        let state = state.lock().expect("nobody panicked");
+        let state = state.lock().expect("the mutex is not poisoned");
         assert!(state.is_over && state.child.is_none());
     }
 
     #[test]
-    fn what_ran_ahead_is_told_in_its_turn_and_once() {
+    fn background_outcome_is_reported_once() {
         let folder = tempfile::tempdir().expect("a directory");
         let jobs = vec![Job::Tests("first".into(), cargo("--version"))];
         let ahead = Ahead::start(jobs, folder.path().into());
@@ -217,11 +220,14 @@ mod tests {
         while state().done.is_empty() {
             thread::yield_now();
         }
-        let told = ahead.outcome("first").expect("it is done");
+        let told = ahead.outcome("first").expect("the job has finished");
         let why = told
             .tell(&mut Report::default())
-            .expect_err("no test in it");
+            .expect_err("the job runs no tests");
         assert!(why.contains("ran no test"), "{why}");
-        assert!(ahead.outcome("first").is_none(), "it was told");
+        assert!(
+            ahead.outcome("first").is_none(),
+            "the outcome was already taken"
+        );
     }
 }

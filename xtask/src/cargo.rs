@@ -1,4 +1,5 @@
-//! A runner for cargo, and for what it has built: one command at a time, printed first, in the root of the workspace.
+//! Runs cargo and the programs that it builds. Each command is printed first and runs in the
+//! workspace root.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -13,16 +14,16 @@ use serde_json::Value;
 use crate::report::{LineCounter, Report, Tally};
 use crate::workspace::Workspace;
 
-/// A command that has not run yet: cargo's, or a program that cargo has built.
+/// A command that has not run yet, either cargo or a program that cargo built.
 #[derive(Debug)]
 pub(crate) struct Cargo {
     command: Command,
-    /// The command as one would type it.
+    /// The command line for display.
     line: String,
 }
 
 impl Cargo {
-    /// `cargo ARGS`, in the root of `workspace`.
+    /// Creates the command `cargo ARGS` in the root of `workspace`.
     pub(crate) fn new<A: AsRef<OsStr>>(
         workspace: &Workspace,
         args: impl IntoIterator<Item = A>,
@@ -35,22 +36,22 @@ impl Cargo {
         }
     }
 
-    /// `cargo ARGS`, in another tree.
+    /// Creates the command `cargo ARGS` in `folder`.
     pub(crate) fn in_folder<A: AsRef<OsStr>>(
         folder: &Path,
         args: impl IntoIterator<Item = A>,
     ) -> Self {
-        // `cargo run` names the cargo that started us: the same toolchain does the rest.
+        // `cargo run` sets `CARGO`, so subcommands use the same toolchain.
         let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         Self::started_in(folder, &cargo, "cargo", args)
     }
 
-    /// The program `name` with `args`, in the root of `workspace`, after `cargo build SELECTION` has built it. What else
-    /// that names is built in the same go, and lies beside it.
+    /// Runs `cargo build SELECTION`, and creates a command that runs the program `name` with `args`
+    /// in the root of `workspace`. Other selected programs are built into the same directory.
     ///
     /// # Errors
     ///
-    /// When the build fails or has no such program.
+    /// Fails if the build fails or does not produce the program.
     pub(crate) fn program<A: AsRef<OsStr>>(
         workspace: &Workspace,
         selection: &[&str],
@@ -59,7 +60,8 @@ impl Cargo {
     ) -> Result<Self, String> {
         let programs = Self::new(workspace, [&["build"], selection].concat()).programs()?;
         let program = programs.get(name);
-        let program = program.ok_or_else(|| format!("cargo has built no program `{name}`"))?;
+        let program =
+            program.ok_or_else(|| format!("cargo did not build a program named `{name}`"))?;
         let line = program.display().to_string();
         Ok(Self::started_in(
             workspace.root(),
@@ -69,7 +71,7 @@ impl Cargo {
         ))
     }
 
-    /// A script of the workspace.
+    /// Creates a command that runs a script in the workspace.
     pub(crate) fn script<A: AsRef<OsStr>>(
         workspace: &Workspace,
         path: &str,
@@ -88,7 +90,7 @@ impl Cargo {
         Self::started_in(workspace.root(), name.as_ref(), name, args)
     }
 
-    /// A test program, as cargo starts it: in the folder of its package.
+    /// Creates a command that runs a test binary in its package directory, as cargo does.
     pub(crate) fn test_program(folder: &Path, program: &Path) -> Self {
         let name = program.display().to_string();
         Self::started_in(folder, program.as_os_str(), &name, [""; 0])
@@ -103,7 +105,8 @@ impl Cargo {
     ) -> Self {
         let mut command = Command::new(program);
         command.current_dir(folder).stdin(Stdio::null());
-        // `cargo run` describes our own package in these, and build scripts that read them would run again each time.
+        // `cargo run` sets these variables for xtask itself. Passing them on would rerun every
+        // build script that reads them.
         let of_package = |name: &str| {
             ["CARGO_MANIFEST_", "CARGO_PKG_"]
                 .iter()
@@ -120,12 +123,13 @@ impl Cargo {
         Self { command, line }
     }
 
-    /// `cargo ARGS` of the nightly toolchain, in the root of `workspace`.
+    /// Creates the command `cargo ARGS` with the nightly toolchain, in the root of `workspace`.
     pub(crate) fn nightly<A: AsRef<OsStr>>(
         workspace: &Workspace,
         args: impl IntoIterator<Item = A>,
     ) -> Self {
-        // The toolchain that started us would hand itself on by its environment; rustup goes by the name.
+        // The environment selects the toolchain that started xtask, so select nightly by name
+        // through rustup.
         let mut cargo = Self::new(workspace, args);
         let mut command = Command::new("rustup");
         command.current_dir(workspace.root()).stdin(Stdio::null());
@@ -143,28 +147,28 @@ impl Cargo {
         self
     }
 
-    /// Adds compiler flags to those that the caller's environment asks for, kept in a build folder of their own:
-    /// changed flags rebuild everything, and must not do so to the normal build.
+    /// Appends compiler flags to the inherited `RUSTFLAGS` and builds in `target`. Changed flags
+    /// rebuild everything, so they must not share the normal build directory.
     pub(crate) fn flags(mut self, flags: &str, target: &Path) -> Self {
-        // The encoded form would win over `RUSTFLAGS`.
+        // The encoded variable would take precedence over `RUSTFLAGS`.
         self.command.env_remove("CARGO_ENCODED_RUSTFLAGS");
         let inherited = env::var("RUSTFLAGS").unwrap_or_default();
         self.env("RUSTFLAGS", format!("{inherited} {flags}").trim())
             .env("CARGO_TARGET_DIR", target)
     }
 
-    /// The command as one would type it.
+    /// Returns the command line for display.
     pub(crate) fn line(&self) -> &str {
         &self.line
     }
 
-    /// Starts the command on processors that have nothing else to do. What it prints goes into `log`, or nowhere.
+    /// Starts the command at idle priority. Its output goes to `log`, or is discarded.
     ///
     /// # Errors
     ///
-    /// When it cannot be started: also where there is no program `nice`.
+    /// Fails if the command cannot be started, for example because `nice` is missing.
     pub(crate) fn idly(self, log: Option<File>) -> io::Result<Child> {
-        // Linux has a class of its own for what never keeps others waiting.
+        // On Linux, use the idle scheduling class, which yields to all other work.
         let has_class = Command::new("chrt").arg("--version").output().is_ok();
         let mut command = Command::new(if has_class { "chrt" } else { "nice" });
         if has_class {
@@ -189,11 +193,12 @@ impl Cargo {
         command.spawn()
     }
 
-    /// Runs the command, lets its output stream to the terminal, and adds the tests it ran to `report`.
+    /// Runs the command, lets its output stream to the terminal, and adds the tests it ran to
+    /// `report`.
     ///
     /// # Errors
     ///
-    /// When it cannot be started or does not succeed.
+    /// Fails if the command cannot be started or exits unsuccessfully.
     pub(crate) fn run(mut self, report: &mut Report) -> Result<(), String> {
         eprintln!("$ {}", self.line);
         self.command.stdout(Stdio::piped());
@@ -209,7 +214,7 @@ impl Cargo {
         let status = child
             .wait()
             .map_err(|error| format!("cannot wait for `{}`: {error}", self.line))?;
-        copied.map_err(|error| format!("cannot pass on the output of `{}`: {error}", self.line))?;
+        copied.map_err(|error| format!("cannot forward the output of `{}`: {error}", self.line))?;
         if status.success() {
             Ok(())
         } else {
@@ -217,8 +222,8 @@ impl Cargo {
         }
     }
 
-    /// Like [`Cargo::run`], for a command that must run at least one test: a misspelt name selects none, and a run of
-    /// none would pass.
+    /// Like [`Cargo::run`], but fails if no test ran. A misspelled filter would otherwise select
+    /// nothing and pass.
     pub(crate) fn run_tests(self, report: &mut Report) -> Result<(), String> {
         let line = self.line.clone();
         let mut own = Report::default();
@@ -226,12 +231,12 @@ impl Cargo {
         report.tally += own.tally;
         result?;
         match own.tally.passed {
-            0 => Err(format!("`{line}` ran no test: is the name right?")),
+            0 => Err(format!("`{line}` ran no tests; check the name")),
             _ => Ok(()),
         }
     }
 
-    /// Runs a command that builds, and hands back what cargo says of each thing that it has built.
+    /// Runs a build command and returns cargo's JSON messages.
     pub(crate) fn messages(mut self) -> Result<Vec<Value>, String> {
         eprintln!("$ {}", self.line);
         self.command.arg("--message-format=json-render-diagnostics");
@@ -242,7 +247,7 @@ impl Cargo {
             .collect())
     }
 
-    /// Runs a command that builds, and says where each program is, by its name.
+    /// Runs a build command and returns the path of each program by name.
     fn programs(self) -> Result<BTreeMap<String, PathBuf>, String> {
         let messages = self.messages()?.into_iter();
         let program = |message: Value| {
@@ -253,11 +258,11 @@ impl Cargo {
         Ok(messages.filter_map(program).collect())
     }
 
-    /// Runs the command and hands back what it printed; its complaints go to the terminal.
+    /// Runs the command and returns its standard output. Standard error goes to the terminal.
     ///
     /// # Errors
     ///
-    /// When it cannot be started, does not succeed, or prints something else than text.
+    /// Fails if the command cannot be started, exits unsuccessfully, or prints invalid UTF-8.
     pub(crate) fn output(mut self) -> Result<String, String> {
         let output = self
             .command
@@ -268,10 +273,11 @@ impl Cargo {
             return Err(format!("`{}` failed: {}", self.line, output.status));
         }
         String::from_utf8(output.stdout)
-            .map_err(|error| format!("`{}` printed no text: {error}", self.line))
+            .map_err(|error| format!("`{}` printed invalid UTF-8: {error}", self.line))
     }
 
-    /// Returns whether the command succeeds; nothing is printed. For asking what is installed.
+    /// Returns `true` if the command succeeds, discarding its output. Use it to check whether a
+    /// tool is installed.
     pub(crate) fn succeeds(mut self) -> bool {
         let status = self
             .command
@@ -281,14 +287,16 @@ impl Cargo {
         status.is_ok_and(|status| status.success())
     }
 
-    /// Runs the command with all output kept in the file `log`, and says whether it succeeded and what it counted.
+    /// Runs the command with all output redirected to `log`. Returns whether it succeeded, and its
+    /// test counts.
     ///
     /// # Errors
     ///
-    /// When it cannot be started or the file cannot be used. That the command fails is an answer, not an error.
+    /// Fails if the command cannot be started or the log cannot be accessed. An unsuccessful exit
+    /// is not an error.
     pub(crate) fn logged(mut self, log: &Path) -> Result<(bool, Tally), String> {
         let unusable =
-            |error: io::Error| format!("cannot keep a log in {}: {error}", log.display());
+            |error: io::Error| format!("cannot use the log file {}: {error}", log.display());
         let mut file = File::create(log).map_err(unusable)?;
         writeln!(file, "$ {}", self.line).map_err(unusable)?;
         let status = self
@@ -305,7 +313,8 @@ impl Cargo {
     }
 }
 
-/// Copies all of `from` to `to` as it comes, not line by line: a test's name appears when the test starts.
+/// Copies `from` to `to` without line buffering, so that a test's name appears when the test
+/// starts.
 fn copy_and_count(mut from: impl Read, to: &mut impl Write, tally: &mut Tally) -> io::Result<()> {
     let mut counter = LineCounter::default();
     let mut piece = [0; 8192];

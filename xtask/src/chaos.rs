@@ -1,5 +1,5 @@
-//! `cargo xtask chaos`: real servers and clients as processes, under faults, with the assertions of the exploration: each owner
-//! checks its book after every input.
+//! `cargo xtask chaos`: runs real server and client processes under faults. The build enables the
+//! exploration profile's assertions, so each owner checks its ledger after every input.
 //!
 //! The program is `rm-chaos` (`tests/chaos`), which receives all other arguments unchanged. It
 //! looks for `rmd` and `rmctl` in its own directory, so all three are built together.
@@ -15,13 +15,13 @@ use crate::workspace::Workspace;
 /// The options of a chaos run.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// How long, the healed phase included
+    /// Duration of the run in minutes, including the healed phase
     #[arg(long, default_value = MINUTES, value_name = "N")]
     minutes: String,
-    /// What the schedule of faults follows from [default: drawn, and printed]
+    /// Seed for the fault schedule [default: random, and printed]
     #[arg(long)]
     seed: Option<String>,
-    /// More for `rm-chaos run`, such as --coordinator, --clients or --network
+    /// Extra arguments for `rm-chaos run`, such as --coordinator, --clients or --network
     #[arg(
         trailing_var_arg = true,
         allow_hyphen_values = true,
@@ -30,11 +30,11 @@ pub(crate) struct Options {
     more: Vec<OsString>,
 }
 
-/// The optimised build: it brings more clients to more places at once.
+/// Arguments for the optimized build, which exercises more concurrency.
 const OPTIMISED: [&str; 14] = [
     "--profile",
     "explore",
-    // The crates of others take most of this build, and little of the run.
+    // Dependencies dominate the build time but not the run time.
     "--config",
     r#"profile.explore.package."*".opt-level=1"#,
     "--package",
@@ -71,20 +71,21 @@ impl Default for Options {
     }
 }
 
-/// The part of the suite: several servers that agree by way of etcd, then one that stands alone and restarts. It takes the build
-/// of the tests, which is there.
+/// Runs the suite's chaos step: a cluster coordinated by etcd, then a standalone server that
+/// restarts. Reuses the existing test build.
 pub(crate) fn run_both(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
-    // With examples the crates get the features that they have in tests, so nothing is built anew.
+    // Building the examples selects the same features as the tests, so nothing is rebuilt.
     let build = [&PACKAGES[..], &["--bins", "--examples"]].concat();
     let etcd = std::env::var_os("RM_ETCD").unwrap_or_else(|| "etcd".into());
     let has_etcd = Command::new(etcd).arg("--version").output().is_ok();
     if has_etcd {
         run_built(workspace, &build, &Options::default(), report)?;
     } else if std::env::var_os("CI").is_some() {
-        return Err("there is no etcd: install etcd-server, or name the program in RM_ETCD".into());
+        return Err("etcd was not found; install etcd-server or set RM_ETCD to its path".into());
     } else {
         println!(
-            "skipped: several servers. There is no etcd: install etcd-server, or name the program in RM_ETCD"
+            "skipped: the cluster run, because etcd was not found; install etcd-server or \
+             set RM_ETCD to its path"
         );
     }
     let alone = Options {

@@ -1,17 +1,18 @@
-//! Searches and simulations of small clusters that take minutes: `cargo xtask explore`, and a step of `cargo xtask verify`.
+//! Runs the slow state-space searches and simulations of small clusters, for `cargo xtask explore`
+//! and `cargo xtask verify`.
 //!
-//! These tests have a profile of their own, optimised and with all assertions on, and are left out of a plain
-//! `cargo test`.
+//! These tests use a dedicated optimized profile with all assertions enabled. A plain `cargo test`
+//! skips them.
 
 use crate::cargo::Cargo;
 use crate::report::Report;
 use crate::suite::tests_named;
 use crate::workspace::Workspace;
 
-/// The tests read this variable; when it is set they add the configurations that take minutes.
+/// The environment variable that enables the test configurations that take minutes.
 const LONG: &str = "RM_EXPLORE";
 
-/// The build that the exploration and the simulations share: without the network.
+/// Build arguments shared by the exploration and the simulations. They exclude the network layer.
 const BUILD: [&str; 14] = [
     "test",
     "--profile",
@@ -53,7 +54,7 @@ pub(crate) struct Options {
     filter: Option<String>,
 }
 
-/// The command that builds the searches and the simulations, and runs none.
+/// Returns the command that builds the searches and simulations without running them.
 pub(crate) fn build(workspace: &Workspace) -> Cargo {
     let all = [&SIMULATIONS[..], &["explore"]].concat();
     let args = [&BUILD[..], &tests_named(&all), &["--no-run"]].concat();
@@ -68,7 +69,7 @@ pub(crate) fn run(
     searches(workspace, options).run_tests(report)
 }
 
-/// The command that runs the searches.
+/// Returns the command that runs the searches.
 pub(crate) fn searches(workspace: &Workspace, options: &Options) -> Cargo {
     let mut args = [&BUILD[..], &["--test", "explore", "--no-fail-fast"]].concat();
     args.extend(options.filter.as_deref());
@@ -80,7 +81,7 @@ pub(crate) fn searches(workspace: &Workspace, options: &Options) -> Cargo {
     }
 }
 
-/// The command that runs all tests that simulate.
+/// Returns the command that runs all simulation tests.
 pub(crate) fn simulations(workspace: &Workspace) -> Cargo {
     let args = [&BUILD[..], &tests_named(&SIMULATIONS), &["--no-fail-fast"]].concat();
     Cargo::new(workspace, args)

@@ -1,11 +1,12 @@
-//! `cargo xtask fuzz`: what reads bytes of strangers, under libFuzzer, which is led by coverage.
+//! `cargo xtask fuzz`: runs the code that handles untrusted input under libFuzzer, a
+//! coverage-guided fuzzer.
 //!
-//! It does what `cargo fuzz run --sanitizer none` would, with the one toolchain that there is: the instrumentation is
-//! LLVM's own, which stable compilers have; only sanitizers would need a nightly one, and there is no `unsafe` in what is
-//! fuzzed. libFuzzer itself is C++, so a compiler for that is needed.
+//! This is equivalent to `cargo fuzz run --sanitizer none`, but works on the stable toolchain,
+//! which includes LLVM's coverage instrumentation. Only sanitizers need nightly, and the fuzzed
+//! code contains no `unsafe`. libFuzzer is written in C++, so a C++ compiler is required.
 //!
-//! An input that fails is kept in `fuzz/regressions`, where it is a test from then on. With `--keep`, the smallest set
-//! of inputs that reaches all that was reached becomes the corpus.
+//! A failing input is saved in `fuzz/regressions`, where it becomes a regression test. With
+//! `--keep`, the corpus is replaced by a minimized set of inputs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,25 +20,26 @@ use crate::workspace::Workspace;
 /// The fuzz targets, which are the programs in `fuzz/fuzz_targets`.
 const TARGETS: [&str; 4] = ["codec", "engine", "session", "texts"];
 
-/// How long each is fuzzed by the suite.
+/// Seconds per target when run as part of the suite.
 const SECONDS_OF_SUITE: u32 = 15;
 
 /// An input that takes longer than this is a failure.
 const INPUT_SECONDS_MAX: u32 = 10;
 
-/// So do inputs that make the process larger than this, in MiB.
+/// Memory limit in MiB. An input that exceeds it is a failure.
 const MEMORY_MIB_MAX: u32 = 1_024;
 
-/// Inputs are no longer than this, in bytes.
+/// Maximum input length in bytes.
 const INPUT_BYTES_MAX: u32 = 8_192;
 
-/// Inputs kept for each target: the corpus is a start for the fuzzer and a quick test, not a record.
+/// Maximum number of corpus inputs per target. The corpus only seeds the fuzzer and serves as a
+/// quick test.
 const CORPUS_MAX: usize = 256;
 
-/// They are no longer than this, in bytes.
+/// Maximum length of a corpus input in bytes.
 const KEPT_BYTES_MAX: u32 = 1_024;
 
-/// How LLVM counts which branches were taken, and what was compared with what.
+/// Compiler flags for LLVM's branch coverage and comparison tracing.
 const FLAGS: &str = "-Cpasses=sancov-module \
     -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
@@ -52,13 +54,13 @@ pub(crate) struct Options {
     /// Fuzz these only [default: codec, engine, session, texts]
     #[arg(value_name = "TARGET", value_parser = TARGETS)]
     targets: Vec<String>,
-    /// How long each
+    /// Seconds to fuzz each target
     #[arg(long, default_value_t = 60, value_name = "N")]
     seconds: u32,
-    /// What the fuzzer draws from; 0: afresh, and printed
+    /// Random seed; 0 picks a new seed and prints it
     #[arg(long, default_value_t = 0)]
     seed: u32,
-    /// Keep what reaches new paths in fuzz/corpus, no more than is needed
+    /// Save a minimal set of inputs that reach new paths in fuzz/corpus
     #[arg(long)]
     keep: bool,
 }
@@ -74,7 +76,8 @@ impl Default for Options {
     }
 }
 
-/// A step of the suite, bounded in time. Where there is no compiler for libFuzzer it is left out; in CI that fails.
+/// Runs the suite's time-limited fuzz step. Without a C++ compiler the step is skipped, except in
+/// CI, where it fails.
 pub(crate) fn run_bounded(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     let compiler = std::env::var_os("CXX").unwrap_or_else(|| "c++".into());
     if Command::new(compiler).arg("--version").output().is_ok() {
@@ -88,7 +91,7 @@ pub(crate) fn run_bounded(workspace: &Workspace, report: &mut Report) -> Result<
     Ok(())
 }
 
-/// The command that builds the programs of the fuzzer.
+/// Returns the command that builds the fuzz targets.
 pub(crate) fn build(workspace: &Workspace) -> Result<Cargo, String> {
     let build = [
         "build",
@@ -119,7 +122,7 @@ pub(crate) fn run(
     } else {
         &options.targets
     };
-    // Each has one thread.
+    // Each fuzzer is single-threaded.
     for several in targets.chunks(threads()) {
         let ended = thread::scope(|scope| {
             let one = |target: &String| {
@@ -131,18 +134,19 @@ pub(crate) fn run(
             ended.collect::<Vec<_>>()
         });
         for outcome in ended {
-            outcome.map_err(|_| "a panic, which is told above".to_owned())??;
+            outcome.map_err(|_| "a fuzzer thread panicked; see the output above".to_owned())??;
         }
     }
     Ok(())
 }
 
-/// As many run at once as there are processors.
+/// Returns the number of fuzzers to run concurrently, one per CPU.
 fn threads() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// The machine that this is for: build scripts are then not instrumented.
+/// Returns the host target triple. Passing it explicitly keeps build scripts from being
+/// instrumented.
 fn host() -> Result<String, String> {
     let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
     let output = Command::new(rustc).arg("-vV").output();
@@ -162,11 +166,11 @@ fn fuzz(
     let fuzz = workspace.root().join("fuzz");
     let kept = fuzz.join("corpus").join(target);
     let failures = fuzz.join("regressions").join(target);
-    // What is found along the way, so that a run changes nothing that is kept.
+    // New inputs go to a scratch directory, so that a run does not modify the corpus.
     let found = workspace.target("fuzz-found").join(target);
     for folder in [&kept, &failures, &found] {
         fs::create_dir_all(folder)
-            .map_err(|error| format!("cannot make {}: {error}", folder.display()))?;
+            .map_err(|error| format!("cannot create {}: {error}", folder.display()))?;
     }
     let limits = [
         format!("-max_total_time={}", options.seconds),
@@ -182,20 +186,21 @@ fn fuzz(
     let outcome = start(program, &limits, &[&found, &kept])?;
     if !outcome {
         return Err(format!(
-            "{target}: an input fails, and is kept in {}; `cargo test -p rm-fuzz --test corpus` runs it",
+            "{target}: a failing input was saved in {}; reproduce it with `cargo test -p \
+             rm-fuzz --test corpus`",
             failures.display()
         ));
     }
     if options.keep {
         keep(program, &kept, &found)?;
     }
-    // An empty folder is none of git's.
+    // Remove the directory if it is empty, since git does not track it.
     let _ = fs::remove_dir(&failures);
     Ok(())
 }
 
-/// Of all that is known, few inputs that together reach nearly all that all of them reach: the longest ones, each of
-/// which goes a long way.
+/// Replaces the corpus with a small set of inputs that preserves nearly all coverage. If there are
+/// too many, keeps the longest, which cover the most.
 fn keep(program: &Path, kept: &PathBuf, found: &PathBuf) -> Result<(), String> {
     let smaller = kept.with_extension("new");
     let io = |error: std::io::Error| format!("cannot write {}: {error}", smaller.display());

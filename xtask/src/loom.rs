@@ -1,17 +1,18 @@
-//! `cargo xtask loom` and `cargo xtask shuttle`: the models of `rm-loom`, each run through every interleaving up to a
-//! bound of preemptions, or under schedules drawn at random.
+//! `cargo xtask loom` and `cargo xtask shuttle`: run the `rm-loom` models through every
+//! interleaving up to a preemption bound, or under random schedules.
 //!
-//! The switches are `--cfg rm_loom` and `--cfg rm_shuttle`, ours alone: the plain `--cfg loom` would also reach into
-//! tokio and take half of it away. The profile keeps `debug_assert!`, so that `check()` runs inside the models.
+//! The flags `--cfg rm_loom` and `--cfg rm_shuttle` are specific to this project, because plain
+//! `--cfg loom` would also disable much of tokio. The profile enables `debug_assert!`, so `check()`
+//! runs inside the models.
 
 use crate::cargo::Cargo;
 use crate::report::Report;
 use crate::workspace::Workspace;
 
-/// Preemptions explored per execution in CI: 2 finds most faults, 3 all that were ever seeded here.
+/// Preemption bound in CI. A bound of 2 finds most bugs, and 3 has found every seeded one.
 const PREEMPTIONS: u8 = 3;
 
-/// The profile of all models: optimised, with assertions.
+/// The profile for all models: optimized, with assertions.
 const PROFILE: &str = "models";
 
 /// The options of loom.
@@ -20,7 +21,7 @@ pub(crate) struct Options {
     /// Explore interleavings with up to N preemptions
     #[arg(long, value_name = "N", default_value_t = PREEMPTIONS)]
     bound: u8,
-    /// Build the models, run none
+    /// Build the models without running them
     #[arg(long)]
     no_run: bool,
     /// Run the models whose name contains this
@@ -37,17 +38,17 @@ impl Default for Options {
     }
 }
 
-/// The options of runs under schedules drawn at random.
+/// The options for runs under random schedules.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RandomOptions {
-    /// Draw N schedules for each case of each model
+    /// Run N random schedules for each case of each model
     #[arg(long, value_name = "N", default_value_t = SCHEDULES)]
     schedules: u32,
     /// Run the models whose name contains this
     filter: Option<String>,
 }
 
-/// Schedules of each case in CI: all of it takes half a minute.
+/// Schedules per case in CI. The whole run takes half a minute.
 const SCHEDULES: u32 = 1_000;
 
 impl Default for RandomOptions {
@@ -72,7 +73,7 @@ pub(crate) fn run(
     }
 }
 
-/// The command that runs the models through every interleaving.
+/// Returns the command that runs the models through every interleaving.
 pub(crate) fn interleavings(workspace: &Workspace, options: &Options) -> Cargo {
     let no_run = options.no_run.then_some("--no-run");
     let which: Vec<&str> = no_run
@@ -83,8 +84,8 @@ pub(crate) fn interleavings(workspace: &Workspace, options: &Options) -> Cargo {
         .env("LOOM_MAX_PREEMPTIONS", options.bound.to_string())
 }
 
-/// The part of `cargo xtask test`: models of the read-write lock that take seconds where nothing is optimised, as optimising
-/// takes minutes.
+/// Runs the models that `cargo xtask test` includes. These read-write lock models take only seconds
+/// unoptimized, whereas an optimized build takes minutes.
 pub(crate) fn run_sample(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     models(
         workspace,
@@ -96,7 +97,7 @@ pub(crate) fn run_sample(workspace: &Workspace, report: &mut Report) -> Result<(
     .run_tests(report)
 }
 
-/// The command that builds these, and runs none.
+/// Returns the command that builds the sample models without running them.
 pub(crate) fn build_sample(workspace: &Workspace) -> Cargo {
     models(workspace, "loom", "dev", &["--test", "models", "--no-run"])
 }
@@ -109,19 +110,20 @@ pub(crate) fn run_random(
     schedules(workspace, options).run_tests(report)
 }
 
-/// The command that runs the models under schedules drawn at random.
+/// Returns the command that runs the models under random schedules.
 pub(crate) fn schedules(workspace: &Workspace, options: &RandomOptions) -> Cargo {
     let which: Vec<&str> = options.filter.as_deref().into_iter().collect();
     models(workspace, "shuttle", PROFILE, &which)
         .env("RM_SHUTTLE_SCHEDULES", options.schedules.to_string())
 }
 
-/// The command that builds the models for an engine, and runs none.
+/// Returns the command that builds the models for `engine` without running them.
 pub(crate) fn build(workspace: &Workspace, engine: &str) -> Cargo {
     models(workspace, engine, PROFILE, &["--no-run"])
 }
 
-/// The command that runs models by an engine, in a build folder of the engine's own: all, or `which` cargo is told.
+/// Returns the command that runs the models with `engine` in its own build directory. `which` holds
+/// extra cargo arguments that select models.
 fn models(workspace: &Workspace, engine: &str, profile: &str, which: &[&str]) -> Cargo {
     let test = [
         "test",

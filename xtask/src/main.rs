@@ -1,8 +1,8 @@
-//! The project's own tasks, run as `cargo xtask TASK`.
+//! Development tasks, run as `cargo xtask TASK`.
 //!
-//! A newcomer needs cargo and nothing else: each task is a thin layer over cargo commands, which are printed
-//! before they run, so that any of them can be repeated by hand. One module per task; `workspace` says where
-//! things are, `cargo` runs a command, `report` counts tests.
+//! The tasks need only cargo. Each is a thin layer over cargo commands, which are printed before
+//! they run so that you can repeat them manually. There is one module per task. `workspace` locates
+//! directories, `cargo` runs commands, and `report` counts tests.
 
 mod ahead;
 mod cargo;
@@ -35,7 +35,7 @@ use crate::report::Report;
 use crate::suite::Suite;
 use crate::workspace::Workspace;
 
-/// The project's own tasks.
+/// Development tasks for this project.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask", disable_help_subcommand = true)]
 struct Cli {
@@ -47,29 +47,30 @@ struct Cli {
 enum Task {
     /// Check what changed since the last commit, in two minutes
     ///
-    /// Formatting; clippy on all that depends on the change; all tests of the packages that changed, and the unit tests of
-    /// every library. Where nothing has changed since the last commit, what the branch changed since it left `main`.
+    /// Checks formatting, runs clippy on everything that depends on the change, and runs the tests
+    /// of the changed packages and the unit tests of every library. If there are no uncommitted
+    /// changes, checks the branch's changes since it diverged from `main`.
     ///
-    /// Left out: the integration tests of what depends on the change, the tests in documentation, the models, the
-    /// exploration, browsers and databases. `cargo xtask test` and `cargo xtask verify` have them.
+    /// Skips the integration tests of dependent packages, doctests, models, the exploration, and
+    /// browser and database tests. Use `cargo xtask test` and `cargo xtask verify` for those.
     Quick,
-    /// Run what convinces that this works, up to the first failure
+    /// Run the main test suite, stopping at the first failed step
     Test(suite::Options),
-    /// Run the longer checks, up to the first failure
+    /// Run the longer checks, stopping at the first failed step
     Verify {
         #[command(flatten)]
         options: suite::Options,
-        /// Run the steps of `cargo xtask test` before them
+        /// Run the steps of `cargo xtask test` first
         #[arg(long)]
         all: bool,
     },
-    /// Check the concurrent parts under loom: every interleaving up to a bound of preemptions
+    /// Check concurrent code with loom: all interleavings up to a preemption bound
     Loom(loom::Options),
-    /// Check the concurrent parts under shuttle: schedules drawn at random, and more threads
+    /// Check concurrent code with shuttle: random schedules and more threads
     Shuttle(loom::RandomOptions),
-    /// Explore small clusters exhaustively and print how many states each had
+    /// Explore small clusters exhaustively and print their state counts
     Explore(explore::Options),
-    /// Break the code on purpose, one seeded mutant at a time: a test must catch each
+    /// Apply each seeded mutant and check that a test catches it
     Mutants {
         /// Try these mutants only (file names in tests/mutants without `.patch`)
         #[arg(value_name = "NAME")]
@@ -78,7 +79,7 @@ enum Task {
         #[arg(long)]
         check: bool,
     },
-    /// Run tests of the lock and of the async face in Miri, which finds undefined behaviour and data races
+    /// Run the lock and async API tests in Miri to find undefined behavior and races
     Miri(miri::Options),
     /// Run the benchmarks
     Bench {
@@ -86,19 +87,19 @@ enum Task {
         #[arg(value_enum, value_name = "PART")]
         parts: Vec<bench::Part>,
     },
-    /// Fuzz what reads bytes of strangers, led by coverage; needs a C++ compiler
+    /// Fuzz the code that handles untrusted input; needs a C++ compiler
     Fuzz(fuzz::Options),
-    /// Run real servers and clients as processes, break what can be broken, and judge what the clients saw
+    /// Run real servers and clients under injected faults and check the results
     Chaos(chaos::Options),
-    /// Run the lock services that are installed here, and this one, through the same workloads
+    /// Compare this lock service with the installed ones on the same workloads
     Peers(peers::Options),
-    /// Simulate clusters of up to 100,000 nodes and print what an acquire costs in each
+    /// Simulate clusters of up to 100,000 nodes and print the cost of an acquire
     Scale,
-    /// Simulate clusters that fail, from seed to seed, and print what they went through
+    /// Simulate cluster failures over a range of seeds and print statistics
     Simulate(simulate::Options),
     /// Add the public API of the working tree to the checks in tests/public-api, for a release
     PinApi(pin_api::Options),
-    /// Generate the wire types anew from the message schema
+    /// Regenerate the wire types from the message schema
     Proto {
         /// Change nothing; fail if the generated file is out of date
         #[arg(long)]
@@ -118,11 +119,12 @@ fn main() -> ExitCode {
 
 fn run(task: Task) -> Result<ExitCode, String> {
     let mut workspace = Workspace::locate()?;
-    // A suite builds everything once, which takes longer if it is incremental. Other tasks follow small changes.
+    // A suite builds everything once, which is slower with incremental compilation. Other tasks
+    // rebuild after small changes.
     workspace.is_incremental = !matches!(task, Task::Test(_) | Task::Verify { .. });
     let mut report = Report::default();
     match task {
-        // Their summary has the last word, so they tell of failures themselves.
+        // These tasks report failures themselves, so that their summary is printed last.
         Task::Quick => return quick::run(&workspace),
         Task::Test(options) => return suite::run(&workspace, Suite::Test, &options),
         Task::Verify { options, all } => {
@@ -155,7 +157,7 @@ mod tests {
     use crate::suite::Step;
 
     #[test]
-    fn the_command_line_is_well_formed() {
+    fn cli_definition_is_valid() {
         Cli::command().debug_assert();
     }
 

@@ -1,23 +1,23 @@
-//! `cargo xtask miri`: tests of the lock and of the async face in Miri, an interpreter that finds undefined behaviour, data
-//! races and leaks.
+//! `cargo xtask miri`: runs the lock and async API tests in Miri, an interpreter that detects
+//! undefined behavior, data races and leaks.
 //!
-//! Every test runs under several seeds. A seed decides when threads are preempted and which of the values that the
-//! memory orderings allow a load sees, so tests with threads are tried in as many ways; the others run the same way each time, at other
-//! addresses.
+//! Every test runs under several seeds. A seed determines when threads are preempted and which
+//! permitted value each atomic load observes, so multi-threaded tests execute differently for each
+//! seed. Other tests vary only in their memory addresses.
 //!
-//! Miri is a thousand times slower than the machine, so what it could say nothing about is left out: tests of pure
-//! arithmetic over many samples (the laws of a credit), the protocol's own tests, and all that has sockets. It needs a
-//! nightly toolchain, which nothing else here does: that, and the minutes it takes, is why it is no step of
-//! `cargo xtask test`.
+//! Miri is about a thousand times slower than native code, so this task skips tests that gain
+//! nothing from it: property tests of credit arithmetic, protocol tests, and tests that use
+//! sockets. It is not part of `cargo xtask test`, because it takes minutes and is the only task
+//! that needs a nightly toolchain.
 
 use crate::cargo::Cargo;
 use crate::report::Report;
 use crate::workspace::Workspace;
 
-/// Seeds tried unless told otherwise.
+/// Default number of seeds.
 const SEEDS: u32 = 4;
 
-/// What is run: the package, and how cargo is told which tests of it.
+/// The packages to test, each with the cargo arguments that select its tests.
 const TESTS: [(&str, &[&str]); 4] = [
     (
         "rm-rwlock",
@@ -33,7 +33,7 @@ const TESTS: [(&str, &[&str]); 4] = [
             "threads::",
         ],
     ),
-    // Tests about what is forgotten leak it, as they must.
+    // Skip tests that leak memory deliberately with `mem::forget`.
     (
         "rm-rwlock",
         &[
@@ -47,7 +47,7 @@ const TESTS: [(&str, &[&str]); 4] = [
             "forgotten",
         ],
     ),
-    // A gate gets hot by many thousand entries.
+    // Making the fast path hot takes many thousands of acquires, which is too slow in Miri.
     (
         "rm-core",
         &[

@@ -1,12 +1,14 @@
-//! `cargo xtask mutants`, the mutation tests: a test that cannot fail is worth nothing, so each guard of the protocol is taken
-//! away once, and a named test must notice.
+//! `cargo xtask mutants`: mutation tests. Each mutant removes one safeguard of the protocol, and a
+//! named test must then fail.
 //!
-//! The mutants are patches in `tests/mutants`. The work is done in a copy of the tree under the target folder, so a
-//! broken-off run leaves the sources as they were. One build folder serves all mutants, and only files that differ
-//! are written, so each costs the build of the crates it touches.
+//! The mutants are patches in `tests/mutants`. They are applied to a copy of the tree under the
+//! target directory, so an interrupted run leaves the sources untouched. All mutants share one
+//! build directory and only changed files are written, so each rebuilds only the crates that it
+//! affects.
 //!
-//! A mutant is *caught* when the patched tree builds and its test fails. One that does not apply or does not compile
-//! is *stale*, one whose test passes has *survived*; both fail the run, as does a test that fails without any patch.
+//! A mutant is *caught* if the patched tree builds and its test fails. It is *stale* if it does not
+//! apply or compile, and it has *survived* if its test passes. Stale and surviving mutants fail the
+//! run, as does a test that fails without any patch.
 
 mod lookup;
 mod patch;
@@ -25,7 +27,8 @@ use crate::workspace::Workspace;
 use patch::{Patch, Test};
 use tree::Tree;
 
-/// Checks that every mutant (or every one named) is well-formed, names an existing test and applies.
+/// Checks that every mutant (or every one named) is well-formed, names an existing test and
+/// applies.
 pub(crate) fn check(workspace: &Workspace, names: &[String]) -> Result<(), String> {
     let patches = patch::load(&folder(workspace), names)?;
     require_tests(workspace, &patches)?;
@@ -80,7 +83,7 @@ pub(crate) fn run(workspace: &Workspace, names: &[String]) -> Result<(), String>
         if verdict != Verdict::Caught {
             println!("    it breaks: {}", patch.header.what);
             println!("    the rule:  {}", patch.header.rule);
-            println!("    look at:   {}", yard.log(&patch.name).display());
+            println!("    log:       {}", yard.log(&patch.name).display());
             escaped.push(patch.name.as_str());
         }
     }
@@ -118,11 +121,11 @@ fn folder(workspace: &Workspace) -> PathBuf {
 /// The verdict on a mutant.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Verdict {
-    /// It builds, and its test fails.
+    /// The mutant builds, and its test fails.
     Caught,
-    /// It does not apply or does not build: the code has moved on.
+    /// The mutant no longer applies or builds, because the code has changed.
     Stale,
-    /// Its test passes.
+    /// The mutant's test passes.
     Survived,
 }
 
@@ -162,7 +165,8 @@ impl Yard {
         self.logs.join(name).with_extension("log")
     }
 
-    /// Without a patch every named test must pass, and there must be one: a misspelt name would run nothing.
+    /// Checks that every named test passes without a patch. Each filter must also match a test,
+    /// because a misspelled name would run nothing.
     fn require_green(&self, patches: &[Patch]) -> Result<(), String> {
         self.tree.restore()?;
         let tests: BTreeSet<&Test> = patches
@@ -194,7 +198,7 @@ impl Yard {
             return Ok(Verdict::Stale);
         }
         let test = &patch.header.caught_by;
-        // The build comes first and alone: after it, a failure is the test's.
+        // Build separately first, so that a later failure can only come from the test.
         let (builds, _) = self.cargo(test.build()).logged(&log)?;
         if !builds {
             return Ok(Verdict::Stale);

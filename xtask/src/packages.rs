@@ -1,4 +1,4 @@
-//! The packages of the workspace, as their manifests describe them, and the check of what users get of them.
+//! Reads the workspace's packages from their manifests, and checks the packaged artifacts.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -20,7 +20,7 @@ pub(crate) struct Package {
     pub(crate) targets: Vec<Target>,
 }
 
-/// A target: something that cargo builds of a package.
+/// A cargo build target.
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) name: String,
@@ -32,11 +32,11 @@ pub(crate) struct Target {
     pub(crate) is_tested: bool,
 }
 
-/// All packages of the workspace.
+/// Returns all packages of the workspace.
 ///
 /// # Errors
 ///
-/// When cargo cannot read a manifest.
+/// Fails if cargo cannot read a manifest.
 pub(crate) fn all(workspace: &Workspace) -> Result<Vec<Package>, String> {
     let metadata = ["metadata", "--format-version", "1", "--no-deps"];
     let metadata = Cargo::new(workspace, metadata).output()?;
@@ -44,7 +44,7 @@ pub(crate) fn all(workspace: &Workspace) -> Result<Vec<Package>, String> {
         serde_json::from_str(&metadata).map_err(|error| format!("cargo metadata: {error}"))?;
     let packages = metadata["packages"].as_array().into_iter().flatten();
     let packages = packages.map(Package::parse).collect::<Option<_>>();
-    packages.ok_or_else(|| "cargo metadata describes a package in a way of its own".into())
+    packages.ok_or_else(|| "cargo metadata has an unexpected package format".into())
 }
 
 /// Runs `packaging/check`. Without `dpkg-deb` the Debian package is left out, but not in CI.
@@ -54,7 +54,7 @@ pub(crate) fn check(workspace: &Workspace, report: &mut Report) -> Result<(), St
     if asked.is_ok() || env::var_os("CI").is_some() {
         parts.push("debian");
     } else {
-        let missing = "the Debian package, as there is no dpkg-deb";
+        let missing = "the Debian package, as dpkg-deb is missing";
         report.unchecked.push(missing.into());
     }
     Cargo::script(workspace, "packaging/check", parts).run(report)

@@ -1,13 +1,13 @@
-//! The generator of the wire's Rust structs, from the schemas in `rm-net/proto`.
+//! Generates the Rust wire types from the schemas in `rm-net/proto`.
 //!
-//! The structs are committed, so that building the product needs neither this nor a protobuf compiler. The
-//! compiler used here is plain Rust and comes with cargo. A test refuses a committed file that is not what
-//! the schema gives.
+//! The generated files are committed, so building the product needs neither this task nor a
+//! protobuf compiler. The compiler used here is a pure Rust crate. A test fails if a committed file
+//! does not match its schema.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Each schema, and the file that is made from it.
+/// Each schema and the file generated from it.
 const SCHEMAS: [(&str, &str); 3] = [
     ("rm-net/proto/rm.proto", "rm-net/wire/src/generated.rs"),
     (
@@ -20,7 +20,7 @@ const SCHEMAS: [(&str, &str); 3] = [
     ),
 ];
 
-/// Writes the structs; with `check` only says whether the committed ones are what the schemas give.
+/// Regenerates the files. With `check`, only verifies that the committed files are up to date.
 pub(crate) fn run(check: bool) -> Result<(), String> {
     for (schema, generated) in SCHEMAS {
         let path = root().join(generated);
@@ -30,7 +30,7 @@ pub(crate) fn run(check: bool) -> Result<(), String> {
             fs::write(&path, fresh).map_err(unusable)?;
         } else if fs::read_to_string(&path).map_err(unusable)? != fresh {
             return Err(format!(
-                "{generated} is not what {schema} gives: run `cargo xtask proto`"
+                "{generated} does not match {schema}; run `cargo xtask proto`"
             ));
         }
     }
@@ -43,7 +43,7 @@ fn generate(name: &str) -> Result<String, String> {
     let descriptors =
         protox::compile([&schema], [folder]).map_err(|error| format!("{name}: {error}"))?;
     let mut config = prost_build::Config::new();
-    // Slices of the frame instead of copies.
+    // Use `Bytes` fields, which share the frame's buffer instead of copying it.
     config.bytes(["."]);
     let modules = descriptors
         .file
@@ -65,7 +65,7 @@ fn generate(name: &str) -> Result<String, String> {
     ))
 }
 
-/// The folder of the workspace.
+/// Returns the workspace root.
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
@@ -73,7 +73,7 @@ fn root() -> PathBuf {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_committed_structs_are_what_the_schema_gives() {
+    fn generated_files_match_the_schemas() {
         assert_eq!(super::run(true), Ok(()));
     }
 }

@@ -1,6 +1,7 @@
-//! `cargo xtask quick`: what a small change most likely breaks, before each commit.
+//! `cargo xtask quick`: a pre-commit check of the parts that a small change is most likely to
+//! break.
 //!
-//! It builds by the same selection of packages as `cargo xtask test`, so both share the builds of all dependencies.
+//! It selects the same packages as `cargo xtask test`, so both share their dependency builds.
 
 use std::path::Path;
 use std::process::{Command, ExitCode};
@@ -11,10 +12,10 @@ use crate::stages::Stages;
 use crate::suite::{self, ALL_TARGETS, PACKAGES};
 use crate::workspace::Workspace;
 
-/// The branch that changes are made for.
+/// The branch that changes are merged into.
 const TRUNK: &str = "main";
 
-/// Folders whose tests `cargo xtask test` does not run either, and who runs them.
+/// Directories whose tests `cargo xtask test` also skips, with the command that runs them.
 const ELSEWHERE: [(&str, &str); 3] = [
     ("loom-tests", "cargo xtask loom"),
     (
@@ -27,7 +28,8 @@ const ELSEWHERE: [(&str, &str); 3] = [
     ),
 ];
 
-/// Packages whose test programs start servers, and take minutes together. One of them runs where its own source has changed.
+/// Packages whose test binaries start servers and take minutes in total. Such a binary runs only if
+/// its own source has changed.
 const WITH_SERVERS: [&str; 2] = ["rm-cli", "rm-net"];
 
 pub(crate) fn run(workspace: &Workspace) -> Result<ExitCode, String> {
@@ -52,7 +54,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<ExitCode, String> {
     {
         report
             .unchecked
-            .push("the tests with servers that have not changed: cargo xtask test".into());
+            .push("unchanged tests that start servers: cargo xtask test".into());
     }
     let targets = changed.iter().flat_map(|package| &package.targets);
     if targets
@@ -60,21 +62,21 @@ pub(crate) fn run(workspace: &Workspace) -> Result<ExitCode, String> {
         .any(|target| !target.is_tested)
     {
         let missing =
-            "what explores and simulates: cargo xtask verify --only types,explore,simulations";
+            "explorations and simulations: cargo xtask verify --only types,explore,simulations";
         report.unchecked.push(missing.into());
     }
 
     let mut stages = Stages::default();
     stages.add("fmt", |report| suite::fmt(workspace, report));
     stages.add("clippy", |report| {
-        // Examples, and what test programs share, are in no selection of tests.
+        // No test selection covers examples or shared test support code.
         let is_beside_src = |file: &String| {
             file.ends_with(".rs") && (!file.contains("/src/") || file.starts_with("tests/support/"))
         };
         if files.iter().any(is_beside_src) {
             return suite::clippy(workspace, &PACKAGES, &ALL_TARGETS, report);
         }
-        // By this profile the unit tests are linted as well.
+        // This profile makes clippy lint the unit tests too.
         let targets = [&["--profile", "test"], &ALL_TARGETS[1..], &tests].concat();
         suite::clippy(workspace, &PACKAGES, &targets, report)
     });
@@ -84,7 +86,8 @@ pub(crate) fn run(workspace: &Workspace) -> Result<ExitCode, String> {
     Ok(stages.run(report))
 }
 
-/// Returns what differs from the last commit; if nothing does, from where this branch left the trunk.
+/// Returns the files with uncommitted changes. If there are none, returns the files changed since
+/// the branch diverged from the trunk.
 fn changed_files(root: &Path) -> Result<Vec<String>, String> {
     let mut files = git(root, &["diff", "--name-only", "HEAD"])?;
     files.extend(git(root, &["ls-files", "--others", "--exclude-standard"])?);
@@ -95,7 +98,7 @@ fn changed_files(root: &Path) -> Result<Vec<String>, String> {
     Ok(files)
 }
 
-/// The lines that git prints.
+/// Runs git and returns its output lines.
 pub(crate) fn git(root: &Path, args: &[&str]) -> Result<Vec<String>, String> {
     let output = Command::new("git").current_dir(root).args(args).output();
     let output = output.map_err(|error| format!("cannot start git: {error}"))?;
@@ -107,7 +110,8 @@ pub(crate) fn git(root: &Path, args: &[&str]) -> Result<Vec<String>, String> {
     Ok(text.lines().map(str::to_owned).collect())
 }
 
-/// The packages that the files belong to. Documents belong to this one, which has the test of the commands in them.
+/// Returns the packages that contain `files`. Documents are assigned to xtask, which tests the
+/// commands in them.
 fn changed_packages<'p>(
     root: &Path,
     packages: &'p [Package],
@@ -127,8 +131,9 @@ fn changed_packages<'p>(
     changed
 }
 
-/// Returns how cargo is told to run the tests of these packages. `--lib` can name no package: it stands for the unit tests of every
-/// library, those that depend on the change among them.
+/// Returns the cargo arguments that select the tests of `packages`. `--lib` cannot be limited to
+/// one package, so it selects the unit tests of every library, including the dependents of the
+/// change.
 fn tests_of<'p>(packages: &[&'p Package], files: &[String]) -> Vec<&'p str> {
     let targets = packages.iter().flat_map(|package| {
         package.targets.iter().filter(|target| {
@@ -142,7 +147,8 @@ fn tests_of<'p>(packages: &[&'p Package], files: &[String]) -> Vec<&'p str> {
     let mut flags = vec!["--lib"];
     for target in targets.filter(|target| target.is_tested) {
         match target.kind.as_str() {
-            // Not by name: cargo refuses a named program whose features are off.
+            // Do not select by name, because cargo rejects a named binary whose features are
+            // disabled.
             "bin" if !flags.contains(&"--bins") => flags.push("--bins"),
             "test" => flags.extend(["--test", &target.name]),
             _ => {}
@@ -174,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_belongs_to_the_innermost_package_and_a_document_to_this_one() {
+    fn files_map_to_the_innermost_package_and_documents_to_xtask() {
         let packages = [
             package("rm-tests", "/tree/tests", &[]),
             package("rm-chaos", "/tree/tests/chaos", &[]),
@@ -190,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_plain_run_of_the_tests_leaves_out_is_left_out_here() {
+    fn targets_skipped_by_cargo_test_are_skipped() {
         let targets = [
             ("lib", "a", true),
             ("test", "fast", true),
@@ -201,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_are_not_named() {
+    fn binaries_are_not_selected_by_name() {
         let package = package(
             "a",
             "/tree/a",
@@ -211,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_test_with_servers_runs_where_its_own_source_has_changed() {
+    fn server_test_runs_only_if_its_source_changed() {
         let targets = ["objects", "tls", "types"].map(|name| ("test", name, true));
         let package = package("rm-net", "/tree/rm-net", &targets);
         let files = ["src/types.rs", "tests/tls.rs", "tests/objects/homes.rs"]

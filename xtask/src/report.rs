@@ -1,13 +1,14 @@
-//! The findings of a run: how many tests passed, failed or were ignored, and what it could not check.
+//! The results of a run: the numbers of passed, failed and ignored tests, and the checks that were
+//! skipped.
 //!
-//! The counts come from the lines by which each test program closes, `test result: ok. 3 passed; 0 failed; ...`,
-//! found in the output while it streams past.
+//! The counts are parsed from the streamed output. Each test binary ends with a summary line such
+//! as `test result: ok. 3 passed; 0 failed; ...`.
 
 use std::ops::AddAssign;
 
 const RESULT: &str = "test result: ";
 
-/// The numbers of tests, by how they ended.
+/// Test counts by outcome.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Tally {
     pub(crate) passed: u64,
@@ -16,7 +17,7 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Reads the closing line of a test program; `None` for every other line.
+    /// Parses a test binary's summary line. Returns `None` for any other line.
     fn from_line(line: &str) -> Option<Self> {
         let counts = line.trim().strip_prefix(RESULT)?;
         let count = |what: &str| {
@@ -35,7 +36,7 @@ impl Tally {
         })
     }
 
-    /// Sums the closing lines in a whole output.
+    /// Sums all summary lines in `output`.
     pub(crate) fn of_output(output: &str) -> Self {
         let mut sum = Self::default();
         output
@@ -54,15 +55,15 @@ impl AddAssign for Tally {
     }
 }
 
-/// Everything a task has found so far.
+/// The accumulated results of a task.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub(crate) tally: Tally,
-    /// What could not be checked here, as sentences for the closing summary: nothing is left out in silence.
+    /// Descriptions of skipped checks, which the final summary lists.
     pub(crate) unchecked: Vec<String>,
 }
 
-/// A counter of tests in output that arrives in pieces, cut anywhere.
+/// Counts tests in output that arrives in arbitrarily split chunks.
 #[derive(Debug, Default)]
 pub(crate) struct LineCounter {
     tally: Tally,
@@ -70,10 +71,10 @@ pub(crate) struct LineCounter {
 }
 
 impl LineCounter {
-    /// Longest line looked at; the rest of a longer one is dropped, since closing lines are short.
+    /// Maximum line length to inspect. Summary lines are short, so longer lines are truncated.
     const LINE_BYTES_MAX: usize = 4096;
 
-    /// Takes the next piece of the output.
+    /// Processes the next chunk of output.
     pub(crate) fn feed(&mut self, piece: &[u8]) {
         for &byte in piece {
             if byte == b'\n' {
@@ -84,7 +85,7 @@ impl LineCounter {
         }
     }
 
-    /// Ends the output and says what was counted.
+    /// Processes any remaining output and returns the counts.
     pub(crate) fn finish(mut self) -> Tally {
         self.end_line();
         self.tally
@@ -106,7 +107,7 @@ mod tests {
     const FAILED: &str = "test result: FAILED. 2 passed; 5 failed; 0 ignored; 0 measured; 0 filtered out; finished in 9s";
 
     #[test]
-    fn the_closing_lines_of_several_programs_add_up() {
+    fn summary_lines_of_several_binaries_are_summed() {
         let output = format!("running 13 tests\ntest a ... ok\n\n{PASSED}\n\n{FAILED}\n");
         assert_eq!(
             Tally::of_output(&output),
@@ -119,13 +120,13 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_only_mention_results_count_nothing() {
+    fn lines_that_only_mention_results_are_ignored() {
         let output = "the test result: ok. 1 passed; 1 failed; 0 ignored\ntest result: unknown\n3 passed; 4 failed\n";
         assert_eq!(Tally::of_output(output), Tally::default());
     }
 
     #[test]
-    fn pieces_cut_anywhere_count_as_the_whole_does() {
+    fn chunk_boundaries_do_not_affect_the_counts() {
         let output = format!("{PASSED}\nnoise\n{FAILED}");
         for size in 1..output.len() {
             let mut counter = LineCounter::default();
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_end_is_dropped_and_the_next_one_counts() {
+    fn overlong_line_is_truncated_and_the_next_one_counts() {
         let mut counter = LineCounter::default();
         counter.feed(&vec![b'x'; 3 * LineCounter::LINE_BYTES_MAX]);
         assert_eq!(counter.partial.len(), LineCounter::LINE_BYTES_MAX);

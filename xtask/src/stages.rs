@@ -1,4 +1,4 @@
-//! A runner that does one thing after the other, up to the first failure, with a summary at the end.
+//! Runs stages sequentially until one fails, and prints a summary.
 //!
 //! The last line of the summary counts the tests: `N passed, M failed`.
 
@@ -11,7 +11,7 @@ use crate::report::Report;
 /// The work of a stage.
 type Work<'a> = Box<dyn FnOnce(&mut Report) -> Result<(), String> + 'a>;
 
-/// Things to run, in this order, each with a name for the summary.
+/// An ordered list of named stages.
 #[derive(Default)]
 pub(crate) struct Stages<'a>(Vec<(String, Work<'a>)>);
 
@@ -24,7 +24,8 @@ impl<'a> Stages<'a> {
         self.0.push((name.into(), Box::new(work)));
     }
 
-    /// Runs them. The first failure ends the run, since later stages would mostly repeat it, and is told in the summary.
+    /// Runs the stages and prints the summary. Stops at the first failure, because later stages
+    /// would mostly repeat it.
     pub(crate) fn run(self, mut report: Report) -> ExitCode {
         let count = self.0.len();
         let mut lines: Vec<Line> = Vec::new();
@@ -61,18 +62,18 @@ impl<'a> Stages<'a> {
     }
 }
 
-/// A stage in the summary: its name, and how it ended, if it was run.
+/// A summary line: the stage's name, and its result if it ran.
 struct Line(String, Option<End>);
 
-/// The end of a stage.
+/// The result of a stage.
 struct End {
     verdict: &'static str,
     took: Duration,
-    /// The share of that time in which the processors worked, in percent.
+    /// CPU utilization during the stage, in percent.
     busy: Option<u64>,
 }
 
-/// The closing lines: each stage with its time, what was not checked, the counts.
+/// Formats the summary: each stage with its duration, the skipped checks, and the test counts.
 fn summary(stages: &[Line], is_failure: bool, report: &Report) -> String {
     let mut lines = Vec::new();
     for Line(name, end) in stages {
@@ -94,7 +95,8 @@ fn summary(stages: &[Line], is_failure: bool, report: &Report) -> String {
     for what in &report.unchecked {
         lines.push(format!("NOT CHECKED: {what}"));
     }
-    // A stage can fail without a failed test: formatting, or a test program that aborts before it counts.
+    // A stage can fail without a failed test, for example on formatting or when a test binary
+    // aborts.
     let failures = match report.tally.failed {
         0 => u64::from(is_failure),
         failed => failed,

@@ -1,7 +1,7 @@
-//! `cargo xtask test` and `cargo xtask verify`: what a change has to pass.
+//! `cargo xtask test` and `cargo xtask verify`: the checks that every change must pass.
 //!
-//! `test` convinces a newcomer; `verify` is the rest. The steps run in the order of
-//! [`Step`], the cheap ones first. Within a step all tests run, so that one run shows every failure of its kind.
+//! `test` runs the basic steps, and `verify` runs the rest. The steps run in the order of [`Step`],
+//! cheapest first. Each step runs all its tests, so one run shows all of that step's failures.
 
 use std::process::ExitCode;
 
@@ -16,11 +16,11 @@ use crate::stages::Stages;
 use crate::workspace::Workspace;
 use crate::{chaos, explore, fuzz, loom, mutants, packages, proto, test_programs};
 
-/// The packages that `test` builds: all but those that bring browsers, databases and telemetry along, and the models, which
-/// are empty without their flags.
+/// The packages that `test` builds. This excludes those that pull in browsers, databases and
+/// telemetry, and the models, which are empty without their `cfg` flags.
 ///
-/// Cargo builds a crate anew for each set of features, and the features follow from the packages that a command names. So
-/// each step that can names these.
+/// Cargo rebuilds a crate for each feature set, and the features depend on the selected packages.
+/// Every step therefore uses this selection where possible.
 pub(crate) const PACKAGES: [&str; 7] = [
     "--workspace",
     "--exclude",
@@ -43,24 +43,27 @@ const OTHERS: [&str; 8] = [
     "rm-peers/services",
 ];
 
-/// Every package, with the clients of other lock services. Clippy reads them in one go, and so each dependency once.
+/// Every package, including the clients of other lock services. A single clippy run checks each
+/// dependency only once.
 const EVERYTHING: [&str; 3] = [
     "--workspace",
     "--features",
     "rm-peers/services,rm-public-api/integrations",
 ];
 
-/// The tests of the check of a resource type. They make it for so many types that optimising takes longer than it saves.
+/// The test target for the resource type verifier. It instantiates so many types that optimizing
+/// costs more time than it saves.
 const TYPE_CHECK: &str = "verify";
 
-/// All that `PACKAGES` hold but the tests that a plain `cargo test` leaves out: also the programs that tests have no use for.
+/// All targets of `PACKAGES`, including binaries that no test uses, except the tests that a plain
+/// `cargo test` skips.
 pub(crate) const ALL_TARGETS: [&str; 3] = [
     "--all-targets",
     "--features",
     "rm-bench/network,rm-bench/simulation,rm-tests/simulation",
 ];
 
-/// Tests over real sockets that take minutes, with faults or with very many of everything. A plain `cargo test` leaves them out.
+/// Slow fault and scale tests over real sockets. A plain `cargo test` skips them.
 const FAULTS: [&str; 6] = [
     "corpus",
     "crashes",
@@ -74,11 +77,11 @@ const FAULTS: [&str; 6] = [
 /// The number of CPU-intensive targets at the start of [`FAULTS`].
 const BUSY: usize = 4;
 
-/// So many tests that wait run at once.
+/// Number of concurrent test threads for the targets that mostly wait.
 const WAITING_AT_ONCE: &str = "6";
 
-/// One step. The order of the variants is the order of the run: what waits more than it works comes early, while there are builds to
-/// make [ahead](crate::ahead).
+/// A step of the suite. The variants are in execution order. Steps that mostly wait come early, so
+/// that they overlap with the [background builds](crate::ahead).
 #[derive(Clone, Copy, Debug, Eq, PartialEq, PartialOrd, ValueEnum)]
 pub(crate) enum Step {
     /// The code is formatted
@@ -87,7 +90,7 @@ pub(crate) enum Step {
     Purity,
     /// The text has no retired words, and no spelling mistakes if typos is installed
     Wording,
-    /// Licences, sources and versions of all dependencies follow deny.toml
+    /// Licenses, sources and versions of all dependencies follow deny.toml
     Deps,
     /// The generated wire types match the message schema
     Proto,
@@ -95,13 +98,13 @@ pub(crate) enum Step {
     Tests,
     /// Two of the loom models pass
     Sample,
-    /// Clippy is content with every target
+    /// Clippy reports no warnings for any target
     Clippy,
-    /// Servers and clients lose nothing when they are killed, cut off, flooded and lied to
+    /// Servers and clients survive crashes, partitions, floods and invalid input
     Faults,
-    /// Real processes under faults keep what locks promise: three servers with etcd, then one alone
+    /// Lock guarantees hold for real processes under faults, clustered and standalone
     Chaos,
-    /// The check of a resource type passes sound types, and fails each unsound one for its own reason
+    /// The resource type verifier accepts sound types and rejects each unsound one
     Types,
     /// Every seeded mutant still applies and names an existing test
     Mutants,
@@ -109,36 +112,36 @@ pub(crate) enum Step {
     Alone,
     /// The documentation builds without warnings
     Doc,
-    /// The tests beside a browser, databases, web frameworks and telemetry pass
+    /// The browser, database, web framework and telemetry tests pass
     Integrations,
-    /// Installed, packed and as a dependency of a new program, it works; needs dpkg-deb
+    /// The project works when installed, packaged or used as a dependency; needs dpkg-deb
     Packages,
     /// The exhaustive exploration of small clusters finds no violation
     Explore,
-    /// Clusters, sessions and leases keep their promises in simulated time, whatever fails
+    /// Cluster, session and lease guarantees hold under simulated failures
     Simulations,
-    /// The loom models pass, up to a bound of preemptions
+    /// The loom models pass, up to a preemption bound
     Loom,
-    /// The models pass under shuttle, for schedules drawn at random
+    /// The models pass under shuttle with random schedules
     Shuttle,
-    /// What reads bytes of strangers, under a fuzzer for a moment; needs a C++ compiler
+    /// Code that handles untrusted input survives brief fuzzing; needs a C++ compiler
     Fuzz,
-    /// A cached read and a cached write take no more instructions than they may; needs valgrind
+    /// Cached reads and writes stay within their instruction limits; needs valgrind
     Instructions,
 }
 
-/// A suite of steps, which runs when no step is chosen.
+/// The default set of steps when none is selected.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Suite {
-    /// Those of `cargo xtask test`.
+    /// The steps of `cargo xtask test`.
     Test,
-    /// Those of `cargo xtask verify`.
+    /// The steps of `cargo xtask verify`.
     Verify,
-    /// Both, one after the other, without what one of them repeats.
+    /// Both suites in sequence, without redundant steps.
     All,
 }
 
-/// The choice of the steps to run. Both commands know all of them.
+/// The step selection. Both commands accept every step.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
     /// Run these steps only (comma-separated; `--list` names them)
@@ -150,7 +153,7 @@ pub(crate) struct Options {
         hide_possible_values = true
     )]
     pub(crate) only: Vec<Step>,
-    /// Leave these steps out (comma-separated)
+    /// Skip these steps (comma-separated)
     #[arg(
         long,
         value_enum,
@@ -159,7 +162,7 @@ pub(crate) struct Options {
         hide_possible_values = true
     )]
     skip: Vec<Step>,
-    /// Name the steps and which command has them, run none
+    /// List the steps and their suites without running them
     #[arg(long)]
     list: bool,
 }
@@ -169,7 +172,7 @@ impl Suite {
         match self {
             Self::Test => step <= Step::Sample,
             Self::Verify => step > Step::Sample,
-            // All of what it samples is run anyway.
+            // The full loom step includes the sample.
             Self::All => step != Step::Sample,
         }
     }
@@ -195,7 +198,8 @@ impl Step {
             Self::Proto => proto::run(true),
             Self::Clippy => {
                 clippy(workspace, &EVERYTHING, &ALL_TARGETS, report)?;
-                // Left out of a plain `cargo test`, they are left out of "all targets" as well.
+                // `--all-targets` omits the tests that a plain `cargo test` skips, so name them
+                // explicitly.
                 let left_out = [&FAULTS[..], &explore::SIMULATIONS, &["explore", TYPE_CHECK]];
                 let left_out = tests_named(&left_out.concat());
                 let left_out = [&ALL_TARGETS[1..], &["--lib", "--bins"], &left_out].concat();
@@ -231,7 +235,7 @@ pub(crate) fn fmt(workspace: &Workspace, report: &mut Report) -> Result<(), Stri
     Cargo::new(workspace, ["fmt", "--all", "--", "--check"]).run(report)
 }
 
-/// Clippy on these targets of these packages. A warning is a failure.
+/// Runs clippy on the given packages and targets, treating warnings as errors.
 pub(crate) fn clippy(
     workspace: &Workspace,
     packages: &[&str],
@@ -242,13 +246,14 @@ pub(crate) fn clippy(
     Cargo::new(workspace, command).run(report)
 }
 
-/// The arguments by which cargo takes these tests.
+/// Returns the cargo arguments that select the named test targets.
 pub(crate) fn tests_named<'a>(names: &[&'a str]) -> Vec<&'a str> {
     names.iter().flat_map(|name| ["--test", *name]).collect()
 }
 
-/// The command that runs these tests of `PACKAGES`. The few of all programs come along: cargo counts a package of which nothing is
-/// selected as absent, and its dependencies would lose features and be built anew.
+/// Returns the command that runs the named test targets of `PACKAGES`. It also runs the binaries'
+/// few unit tests. Cargo ignores a package with no selected target, which would change its
+/// dependencies' features and force a rebuild.
 fn chosen_tests(workspace: &Workspace, names: &[&str]) -> Cargo {
     tests_of(
         workspace,
@@ -256,7 +261,7 @@ fn chosen_tests(workspace: &Workspace, names: &[&str]) -> Cargo {
     )
 }
 
-/// The tests of `FAULTS`.
+/// Runs the tests in `FAULTS`.
 fn faults(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     let (busy, waiting) = FAULTS.split_at(BUSY);
     let waiting = chosen_tests(workspace, waiting).env("RUST_TEST_THREADS", WAITING_AT_ONCE);
@@ -264,7 +269,7 @@ fn faults(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     run_all(chosen_tests(workspace, busy), report).and(waited)
 }
 
-/// The test programs of these packages. None may be ignored.
+/// Runs the test binaries of `packages`. Fails if any test is ignored.
 pub(crate) fn test(
     workspace: &Workspace,
     packages: &[&str],
@@ -286,13 +291,11 @@ fn run_all(tests: Cargo, report: &mut Report) -> Result<(), String> {
 fn refuse_ignored(report: &Report) -> Result<(), String> {
     match report.tally.ignored {
         0 => Ok(()),
-        ignored => Err(format!(
-            "ignored tests: {ignored}; mend them or take them out"
-        )),
+        ignored => Err(format!("ignored tests: {ignored}; fix or remove them")),
     }
 }
 
-/// Names the steps.
+/// Prints the list of steps.
 fn list() {
     for step in Step::value_variants() {
         let value = step.to_possible_value().expect("no step is hidden");
@@ -310,7 +313,7 @@ fn list() {
     }
 }
 
-/// Runs the steps of a suite, or those that are chosen. A failed one is told in the summary.
+/// Runs the steps of a suite, or the selected steps. The summary reports any failure.
 pub(crate) fn run(
     workspace: &Workspace,
     suite: Suite,
@@ -322,10 +325,10 @@ pub(crate) fn run(
     }
     let steps = select(suite, &options.only, &options.skip);
     if steps.is_empty() {
-        return Err("no step is left to run: --only and --skip exclude each other".into());
+        return Err("no steps to run: --skip excludes every selected step".into());
     }
     let folder = workspace.target("ahead");
-    // In two lanes, since the build of one crate keeps but one processor busy.
+    // Use two job queues, because building one crate keeps only one CPU busy.
     let is_model = |step: &Step| matches!(step, Step::Sample | Step::Loom | Step::Shuttle);
     let later = steps.iter().copied().filter(|_| options.only.is_empty());
     let (models, others): (Vec<_>, Vec<_>) = later.partition(is_model);
@@ -344,8 +347,8 @@ pub(crate) fn run(
     Ok(stages.run(Report::default()))
 }
 
-/// Returns what can be done for the later of these steps while earlier ones wait: what they build for themselves, then tests that work
-/// without a pause. By then the steps with real servers are mostly over, whose tests go by the clock.
+/// Returns the background jobs for `steps`: first their builds, then their CPU-bound tests. By the
+/// time those tests start, the timing-sensitive steps with real servers have mostly finished.
 fn jobs(workspace: &Workspace, steps: &[Step]) -> Vec<Job> {
     let (mut builds, mut tests) = (Vec::new(), Vec::new());
     for step in steps {
@@ -368,7 +371,7 @@ fn jobs(workspace: &Workspace, steps: &[Step]) -> Vec<Job> {
                 let options = loom::RandomOptions::default();
                 tests.push(of_step(loom::schedules(workspace, &options)));
             }
-            // Where it cannot be built, the step says why.
+            // If the build cannot be set up, the step itself reports the error.
             Step::Fuzz => builds.extend(fuzz::build(workspace)),
             Step::Instructions => builds.push(bench::build_instructions(workspace)),
             _ => {}

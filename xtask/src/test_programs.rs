@@ -1,6 +1,7 @@
-//! A runner of test programs, two side by side.
+//! Runs test binaries, two at a time.
 //!
-//! Cargo runs one program after the other. Those that start servers wait most of their time, so that leaves the processors idle.
+//! Cargo runs test binaries sequentially. That leaves the CPUs idle, because tests that start
+//! servers mostly wait.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,10 +16,11 @@ use crate::cargo::Cargo;
 use crate::report::Report;
 use crate::workspace::Workspace;
 
-/// The number of programs that run at once. Each has as many threads as there are processors, and tests go by the clock.
+/// Number of binaries that run concurrently. It is small because each uses one thread per CPU and
+/// the tests are timing-sensitive.
 const LANES: usize = 2;
 
-/// A program that runs for so long may hang: what it has said so far names the test.
+/// Time after which a binary may be hung. Its partial output is then printed to identify the test.
 const SLOW: Duration = Duration::from_secs(180);
 
 /// A test program that cargo has built.
@@ -29,8 +31,8 @@ struct Program {
     path: PathBuf,
 }
 
-/// Builds and runs the test programs that `cargo test SELECTION` would, all of them even if one fails. Tests in the
-/// documentation are none of them.
+/// Builds and runs the test binaries of `cargo test SELECTION`, continuing after failures. Doctests
+/// are not included.
 pub(crate) fn run(
     workspace: &Workspace,
     selection: &[&str],
@@ -43,7 +45,8 @@ pub(crate) fn run(
 }
 
 fn run_all(programs: Vec<Program>, logs: &Path, report: &mut Report) -> Result<(), String> {
-    fs::create_dir_all(logs).map_err(|error| format!("cannot make {}: {error}", logs.display()))?;
+    fs::create_dir_all(logs)
+        .map_err(|error| format!("cannot create {}: {error}", logs.display()))?;
     let before = report.tally.passed;
     let waiting = Mutex::new(programs.into_iter());
     let next = || {
@@ -68,14 +71,14 @@ fn run_all(programs: Vec<Program>, logs: &Path, report: &mut Report) -> Result<(
         }
     });
     match &failures[..] {
-        [] if report.tally.passed == before => Err("no test ran: is the name right?".into()),
+        [] if report.tally.passed == before => Err("no test ran; check the name".into()),
         [] => Ok(()),
         _ => Err(failures.join("\n")),
     }
 }
 
 impl Program {
-    /// The source and the test program of which a message of cargo's tells, if it does.
+    /// Extracts the source path and test binary from a cargo message, if it describes one.
     fn parse(message: &Value) -> Option<(&str, Self)> {
         let program = Self {
             folder: Path::new(message["manifest_path"].as_str()?)
@@ -87,10 +90,10 @@ impl Program {
         (message["profile"]["test"] == true).then_some((source, program))
     }
 
-    /// Runs it, and then prints what it said in one piece.
+    /// Runs the binary and then prints its whole output.
     fn run(&self, logs: &Path, report: &mut Report) -> Result<(), String> {
         let log = logs.join(self.path.file_name().unwrap_or_default());
-        eprintln!("running, into {}", log.display());
+        eprintln!("running, with output in {}", log.display());
         let show = || {
             print!(
                 "{}",
@@ -139,19 +142,19 @@ mod tests {
     }
 
     #[test]
-    fn each_program_that_fails_is_named() {
+    fn each_failing_binary_is_reported() {
         let why = outcome_of(&["false", "true", "test", "expr"]).expect_err("three fail");
         assert_eq!(why.lines().count(), 3, "{why}");
     }
 
     #[test]
     fn a_run_without_a_test_fails() {
-        let why = outcome_of(&["true"]).expect_err("it has no test");
+        let why = outcome_of(&["true"]).expect_err("the program has no tests");
         assert!(why.contains("no test ran"), "{why}");
     }
 
     #[test]
-    fn a_program_that_tests_start_is_no_test() {
+    fn non_test_binaries_are_ignored() {
         let message = |is_test| {
             json!({
                 "manifest_path": "/a/Cargo.toml",

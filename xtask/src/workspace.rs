@@ -1,4 +1,4 @@
-//! The places of the project: the root of the source tree and the folder for build output.
+//! Locates the root of the source tree and the build output directory.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -8,18 +8,19 @@ use std::path::{Path, PathBuf};
 pub(crate) struct Workspace {
     root: PathBuf,
     target: PathBuf,
-    /// Whether builds keep what makes the next one quicker.
+    /// Whether builds use incremental compilation.
     pub(crate) is_incremental: bool,
 }
 
 impl Workspace {
-    /// Finds the tree from what `cargo run` says about this program, so a task works from any folder within it.
+    /// Locates the workspace from the environment that `cargo run` sets, so tasks work from any
+    /// subdirectory.
     pub(crate) fn locate() -> Result<Self, String> {
         let manifest = env::var_os("CARGO_MANIFEST_DIR")
-            .ok_or("start this program as `cargo xtask`, so that it knows its tree")?;
+            .ok_or("cannot locate the workspace; run this program as `cargo xtask`")?;
         let root = Path::new(&manifest)
             .parent()
-            .ok_or("the xtask crate must lie in a folder of the workspace")?
+            .ok_or("the xtask crate must be in a subdirectory of the workspace")?
             .canonicalize()
             .map_err(|error| {
                 format!(
@@ -27,7 +28,8 @@ impl Workspace {
                     manifest.display()
                 )
             })?;
-        // Cargo reads a relative folder from where it was started; the tasks start it in the root.
+        // Cargo resolves a relative path against its working directory, and the tasks run cargo in
+        // the root.
         let target = match env::var_os("CARGO_TARGET_DIR") {
             Some(folder) => {
                 std::path::absolute(folder).map_err(|error| format!("CARGO_TARGET_DIR: {error}"))?
@@ -41,12 +43,13 @@ impl Workspace {
         })
     }
 
-    /// The folder that holds the workspace's `Cargo.toml`.
+    /// Returns the directory that contains the workspace's `Cargo.toml`.
     pub(crate) fn root(&self) -> &Path {
         &self.root
     }
 
-    /// A folder for build output made under other rules than the normal build's, which it must not disturb.
+    /// Returns a separate output directory for builds whose settings differ from the normal
+    /// build's.
     pub(crate) fn target(&self, purpose: &str) -> PathBuf {
         self.target.join(purpose)
     }

@@ -1,4 +1,5 @@
-//! The contestants: a recipe each, its server, and clients of it. Behind [`Contestant`], so that they can take turns.
+//! The benchmark's contestants, each with a recipe, a server and clients. The [`Contestant`] trait
+//! lets them run in turn.
 
 use std::fmt;
 use std::mem;
@@ -16,12 +17,13 @@ use crate::server::{Data, Product, Server};
 use crate::workload::{CLIENTS, Round, Sample, Workload, hold};
 use crate::zookeeper::ZooKeeper;
 
-/// What a client keeps is looked at again after this, as long as it gets less: ours packs what rests, bit by bit.
+/// Interval between measurements of a client's retained memory while it is still shrinking. Our
+/// client compacts idle locks gradually.
 const SETTLE: Duration = Duration::from_secs(2);
-/// But not more often than this.
+/// Maximum number of such measurements.
 const SETTLING: u32 = 20;
 
-/// A way to lock with a product. The order of the variants is the order of the table.
+/// A locking recipe for a product. The variants are in table order.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Recipe {
     Ours,
@@ -60,7 +62,7 @@ impl Recipe {
         }
     }
 
-    /// The title of the recipe's column.
+    /// Returns the title of the recipe's column.
     pub(crate) const fn title(self) -> &'static str {
         match self {
             Self::Ours => "ours",
@@ -76,7 +78,7 @@ impl Recipe {
         }
     }
 
-    /// Returns where its server keeps its files.
+    /// Returns where the recipe's server stores its files.
     const fn data(self) -> Data {
         match self {
             Self::EtcdInMemory | Self::EtcdExclusive | Self::ZooKeeperInMemory => Data::Memory,
@@ -139,13 +141,13 @@ impl Recipe {
     }
 }
 
-/// The memory that so many held locks take, in bytes.
+/// The memory used by `locks` held locks, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Footprint {
     pub(crate) locks: usize,
     pub(crate) server: u64,
     pub(crate) client: u64,
-    /// What the client still has when it gave all of them back: ours caches.
+    /// Memory that the client retains after releasing all locks. Our client caches them.
     pub(crate) kept: u64,
 }
 
@@ -165,23 +167,23 @@ impl Footprint {
 
 type Turn<'a, T> = Pin<Box<dyn Future<Output = Result<T, String>> + 'a>>;
 
-/// A recipe that takes part.
+/// A recipe with a running server and connected clients.
 pub(crate) trait Contestant: fmt::Debug {
     fn recipe(&self) -> Recipe;
 
     fn server(&self) -> &Server;
 
-    /// One round of a workload that suits it.
+    /// Runs one round of a workload that the recipe supports.
     fn run(&self, workload: Workload, round: Round) -> Turn<'_, Sample>;
 
-    /// Takes so many locks, and measures what that took.
+    /// Acquires `locks` locks and measures the memory that they use.
     fn hold(&self, locks: usize) -> Turn<'_, Footprint>;
 }
 
 #[derive(Debug)]
 struct Entrant<P> {
     recipe: Recipe,
-    // They say farewell before the server goes.
+    // Declared before `server`, so that the clients disconnect before the server stops.
     clients: Vec<Arc<P>>,
     server: Server,
 }

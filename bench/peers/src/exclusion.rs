@@ -1,8 +1,8 @@
 //! A mutual exclusion check. Holders record each entry and exit, and a conflicting entry fails.
 //!
-//! One word for each lock: the number of readers, or the bit of the writer. All clients of a run are in this process, so the
-//! words are shared by all of them whatever the lock service does. An entry is one atomic operation and so is leaving; they
-//! are part of what is measured, for every peer alike.
+//! Each lock has one atomic word that holds the reader count and a writer bit. All clients run in
+//! this process, so they share the words regardless of the lock service. Entry and exit cost one
+//! atomic operation each, which is included in the measurements of every peer.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,7 +10,7 @@ use crate::peer::Mode;
 
 const WRITER: u64 = 1 << 63;
 
-/// The words of so many locks.
+/// The holder state of a fixed number of locks.
 #[derive(Debug)]
 pub(crate) struct ExclusionChecker {
     words: Vec<AtomicU64>,
@@ -23,13 +23,14 @@ impl ExclusionChecker {
         }
     }
 
-    /// Somebody has that lock now.
+    /// Records that a client has acquired `lock`.
     ///
     /// # Errors
-    /// If somebody else has it who excludes that.
+    ///
+    /// Fails if another client holds the lock in a conflicting mode.
     pub(crate) fn enter(&self, lock: usize, mode: Mode) -> Result<(), String> {
-        // Sequentially consistent, so that it orders nothing less than the strictest lock would; what it costs is the same on
-        // the machines where this is run.
+        // `SeqCst` orders at least as strongly as any lock under test. It costs no more than weaker
+        // orderings on the machines that run this benchmark.
         let before = match mode {
             Mode::Read => self.words[lock].fetch_add(1, Ordering::SeqCst) & WRITER,
             Mode::Write => self.words[lock].fetch_or(WRITER, Ordering::SeqCst),
@@ -43,11 +44,11 @@ impl ExclusionChecker {
             (Mode::Write, _) => ("a writer", "another writer"),
         };
         Err(format!(
-            "exclusion violated: {who} entered lock {lock} beside {other}"
+            "exclusion violated: {who} entered lock {lock} concurrently with {other}"
         ))
     }
 
-    /// Notes that a holder is about to give the lock back.
+    /// Records that a holder is about to release the lock.
     pub(crate) fn leave(&self, lock: usize, mode: Mode) {
         match mode {
             Mode::Read => self.words[lock].fetch_sub(1, Ordering::SeqCst),
@@ -61,44 +62,44 @@ mod tests {
     use super::*;
 
     #[test]
-    fn readers_are_together() {
+    fn readers_can_share_a_lock() {
         let checker = ExclusionChecker::new(1);
         assert_eq!(checker.enter(0, Mode::Read), Ok(()));
         assert_eq!(checker.enter(0, Mode::Read), Ok(()));
     }
 
     #[test]
-    fn a_reader_beside_a_writer_is_seen() {
+    fn reader_overlapping_a_writer_is_detected() {
         let checker = ExclusionChecker::new(1);
         assert_eq!(checker.enter(0, Mode::Write), Ok(()));
         let seen = checker.enter(0, Mode::Read).expect_err("a violation");
         assert!(
-            seen.contains("a reader entered lock 0 beside a writer"),
+            seen.contains("a reader entered lock 0 concurrently with a writer"),
             "{seen}"
         );
     }
 
     #[test]
-    fn a_writer_beside_readers_is_seen() {
+    fn writer_overlapping_readers_is_detected() {
         let checker = ExclusionChecker::new(1);
         assert_eq!(checker.enter(0, Mode::Read), Ok(()));
         let seen = checker.enter(0, Mode::Write).expect_err("a violation");
         assert!(
-            seen.contains("a writer entered lock 0 beside readers"),
+            seen.contains("a writer entered lock 0 concurrently with readers"),
             "{seen}"
         );
     }
 
     #[test]
-    fn two_writers_are_seen() {
+    fn overlapping_writers_are_detected() {
         let checker = ExclusionChecker::new(1);
         assert_eq!(checker.enter(0, Mode::Write), Ok(()));
         let seen = checker.enter(0, Mode::Write).expect_err("a violation");
-        assert!(seen.contains("beside another writer"), "{seen}");
+        assert!(seen.contains("concurrently with another writer"), "{seen}");
     }
 
     #[test]
-    fn who_left_is_in_nobodys_way() {
+    fn released_lock_causes_no_conflict() {
         let checker = ExclusionChecker::new(2);
         for mode in [Mode::Write, Mode::Read, Mode::Write] {
             assert_eq!(checker.enter(1, mode), Ok(()));
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn each_lock_has_a_word_of_its_own() {
+    fn locks_are_tracked_independently() {
         let checker = ExclusionChecker::new(2);
         assert_eq!(checker.enter(0, Mode::Write), Ok(()));
         assert_eq!(checker.enter(1, Mode::Write), Ok(()));

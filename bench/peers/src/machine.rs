@@ -1,5 +1,5 @@
-//! The facts about the machine that are needed to read the figures: processors, load, steal time, what synchronising a file costs, and what a
-//! round trip takes that does nothing else.
+//! Machine properties needed to interpret the results: CPU count, load, steal time, file sync
+//! latency and raw round-trip time.
 
 use std::fmt;
 use std::fs;
@@ -12,23 +12,23 @@ use serde_json::{Value, json};
 
 use crate::peer::failed;
 
-/// Files are synchronised so often.
+/// Number of file syncs to time.
 const WRITES: usize = 50;
 
 #[derive(Debug)]
 pub(crate) struct Machine {
     processors: usize,
     kernel: String,
-    /// The median of writing 4 KiB to a file and synchronising it, where servers keep theirs.
+    /// Median time to write and sync 4 KiB on the file system that the servers use.
     sync: Duration,
-    /// The median round trip to a thread that sends back what it reads, of a thread that waits for nothing else.
+    /// Median round-trip time from a blocking thread to an echo thread.
     echo: Duration,
-    /// The same with Redis, by `PING`.
+    /// Median round-trip time of a Redis `PING`.
     ping: Option<Duration>,
-    /// The load average over a minute, at the beginning and at the end.
+    /// The one-minute load average at the start and end of the run.
     load: (f64, f64),
     began: ProcessorTimes,
-    /// The steal time from the beginning to the end, in percent.
+    /// Steal time over the whole run, in percent.
     steal: f64,
 }
 
@@ -40,7 +40,7 @@ impl Machine {
             processors: std::thread::available_parallelism().map_or(1, Into::into),
             kernel: release.unwrap_or_default().trim().to_owned(),
             sync: sync()?,
-            echo: baseline::echo().map_err(failed("no round trip"))?,
+            echo: baseline::echo().map_err(failed("cannot measure the round-trip time"))?,
             ping: None,
             load: (load, load),
             began: times()?,
@@ -48,9 +48,10 @@ impl Machine {
         })
     }
 
-    /// Times the raw round trip of a Redis that listens there.
+    /// Measures the raw round-trip time of the Redis server at `address`.
     pub(crate) fn look_at_redis(&mut self, address: &str) -> Result<(), String> {
-        self.ping = Some(baseline::ping(address).map_err(failed("no round trip"))?);
+        self.ping =
+            Some(baseline::ping(address).map_err(failed("cannot measure the round-trip time"))?);
         Ok(())
     }
 
@@ -79,32 +80,33 @@ impl fmt::Display for Machine {
         let (before, after) = self.load;
         write!(
             f,
-            "{} processors, Linux {}; load {before} before and {after} after; steal time {:.0} %; 4 KiB to disk and synchronised: {:.0?}",
+            "{} CPUs, Linux {}; load {before} before and {after} after; steal time {:.0} %; \
+             4 KiB write and sync: {:.0?}",
             self.processors, self.kernel, self.steal, self.sync
         )?;
-        write!(f, "; a bare round trip: {:.1?}", self.echo)?;
+        write!(f, "; raw round trip: {:.1?}", self.echo)?;
         match self.ping {
-            Some(ping) => write!(f, ", and PING of Redis: {ping:.1?}"),
+            Some(ping) => write!(f, ", Redis PING: {ping:.1?}"),
             None => Ok(()),
         }
     }
 }
 
 fn load() -> Result<f64, String> {
-    baseline::load().map_err(failed("the load is not known"))
+    baseline::load().map_err(failed("cannot read the load average"))
 }
 
 fn times() -> Result<ProcessorTimes, String> {
-    ProcessorTimes::now().map_err(failed("the steal time is not known"))
+    ProcessorTimes::now().map_err(failed("cannot read the steal time"))
 }
 
 fn sync() -> Result<Duration, String> {
-    let mut file = tempfile::tempfile().map_err(failed("no file can be written"))?;
+    let mut file = tempfile::tempfile().map_err(failed("cannot write a temporary file"))?;
     let mut took = Vec::with_capacity(WRITES);
     for _ in 0..WRITES {
         let began = Instant::now();
         let written = file.write_all(&[7; 4_096]).and_then(|()| file.sync_data());
-        written.map_err(failed("no file can be written"))?;
+        written.map_err(failed("cannot write a temporary file"))?;
         took.push(began.elapsed());
     }
     Ok(median_duration(took))

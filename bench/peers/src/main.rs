@@ -1,16 +1,19 @@
-//! The lock services of the field beside this one: real servers on loopback, the same workloads through each one's usual recipe.
+//! Compares this lock service with others. Real servers run on loopback, and each runs the same
+//! workloads through its usual locking recipe.
 //!
 //! ```text
 //! cargo xtask peers                          whatever is installed
 //! cargo xtask peers --only redis --seconds 1
 //! ```
 //!
-//! docs/PEERS.md has the table, the recipes and their sources. Here, `peer` says what a service is asked, and `ours`, `etcd`,
-//! `redis`, `zookeeper` and `postgres` each do it by one recipe or two; `workload` says what is done with locks and `exclusion` whether they
-//! exclude; `server` starts what is needed; `contest` brings these together, and `results` prints.
+//! docs/PEERS.md has the results, the recipes and their sources. The `peer` module defines the
+//! client interface, which `ours`, `etcd`, `redis`, `zookeeper` and `postgres` implement with one
+//! or two recipes each. `workload` defines the workloads, and `exclusion` checks mutual exclusion.
+//! `server` starts the servers, `contest` combines these parts, and `results` prints the results.
 //!
-//! Peers take turns round by round, so that what else the machine does falls on all alike; the median round counts. All servers
-//! run all the time, so that each is warm when its turn comes. Those whose turn it is not have nothing to do.
+//! Peers alternate round by round, so that background load affects them equally. The median round
+//! is reported. All servers stay up throughout, so each is warm when its turn comes and idle
+//! otherwise.
 
 mod contest;
 mod etcd;
@@ -42,36 +45,38 @@ use crate::results::{Entry, Results, Series};
 use crate::server::Product;
 use crate::workload::{Round, Workload};
 
-/// Counts what clients ask of it. A count costs some nanoseconds, which only peers that allocate pay.
+/// Counts the clients' allocations. Counting costs a few nanoseconds per allocation, so it affects
+/// only peers that allocate.
 #[global_allocator]
 static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
 
-/// Rounds of a workload before those that count.
+/// Number of unmeasured warm-up rounds per workload.
 const WARM_UP: u32 = 1;
 
 /// Compare the lock services that are installed with this one.
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask peers")]
 struct Options {
-    /// Beside these only
+    /// Compare with these peers only
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PEER")]
     only: Vec<Product>,
-    /// These workloads only
+    /// Run these workloads only
     #[arg(long, value_enum, value_delimiter = ',', value_name = "WORKLOAD")]
     workloads: Vec<Workload>,
-    /// For how long each peer does each workload, over all rounds
+    /// Total seconds that each peer runs each workload, over all rounds
     #[arg(long, default_value_t = 5.0, value_name = "N", value_parser = seconds)]
     seconds: f64,
-    /// In how many rounds
+    /// Number of rounds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     rounds: u32,
-    /// How many locks are held at once for the memory they take; 0 for none (PostgreSQL takes minutes for 100,000)
+    /// Number of locks to hold for the memory measurement, or 0 to skip it. PostgreSQL takes
+    /// minutes for 100,000
     #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u32).range(..=150_000))]
     locks: u32,
     /// Measure transactions instead of locks: rmd, PostgreSQL and etcd, for `--seconds` each
     #[arg(long, conflicts_with_all = ["only", "workloads", "json"])]
     transactions: bool,
-    /// What is drawn follows from it
+    /// Seed for the random workloads
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Print one JSON object
@@ -79,13 +84,13 @@ struct Options {
     json: bool,
 }
 
-/// Reads a number of seconds that a person can wait for.
+/// Parses a duration in seconds and checks that it is within a practical range.
 fn seconds(text: &str) -> Result<f64, String> {
-    let number: f64 = text.parse().map_err(|_| "give a number of seconds")?;
+    let number: f64 = text.parse().map_err(|_| "expected a number of seconds")?;
     (0.01..=3_600.0)
         .contains(&number)
         .then_some(number)
-        .ok_or_else(|| "give 0.01 to 3600 seconds".into())
+        .ok_or_else(|| "expected 0.01 to 3600 seconds".into())
 }
 
 fn main() -> ExitCode {
@@ -103,11 +108,11 @@ fn start(options: &Options) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
-        .map_err(peer::failed("no runtime"))?;
-    // On this thread, which lives to the end: servers that it starts end with it.
+        .map_err(peer::failed("cannot start the runtime"))?;
+    // Servers are killed when the thread that started them exits, so start them on the main thread.
     runtime.block_on(async {
-        let mut terminated =
-            signal(SignalKind::terminate()).map_err(peer::failed("signals cannot be heard"))?;
+        let mut terminated = signal(SignalKind::terminate())
+            .map_err(peer::failed("cannot install the signal handler"))?;
         tokio::select! {
             done = run(options) => done,
             _ = tokio::signal::ctrl_c() => Err("interrupted; the servers are stopped".into()),
@@ -116,7 +121,7 @@ fn start(options: &Options) -> Result<(), String> {
     })
 }
 
-/// The servers live as long as this future.
+/// Runs the benchmark. Dropping this future stops the servers.
 async fn run(options: &Options) -> Result<(), String> {
     if options.transactions {
         return transactions::run(options.seconds, options.rounds).await;
@@ -153,8 +158,8 @@ async fn run(options: &Options) -> Result<(), String> {
         for &recipe in &results.recipes {
             match footprint(recipe, options.locks as usize).await {
                 Ok(footprint) => results.footprints.push((recipe, footprint)),
-                // All else is measured by now, and stays.
-                Err(why) => eprintln!("no memory of {}: {why}", recipe.title()),
+                // Keep the other results, which are complete by now.
+                Err(why) => eprintln!("cannot measure the memory of {}: {why}", recipe.title()),
             }
         }
     }
@@ -167,12 +172,14 @@ async fn run(options: &Options) -> Result<(), String> {
     Ok(())
 }
 
-/// On a new server, by itself: one that has had many locks before would take them from memory that it has.
+/// Measures memory use on a fresh server. A server that has held many locks before would reuse
+/// memory that it already allocated.
 async fn footprint(recipe: Recipe, locks: usize) -> Result<Footprint, String> {
     recipe.enter().await?.hold(locks).await
 }
 
-/// Everybody who is asked for and installed; says how to get the others.
+/// Starts every selected peer that is installed, and prints installation hints for the missing
+/// ones.
 async fn gather(options: &Options) -> Result<Vec<Box<dyn Contestant>>, String> {
     let is_asked = |product: Product| {
         product == Product::Rmd || options.only.is_empty() || options.only.contains(&product)
@@ -196,7 +203,7 @@ async fn gather(options: &Options) -> Result<Vec<Box<dyn Contestant>>, String> {
     Ok(contestants)
 }
 
-/// Very many locks, once: by then ZooKeeper's server has compiled itself.
+/// Runs a large number of lock operations once, so that ZooKeeper's JVM finishes JIT compilation.
 async fn warm_up(contestants: &[Box<dyn Contestant>], options: &Options) -> Result<(), String> {
     let round = Round {
         span: Duration::from_secs_f64(options.seconds),
@@ -211,7 +218,7 @@ async fn warm_up(contestants: &[Box<dyn Contestant>], options: &Options) -> Resu
     Ok(())
 }
 
-/// All rounds of a workload, by everybody whom it suits, in turn.
+/// Runs all rounds of a workload, alternating between the contestants that support it.
 async fn rounds(
     contestants: &[Box<dyn Contestant>],
     workload: Workload,

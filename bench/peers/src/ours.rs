@@ -1,11 +1,12 @@
-//! This project: a client of `rmd` by TCP. Giving back is local, as the credit stays cached.
+//! This project's peer: a TCP client of `rmd`. Releasing a lock is a local operation, because the
+//! credit stays cached.
 
 use rm_net::Client;
 use rm_rwlock::{ReadGuard, RwLock, WriteGuard};
 
 use crate::peer::{Mode, Peer, failed};
 
-/// A client with a session of its own, and so with a cache of its own.
+/// A client with its own session and cache.
 #[derive(Debug)]
 pub(crate) struct Ours {
     client: Client,
@@ -24,7 +25,7 @@ impl Ours {
         Ok(Self { client })
     }
 
-    /// One that lives in the program's runtime, as the clients of Redis and PostgreSQL do.
+    /// Connects a client that runs on the caller's runtime, as the Redis and PostgreSQL clients do.
     pub(crate) async fn without_thread(address: &str) -> Result<Self, String> {
         let client = Client::builder().endpoint(address).without_thread();
         let client = client.connect().await.map_err(failed("rmd"))?;
@@ -49,7 +50,7 @@ impl Peer for Ours {
     }
 
     async fn release(&self, guard: Self::Guard<'_>) -> Result<(), String> {
-        // Dropping it gives it back.
+        // Dropping the guard releases the lock.
         match guard {
             Guard::Read(guard) => drop(guard),
             Guard::Write(guard) => drop(guard),

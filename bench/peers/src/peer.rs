@@ -1,53 +1,54 @@
-//! The interface of every lock service, in the words of the workloads.
+//! The common lock service interface that the workloads use.
 //!
-//! A [`Peer`] is one client of a service, with its own connections and its own session. Workloads are generic over it, so all
-//! services run the very same code, and the compiler sees each of them as it would in a user's program.
+//! A [`Peer`] is one client of a service, with its own connections and its own session. Workloads
+//! are generic over it, so all services run the very same code, and the compiler sees each of them
+//! as it would in a user's program.
 //!
-//! A request that is dropped before it is answered is not used here: recipes differ in what they leave behind then, and most
-//! leave something. So workloads wait for every answer.
+//! The workloads never cancel a pending request, because most recipes leave state behind on
+//! cancellation, each in its own way.
 
 use std::fmt;
 
 /// The mode in which a lock is taken.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Mode {
-    /// Beside other readers.
+    /// Shared with other readers.
     Read,
-    /// Alone.
+    /// Exclusive.
     Write,
 }
 
-/// The modes that a recipe knows.
+/// The lock modes that a recipe supports.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Modes {
-    /// It does.
+    /// Shared and exclusive locks.
     ReadAndWrite,
-    /// Every holder is alone.
+    /// Exclusive locks only.
     WriteOnly,
 }
 
-/// One client of a lock service, by one recipe.
+/// One client of a lock service, using one recipe.
 pub(crate) trait Peer: fmt::Debug + Send + Sync + 'static {
-    /// The handle that a program keeps to take the same lock again.
+    /// A reusable handle to a lock.
     type Lock: Clone + Send + Sync + 'static;
-    /// The guard that it has while it holds one.
+    /// The guard for a held lock.
     type Guard<'l>: Send;
 
-    /// The handle of the lock of that name. Asks nobody.
+    /// Returns a handle to the lock `name` without contacting the server.
     fn lock(&self, name: &str) -> Self::Lock;
 
-    /// Takes it in that mode, and waits for as long as others have it.
+    /// Acquires the lock in `mode`, waiting until it is available.
     fn acquire<'l>(
         &self,
         lock: &'l Self::Lock,
         mode: Mode,
     ) -> impl Future<Output = Result<Self::Guard<'l>, String>> + Send;
 
-    /// Gives it back, and waits until the service knows, if the recipe does.
+    /// Releases the lock. Waits for the server's acknowledgment if the recipe requires it.
     fn release(&self, guard: Self::Guard<'_>) -> impl Future<Output = Result<(), String>> + Send;
 }
 
-/// An error as a sentence that says where it came from.
+/// Returns a function that formats an error with the prefix `what`.
 pub(crate) fn failed<E: fmt::Display>(what: &'static str) -> impl Fn(E) -> String {
     move |error| format!("{what}: {error}")
 }

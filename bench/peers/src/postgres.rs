@@ -1,7 +1,8 @@
-//! PostgreSQL: advisory locks of a session, `pg_advisory_lock` and `pg_advisory_lock_shared`, by prepared statements.
+//! PostgreSQL session-level advisory locks (`pg_advisory_lock` and `pg_advisory_lock_shared`),
+//! called through prepared statements.
 //!
-//! A session that waits does nothing else, so every client has a connection of its own; that is how they are used. Names are
-//! hashed to the 64 bits that the server knows.
+//! A waiting session is blocked, so each client has its own connection, as is usual with advisory
+//! locks. Lock names are hashed to the 64-bit keys that the server expects.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -24,14 +25,14 @@ const WRITE: &str = "SELECT pg_advisory_lock($1)";
 const UNREAD: &str = "SELECT pg_advisory_unlock_shared($1)";
 const UNWRITE: &str = "SELECT pg_advisory_unlock($1)";
 
-/// Connects as the user and to the database `postgres`, which a new cluster has.
+/// Connects as user `postgres` to database `postgres`. Both exist in a new cluster.
 pub(crate) async fn open(port: u16) -> Result<tokio_postgres::Client, String> {
     let mut config = Config::new();
     config.host("127.0.0.1").port(port);
     config.user("postgres").dbname("postgres");
     let (client, connection) = config.connect(NoTls).await.map_err(failed("postgres"))?;
     tokio::spawn(async move {
-        // How it ended is told by whatever is asked next.
+        // If the connection fails, the next query reports an error.
         let _ = connection.await;
     });
     Ok(client)
@@ -86,6 +87,6 @@ impl Peer for Postgres {
             .and_then(|row| row.try_get(0))
             .map_err(failed("postgres"))?;
         had.then_some(())
-            .ok_or_else(|| "postgres: a lock was not held any more".into())
+            .ok_or_else(|| "postgres: the lock was no longer held".into())
     }
 }

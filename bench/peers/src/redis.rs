@@ -1,13 +1,16 @@
-//! Redis: a read-write lock by scripts as Redisson has it, and the lock of Redis's own documentation, `SET NX PX`.
+//! Two Redis locks: a script-based read-write lock modeled on Redisson, and the `SET NX PX` lock
+//! from the Redis documentation.
 //!
-//! **Read-write.** A lock is a hash: the mode, and a field for each holder. The server runs a script as one step. Who cannot have
-//! the lock subscribes to its channel and tries again when somebody publishes there that it is free, or when its time ran out.
-//! Nobody is in a queue, so it is not fair. Leaner than Redisson's: its readers each have a key of their own besides, for a
-//! time of their own. A lock's time is longer than any run, so nothing is renewed either; both are in favour of Redis.
+//! **Read-write.** A lock is a hash that stores the mode and one field per holder. The server runs
+//! each script atomically. A blocked client subscribes to the lock's channel and retries when a
+//! release is published or the lock's TTL expires. There is no queue, so the lock is not fair. Two
+//! simplifications favor Redis. Unlike in Redisson, readers have no separate key with its own TTL.
+//! The TTL is also longer than any run, so locks are never renewed.
 //!
-//! **Exclusive.** A key that must not be there yet. Who finds it there sleeps and tries again: `redis-py` sleeps 0.1 s.
+//! **Exclusive.** The client creates a key if it does not exist. Otherwise it sleeps for 0.1 s, as
+//! `redis-py` does, and retries.
 //!
-//! Commands of a client share one connection, and its subscriptions another.
+//! A client uses one connection for commands and another for subscriptions.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,12 +26,12 @@ use tokio::time::timeout;
 
 use crate::peer::{Mode, Peer, failed};
 
-/// How long a lock lasts unless it is given back, in milliseconds.
+/// Time until an unreleased lock expires, in milliseconds.
 const TIME_TO_LIVE: u64 = 600_000;
-/// What `redis-py` sleeps between two attempts.
+/// The retry interval of `redis-py`.
 const SLEEP: Duration = Duration::from_millis(100);
 
-/// Takes it to read. Says nothing, or how long it may be taken by others.
+/// Acquires a read lock. Returns nil on success, or the remaining TTL of the conflicting lock.
 static READ: LazyLock<Script> = LazyLock::new(|| {
     Script::new(
         "if redis.call('hget', KEYS[1], 'mode') == 'write' then
@@ -40,7 +43,7 @@ static READ: LazyLock<Script> = LazyLock::new(|| {
     )
 });
 
-/// Takes it to write. Says the same.
+/// Acquires a write lock. Returns nil on success, or the remaining TTL of the conflicting lock.
 static WRITE: LazyLock<Script> = LazyLock::new(|| {
     Script::new(
         "if redis.call('exists', KEYS[1]) == 1 then
@@ -52,7 +55,8 @@ static WRITE: LazyLock<Script> = LazyLock::new(|| {
     )
 });
 
-/// Gives it back, and says so to all who wait if nobody has it now. Says whether it was held.
+/// Releases a lock, and notifies the waiters if no holder remains. Returns 1 if the caller held the
+/// lock.
 static RELEASE: LazyLock<Script> = LazyLock::new(|| {
     Script::new(
         "if redis.call('hdel', KEYS[1], ARGV[1]) == 0 then
@@ -66,7 +70,7 @@ static RELEASE: LazyLock<Script> = LazyLock::new(|| {
     )
 });
 
-/// Deletes a key if it is still the holder's. Says whether it was.
+/// Deletes a key if it still belongs to the caller. Returns 1 if it did.
 static DELETE: LazyLock<Script> = LazyLock::new(|| {
     Script::new(
         "if redis.call('get', KEYS[1]) == ARGV[1] then
@@ -76,7 +80,7 @@ static DELETE: LazyLock<Script> = LazyLock::new(|| {
     )
 });
 
-/// A client's commands, and the names of its holds.
+/// A client's command connection and the counter that names its holds.
 #[derive(Debug)]
 struct Session {
     connection: MultiplexedConnection,
@@ -84,7 +88,7 @@ struct Session {
     holds: AtomicU64,
 }
 
-/// A hold: the lock, and the name under which the client has it.
+/// A held lock: the lock's name and the holder's ID.
 #[derive(Debug)]
 pub(crate) struct Guard {
     lock: String,
@@ -93,7 +97,8 @@ pub(crate) struct Guard {
 
 impl Session {
     async fn connect(client: &Client) -> Result<Self, String> {
-        // The library would give up an answer after half a second. A server that is loaded with 100,000 locks may take longer.
+        // Disable the library's 0.5 s response timeout. A server with 100,000 locks may take
+        // longer.
         let config = AsyncConnectionConfig::new().set_response_timeout(None);
         let connection = client.get_multiplexed_async_connection_with_config(&config);
         let mut connection = connection.await.map_err(failed("redis"))?;
@@ -107,7 +112,7 @@ impl Session {
     }
 
     fn hold(&self, lock: &str) -> Guard {
-        // Only different numbers are asked of it.
+        // Relaxed is enough, because the numbers only have to be unique.
         let number = self.holds.fetch_add(1, Ordering::Relaxed);
         Guard {
             lock: lock.to_owned(),
@@ -115,7 +120,7 @@ impl Session {
         }
     }
 
-    /// Runs a script on a hold.
+    /// Runs `script` with the lock name and holder ID of `hold`.
     async fn run<T: redis::FromRedisValue>(
         &self,
         script: &Script,
@@ -130,11 +135,11 @@ impl Session {
     async fn give_back(&self, script: &Script, hold: &Guard) -> Result<(), String> {
         let had: bool = self.run(script, hold).await?;
         had.then_some(())
-            .ok_or_else(|| "redis: a lock was not held any more".into())
+            .ok_or_else(|| "redis: the lock was no longer held".into())
     }
 }
 
-/// Without Nagle's delay; this library leaves it on where nothing is said.
+/// Creates a client with Nagle's algorithm disabled. The library enables it by default.
 fn open(port: u16) -> Result<Client, String> {
     let info = ("127.0.0.1", port).into_connection_info();
     let info = info.map_err(failed("redis"))?;
@@ -158,13 +163,14 @@ impl Redis {
         })
     }
 
-    /// Tries until it has it. The channel is listened to between attempts, so that no word is missed.
+    /// Retries until the lock is acquired. Stays subscribed between attempts, so that no
+    /// notification is missed.
     async fn wait(&self, script: &Script, hold: &Guard) -> Result<(), String> {
         let freed = self.channels.subscribe(&hold.lock).await?;
         let had = loop {
             match self.session.run::<Option<u64>>(script, hold).await {
                 Ok(Some(left)) => {
-                    // Either is a reason to try again.
+                    // Retry after either a notification or a timeout.
                     let _ = timeout(Duration::from_millis(left), freed.notified()).await;
                 }
                 Ok(None) => break Ok(()),
@@ -206,7 +212,7 @@ impl Peer for Redis {
     }
 }
 
-/// A client's subscriptions. One task of a client at a time waits for the same lock.
+/// A client's subscriptions. At most one task per client may wait for a given lock.
 #[derive(Debug)]
 struct Channels {
     sink: PubSubSink,
@@ -242,12 +248,12 @@ impl Channels {
     }
 }
 
-/// Tells who waits for a lock that it is free.
+/// Wakes the task that waits for a lock when a release is published.
 async fn tell(mut messages: PubSubStream, waiting: Arc<Waiting>) {
     while let Some(message) = messages.next().await {
         let freed = lock(&waiting).get(message.get_channel_name()).cloned();
         if let Some(freed) = freed {
-            // Kept for who has just tried and will wait in a moment.
+            // `notify_one` stores a permit in case the task has not started waiting yet.
             freed.notify_one();
         }
     }

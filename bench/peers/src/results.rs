@@ -1,4 +1,4 @@
-//! The results of a run, as one table for people and one object for programs.
+//! Benchmark results, formatted as a Markdown table or a JSON object.
 
 use rm_bench::stats::median;
 use rm_bench::table::{header, row};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::contest::{Footprint, Recipe};
 use crate::workload::{Sample, Workload};
 
-/// All rounds of a workload by a recipe.
+/// The samples from all rounds of one workload with one recipe.
 #[derive(Clone, Debug)]
 pub(crate) struct Series {
     pub(crate) recipe: Recipe,
@@ -16,7 +16,7 @@ pub(crate) struct Series {
     pub(crate) samples: Vec<Sample>,
 }
 
-/// A server that took part.
+/// A server that was benchmarked.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Entry {
     pub(crate) name: &'static str,
@@ -24,7 +24,7 @@ pub(crate) struct Entry {
     pub(crate) settings: String,
 }
 
-/// Everything that a run gives.
+/// All results of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Results {
     pub(crate) recipes: Vec<Recipe>,
@@ -34,7 +34,8 @@ pub(crate) struct Results {
 }
 
 impl Series {
-    /// The median of the rounds, or of all waits, in nanoseconds.
+    /// Returns the median wait if waits were recorded, and otherwise the median round, in
+    /// nanoseconds.
     fn median(&self) -> f64 {
         let waits = self.waits();
         if waits.is_empty() {
@@ -57,7 +58,7 @@ impl Series {
         self.samples.iter().map(|sample| sample.starved).sum()
     }
 
-    /// The processor time of server and clients for one operation, in nanoseconds.
+    /// Returns the combined server and client CPU time per operation, in nanoseconds.
     fn processor_nanos(&self) -> f64 {
         let each = |sample: &Sample| {
             sample.processor_time.as_nanos() as f64 / sample.operations.max(1) as f64
@@ -65,7 +66,7 @@ impl Series {
         median(self.samples.iter().map(each).collect())
     }
 
-    /// A cell without its ratio.
+    /// Formats the table cell, without the ratio.
     fn cell(&self) -> String {
         let median = time(self.median());
         match (self.longest(), self.starved()) {
@@ -88,13 +89,13 @@ impl Results {
         all
     }
 
-    /// Returns how many times as long as ours, above 1 ours is faster.
+    /// Returns the time of `series` divided by ours. A ratio above 1 means that ours is faster.
     fn ratio(&self, series: &Series) -> Option<f64> {
         let ours = self.of(Recipe::Ours, series.workload)?;
         Some(series.median() / ours.median())
     }
 
-    /// The table, in Markdown.
+    /// Formats the results as a Markdown table.
     pub(crate) fn table(&self) -> String {
         let titles = self.recipes.iter().map(|recipe| recipe.title().to_owned());
         let mut lines = vec![header(&row("", titles))];
@@ -119,7 +120,8 @@ impl Results {
         lines.join("\n")
     }
 
-    /// The line of what a first use takes of all processors: a service that polls buys its time with theirs.
+    /// Formats the row for the total CPU time of a first use. A service that polls trades CPU time
+    /// for latency.
     fn processor_time(&self) -> Option<String> {
         let of = |recipe| self.of(recipe, Workload::FirstUse);
         let ours = of(Recipe::Ours)?.processor_nanos();
@@ -150,13 +152,13 @@ impl Results {
         row(title, cells)
     }
 
-    /// Returns who took part, a line each.
+    /// Formats one line for each benchmarked server.
     pub(crate) fn entrants(&self) -> String {
         let line = |entry: &Entry| format!("{} {}: {}", entry.name, entry.version, entry.settings);
         self.entries.iter().map(line).collect::<Vec<_>>().join("\n")
     }
 
-    /// The same as the table, and every round.
+    /// Returns the table's data and the per-round results as JSON.
     pub(crate) fn json(&self, machine: &Value) -> Value {
         let series = self.series.iter().map(|series| {
             let rounds: Vec<f64> = series.samples.iter().map(|sample| sample.nanos).collect();
@@ -198,7 +200,7 @@ fn with_ratio(cell: String, recipe: Recipe, ratio: Option<f64>) -> String {
     }
 }
 
-/// A ratio, with as many digits as mean something.
+/// Formats a ratio, omitting insignificant digits.
 fn figure(ratio: f64) -> String {
     if ratio < 10.0 {
         return format!("{ratio:.2}");
@@ -214,7 +216,7 @@ fn figure(ratio: f64) -> String {
     grouped
 }
 
-/// A duration in nanoseconds, with the digits that mean something.
+/// Formats a duration given in nanoseconds, omitting insignificant digits.
 pub(crate) fn time(nanos: f64) -> String {
     match nanos {
         ..1e3 => format!("{nanos:.0} ns"),
@@ -251,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_has_the_median_of_the_rounds_and_its_ratio_to_ours() {
+    fn table_shows_median_round_and_ratio_to_ours() {
         let table = results(vec![
             series(Recipe::Ours, Workload::ReadAgain, &[90.0, 100.0, 7e6]),
             series(Recipe::Redis, Workload::ReadAgain, &[9e9, 150e3, 1.0]),
@@ -263,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn where_ours_is_slower_the_ratio_is_below_one() {
+    fn ratio_is_below_one_when_ours_is_slower() {
         let results = results(vec![
             series(Recipe::Ours, Workload::FirstUse, &[200e3]),
             series(Recipe::Redis, Workload::FirstUse, &[150e3]),
@@ -272,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn the_processor_time_is_told_for_each_first_use() {
+    fn cpu_time_is_reported_per_first_use() {
         let used = |recipe, milliseconds| {
             let mut series = series(recipe, Workload::FirstUse, &[1.0]);
             series.samples[0].operations = 1_000;
@@ -287,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_are_told_with_the_longest_and_with_those_that_had_no_end() {
+    fn waits_are_reported_with_maximum_and_starvation_count() {
         let mut waits = series(Recipe::Redis, Workload::Starve, &[]);
         let milliseconds = |ms| Duration::from_millis(ms);
         waits.samples.push(Sample {
@@ -300,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_told_for_each_lock_on_either_side() {
+    fn memory_is_reported_per_lock_for_server_and_client() {
         let mut results = results(Vec::new());
         let footprint = |server, client| Footprint {
             locks: 100,
@@ -318,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_get_every_round() {
+    fn json_includes_every_round() {
         let rounds = [90.0, 100.0, 110.0];
         let results = results(vec![series(Recipe::Ours, Workload::ReadAgain, &rounds)]);
         let figures = &results.json(&Value::Null)["figures"][0];
@@ -327,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn times_and_ratios_have_the_digits_that_mean_something() {
+    fn times_and_ratios_omit_insignificant_digits() {
         assert_eq!(time(62.4), "62 ns");
         assert_eq!(time(73_210.0), "73.2 µs");
         assert_eq!(time(412_000.0), "412 µs");

@@ -1,6 +1,7 @@
-//! Tests of each recipe against its real server: it excludes, shares, hands over, and gives back.
+//! Tests mutual exclusion, sharing, handover and release for each recipe against its real server.
 //!
-//! Where a server is not installed, its test says so and passes: nobody has to have all of them, and neither has CI.
+//! If a server is not installed, its test prints a notice and passes, so neither developers nor CI
+//! need all of them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use crate::peer::{Mode, Peer};
 use crate::workload::{CLIENTS, Round, Workload};
 use clap::ValueEnum as _;
 
-/// Short, but with every hand-over in it.
+/// A short round that still exercises every kind of handover.
 const ROUND: Round = Round {
     span: Duration::from_millis(100),
     number: 0,
@@ -29,7 +30,7 @@ async fn all_workloads(recipe: Recipe) {
         );
         return;
     }
-    let contestant = recipe.enter().await.expect("it starts");
+    let contestant = recipe.enter().await.expect("the server starts");
     for &workload in Workload::value_variants() {
         if workload.suits(recipe.modes()) {
             let sample = contestant.run(workload, ROUND).await;
@@ -37,48 +38,54 @@ async fn all_workloads(recipe: Recipe) {
             assert!(sample.operations > 0, "{}", workload.title());
         }
     }
-    let footprint = contestant.hold(1_000).await.expect("it holds many");
-    // Not the bytes: other tests use the memory of this process, too.
+    let footprint = contestant
+        .hold(1_000)
+        .await
+        .expect("the client acquires all locks");
+    // Do not check the byte counts, because other tests allocate in this process too.
     assert_eq!(footprint.locks, 1_000);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_read_write_lock_of_etcd_excludes_and_hands_over() {
+async fn etcd_rw_lock_passes_all_workloads() {
     all_workloads(Recipe::EtcdInMemory).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_mutex_of_etcd_excludes_and_hands_over() {
+async fn etcd_mutex_passes_all_workloads() {
     all_workloads(Recipe::EtcdExclusive).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_read_write_lock_of_redis_excludes_and_hands_over() {
+async fn redis_rw_lock_passes_all_workloads() {
     all_workloads(Recipe::Redis).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_exclusive_lock_of_redis_excludes_and_hands_over() {
+async fn redis_exclusive_lock_passes_all_workloads() {
     all_workloads(Recipe::RedisExclusive).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_read_write_lock_of_zookeeper_excludes_and_hands_over() {
+async fn zookeeper_rw_lock_passes_all_workloads() {
     all_workloads(Recipe::ZooKeeperInMemory).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_advisory_locks_of_postgresql_exclude_and_hand_over() {
+async fn postgres_advisory_locks_pass_all_workloads() {
     all_workloads(Recipe::Postgres).await;
 }
 
-/// The tests of other crates start the daemon; here a server in this process says as much of the recipe.
+/// An in-process server is enough to test the recipe. Other crates test the daemon itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn our_lock_excludes_and_hands_over() {
+async fn our_lock_passes_all_workloads() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = Node::builder().listen("127.0.0.1:0").data_dir(dir.path());
-    let server = server.start().await.expect("it starts");
-    let address = server.local_addr().expect("it listens").to_string();
+    let server = server.start().await.expect("the server starts");
+    let address = server
+        .local_addr()
+        .expect("the server is listening")
+        .to_string();
     let mut clients = Vec::new();
     for _ in 0..CLIENTS {
         clients.push(Arc::new(Ours::connect(&address).await.expect("connected")));
@@ -91,7 +98,7 @@ async fn our_lock_excludes_and_hands_over() {
     server.stop().await;
 }
 
-/// A lock that excludes nobody.
+/// A broken lock that provides no mutual exclusion.
 #[derive(Debug)]
 struct Broken;
 
@@ -106,16 +113,16 @@ impl Peer for Broken {
     }
 
     async fn release(&self, (): Self::Guard<'_>) -> Result<(), String> {
-        // So that two holders overlap even where there is one processor.
+        // Yield so that two holders overlap even on a single CPU.
         tokio::task::yield_now().await;
         Ok(())
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_that_excludes_nobody_is_found_out() {
+async fn broken_lock_is_detected() {
     let clients: Vec<_> = (0..CLIENTS).map(|_| Arc::new(Broken)).collect();
     let found = Workload::Starve.run(&clients, ROUND).await;
-    let why = found.expect_err("the writer enters beside readers");
+    let why = found.expect_err("the writer overlaps with readers");
     assert!(why.contains("exclusion violated"), "{why}");
 }

@@ -1,14 +1,16 @@
-//! `cargo xtask bench transactions`: changes of two values, all or none, on synchronised disks, beside PostgreSQL and etcd.
+//! `cargo xtask bench transactions`: compares durable, atomic updates of two values with PostgreSQL
+//! and etcd.
 //!
-//! **One server.** Here: a transaction with two objects of one home. PostgreSQL: one statement that updates two rows. etcd: a
-//! transaction of two puts.
+//! **One server.** `rmd` runs a transaction on two objects at one object server. PostgreSQL runs
+//! one statement that updates two rows. etcd runs a transaction with two puts.
 //!
-//! **Two servers.** Here: a transaction with an object at each of two homes. PostgreSQL: on both servers at once an update and
-//! `PREPARE TRANSACTION` in one message, then on both at once `COMMIT PREPARED`. That is what a program has to do by itself; it also
-//! has to remember somewhere what it decided, which is not done here.
+//! **Two servers.** `rmd` runs a transaction on one object at each of two object servers. For
+//! PostgreSQL, the client sends an update and `PREPARE TRANSACTION` in one message to both servers
+//! concurrently, and then sends `COMMIT PREPARED` to both. A real application would also have to
+//! log its commit decision, which this benchmark omits.
 //!
-//! Each client has connections and values of its own, so nobody waits for a lock. All take turns round by round, so that what else
-//! the machine and its disk do falls on all alike.
+//! Each client has its own connections and values, so there is no lock contention. The systems
+//! alternate round by round, so that background CPU and disk load affects them equally.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,10 +30,10 @@ use crate::postgres;
 use crate::results::time;
 use crate::server::{Data, Product, Server};
 
-/// So many clients work at once where the rate is measured.
+/// Number of concurrent clients in the throughput measurement.
 const CLIENTS: usize = 64;
 
-/// A way to change two values. The order of the variants is the order of the table.
+/// A configuration that updates two values. The variants are in table order.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Way {
     Ours,
@@ -75,7 +77,7 @@ impl Way {
         }
     }
 
-    /// Starts its servers, and connects all clients.
+    /// Starts the servers and connects all clients.
     async fn enter(self) -> Result<Contestant, String> {
         let mut servers = Vec::new();
         for _ in 0..self.servers() {
@@ -91,7 +93,7 @@ impl Way {
             if self.product() == Product::Rmd {
                 more.extend(known.iter().map(String::as_str));
             }
-            // It listens before it lets anybody in.
+            // PostgreSQL listens on its port before it accepts logins.
             let ready = async |server: &Server| match self.product() {
                 Product::Postgres => postgres::open(server.port()).await.map(drop),
                 _ => Ok(()),
@@ -136,19 +138,19 @@ impl Way {
     }
 }
 
-/// A way, its servers, and what was measured.
+/// A configuration with its servers and measurements.
 struct Contestant {
     way: Way,
     writers: Vec<Arc<Writer>>,
-    /// Of one client, in nanoseconds.
+    /// Latencies with a single client, in nanoseconds.
     waits: Vec<f64>,
-    /// Of all clients at once, in transactions per second.
+    /// Throughput with all clients, in transactions per second.
     rates: Vec<f64>,
     _servers: Vec<Server>,
 }
 
 impl Contestant {
-    /// One client alone, then all of them.
+    /// Runs one round, first with a single client and then with all clients.
     async fn round(&mut self, span: Duration) -> Result<(), String> {
         let title = self.way.title();
         let told = |why: String| format!("{title}: {why}");
@@ -169,7 +171,7 @@ impl Contestant {
     }
 }
 
-/// Writes again and again. Returns how long each took, in nanoseconds.
+/// Writes in a loop for the given duration. Returns the latency of each write in nanoseconds.
 async fn work(writer: &Writer, span: Duration) -> Result<Vec<f64>, String> {
     let began = Instant::now();
     let mut waits = Vec::new();
@@ -181,7 +183,7 @@ async fn work(writer: &Writer, span: Duration) -> Result<Vec<f64>, String> {
     Ok(waits)
 }
 
-/// A client, and its two values.
+/// A client and its two values.
 enum Writer {
     Ours(Ours),
     Postgres(Rows),
@@ -190,7 +192,7 @@ enum Writer {
 }
 
 impl Writer {
-    /// Changes both.
+    /// Updates both values atomically.
     async fn write(&self, number: usize) -> Result<(), String> {
         match self {
             Self::Ours(ours) => {
@@ -212,7 +214,7 @@ impl Writer {
     }
 }
 
-/// A client of one home or two.
+/// A client of one or two object servers.
 struct Ours {
     client: Client,
     objects: [Object; 2],
@@ -220,14 +222,15 @@ struct Ours {
 
 impl Ours {
     async fn connect(servers: &[Server], number: usize) -> Result<Self, String> {
-        // The last one was told where the first one is, so it coordinates.
+        // Only the last server knows the other's address, so it coordinates the transaction.
         let [first, .., last] = servers else {
             return Self::connect_to([&servers[0]; 2], number).await;
         };
         Self::connect_to([last, first], number).await
     }
 
-    /// Connects a client whose values are at these two servers, of which the first coordinates.
+    /// Connects a client with one value on each of `servers`. The first server coordinates the
+    /// transactions.
     async fn connect_to(servers: [&Server; 2], number: usize) -> Result<Self, String> {
         let client = Client::connect(&servers[0].address()).await;
         let object = |place: usize| {
@@ -241,7 +244,7 @@ impl Ours {
     }
 }
 
-/// A session of PostgreSQL, with a table of its own that has two rows.
+/// A PostgreSQL session with its own two-row table.
 struct Rows {
     client: tokio_postgres::Client,
     update: Statement,
@@ -292,7 +295,7 @@ impl Rows {
     }
 }
 
-/// Measures all that are installed, and prints the table.
+/// Measures all installed systems and prints the table.
 pub(crate) async fn run(seconds: f64, rounds: u32) -> Result<(), String> {
     let mut machine = Machine::look()?;
     let mut contestants = Vec::new();
@@ -306,7 +309,7 @@ pub(crate) async fn run(seconds: f64, rounds: u32) -> Result<(), String> {
         let contestant = way.enter().await;
         contestants.push(contestant.map_err(|why| format!("{}: {why}", way.title()))?);
     }
-    // Half of the time is for one client, and half for all of them; the first round does not count.
+    // Split the time evenly between one client and all clients. The first round is a warm-up.
     let span = Duration::from_secs_f64(seconds / f64::from(rounds) / 2.0);
     for round in 0..=rounds {
         for contestant in &mut contestants {
@@ -341,12 +344,12 @@ pub(crate) async fn run(seconds: f64, rounds: u32) -> Result<(), String> {
     Ok(())
 }
 
-/// The figures of a way.
+/// The results for one configuration.
 struct Figures {
     way: Way,
-    /// The median of one client, in nanoseconds.
+    /// Median single-client latency, in nanoseconds.
     wait: f64,
-    /// The median rate of all clients.
+    /// Median throughput with all clients.
     rate: f64,
 }
 

@@ -1,14 +1,15 @@
-//! ZooKeeper: the recipe of Curator's `InterProcessReadWriteLock`.
+//! A ZooKeeper lock that follows Curator's `InterProcessReadWriteLock` recipe.
 //!
-//! Each request is an ephemeral sequential node below the lock's. A writer waits for the node just before its own, a reader for
-//! the first writer before its own; who waits watches that node, and looks at all of them again when it changes. The node
-//! of a lock is a container, made when it is first used.
+//! Each request is an ephemeral sequential child of the lock's node. A writer waits for its
+//! immediate predecessor, and a reader waits for the first preceding writer. The waiter watches
+//! that node and lists the children again when it changes. The lock's node is a container that is
+//! created on first use.
 
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 use crate::peer::{Mode, Peer, failed};
 
-/// Below it are the nodes of locks.
+/// The parent of all lock nodes.
 const ROOT: &str = "/locks";
 const READ: &str = "__READ__";
 const WRITE: &str = "__WRIT__";
@@ -17,7 +18,7 @@ const WRITE: &str = "__WRIT__";
 #[derive(Debug)]
 pub(crate) struct ZooKeeper {
     client: Client,
-    /// Makes the names of requests different from other sessions'.
+    /// The session ID, which makes request names unique across sessions.
     session: String,
 }
 
@@ -31,7 +32,7 @@ impl ZooKeeper {
         Ok(Self { client, session })
     }
 
-    /// A request's node; returns its name.
+    /// Creates the node for a request and returns its name.
     async fn ask(&self, lock: &str, kind: &str) -> Result<String, String> {
         let prefix = format!("_c_{}-lock-{kind}", self.session);
         let path = format!("{lock}/{prefix}");
@@ -45,7 +46,7 @@ impl ZooKeeper {
         }
     }
 
-    /// Waits until that node changes. Returns at once where it is gone.
+    /// Waits until the node at `path` changes. Returns immediately if it does not exist.
     async fn wait_for(&self, path: &str) -> Result<(), String> {
         match self.client.get_and_watch_data(path).await {
             Ok((_, _, watcher)) => {
@@ -90,7 +91,7 @@ impl Peer for ZooKeeper {
     }
 }
 
-/// Makes a container, unless there is one.
+/// Creates a container node if it does not exist.
 async fn make(client: &Client, path: &str) -> Result<(), String> {
     let options = CreateMode::Container.with_acls(Acls::anyone_all());
     match client.create(path, b"", &options).await {
@@ -99,12 +100,13 @@ async fn make(client: &Client, path: &str) -> Result<(), String> {
     }
 }
 
-/// Returns which of these requests `own` has to wait for, if any.
+/// Returns the request that blocks `own`, if any.
 fn in_the_way(mut requests: Vec<String>, own: &str, mode: Mode) -> Result<Option<String>, String> {
-    // The number stands behind the kind, and has as many digits in all of them.
+    // The sequence number follows the kind and has a fixed width, so it sorts as a string.
     requests.sort_by(|one, other| number(one).cmp(number(other)));
     let place = requests.iter().position(|request| request == own);
-    let place = place.ok_or("zookeeper: a request is gone; did its session end?")?;
+    let place =
+        place.ok_or("zookeeper: the request's node was deleted; the session may have expired")?;
     let mut earlier = requests.drain(..place);
     Ok(match mode {
         Mode::Read => earlier.find(|request| request.contains(WRITE)),
@@ -126,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_waits_for_the_first_writer_before_it_and_for_no_reader() {
+    fn reader_waits_only_for_first_preceding_writer() {
         let all = requests(&[(READ, 9), (WRITE, 3), (READ, 1), (WRITE, 5), (WRITE, 11)]);
         let first_writer = Some(all[1].clone());
         assert_eq!(
@@ -137,14 +139,14 @@ mod tests {
     }
 
     #[test]
-    fn a_writer_waits_for_the_one_just_before_it_whatever_that_is() {
+    fn writer_waits_for_its_immediate_predecessor() {
         let all = requests(&[(WRITE, 10), (READ, 9), (READ, 8)]);
         let reader = Some(all[1].clone());
         assert_eq!(in_the_way(all.clone(), &all[0], Mode::Write), Ok(reader));
     }
 
     #[test]
-    fn a_request_that_is_gone_holds_nothing() {
+    fn missing_request_is_an_error() {
         assert!(in_the_way(Vec::new(), "_c_1-lock-__READ__0", Mode::Read).is_err());
     }
 }

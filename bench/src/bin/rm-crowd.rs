@@ -1,11 +1,12 @@
-//! A benchmark of ten thousand clients of one lock: what they cost while they are idle, and how soon each has its turn.
+//! Benchmarks ten thousand clients of one lock: their idle cost, and the time to serve them all.
 //!
 //! ```text
 //! cargo xtask bench crowd
 //! ```
 //!
-//! A server is in this process and the clients in one other, which is this program started again. Each client has a lock of its own
-//! all the time, so a lease that is lost is seen. Then all ask to write one lock at once, and pass it on at once.
+//! The server runs in this process, and all clients run in a second instance of this program. Each
+//! client holds a private lock throughout, to detect lost leases. All clients then request the same
+//! write lock concurrently, and each releases it immediately.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
@@ -18,19 +19,19 @@ use rm_net::{Client, Node};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::task::JoinSet;
 
-/// So many connect at once: more would fill the queue of a listening socket.
+/// Maximum number of concurrent connection attempts. More would overflow the listen backlog.
 const CONNECT_AT_ONCE: usize = 64;
 
-/// Ten thousand clients of one lock.
+/// Benchmark ten thousand clients of one lock.
 #[derive(Debug, Parser)]
 struct Options {
-    /// How many clients: one run for each number
+    /// Numbers of clients; one run for each
     #[arg(long, value_delimiter = ',', default_values_t = [1_000, 10_000])]
     clients: Vec<usize>,
-    /// The lease, in seconds: clients renew four times in it
+    /// Lease duration in seconds. Clients renew four times per lease
     #[arg(long, default_value_t = 15)]
     lease: u64,
-    /// Be the clients of this server
+    /// Run as the clients of the server at this address
     #[arg(long, hide = true)]
     endpoint: Option<String>,
 }
@@ -55,17 +56,17 @@ fn main() {
     }
 }
 
-/// A file for each connection, and some.
+/// Raises the open file limit to its maximum, because each connection needs a descriptor.
 fn raise_open_files() {
     let most = getrlimit(Resource::Nofile).maximum;
     let raised = Rlimit {
         current: most,
         maximum: most,
     };
-    setrlimit(Resource::Nofile, raised).expect("up to the maximum");
+    setrlimit(Resource::Nofile, raised).expect("the soft limit can be raised to the hard limit");
 }
 
-/// The server's part.
+/// Runs the server side and returns one table row.
 async fn row(clients: usize, lease: Duration) -> String {
     let dir = tempfile::tempdir().expect("a directory");
     let server = Node::builder()
@@ -74,7 +75,10 @@ async fn row(clients: usize, lease: Duration) -> String {
         .listen("127.0.0.1:0")
         .data_dir(dir.path());
     let server = server.start().await.expect("started");
-    let endpoint = server.local_addr().expect("it listens").to_string();
+    let endpoint = server
+        .local_addr()
+        .expect("the server is listening")
+        .to_string();
     let mut child = Command::new(std::env::current_exe().expect("this program"))
         .args(["--clients", &clients.to_string(), "--endpoint", &endpoint])
         .args(["--lease", &lease.as_secs().to_string()])
@@ -87,10 +91,10 @@ async fn row(clients: usize, lease: Duration) -> String {
     let idle = tokio::task::spawn_blocking(move || {
         said.next().expect("connected").expect("a line");
         let before = process_cpu_time();
-        // A whole number of renewals of each, whenever it has begun.
+        // One lease period contains a whole number of renewals per client, regardless of phase.
         std::thread::sleep(lease);
         let idle = process_cpu_time() - before;
-        writeln!(go, "go").expect("it waits");
+        writeln!(go, "go").expect("the child is reading its input");
         (idle, said.next().expect("measured").expect("a line"))
     });
     let (idle, measured) = idle.await.expect("no panic");
@@ -98,7 +102,8 @@ async fn row(clients: usize, lease: Duration) -> String {
     format!("| {clients} | {}, {measured} |", share(idle, lease))
 }
 
-/// The clients' part: says a line when all are there, waits for one, and says the rest of the row.
+/// Runs the client side. Prints a line once all clients are connected, waits for a line on stdin,
+/// and then prints the rest of the row.
 async fn be_clients(endpoint: &str, count: usize, lease: Duration) {
     let mut clients = Vec::with_capacity(count);
     let mut own = Vec::with_capacity(count);
@@ -132,7 +137,7 @@ async fn be_clients(endpoint: &str, count: usize, lease: Duration) {
     waiting
         .await
         .expect("no panic")
-        .expect("a word")
+        .expect("stdin is open")
         .expect("a line");
     let idle = process_cpu_time() - before;
 
@@ -157,11 +162,11 @@ async fn be_clients(endpoint: &str, count: usize, lease: Duration) {
         "{} | {last:.2?} | {longest:.1?} | {lost}",
         share(idle, lease)
     );
-    // The process ends with all of them, at once.
+    // Exit immediately, without closing each client.
     std::process::exit(0);
 }
 
-/// Of one processor, while nothing happened.
+/// Formats idle CPU use as a percentage of one CPU.
 fn share(used: Duration, calm: Duration) -> String {
     format!("{:.1} %", used.as_secs_f64() / calm.as_secs_f64() * 100.0)
 }

@@ -1,17 +1,19 @@
-//! A benchmark of fairness, which measures how long one waits among others who do not stop: ours beside the two locks on a file
-//! that every system has.
+//! A fairness benchmark that measures one process's waits under continuous contention. It compares
+//! our lock with `flock` and `fcntl` file locks.
 //!
 //! ```text
 //! cargo xtask bench fairness                                                       all of them
 //! cargo run --release -p rm-bench --features network --bin rm-fairness -- readers  those whose name contains "readers"
 //! ```
 //!
-//! Each line is one scenario and one lock. Floods are processes: this program, started again. The one in between is a process
-//! too; it takes [`TURNS`] turns, or as many as it gets in [`TIME`], and says how long each wait was. A wait that had not
-//! ended by then counts with what it had lasted. Draws are made from fixed seeds; the scheduler's are not.
+//! Each output line covers one scenario and one lock. The contending processes (the *flood*) and
+//! the measured process are instances of this program. The measured process acquires the lock
+//! [`TURNS`] times, or as often as it can within [`TIME`], and reports each wait. An unfinished
+//! wait counts with its duration up to that point. Random values come from fixed seeds, but OS
+//! scheduling varies.
 //!
-//! Holds and pauses of a flood are drawn around 50 ms, from 25 to 75: with fixed ones all readers fall into step behind the
-//! first writer, and then there is no flood.
+//! The flood's hold and pause times are random, from 25 to 75 ms. With fixed times, all readers
+//! would synchronize behind the first writer and stop overlapping.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -33,7 +35,7 @@ const TURNS: usize = 100;
 const TIME: Duration = Duration::from_secs(30);
 const HOLD: Duration = Duration::from_millis(50);
 
-/// A scenario: who floods the lock, and who asks in between.
+/// A scenario: the flood's configuration and the measured process's lock mode.
 struct Scenario {
     what: &'static str,
     flood: (u64, Mode, Pace),
@@ -60,7 +62,7 @@ const SCENARIOS: [Scenario; 3] = [
 
 const KINDS: [Kind; 3] = [Kind::Ours, Kind::Flock, Kind::Fcntl];
 
-/// The words of the command line, for each of what a process is told.
+/// A parameter that is passed to a child process as a command-line word.
 trait Word: Copy + Sized + 'static {
     const ALL: &[(&str, Self)];
 
@@ -97,7 +99,7 @@ impl Word for Mode {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pace {
-    /// The one in between: a short hold, and a pause.
+    /// The measured process: a short hold followed by a pause.
     Between,
     HalfOfTheTime,
     WithoutAGap,
@@ -112,7 +114,7 @@ impl Word for Pace {
 }
 
 impl Pace {
-    /// Returns how long to hold, and to pause after that.
+    /// Returns a hold time and the pause that follows it.
     fn draw(self, random: &mut Random) -> (Duration, Duration) {
         let mut about = |mean: Duration| {
             let most = mean.as_micros() as u64;
@@ -126,7 +128,7 @@ impl Pace {
     }
 }
 
-/// A lock, as one process has it.
+/// One process's handle to the lock.
 enum Lock {
     File(File, Kind),
     Ours(Runtime, RwLock),
@@ -137,7 +139,7 @@ impl Lock {
     fn open(kind: Kind, place: &str) -> Self {
         if kind != Kind::Ours {
             let file = File::options().read(true).write(true).open(place);
-            return Self::File(file.expect("the file is there"), kind);
+            return Self::File(file.expect("the lock file exists"), kind);
         }
         let runtime = runtime();
         let client = runtime.block_on(Client::connect(place)).expect("connected");
@@ -177,7 +179,7 @@ fn runtime() -> Runtime {
     runtime.expect("a runtime")
 }
 
-/// Locks a file, or lets go of it.
+/// Locks the file, or unlocks it if `mode` is `None`.
 fn set(file: &File, kind: Kind, mode: Option<Mode>) {
     let operation = match mode {
         Some(Mode::Read) => FlockOperation::LockShared,
@@ -187,14 +189,15 @@ fn set(file: &File, kind: Kind, mode: Option<Mode>) {
     match kind {
         Kind::Fcntl => fcntl_lock(file, operation).expect("locked"),
         Kind::Flock => flock(file, operation).expect("locked"),
-        Kind::Ours => unreachable!("it is no file"),
+        Kind::Ours => unreachable!("not a file lock"),
     }
 }
 
-/// One process: takes turns without end, and says in microseconds how long it waited for each, if it is the one in between.
+/// Runs a child process, which acquires the lock in an endless loop and prints each wait in
+/// microseconds.
 fn play(args: &[String]) {
     let [kind, mode, pace, seed, place] = args else {
-        panic!("a process is told a kind, a mode, a pace, a seed and a place");
+        panic!("expected a kind, a mode, a pace, a seed and a lock location");
     };
     let (mode, pace) = (Mode::of(mode), Pace::of(pace));
     let lock = Lock::open(Kind::of(kind), place);
@@ -203,22 +206,22 @@ fn play(args: &[String]) {
     loop {
         let (hold, pause) = pace.draw(&mut random);
         let waited = lock.take(mode, hold);
-        // Of a flood all the same: a line for each turn is soon read.
+        // Flood processes print their waits too, because one line per acquire is cheap.
         println!("{}", waited.as_micros());
         thread::sleep(pause);
         println!("{ASKS}");
     }
 }
 
-/// What a process says before it asks.
+/// The line that a child prints before each request.
 const ASKS: &str = "asks";
 
-/// A process, killed with its owner.
+/// A child process that is killed on drop.
 struct Process {
     _child: ChildGuard,
-    /// The waits that have ended.
+    /// The completed waits.
     waits: mpsc::Receiver<Duration>,
-    /// When it asked for what it waits for, if it waits.
+    /// The start time of the pending request, if any.
     asked: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -236,7 +239,7 @@ impl Process {
         thread::spawn(move || {
             for line in lines.map_while(Result::ok) {
                 let asks = (line == ASKS).then(Instant::now);
-                *last.lock().expect("nobody panics with it") = asks;
+                *last.lock().expect("the mutex is not poisoned") = asks;
                 if asks.is_some() {
                     continue;
                 }
@@ -254,22 +257,25 @@ impl Process {
     }
 }
 
-/// Before what a process is told.
+/// The first argument, which selects child mode.
 const PART: &str = "__part";
 
 fn word<W: Word + PartialEq>(value: W) -> &'static str {
     let known = W::ALL.iter().find(|(_, other)| *other == value);
-    known.expect("each has a word").0
+    known.expect("every value has a name").0
 }
 
-/// All waits of the one in between, sorted; and whether the last of them had not ended.
+/// Returns the measured process's waits in ascending order, and whether it ran out of time.
 fn measure(scenario: &Scenario, kind: Kind, place: &str) -> (Vec<Duration>, bool) {
     let (count, mode, pace) = scenario.flood;
     let flood: Vec<_> = (0..count)
         .map(|seed| Process::start(kind, mode, pace, seed, place))
         .collect();
     for process in &flood {
-        process.waits.recv_timeout(TIME).expect("it goes");
+        process
+            .waits
+            .recv_timeout(TIME)
+            .expect("the flood process acquires the lock");
     }
     let between = Process::start(kind, scenario.between, Pace::Between, count, place);
     let started = Instant::now();
@@ -283,7 +289,7 @@ fn measure(scenario: &Scenario, kind: Kind, place: &str) -> (Vec<Duration>, bool
         }
     }
     if starves {
-        let asked = *between.asked.lock().expect("nobody panics with it");
+        let asked = *between.asked.lock().expect("the mutex is not poisoned");
         waits.extend(asked.map(|at| at.elapsed()));
     }
     waits.sort_unstable();
@@ -329,7 +335,10 @@ fn main() {
     let runtime = runtime();
     let server = Node::builder().listen("127.0.0.1:0").data_dir(dir.path());
     let server = runtime.block_on(server.start()).expect("started");
-    let endpoint = server.local_addr().expect("it listens").to_string();
+    let endpoint = server
+        .local_addr()
+        .expect("the server is listening")
+        .to_string();
     for scenario in SCENARIOS.iter().filter(|scenario| is_asked(scenario.what)) {
         for kind in KINDS {
             let file = dir.path().join(format!("{}.lock", word(kind)));
@@ -339,7 +348,7 @@ fn main() {
     runtime.block_on(server.stop());
 }
 
-/// Returns where the lock is: an empty file, made here, or a server.
+/// Returns the lock's location: the server's endpoint, or the path of a newly created empty file.
 fn place<'a>(kind: Kind, endpoint: &'a str, file: &'a Path) -> &'a str {
     if kind == Kind::Ours {
         return endpoint;

@@ -1,4 +1,4 @@
-//! A measurement of a lock's memory: the sizes of its parts, and what its use asks of the allocator.
+//! Measures a lock's memory use: the sizes of its types and its heap allocations.
 //!
 //! ```text
 //! cargo xtask bench footprint
@@ -26,11 +26,11 @@ use rm_rwlock::{OwnedReadGuard, ReadGuard, RwCredit, RwLock, RwLockType};
 #[global_allocator]
 static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
 
-/// Operations.
+/// Number of operations per measurement.
 const MANY: usize = 10_000;
-/// Locks of one node.
+/// Number of locks per node.
 const LOCKS: usize = 100_000;
-/// So many sweeps meet each of them twice.
+/// Number of sweeps needed to visit every lock twice.
 const SWEEPS: usize = 16;
 const PEER: PeerId = PeerId(1);
 
@@ -99,8 +99,8 @@ fn allocations() {
     println!("| a cached write, {MANY} times | {} |", asked(write));
 }
 
-/// Measures what the locks of a node take: in use lately, and once nobody used them for some seconds. Names of 19 bytes, which are
-/// kept inline, and the hash table included.
+/// Measures memory per lock, both just after use and after a few idle seconds. The result includes
+/// the hash table and 19-byte names, which are stored inline.
 fn nodes() {
     table::print_header(&format!(
         "| bytes for each of {LOCKS} locks | lately used | unused | target |"
@@ -128,7 +128,8 @@ enum Handles {
     Kept,
 }
 
-/// Bytes for each lock of a node, each made by one message; the handles themselves are not counted.
+/// Returns a node's bytes per lock, when recently used and when idle. Each lock is created by one
+/// message. The handles themselves are not counted.
 fn node(role: Role, made_by: impl Fn(usize) -> Message<Opaque>, handles: Handles) -> [usize; 2] {
     let settings = DomainSettings::new("here", Settings::default());
     let host = Arc::new(FakeHost::discarding(Time::from_nanos(1)));
@@ -149,7 +150,7 @@ fn node(role: Role, made_by: impl Fn(usize) -> Message<Opaque>, handles: Handles
             let_go: None,
             capital: None,
         };
-        domain.deliver(PEER, item).expect("no misbehaviour");
+        domain.deliver(PEER, item).expect("the message is valid");
         if handles == Handles::Kept {
             kept.push(RwLock::new(&domain, &name));
         }
@@ -170,7 +171,7 @@ fn order(number: usize) -> Order {
     }
 }
 
-/// A debtor asks for a share.
+/// Builds a debtor's request for one share.
 fn want(number: usize) -> Message<Opaque> {
     Message::Want(Want {
         order: order(number),
@@ -182,7 +183,7 @@ fn want(number: usize) -> Message<Opaque> {
     })
 }
 
-/// The creditor lends one.
+/// Builds the creditor's grant of one share.
 fn grant(number: usize) -> Message<Opaque> {
     Message::Grant(Grant {
         loan: LoanId {
@@ -200,7 +201,7 @@ fn grant(number: usize) -> Message<Opaque> {
     })
 }
 
-/// Returns how many bytes were asked for while `operation` ran many times, after a first time.
+/// Returns the bytes allocated by many runs of `operation`, after one warm-up run.
 fn asked(operation: impl AsyncFn()) -> usize {
     pollster::block_on(async {
         operation().await;

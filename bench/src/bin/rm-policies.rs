@@ -1,4 +1,4 @@
-//! A benchmark of the grant policies on each workload: one table, the same every time.
+//! Compares the grant policies on each workload and prints a deterministic table.
 //!
 //! ```text
 //! cargo xtask bench policies                                                       all of them

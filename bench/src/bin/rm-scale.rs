@@ -1,11 +1,12 @@
-//! A benchmark of acquires in clusters of every size and shape, which counts messages, and hops on the critical path.
+//! Counts the messages and critical-path hops per acquire in clusters of various sizes and shapes.
 //!
 //! ```text
 //! cargo xtask scale
 //! ```
 //!
-//! The tables stand in docs/SCALE.md, which says what the columns are. Nothing in the first is measured in real time,
-//! so it is the same on every machine. The second is: it shows how the work of one owner grows with its debtors.
+//! docs/SCALE.md has the tables and explains the columns. Message and hop counts come from a
+//! simulation, so they are the same on every machine. The last table uses wall-clock time to show
+//! how one owner's work grows with its debtors.
 
 use std::time::{Duration, Instant};
 
@@ -16,16 +17,16 @@ use rm_rwlock::{RwCredit, RwLockType};
 
 const SIZES: [usize; 5] = [10, 100, 1_000, 10_000, 100_000];
 
-/// How many debtors a node has; 0 for a flat tree.
+/// Number of debtors per node, or 0 for a flat tree.
 const ARITIES: [usize; 5] = [0, 2, 8, 32, 100];
 
-/// Rounds of each of two that take turns.
+/// Number of rounds for each of two alternating writers.
 const TURNS: u64 = 50;
 
-/// Of the fixed policies the one that lends a part of what is spare.
+/// The fixed policy that lends a fraction of the spare credit.
 const SLICE: Policy = Policy::slice(16);
 
-/// Requests that arrive while a write collects.
+/// Number of requests that arrive while a writer is collecting credit.
 const LATE: u32 = 100;
 
 /// Longer than any acquire takes.
@@ -96,7 +97,7 @@ fn row(nodes: usize, arity: usize) -> String {
     )
 }
 
-/// Returns how long it takes until every node has begun to read, if each waits for the one before.
+/// Returns the time needed for all nodes to start reading one after another.
 fn reading(tree: &Tree) -> Duration {
     PAUSE / 10 * tree.len() as u32
 }
@@ -109,8 +110,8 @@ fn one_read_each(tree: &Tree) -> Clients<RwLockType> {
         .rounds(1)
 }
 
-/// Every node reads once, and keeps a share; then the last one writes. One reader holds for long, and meanwhile so
-/// many readers ask at its node.
+/// Every node reads once and caches a share, and then the last node writes. One reader holds the
+/// lock for a long time, during which `late` more readers request it at the same node.
 fn over_caches(tree: &Tree, late: u32) -> Report<RwCredit> {
     let quiet = 3 * reading(tree);
     let write = Clients::at(tree.len() - 1)
@@ -126,13 +127,14 @@ fn over_caches(tree: &Tree, late: u32) -> Report<RwCredit> {
     let begin = Span::between(quiet + 3 * PAUSE, quiet + 9 * PAUSE);
     let readers = read().each(late).starting(begin);
     let clients = [one_read_each(tree), write, holder, readers];
-    // A flat root that lends slices runs dry, and a deep tree of single shares passes them on.
+    // A flat root would run out of credit if it lent slices, and a deep tree would forward every
+    // request if it lent single shares.
     let is_flat = tree.depth(tree.len() - 1) == 1;
     let policy = if is_flat { Policy::Exact } else { SLICE };
     run(tree, policy, clients)
 }
 
-/// The last node and one as far away as can be write in turn, after each has written once.
+/// The last node and the node farthest from it write alternately, after one initial write each.
 fn taking_turns(tree: &Tree) -> Report<RwCredit> {
     let last = tree.len() - 1;
     let other = (1..last).max_by_key(|&node| tree.distance(node, last));
@@ -166,7 +168,8 @@ fn run<const N: usize>(
         .unwrap_or_else(|failure| panic!("{failure}"))
 }
 
-/// Messages for each grant, and hops to it: the mean, and the most where it differs.
+/// Formats messages and hops per grant. Shows the mean, and also the maximum hop count if it
+/// differs.
 fn cost(group: &Group) -> String {
     let (messages, hops) = (group.messages_per_grant(), group.hops_mean());
     if hops == f64::from(group.hops_max) {

@@ -1,4 +1,4 @@
-//! A client process, which takes turns with locks and records what it observes.
+//! A client process that repeatedly acquires locks and records what it observes.
 //!
 //! A **worker** uses the registers that the locks guard. Its *busy* tasks hold a volume for a
 //! moment, its *keepers* hold an archive for about a lease, and its *visitors* wait for the locks
@@ -12,10 +12,10 @@
 //!
 //! A **shell** takes its locks by running `rmctl`: see [`shell`].
 //!
-//! Everything that is drawn follows from the seed; when locks are granted does not.
+//! All random choices are determined by the seed, but the timing of grants is not.
 //!
-//! **Ends.** It stops when its standard input is closed, after the turns that go on, and says goodbye to the server. It may be
-//! paused and killed at any time.
+//! **Shutdown.** When its standard input is closed, the process finishes its current turns and
+//! disconnects from the server. It may be paused or killed at any time.
 
 mod behavior;
 pub(crate) mod shell;
@@ -39,26 +39,26 @@ use crate::locks::lock_name;
 use crate::record::{Event, Interface, Mode, Recorder, now, variant};
 use crate::register::{Answer, Register};
 
-/// Locks of its own that a process reads once. It keeps them cached, so that faults find a client with much to give back and to
-/// claim.
+/// Number of private locks that a process reads once and keeps cached, so that it has many loans to
+/// return and claim after a fault.
 const CACHED: usize = 2_000;
 /// The pause after a failed attempt to connect.
 const RECONNECT: Duration = Duration::from_millis(50);
-/// Between two looks of a careful holder.
+/// Interval at which a careful holder checks its guard.
 const LOOK: Duration = Duration::from_millis(10);
 /// The arguments of a client process.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ClientArgs {
-    /// The name under which servers know it
+    /// The node name that servers see
     #[arg(long)]
     name: String,
-    /// Which process of that name it is, from 1
+    /// The incarnation number for this name, starting at 1
     #[arg(long)]
     run: u32,
     /// A server's address; may be given several times
     #[arg(long = "endpoint", required = true)]
     endpoints: Vec<String>,
-    /// Where records and registers are
+    /// The directory for records and registers
     #[arg(long)]
     dir: PathBuf,
     /// The servers' lease in milliseconds
@@ -75,10 +75,10 @@ pub(crate) struct ClientArgs {
     /// The program that a shell runs
     #[arg(long, default_value = "rmctl")]
     rmctl: PathBuf,
-    /// In so many of 100 turns it looks at its guard once, and no more
+    /// Percentage of turns in which the holder checks its guard only once
     #[arg(long, default_value_t = CARELESS_HOLDERS)]
     careless: u32,
-    /// Go on after a loss as if nothing had happened
+    /// Keep using a lock after it is lost
     #[arg(long, hide = true)]
     ignore_loss: bool,
 }
@@ -91,7 +91,7 @@ enum Role {
     Shell,
 }
 
-/// What the record of a process is called, after the process.
+/// The file extension of a process's record.
 pub(crate) const RECORD: &str = "record";
 
 fn record_path(args: &ClientArgs) -> PathBuf {
@@ -106,7 +106,7 @@ struct Shared {
     recorder: Recorder,
     /// The connection of a worker or a listener. A shell has none.
     client: Option<Client>,
-    /// Turns so far.
+    /// The counter that numbers the turns.
     turns: AtomicU64,
 }
 
@@ -118,12 +118,13 @@ struct Worker {
     stopped: watch::Receiver<bool>,
 }
 
-/// Runs a client process to its end.
+/// Runs a client process until it is stopped.
 pub(crate) async fn run(args: ClientArgs) -> Result<(), String> {
     let path = record_path(&args);
     heartbeat::start(&path)?;
     let recorder = Recorder::create(&path);
-    let recorder = recorder.map_err(|error| format!("cannot record in {path:?}: {error}"))?;
+    let recorder =
+        recorder.map_err(|error| format!("cannot create the record {path:?}: {error}"))?;
     let stopped = stdin_closed();
     let client = match args.role {
         Role::Shell => None,
@@ -172,18 +173,18 @@ async fn fill_cache(shared: Arc<Shared>, stopped: watch::Receiver<bool>) {
     for n in 0..CACHED {
         let lock = shared.client().rw_lock(format!("cached/{process}/{n}"));
         tokio::select! {
-            // Whatever becomes of it: what locks promise is judged by the others.
+            // Ignore the outcome. The other tasks test the lock guarantees.
             outcome = async { lock.read().await.map(drop) } => drop(outcome),
             () = told_to_stop(stopped.clone()) => return,
         }
     }
 }
 
-/// Becomes true when nobody holds the other end of the standard input any more.
+/// Returns a flag that becomes `true` when standard input is closed.
 fn stdin_closed() -> watch::Receiver<bool> {
     let (tx, rx) = watch::channel(false);
     std::thread::spawn(move || {
-        // Nothing is ever sent; an error is as good as the end.
+        // Nothing is ever written, so treat an error like end of input.
         drop(io::stdin().read(&mut [0; 1]));
         tx.send_replace(true);
     });
@@ -191,14 +192,14 @@ fn stdin_closed() -> watch::Receiver<bool> {
 }
 
 async fn told_to_stop(mut stopped: watch::Receiver<bool>) {
-    // Where the other side is gone, so is what it waits for.
+    // If the sender was dropped, stop as well.
     let _ = stopped.wait_for(|stopped| *stopped).await;
 }
 
-/// Tries until a server answers; `None`: told to stop before that.
+/// Retries until a server responds. Returns `None` if the process is asked to stop first.
 async fn connect(args: &ClientArgs, stopped: &watch::Receiver<bool>) -> Option<Client> {
     loop {
-        // Its network is its own: other machines are namespaces of this one.
+        // Plaintext is safe here, because all other hosts are network namespaces on this machine.
         let mut builder = Client::builder().name(&args.name).insecure();
         for endpoint in &args.endpoints {
             builder = builder.endpoint(endpoint);
@@ -239,7 +240,7 @@ impl Worker {
         }
     }
 
-    /// Takes a turn through the library.
+    /// Runs one turn (an acquire, hold and release) through the library.
     async fn acquire(&self, turn: Turn) {
         let lock = self.shared.client().rw_lock(lock_name(turn.lock));
         let stop = told_to_stop(self.stopped.clone());
@@ -260,7 +261,7 @@ impl Worker {
         self.record(now(), turn, Event::Failed { cause });
     }
 
-    /// A turn from the answer to its end.
+    /// Runs the rest of a turn, starting from the result of the acquire.
     async fn use_guard<M, R>(&self, turn: Turn, answer: Result<Guard<M, R>, AcquireError>)
     where
         M: GuardMode,
@@ -289,7 +290,7 @@ impl Worker {
             self.leave(turn, &guard, count).await;
         }
         if self.shared.args.ignore_loss && !self.look(turn, &guard) {
-            unreachable!("who ignores a loss never sees one");
+            unreachable!("a holder that ignores losses never observes one");
         }
         self.give_back(turn, guard).await;
     }
@@ -322,13 +323,13 @@ impl Worker {
         self.give_back(turn, guard).await;
     }
 
-    /// Returns whether the guard is still good, and records that it is.
+    /// Returns `true` if the guard is still valid, and records the observation.
     fn look<M, R>(&self, turn: Turn, guard: &Guard<M, R>) -> bool
     where
         M: GuardMode,
         R: ResourceRef<RwLockType>,
     {
-        // Before the look: a guard that is valid then was valid at that time.
+        // Read the clock first. If the guard is valid afterwards, it was also valid at this time.
         let at = now();
         let left = guard.valid_for().unwrap_or(Duration::ZERO);
         if !self.shared.args.ignore_loss && (left.is_zero() || !guard.is_valid()) {
@@ -348,7 +349,7 @@ impl Worker {
         self.record(now(), turn, Event::Lost { cause });
     }
 
-    /// The first use of the register; `None` if it refused.
+    /// Makes the turn's first register access. Returns `None` if the register rejects the token.
     async fn enter<M, R>(&self, turn: Turn, guard: &Guard<M, R>) -> Option<u64>
     where
         M: GuardMode,
@@ -365,7 +366,8 @@ impl Worker {
         }
     }
 
-    /// The last use of the register. A reader reads it again, and the judge compares.
+    /// Makes the turn's last register access. A reader reads again, so that the checker can compare
+    /// both values.
     async fn leave<M, R>(&self, turn: Turn, guard: &Guard<M, R>, count: u64)
     where
         M: GuardMode,
@@ -391,7 +393,8 @@ impl Worker {
         self.step(turn, read, |count| Event::Read { count }).await
     }
 
-    /// One use of the register. It waits for other processes, which may be paused, so it does not hold up the runtime.
+    /// Accesses the register on a blocking thread, because the access may wait for a paused
+    /// process.
     async fn step(
         &self,
         turn: Turn,
@@ -404,8 +407,9 @@ impl Worker {
         let done = tokio::task::spawn_blocking(move || work(register, writer)).await;
         let answer = done
             .expect("no step panics")
-            .expect("the register is there");
-        // After the step: whoever is valid at this time was valid when the register answered.
+            .expect("the register is accessible");
+        // Read the clock last. A holder that is valid at this time was also valid during the
+        // access.
         let at = now();
         match answer {
             Answer::Count(count) => {
@@ -419,7 +423,7 @@ impl Worker {
         }
     }
 
-    /// Holds the lock for a while. Whether it is still good, as far as it cares.
+    /// Holds the lock for the planned time. Returns `false` if a careful holder detects a loss.
     async fn dwell<M, R>(&self, turn: Turn, guard: &Guard<M, R>) -> bool
     where
         M: GuardMode,
@@ -459,12 +463,12 @@ impl Worker {
     }
 }
 
-/// Returns what a process is called in records and registers.
+/// Returns the name of a process in records and registers.
 fn process_name(name: &str, run: u32) -> String {
     format!("{name}.{run}")
 }
 
-/// Returns who a writer is, in a register.
+/// Returns the name of a writer in a register.
 pub(crate) fn writer_of(process: &str, op: u64) -> String {
     format!("{process}/{op}")
 }

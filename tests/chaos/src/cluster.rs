@@ -1,4 +1,4 @@
-//! The processes of a run: what each is started with, and what faults do to them.
+//! Starts the processes of a run and applies faults to them.
 //!
 //! A process that exits on its own is a violation. The only exception is a server that
 //! exits because its disk has failed. The run starts such a server again once the disk works.
@@ -19,15 +19,16 @@ use crate::network::Network;
 use crate::participant::{Coordinator, Group, Layout, Participant};
 use crate::process::Process;
 
-/// A process is ready, or has ended, within so long; the machine may be busy.
+/// Timeout for a process to become ready or to exit. It allows for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// What a process that was told to stop gets beyond the length of its fault.
+/// Extra time that a restarting process gets to exit after its fault has ended.
 const LAST_MOMENT: Duration = Duration::from_secs(2);
-/// In the line that an `rmd` prints when it listens, alone or as a member.
+/// A substring of the line that `rmd` prints once it is listening, whether standalone or as a
+/// member.
 const RMD_READY: &str = "\"address\"";
 /// The exit code of a server that cannot use its data directory.
 const EXIT_DATA_DIR: i32 = 73;
-/// How servers call their cluster.
+/// The cluster name.
 const CLUSTER: &str = "chaos";
 
 /// The settings with which the processes are started.
@@ -35,12 +36,12 @@ const CLUSTER: &str = "chaos";
 pub(crate) struct Settings {
     pub(crate) rmd: PathBuf,
     pub(crate) rmctl: PathBuf,
-    /// Where records, registers, logs and data are.
+    /// The directory for records, registers, logs and data.
     pub(crate) dir: PathBuf,
     pub(crate) layout: Layout,
     pub(crate) lease: Duration,
     pub(crate) seed: u64,
-    /// Clients go on after a loss: the run must find them out.
+    /// Makes clients keep using lost locks, which the run must detect.
     pub(crate) ignore_loss: bool,
 }
 
@@ -48,7 +49,7 @@ pub(crate) struct Settings {
 #[derive(Debug)]
 pub(crate) struct Cluster {
     settings: Settings,
-    /// Before the network, so that they are gone when it goes.
+    /// Declared before `network`, so that the processes stop before the network is removed.
     processes: BTreeMap<Participant, Process>,
     network: Network,
     disks: Disks,
@@ -56,11 +57,11 @@ pub(crate) struct Cluster {
     had_disk_fault: BTreeSet<Participant>,
     /// Servers that exited because of a disk fault and have not been started again.
     awaiting_disk: BTreeSet<Participant>,
-    /// How often each was started.
+    /// Number of times that each participant has been started.
     runs: BTreeMap<Participant, u32>,
-    /// Those that were told to end.
+    /// Participants that were asked to stop or are known to have exited.
     ending: BTreeSet<Participant>,
-    /// Servers that were started and have not yet said where they listen.
+    /// Servers that were started and have not yet reported their address.
     starting: BTreeSet<Participant>,
     violations: Vec<String>,
 }
@@ -93,7 +94,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// A fault begins.
+    /// Injects a fault.
     pub(crate) async fn begin(&mut self, fault: &Fault) -> Result<(), String> {
         match fault.kind {
             Kind::Kill(_) => {
@@ -114,7 +115,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// A fault that began is over.
+    /// Ends a previously injected fault.
     pub(crate) async fn end(&mut self, fault: &Fault) -> Result<(), String> {
         match fault.kind {
             Kind::Kill(_) => self.start_one(fault.participant)?,
@@ -131,7 +132,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Notices what has become of the processes since the last look.
+    /// Handles processes that have exited or become ready since the last call.
     pub(crate) fn look(&mut self) -> Result<(), String> {
         let running = self.processes.iter_mut();
         let running = running.filter(|(participant, _)| !self.ending.contains(participant));
@@ -143,7 +144,7 @@ impl Cluster {
                 self.awaiting_disk.insert(participant);
             } else {
                 self.violations
-                    .push(format!("{participant} ended by itself: {status}"));
+                    .push(format!("{participant} exited unexpectedly: {status}"));
             }
         }
         for participant in self.awaiting_disk.clone() {
@@ -174,7 +175,7 @@ impl Cluster {
         status.code() == Some(EXIT_DATA_DIR) && self.had_disk_fault.contains(&participant)
     }
 
-    /// Stops the clients, then the servers, and returns what went wrong with processes.
+    /// Stops the clients and then the servers. Returns all process-related violations.
     pub(crate) async fn stop(mut self) -> Vec<String> {
         for group in [Group::Client, Group::Agent, Group::Server, Group::Etcd] {
             let participants = self.settings.layout.of(group);
@@ -337,7 +338,7 @@ impl Cluster {
         words
     }
 
-    /// Returns where the process listens, by the line that said it is ready.
+    /// Returns the process's listen address, given its readiness line.
     fn listens(&self, participant: Participant, line: &str) -> Option<String> {
         match participant.group() {
             Group::Etcd => self.network.listen_address(participant).ok(),
@@ -374,12 +375,12 @@ impl Cluster {
             Some(status) if self.is_due_to_disk(participant, status) => {}
             Some(status) if early_signal.is_some() && status.signal() == early_signal => {}
             Some(status) => self.violations.push(format!(
-                "{participant} was told to stop, and ended with {status}"
+                "{participant} was asked to stop and exited with {status}"
             )),
             None if within == PATIENCE => self
                 .violations
                 .push(format!("{participant} did not stop within {within:?}")),
-            // There was little time for it: that is a kill, and a kill is nothing special here.
+            // The process was killed after a short timeout, which is an ordinary fault here.
             None => {}
         }
     }
@@ -395,7 +396,7 @@ impl Cluster {
     }
 }
 
-/// The log of all processes that were started as one participant.
+/// Returns the path of the log shared by all incarnations of a participant.
 pub(crate) fn log_path(dir: &Path, participant: Participant) -> PathBuf {
     dir.join(format!("{participant}.log"))
 }

@@ -1,17 +1,18 @@
-//! The store that servers agree through: a real `etcd`, of one member, with its data on disk.
+//! The servers' coordinator: a real single-member `etcd` with its data on disk.
 //!
-//! One member is enough: what the servers rely on is that its answers are linearizable and that it may be away. It is killed,
-//! paused and cut off like everything else.
+//! One member is enough, because the servers assume only that etcd is linearizable and may be
+//! unavailable. It is killed, paused and partitioned like any other process.
 
 use std::path::{Path, PathBuf};
 
-/// What it prints when it answers.
+/// The text that etcd logs when it is ready.
 pub(crate) const READY: &str = "ready to serve";
 
-/// The program: the one that `RM_ETCD` names, or else the one on the path.
+/// Finds the etcd program through `RM_ETCD`, or otherwise on `PATH`.
 ///
 /// # Errors
-/// Where it is not installed, and what to do.
+///
+/// Fails with installation instructions if etcd is not found.
 pub(crate) fn program() -> Result<PathBuf, String> {
     if let Some(named) = std::env::var_os("RM_ETCD") {
         return Ok(named.into());
@@ -19,14 +20,14 @@ pub(crate) fn program() -> Result<PathBuf, String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|dir| dir.join("etcd"));
     found.into_iter().find(|program| program.is_file()).ok_or_else(|| {
-        "etcd is not installed: install it (Debian: etcd-server), or say --coordinator standalone".into()
+        "etcd is not installed; install it (Debian: etcd-server) or pass --coordinator standalone".into()
     })
 }
 
-/// The arguments of etcd, where it listens at `address` and keeps its data in `dir`.
+/// Returns the arguments for an etcd that listens on `address` and stores its data in `dir`.
 pub(crate) fn arguments(address: &str, dir: &Path) -> Vec<String> {
     let client = format!("http://{address}");
-    // It has no peers. It wants an address for them all the same.
+    // etcd requires a peer address even if it has no peers.
     let peer = "http://127.0.0.1:0";
     let words = [
         ("--name", "chaos"),

@@ -9,35 +9,35 @@ use crate::participant::{Group, Layout, Participant};
 /// One fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
-    /// After the beginning of the faulty phase.
+    /// The start time, relative to the start of the fault phase.
     pub(crate) at: Duration,
     pub(crate) lasts: Duration,
     pub(crate) kind: Kind,
     pub(crate) participant: Participant,
-    /// The other end of a link that is cut; `None`: every other participant.
+    /// The other end of the affected link, or `None` for all other participants.
     pub(crate) other: Option<Participant>,
 }
 
-/// The kind of a fault: what breaks.
+/// The kind of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     /// A process is killed, and started again at the end of the fault.
     Kill(Group),
-    /// It is told to stop, and started again.
+    /// A process is shut down gracefully and then restarted.
     Restart(Group),
-    /// It is stopped in its tracks, and goes on.
+    /// A process is suspended and later resumed.
     Pause(Group),
-    /// Its packets are dropped: to and from everybody.
+    /// Packets between a process and all others are dropped.
     CutOff(Group, Way),
-    /// Packets between two are dropped.
+    /// Packets between two processes are dropped.
     CutApart(Group, Group, Way),
-    /// What it sends and gets takes longer.
+    /// Packets to and from a process are delayed.
     Slow(Group),
     /// The disk of a server fails.
     Disk(DiskFault),
 }
 
-/// The direction of the packets that a fault concerns, as seen by the (first) participant.
+/// The direction of the affected packets, relative to the first participant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Way {
     Both,
@@ -45,12 +45,12 @@ pub(crate) enum Way {
     Out,
 }
 
-/// The abilities of the network.
+/// The kinds of fault that the network supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Abilities {
-    /// Cut a client off, or two participants apart.
+    /// Whether it can isolate a client or partition any two participants.
     pub(crate) any_link: bool,
-    /// Delay packets.
+    /// Whether it can delay packets.
     pub(crate) slow: bool,
 }
 
@@ -76,7 +76,7 @@ impl Fault {
         (on_process || on_disk) && self.participant == other.participant && are_close
     }
 
-    /// The directed links that it acts on: from whom, to whom.
+    /// Returns the affected directed links as (source, destination) pairs.
     pub(crate) fn links(&self, layout: &Layout) -> Vec<(Participant, Participant)> {
         let way = match self.kind {
             Kind::Kill(_) | Kind::Restart(_) | Kind::Pause(_) | Kind::Disk(_) => return Vec::new(),
@@ -155,7 +155,7 @@ mod tests {
     };
 
     #[test]
-    fn a_way_names_the_links_that_are_cut() {
+    fn direction_selects_the_links_to_cut() {
         let fault = |kind, other| Fault {
             at: Duration::ZERO,
             lasts: LEASE,

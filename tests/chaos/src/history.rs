@@ -1,16 +1,19 @@
-//! The common history of all clients, put together from their records, and what must hold of it.
+//! Merges the clients' records into one history and checks its invariants.
 //!
-//! * Two holds that conflict never overlap where both are valid *by their holders' own word*, and of two that follow each
-//!   other the later one has the larger token. The checker of histories in `rm-core` judges that; here records are
-//!   turned into what it takes.
-//! * A writer's token is odd and nobody else's; a reader's is even.
-//! * A holder to whom the register said that it is too old is not valid after that.
-//! * Once everything is healed, every client reads and writes again, and nobody waits longer than [`WAIT_LEASES`] leases,
-//!   not counting the time in which somebody who asked before held the lock: that is the queue, and as long as its holds.
+//! * Conflicting holds never overlap while *both holders consider them valid*, and the later hold
+//!   has the larger token. This module converts the records for the history checker in `rm-core`,
+//!   which verifies that.
+//! * A writer's token is odd and unique. A reader's token is even.
+//! * Once the register has rejected a holder's token as stale, that holder is no longer valid.
+//! * After all faults have ended, every client reads and writes again, and no request waits longer
+//!   than [`WAIT_LEASES`] leases. Time during which an older request held the lock is normal
+//!   queueing and does not count.
 //!
-//! **Until when a hold is valid.** Until its release, if the guard said then that it was valid to the end. If its lease ran out: until
-//! the deadline that it was last told, for that is what it could count on, asleep or not. If it was lost for another reason, or
-//! its process was killed: until it was last seen valid. One that was never seen valid proves nothing.
+//! **Validity of a hold.** A hold is valid until its release if the guard was still valid then. If
+//! its lease expired, it is valid until the last deadline that the guard reported, because the
+//! holder could rely on that deadline even while paused. If it was lost for another reason, or its
+//! process was killed, it is valid until it was last observed to be valid. A hold that was never
+//! observed to be valid is ignored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,15 +26,16 @@ use rm_rwlock::{RwCredit, RwLockType};
 use crate::notifications::end_by_exit_code;
 use crate::record::{Event, Interface, Line, Mode, Nanos};
 
-/// Nobody waits longer than so many leases once everything is healed, beside the turns of those who asked before: one for
-/// the lease of whoever was cut off, one for the grace after a server's death, and the rest for a busy machine.
+/// Maximum wait after all faults have ended, in leases, excluding the holds of older requests. It
+/// allows one lease for a partitioned holder, one for the grace period after a server failure, and
+/// the rest for a busy machine.
 pub(crate) const WAIT_LEASES: u32 = 6;
-/// What a guard says when its lease ran out, as opposed to all other losses.
+/// The loss reason that a guard reports when its lease expires.
 const LEASE_EXPIRED: &str = "LeaseExpired";
 /// All the credit of a lock.
 const WRITE: RwCredit = RwLockType::with_shares(SHARES).write();
 
-/// The times at which the parts of a run began.
+/// The start times of a run's phases.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Phases {
     /// Faults begin.
@@ -41,10 +45,10 @@ pub(crate) struct Phases {
     pub(crate) ended: Nanos,
 }
 
-/// One turn of a client.
+/// One turn of a client: a request and, if it was granted, the hold.
 #[derive(Clone, Debug)]
 pub(crate) struct Turn {
-    /// Whose it is: name and run of the process.
+    /// The client's name and incarnation number.
     pub(crate) process: Arc<str>,
     pub(crate) op: u64,
     pub(crate) lock: Arc<str>,
@@ -59,7 +63,7 @@ pub(crate) struct Turn {
 /// The outcome of a request.
 #[derive(Clone, Debug)]
 pub(crate) enum Outcome {
-    /// Its process was killed while it waited.
+    /// The process was killed while waiting.
     Open,
     Failed {
         at: Nanos,
@@ -73,10 +77,11 @@ pub(crate) enum Outcome {
 pub(crate) struct Hold {
     pub(crate) granted: Nanos,
     pub(crate) token: u64,
-    /// The last time at which it was seen valid, and for how long it was then.
+    /// The last time that the hold was observed to be valid, and its remaining validity at that
+    /// time.
     seen_valid: Option<(Nanos, Nanos)>,
     pub(crate) end: End,
-    /// What the register said, and when.
+    /// The register's responses with their times.
     pub(crate) register: Vec<(Nanos, Event)>,
     /// The time at which `wanted()` first reported a waiting request.
     pub(crate) wanted: Option<Nanos>,
@@ -99,7 +104,7 @@ pub(crate) enum End {
 }
 
 impl Turn {
-    /// Returns how long it waited, or waited in vain.
+    /// Returns how long the request waited, whether or not it was granted.
     pub(crate) fn waited(&self, ended: Nanos) -> Nanos {
         let until = match &self.outcome {
             Outcome::Open => ended,
@@ -109,7 +114,7 @@ impl Turn {
         until.saturating_sub(self.asked)
     }
 
-    /// Returns what is held, if it is.
+    /// Returns the hold if the request was granted.
     pub(crate) const fn hold(&self) -> Option<&Hold> {
         match &self.outcome {
             Outcome::Granted(hold) => Some(hold),
@@ -117,7 +122,7 @@ impl Turn {
         }
     }
 
-    /// The name of the client, whichever of its processes it was.
+    /// Returns the client's name without the incarnation number.
     pub(crate) fn client(&self) -> &str {
         let name = self.process.split_once('.');
         name.map_or(&self.process, |(name, _)| name)
@@ -144,7 +149,7 @@ impl Hold {
         }
     }
 
-    /// Returns what it read from the register while it was valid for certain, in order.
+    /// Returns the counts read from the register while the hold was certainly valid, in order.
     pub(crate) fn counts_read(&self) -> Vec<u64> {
         let Some(until) = self.valid_until() else {
             return Vec::new();
@@ -156,7 +161,7 @@ impl Hold {
         self.register.iter().filter_map(read).collect()
     }
 
-    /// Returns until when it was valid for certain, by its holder's own word.
+    /// Returns the time until which the holder considered the hold valid.
     pub(crate) fn valid_until(&self) -> Option<Nanos> {
         match (&self.end, self.seen_valid) {
             (End::Released(at), _) => Some(*at),
@@ -168,15 +173,17 @@ impl Hold {
     }
 }
 
-/// The turns of one process.
+/// Builds the turns of one process from its record.
 ///
 /// # Errors
-/// Where the lines make no sense: a hold without a grant, a grant without a request.
+///
+/// Fails if the lines are inconsistent, such as a hold without a grant or a grant without a
+/// request.
 pub(crate) fn turns(process: &str, lines: Vec<Line>) -> Result<Vec<Turn>, String> {
     let process: Arc<str> = process.into();
     let mut turns: BTreeMap<u64, Turn> = BTreeMap::new();
     for line in lines {
-        let wrong = format!("{process}: out of turn: {line}");
+        let wrong = format!("{process}: unexpected event: {line}");
         let Line { at, op, event } = line;
         if let Event::Asked { lock, mode } = event {
             let turn = Turn {
@@ -200,7 +207,7 @@ pub(crate) fn turns(process: &str, lines: Vec<Line>) -> Result<Vec<Turn>, String
     Ok(turns.into_values().collect())
 }
 
-/// Adds what happened to a turn; `None` where that cannot be.
+/// Applies an event to a turn. Returns `None` if the event is invalid in the turn's state.
 fn on_event(turn: &mut Turn, at: Nanos, event: Event) -> Option<()> {
     turn.outcome = match (&mut turn.outcome, event) {
         (Outcome::Open, Event::Uses { interface }) => {
@@ -236,7 +243,7 @@ fn on_event(turn: &mut Turn, at: Nanos, event: Event) -> Option<()> {
     Some(())
 }
 
-/// The same for a lock that is held.
+/// Applies an event to a hold. Returns `None` if the event is invalid in the hold's state.
 fn on_use(hold: &mut Hold, at: Nanos, event: Event) -> Option<()> {
     if hold.end != End::Open {
         return None;
@@ -260,7 +267,7 @@ fn on_use(hold: &mut Hold, at: Nanos, event: Event) -> Option<()> {
     Some(())
 }
 
-/// Everything that is wrong with the turns of a run.
+/// Returns all safety violations in the turns of a run.
 pub(crate) fn judge(turns: &[Turn]) -> Vec<String> {
     let mut violations = Vec::new();
     if let Err(violation) = check(|_| WRITE, &records(turns)) {
@@ -273,7 +280,7 @@ pub(crate) fn judge(turns: &[Turn]) -> Vec<String> {
     violations
 }
 
-/// Judges who was not served, or late, once everything was healed.
+/// Checks that every client was served, and in time, after all faults ended.
 pub(crate) fn judge_healing(
     turns: &[Turn],
     clients: &[String],
@@ -291,14 +298,16 @@ pub(crate) fn judge_healing(
                     && granted.is_some_and(|at| at >= phases.healed)
             };
             if !turns.iter().any(|turn| served(&turn)) {
-                violations.push(format!("{client} was granted no {mode} after the healing"));
+                violations.push(format!(
+                    "{client} was granted no {mode} after the faults ended"
+                ));
             }
         }
     }
     violations
 }
 
-/// As the checker of histories takes them.
+/// Converts turns into input for the history checker.
 fn records(turns: &[Turn]) -> Vec<Record<RwCredit>> {
     let mut records = Vec::new();
     for turn in turns {
@@ -321,7 +330,7 @@ fn records(turns: &[Turn]) -> Vec<Record<RwCredit>> {
             };
             let fence = hold.token;
             push(hold.granted, What::Granted { credit, fence });
-            // Without this one the hold counts at no time.
+            // Without a release record, the checker never treats the hold as active.
             if let Some(until) = hold.valid_until() {
                 push(until, What::Released);
             }
@@ -339,7 +348,7 @@ fn judge_tokens(turns: &[Turn], violations: &mut Vec<String>) {
         let token = hold.token;
         if (token % 2 == 1) != (turn.mode == Mode::Write) {
             violations.push(format!(
-                "{} has token {token}: a writer's is odd, a reader's even",
+                "{} has token {token}, but writer tokens must be odd and reader tokens even",
                 turn.in_words()
             ));
         }
@@ -347,7 +356,7 @@ fn judge_tokens(turns: &[Turn], violations: &mut Vec<String>) {
             && let Some(other) = writers.insert((&turn.lock, token), turn)
         {
             violations.push(format!(
-                "{} and {} have one token, {token}",
+                "{} and {} have the same token {token}",
                 other.in_words(),
                 turn.in_words()
             ));
@@ -355,7 +364,7 @@ fn judge_tokens(turns: &[Turn], violations: &mut Vec<String>) {
     }
 }
 
-/// Judges what the register told a holder, against what the holder says of itself.
+/// Checks that the register did not reject a holder that still considered itself valid.
 fn judge_word(turn: &Turn, violations: &mut Vec<String>) {
     let Some(hold) = turn.hold() else {
         return;
@@ -366,7 +375,8 @@ fn judge_word(turn: &Turn, violations: &mut Vec<String>) {
     for (at, event) in hold.register.iter().filter(|(at, _)| *at <= until) {
         if let Event::Refused { mark } = event {
             violations.push(format!(
-                "{} was refused by the register, which had seen token {mark} and was shown {}, and says that it was valid {} ns later",
+                "{} was refused by the register, which had seen token {mark} and was given \
+                 {}, but the holder reported itself valid {} ns later",
                 turn.in_words(),
                 hold.token,
                 until - at
@@ -379,21 +389,21 @@ fn judge_waits(turns: &[Turn], phases: Phases, lease: Duration, violations: &mut
     let bound = lease * WAIT_LEASES;
     for turn in turns.iter().filter(|turn| turn.asked >= phases.healed) {
         let waited = turn.waited(phases.ended);
-        // Few wait so long: only for them is the queue looked at.
+        // Long waits are rare, so compute the queueing time only for them.
         if Duration::from_nanos(waited) <= bound {
             continue;
         }
         let idle = Duration::from_nanos(waited - held_by_older(turn, turns, waited));
         if idle > bound {
             violations.push(format!(
-                "{} waited {idle:.1?} after the healing, beside the turns of those before it",
+                "{} waited {idle:.1?} after the faults ended, excluding the holds of older requests",
                 turn.in_words()
             ));
         }
     }
 }
 
-/// For how long of its wait the lock was held by those who had asked before.
+/// Returns how much of the wait the lock was held by older requests.
 fn held_by_older(turn: &Turn, turns: &[Turn], waited: Nanos) -> Nanos {
     let until = turn.asked + waited;
     let older = turns

@@ -1,30 +1,32 @@
-//! `rm-chaos`: real servers and clients as processes, faults upon them, and a judgement of what they saw.
+//! `rm-chaos` runs real server and client processes, injects faults, and checks what the clients
+//! observed.
 //!
 //! ```text
 //! cargo xtask chaos --minutes 5 --seed 7
 //!
-//! run      this process: makes the network, starts the rest, breaks it by a schedule, heals it, and judges
-//!  rmd     the servers, and an etcd if they are to agree through one
+//! run      this process: sets up the network, starts the rest, injects faults, checks the results
+//!  rmd     the servers, and an etcd if they use one as their coordinator
 //!  agent   an `rmd --agent`, which some clients use
-//!  client  processes that take locks, use registers that the locks guard, and record what they saw
+//!  client  processes that acquire locks, access the guarded registers, and record the results
 //! ```
 //!
-//! | module | is |
+//! | Module | Contents |
 //! |---|---|
-//! | `run` | a run from its beginning to the report |
-//! | `faults`, `schedule` | the kinds of fault, and the schedule that follows from the seed |
-//! | `cluster`, `process`, `etcd` | the processes |
-//! | `network` | namespaces or proxies, and links that are cut |
-//! | `disk` | disks that fail |
+//! | `run` | a whole run, from setup to the report |
+//! | `faults`, `schedule` | the kinds of fault, and the schedule derived from the seed |
+//! | `cluster`, `process`, `etcd` | process management |
+//! | `network` | namespaces or proxies, and link faults |
+//! | `disk` | disk faults |
 //! | `client`, `locks` | the clients and their locks |
 //! | `record`, `heartbeat`, `register` | the files that clients write |
-//! | `history`, `register_checks` | what must hold of all records and registers together |
+//! | `history`, `register_checks` | the invariants over all records and registers |
 //! | `notifications` | the rules for notifications and exit codes |
 //! | `report` | the report |
 //!
-//! **A run** has a faulty phase and a healed one. Nothing that a lock promises may be broken in either. In the second, everybody must get
-//! locks again. The seed fixes the schedule and what clients want; how processes and packets interleave it cannot fix,
-//! so a failure may need several runs to come again. All records are kept.
+//! **A run** has a fault phase followed by a healed phase. The lock guarantees must hold in both,
+//! and in the healed phase every client must acquire locks again. The seed determines the fault
+//! schedule and the clients' requests, but not how processes and packets interleave. Reproducing a
+//! failure may therefore take several runs. All records of a failed run are kept.
 
 mod client;
 mod cluster;
@@ -52,7 +54,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use tokio::runtime::Builder;
 
-/// Real processes under faults
+/// Test real processes under injected faults
 #[derive(Debug, Parser)]
 #[command(disable_help_subcommand = true)]
 struct Cli {
@@ -62,20 +64,20 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Part {
-    /// Start servers and clients, break what can be broken, and judge
+    /// Start servers and clients, inject faults, and check the results
     Run(run::RunArgs),
-    /// Judge what the clients of a run have recorded, once more
+    /// Check the records of an earlier run again
     Judge {
-        /// Where the records are
+        /// The directory with the records
         dir: PathBuf,
     },
-    /// Take locks and record what becomes of them, until the standard input is closed
+    /// Acquire locks and record the results until standard input is closed
     #[command(hide = true)]
     Client(client::ClientArgs),
     /// Run under `rmctl lock`, and record for how long
     #[command(hide = true)]
     Command(client::shell::CommandArgs),
-    /// Become another program that dies with this one's parent
+    /// Execute a program that is killed when its parent exits
     #[command(hide = true)]
     Tied {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -94,7 +96,8 @@ fn main() -> ExitCode {
 }
 
 fn start(part: Part) -> Result<ExitCode, String> {
-    // One thread: the kernel ties processes to the thread that started them, and this one lives as long as the run.
+    // Use a single thread, because the kernel kills each child when the thread that started it
+    // exits.
     let runtime = || {
         let runtime = Builder::new_current_thread().enable_all().build();
         runtime.map_err(|error| format!("cannot start: {error}"))
@@ -118,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_well_formed() {
+    fn cli_definition_is_valid() {
         Cli::command().debug_assert();
     }
 }

@@ -1,4 +1,4 @@
-//! The rules for what users are told: notifications, the output of `rmctl`, and exit codes.
+//! Checks what is reported to users: notifications, the output of `rmctl`, and exit codes.
 //!
 //! * A holder that relies on `lost()`, `wanted()` or the output of `rmctl hold` learns of its loss
 //!   before a conflicting request is granted.
@@ -40,7 +40,7 @@ pub(crate) struct Findings {
     pub(crate) violations: Vec<String>,
 }
 
-/// Checks that holders were told of their loss, and commands had ended, before the next grant.
+/// Checks that holders were notified of their loss, and commands had ended, before the next grant.
 pub(crate) fn judge_losses(turns: &[Turn], heartbeats: &Heartbeats) -> Findings {
     let mut findings = Findings::default();
     for_each_hold(turns, |turn, hold, same_lock| {
@@ -61,7 +61,7 @@ pub(crate) fn judge_losses(turns: &[Turn], heartbeats: &Heartbeats) -> Findings 
         } else {
             let told = hold.ended().unwrap_or(Nanos::MAX);
             let beats = heartbeats.between(&turn.process, granted, told);
-            (beats, "it had not been told of its loss")
+            (beats, "it had not been notified of its loss")
         };
         if beats > LATE_BEATS_MAX {
             findings.violations.push(format!(

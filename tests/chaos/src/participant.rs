@@ -29,12 +29,12 @@ pub(crate) enum Participant {
     Shell(usize),
     /// An `rmd --agent`.
     Agent,
-    /// The `etcd` that the servers agree through.
+    /// The `etcd` that coordinates the servers.
     Etcd,
 }
 
 impl Participant {
-    /// Returns what kind of process it is.
+    /// Returns the kind of process.
     pub(crate) const fn group(self) -> Group {
         match self {
             Self::Server(_) => Group::Server,
@@ -95,7 +95,7 @@ impl Display for Group {
     }
 }
 
-/// The way in which servers agree on who is a member.
+/// The mechanism by which servers agree on cluster membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Coordinator {
     /// One server, whose epoch is on disk
@@ -114,7 +114,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// All processes of one kind.
+    /// Returns all processes of one kind.
     pub(crate) fn of(&self, group: Group) -> Vec<Participant> {
         match group {
             Group::Agent => vec![Participant::Agent],
@@ -137,7 +137,7 @@ impl Layout {
         participants
     }
 
-    /// All processes, in the order in which they start.
+    /// Returns all processes in start order.
     pub(crate) fn participants(&self) -> Vec<Participant> {
         let groups = [Group::Etcd, Group::Server, Group::Agent, Group::Client];
         groups.iter().flat_map(|&group| self.of(group)).collect()

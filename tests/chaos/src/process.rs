@@ -1,7 +1,8 @@
-//! Processes of a run: started with a log of their own, signalled, and gone when the run is.
+//! Starts, signals and stops the processes of a run. Each has its own log file.
 //!
-//! Each is started through this program (`rm-chaos tied PROGRAM ..`), which asks the kernel to kill it when its parent dies, and
-//! then becomes the program. So nothing is left running, however the run ends.
+//! Each process is started through `rm-chaos tied PROGRAM ..`, which asks the kernel to kill it
+//! when its parent dies and then executes the program. No process therefore outlives the run,
+//! however the run ends.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -20,18 +21,19 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// A process that runs.
+/// A running process.
 #[derive(Debug)]
 pub(crate) struct Process {
     child: Child,
     /// A client runs for as long as this is open.
     stdin: Option<ChildStdin>,
-    /// The line of its output that said it is ready; `None` before that.
+    /// The output line that signaled readiness, or `None` until then.
     ready: watch::Receiver<Option<String>>,
 }
 
 impl Process {
-    /// Starts `command`; what it says goes to the end of the file `log`. It is ready once it prints a line with `ready` in it.
+    /// Starts `command` and appends its output to the file `log`. The process is ready once it
+    /// prints a line that contains `ready`.
     pub(crate) fn start(
         mut command: Command,
         log: &Path,
@@ -61,18 +63,18 @@ impl Process {
         })
     }
 
-    /// Waits for the line that says it is ready.
+    /// Waits for the readiness line and returns it.
     pub(crate) async fn ready(&self, within: Duration) -> Result<String, String> {
         let mut ready = self.ready.clone();
         let line = timeout(within, ready.wait_for(Option::is_some)).await;
         match line {
-            Ok(Ok(line)) => Ok(line.clone().expect("waited for")),
-            Ok(Err(_)) => Err("it ended before it was ready".into()),
-            Err(_) => Err(format!("it was not ready within {within:?}")),
+            Ok(Ok(line)) => Ok(line.clone().expect("the wait ensures a value")),
+            Ok(Err(_)) => Err("the process exited before it was ready".into()),
+            Err(_) => Err(format!("the process was not ready within {within:?}")),
         }
     }
 
-    /// To be told when it is ready.
+    /// Returns a receiver for the readiness line.
     pub(crate) fn watch_ready(&self) -> watch::Receiver<Option<String>> {
         self.ready.clone()
     }
@@ -85,18 +87,19 @@ impl Process {
         }
     }
 
-    /// Closes its standard input, which tells a client to stop.
+    /// Closes the process's standard input, which makes a client stop.
     pub(crate) fn close_stdin(&mut self) {
         self.stdin = None;
     }
 
-    /// Kills it, and waits until it is gone.
+    /// Kills the process and waits for it to exit.
     pub(crate) async fn kill(mut self) {
-        // It fails where the process has ended already.
+        // This fails if the process has already exited.
         let _ = self.child.kill().await;
     }
 
-    /// Waits until it ends by itself; after so long it is killed, and there is no answer.
+    /// Waits for the process to exit. Kills it and returns `None` if it is still running after
+    /// `within`.
     pub(crate) async fn ended(mut self, within: Duration) -> Option<ExitStatus> {
         match timeout(within, self.child.wait()).await {
             Ok(status) => status.ok(),
@@ -107,7 +110,7 @@ impl Process {
         }
     }
 
-    /// Returns how it ended, if it has.
+    /// Returns the exit status if the process has exited.
     pub(crate) fn has_ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
@@ -126,7 +129,7 @@ fn id_of(child: &Child) -> Option<Pid> {
     Pid::from_raw(child.id()?.cast_signed())
 }
 
-/// Copies what a process prints to its log, and tells of the line that says it is ready.
+/// Copies a process's output to its log, and publishes the readiness line.
 async fn keep_output(
     stdout: ChildStdout,
     mut log: std::fs::File,
@@ -135,7 +138,7 @@ async fn keep_output(
 ) {
     let mut lines = BufReader::new(stdout).lines();
     while let Ok(Some(line)) = lines.next_line().await {
-        // A log that cannot be written is no reason to stop a run.
+        // A log write error should not stop the run.
         let _ = writeln!(log, "{line}");
         if tx.borrow().is_none() && line.contains(ready) {
             tx.send_replace(Some(line));
@@ -143,13 +146,14 @@ async fn keep_output(
     }
 }
 
-/// Becomes the program that `words` name, and dies with the parent. Returns only if that fails.
+/// Executes the command `words`, arranging for it to be killed when the parent dies. Returns only
+/// on failure.
 pub(crate) fn tied(words: &[OsString]) -> Result<Infallible, String> {
     let [program, arguments @ ..] = words else {
-        return Err("say which program to run".into());
+        return Err("no program specified".into());
     };
     let killed = set_parent_process_death_signal(Some(Signal::KILL));
-    killed.map_err(|error| format!("cannot be tied to the parent: {error}"))?;
+    killed.map_err(|error| format!("cannot set the parent-death signal: {error}"))?;
     let error = std::process::Command::new(program).args(arguments).exec();
     let program = Path::new(program).display();
     Err(format!("cannot run {program}: {error}"))

@@ -1,18 +1,19 @@
-//! The record of a client process about its turns: one line for each event, written at once, in a file of its own.
+//! A client's record: a per-process file with one unbuffered line per event.
 //!
 //! ```text
-//! at op word ..        nanoseconds of the clock that leases rest on; the number of the turn; what happened
+//! at op word ..        lease clock in nanoseconds; turn number; event
 //! 81234567 17 asked volume-2 write
 //! 81239000 17 granted 4294967297
 //! 81239100 17 valid 2938000000
 //! ```
 //!
-//! A line goes out in one write, so a process that is killed leaves whole lines, and perhaps a torn last one, which
-//! readers leave out. All processes of a machine share the clock, so times of different files can be compared.
+//! Each line is a single write, so a killed process leaves at most one torn line at the end, which
+//! readers skip. All processes on a machine share the clock, so times from different files are
+//! comparable.
 //!
-//! **When.** Each time is on the side on which it proves something. It is read after a grant, and before a look at the guard and
-//! a release: at that moment the holder had the lock for certain. It is read after a register answered: whoever is
-//! valid later was valid when it did.
+//! **Timestamps** are taken conservatively. The clock is read after a grant, and before a validity
+//! check or a release, so the holder certainly had the lock at the recorded time. It is read after
+//! a register access, so a holder that is valid later was also valid during the access.
 
 use std::fmt::{self, Display, Formatter};
 use std::fs::{File, OpenOptions};
@@ -23,10 +24,10 @@ use std::sync::Mutex;
 
 use rm_net::clock::BootClock;
 
-/// Nanoseconds of the clock that leases rest on.
+/// A reading of the lease clock, in nanoseconds.
 pub(crate) type Nanos = u64;
 
-/// The time now.
+/// Returns the current time.
 pub(crate) fn now() -> Nanos {
     BootClock::new().now().as_nanos()
 }
@@ -85,11 +86,11 @@ impl Interface {
     }
 }
 
-/// One line.
+/// One line of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Line {
     pub(crate) at: Nanos,
-    /// The turn it is about; 0: none.
+    /// The turn number, or 0 for none.
     pub(crate) op: u64,
     pub(crate) event: Event,
 }
@@ -97,27 +98,28 @@ pub(crate) struct Line {
 /// An event in a turn.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// The lock was asked for.
+    /// The lock was requested.
     Asked { lock: String, mode: Mode },
     /// The turn uses this interface. Without this event, it polls.
     Uses { interface: Interface },
-    /// It was granted, with this fencing token.
+    /// The lock was granted with this fencing token.
     Granted { token: u64 },
-    /// It was not granted: the error's name.
+    /// The request failed. `cause` names the error.
     Failed { cause: String },
-    /// The guard said that it is valid, and for how long if nothing extends its lease.
+    /// The guard reported that it is valid for `left` more nanoseconds, unless its lease is
+    /// renewed.
     Valid { left: Nanos },
-    /// A writer showed its token to the register, and read the count.
+    /// A writer presented its token to the register and read the count.
     Opened { count: u64 },
     /// A writer wrote the count.
     Wrote { count: u64 },
     /// A reader read the count.
     Read { count: u64 },
-    /// The register refused the token, for it had seen this one.
+    /// The register rejected the token, because it had seen the newer token `mark`.
     Refused { mark: u64 },
-    /// The guard was given back, valid to the end.
+    /// The guard was released while still valid.
     Released,
-    /// The guard was found lost: the reason's name.
+    /// The lock was lost. `cause` names the reason.
     Lost { cause: String },
     /// `wanted()` reported a waiting request.
     Wanted,
@@ -148,7 +150,8 @@ impl Recorder {
         Ok(Self { file })
     }
 
-    /// Writes one line. A record with holes would judge wrongly, so a process that cannot write it ends.
+    /// Writes one line. Panics on failure, because an incomplete record would produce wrong
+    /// verdicts.
     pub(crate) fn write(&self, at: Nanos, op: u64, event: Event) {
         let line = format!("{}\n", Line { at, op, event });
         let mut file = self.file.lock().expect("no writer panics");
@@ -157,10 +160,11 @@ impl Recorder {
     }
 }
 
-/// All whole lines of a record.
+/// Reads all complete lines of a record.
 ///
 /// # Errors
-/// Where the file cannot be read, or a whole line has no sense.
+///
+/// Fails if the file cannot be read or a complete line is malformed.
 pub(crate) fn read(path: &Path) -> Result<Vec<Line>, String> {
     let text = std::fs::read_to_string(path);
     let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
@@ -172,7 +176,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<Line>, String> {
     whole.lines().enumerate().map(parse).collect()
 }
 
-/// The name of a variant, without what it carries: a word for people and for counting.
+/// Returns the name of an enum variant without its payload, for reports and counting.
 pub(crate) fn variant(value: &impl fmt::Debug) -> String {
     let text = format!("{value:?}");
     let end = text.find(|c: char| !c.is_ascii_alphanumeric());
@@ -215,7 +219,7 @@ impl FromStr for Line {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("`{text}` is no line of a record");
+        let wrong = || format!("`{text}` is not a valid record line");
         let number = |word: &str| word.parse::<u64>().map_err(|_| wrong());
         let words: Vec<&str> = text.split(' ').collect();
         let [at, op, rest @ ..] = &words[..] else {
@@ -307,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_read_as_it_was_written_and_a_torn_last_line_is_left_out() {
+    fn record_round_trips_and_skips_a_torn_last_line() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("record");
         let recorder = Recorder::create(&path).expect("created");
@@ -321,12 +325,12 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_line_without_sense_is_an_error_that_says_where() {
+    fn malformed_line_error_includes_its_location() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("record");
-        std::fs::write(&path, "1 1 released\n2 1 vanished\n").expect("written");
+        std::fs::write(&path, "1 1 released\n2 1 bogus\n").expect("written");
         let error = read(&path).expect_err("no such event");
-        assert!(error.contains(":2: `2 1 vanished`"), "{error}");
+        assert!(error.contains(":2: `2 1 bogus`"), "{error}");
     }
 
     #[test]

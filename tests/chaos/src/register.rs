@@ -1,13 +1,16 @@
-//! A register: what the locks of a run guard. It is a file that refuses old fencing tokens by itself.
+//! A register: a file that is guarded by a lock and rejects stale fencing tokens.
 //!
-//! The file is its own history: each accepted step of a writer is a line of fixed length, so the last one says what is
-//! in the register, and the judge can walk through all of them. A step is decided and written under `flock`.
+//! The file is also the register's history. Each accepted writer step is a fixed-length line, so
+//! the last line holds the current state and the checker can replay all of them. Each step is
+//! validated and written under `flock`.
 //!
-//! **A writer** first *opens* the register: it shows its token, which becomes the mark, and reads the count. Later it
-//! *writes* the count plus one. From the opening on, no older token gets anything through. Were the mark to rise only at
-//! the write, an older holder that wakes between reading and writing of the newer one would be let in, and its
-//! write be lost.
-//! **A reader** shows its token and leaves no mark: readers after one writer may have different tokens.
+//! **A writer** first *opens* the register: it presents its token, which becomes the high-water
+//! mark, and reads the count. Later it *writes* the count plus one. Older tokens are rejected from
+//! the moment of opening. If the mark rose only at the write, an older holder could resume between
+//! the newer holder's read and write, and its update would be accepted and then lost.
+//!
+//! **A reader** presents its token but does not raise the mark, because concurrent readers may have
+//! different tokens.
 
 use std::fmt::{self, Display, Formatter};
 use std::fs::{File, OpenOptions};
@@ -17,7 +20,7 @@ use std::str::FromStr;
 
 use rustix::fs::{FlockOperation, flock};
 
-/// Bytes of a line, with its end. A writer's name is cut to fit.
+/// Length of a line in bytes, including the newline. A writer's name is truncated to fit.
 const LINE_BYTES: usize = 96;
 
 /// A register.
@@ -26,7 +29,7 @@ pub(crate) struct Register {
     path: PathBuf,
 }
 
-/// The answer to a step.
+/// The result of a register access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     /// The count, after the step.
@@ -41,7 +44,7 @@ pub(crate) struct Entry {
     pub(crate) token: u64,
     pub(crate) count: u64,
     pub(crate) step: Step,
-    /// Who: process and turn.
+    /// The writer's process and turn.
     pub(crate) writer: String,
 }
 
@@ -53,23 +56,23 @@ pub(crate) enum Step {
 }
 
 impl Register {
-    /// The register of a lock; it need not be there yet.
+    /// Returns the register of a lock. The file need not exist yet.
     pub(crate) fn of(dir: &Path, lock: &str) -> Self {
         let path = dir.join(format!("{lock}.register"));
         Self { path }
     }
 
-    /// A writer shows its token and reads the count.
+    /// Presents a writer's token and reads the count.
     pub(crate) fn open(&self, token: u64, writer: &str) -> io::Result<Answer> {
         self.step(token, writer, Step::Opened, |count| count)
     }
 
-    /// A writer writes the count.
+    /// Writes the count as a writer.
     pub(crate) fn write(&self, token: u64, writer: &str, count: u64) -> io::Result<Answer> {
         self.step(token, writer, Step::Wrote, |_| count)
     }
 
-    /// A reader reads the count.
+    /// Reads the count as a reader.
     pub(crate) fn read(&self, token: u64) -> io::Result<Answer> {
         let mut file = self.locked(FlockOperation::LockShared)?;
         Ok(match last(&mut file)? {
@@ -79,7 +82,7 @@ impl Register {
         })
     }
 
-    /// All accepted steps, in order. Nobody may be using the register any more.
+    /// Returns all accepted steps in order. The register must no longer be in use.
     pub(crate) fn history(&self) -> Result<Vec<Entry>, String> {
         let text = match std::fs::read_to_string(&self.path) {
             Ok(text) => text,
@@ -110,7 +113,7 @@ impl Register {
             step,
             writer: writer.to_owned(),
         };
-        // A process that was killed in the middle of a line has left a part of it, which counts for nothing.
+        // Discard any partial line left by a killed process.
         let length = file.metadata()?.len();
         let whole = length - length % LINE_BYTES as u64;
         file.set_len(whole)?;
@@ -119,7 +122,7 @@ impl Register {
         Ok(Answer::Count(count))
     }
 
-    /// The file, locked until it is closed.
+    /// Opens the file and locks it until it is closed.
     fn locked(&self, how: FlockOperation) -> io::Result<File> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
@@ -129,7 +132,7 @@ impl Register {
     }
 }
 
-/// The last whole line.
+/// Reads the last complete line.
 fn last(file: &mut File) -> io::Result<Option<Entry>> {
     let lines = file.metadata()?.len() / LINE_BYTES as u64;
     let Some(before) = lines.checked_sub(1) else {
@@ -159,7 +162,7 @@ impl FromStr for Entry {
     type Err = String;
 
     fn from_str(line: &str) -> Result<Self, String> {
-        let wrong = || format!("`{}` is no line of a register", line.trim_end());
+        let wrong = || format!("`{}` is not a valid register line", line.trim_end());
         let words: Vec<&str> = line.split_whitespace().collect();
         let [token, count, step, writer] = words[..] else {
             return Err(wrong());
@@ -188,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn each_writer_adds_one_to_what_the_one_before_left() {
+    fn each_writer_increments_the_previous_count() {
         let (_dir, register) = register();
         for (token, count) in [(1, 0), (3, 1), (5, 2)] {
             assert_eq!(register.open(token, "w").unwrap(), Answer::Count(count));
@@ -200,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_writer_is_refused_as_soon_as_a_newer_one_has_opened() {
+    fn older_writer_is_rejected_once_a_newer_one_has_opened() {
         let (_dir, register) = register();
         register.open(3, "old").unwrap();
         register.open(5, "new").unwrap();
@@ -210,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_reader_is_refused_and_a_reader_leaves_no_mark() {
+    fn older_reader_is_rejected_and_readers_do_not_raise_the_mark() {
         let (_dir, register) = register();
         register.open(3, "w").unwrap();
         assert_eq!(register.read(2).unwrap(), Answer::Refused { mark: 3 });
@@ -219,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn the_part_of_a_line_that_a_killed_writer_left_counts_for_nothing() {
+    fn partial_line_of_a_killed_writer_is_ignored() {
         let (_dir, register) = register();
         register.open(3, "w").unwrap();
         let mut file = OpenOptions::new()

@@ -1,11 +1,14 @@
-//! The judgement on the registers, and on what clients say about them.
+//! Checks the registers and compares them with the clients' records.
 //!
-//! * The tokens of a register never go back, and no two writers have one. They are odd.
-//! * Each write adds one to the count that its writer found when it opened, and nobody opened in between: no update is lost.
-//! * No newer writer writes between two looks of a reader that is valid at both. An *older* one may: a register refuses a writer
-//!   once a newer writer has shown its token, and readers leave no mark. So a writer that slept past its lease can still
-//!   change what readers look at, until the next writer comes. That is how far fencing goes.
-//! * Whoever got something through had the lock to write, with that token; and what a client says it wrote is there.
+//! * A register's tokens are odd, never decrease, and are unique per writer.
+//! * No update is lost. Each write increments the count that its writer read on opening, and no
+//!   other writer opened in between.
+//! * No newer writer writes between two reads by a reader that is valid at both. An *older* writer
+//!   may, because only writers raise the high-water mark. A writer that was paused past its lease
+//!   can therefore change what readers see until the next writer opens the register. This is a
+//!   limit of fencing.
+//! * Every accepted step comes from a client that was granted the write lock with that token, and
+//!   every write that a client recorded is in the register.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,14 +17,14 @@ use crate::history::Turn;
 use crate::record::{Event, Mode};
 use crate::register::{Entry, Step};
 
-/// Everything that is wrong with the register of a lock. `turns` are those of all clients and locks.
+/// Returns all violations in the register of `lock`. `turns` covers all clients and locks.
 pub(crate) fn judge(lock: &str, entries: &[Entry], turns: &[Turn]) -> Vec<String> {
     let mut violations = Vec::new();
     let mut before = Entry {
         token: 0,
         count: 0,
         step: Step::Wrote,
-        writer: "nobody".into(),
+        writer: "none".into(),
     };
     for entry in entries {
         if let Some(what) = wrong_step(&before, entry) {
@@ -34,7 +37,7 @@ pub(crate) fn judge(lock: &str, entries: &[Entry], turns: &[Turn]) -> Vec<String
     violations
 }
 
-/// Returns what is wrong with a step after the one before it.
+/// Returns the violation, if any, in the step from `before` to `entry`.
 fn wrong_step(before: &Entry, entry: &Entry) -> Option<String> {
     let Entry {
         token,
@@ -48,7 +51,7 @@ fn wrong_step(before: &Entry, entry: &Entry) -> Option<String> {
     if *token < before.token {
         let (older, newer) = (before.token, &before.writer);
         return Some(format!(
-            "{writer} came with token {token} after {newer} with {older}"
+            "{writer} presented token {token} after {newer} with {older}"
         ));
     }
     if *token == before.token && *writer != before.writer {
@@ -61,7 +64,7 @@ fn wrong_step(before: &Entry, entry: &Entry) -> Option<String> {
             "{writer} found {count} where {found} had been left"
         )),
         Step::Wrote if *writer != before.writer || before.step != Step::Opened => Some(format!(
-            "{writer} wrote {count} without having opened just before: {} came between",
+            "{writer} wrote {count} without having opened just before: {} intervened",
             before.writer
         )),
         Step::Wrote if *count != found + 1 => {
@@ -90,7 +93,8 @@ fn judge_writers(lock: &str, entries: &[Entry], turns: &[Turn], violations: &mut
             };
             if !steps.contains(&step) {
                 violations.push(format!(
-                    "the register of {lock}: {writer} says it {event:?}, and nothing of it is there"
+                    "the register of {lock}: {writer} recorded {event:?}, which is missing \
+                     from the register"
                 ));
             }
         }
@@ -102,7 +106,8 @@ fn judge_writers(lock: &str, entries: &[Entry], turns: &[Turn], violations: &mut
         let Entry { writer, token, .. } = entry;
         if holders.get(writer) != Some(token) {
             violations.push(format!(
-                "the register of {lock}: {writer} came with token {token}, which it was never granted"
+                "the register of {lock}: {writer} presented token {token}, which it was \
+                 never granted"
             ));
         }
     }
@@ -154,7 +159,7 @@ mod tests {
         }
     }
 
-    /// The turns of clients that each were granted the lock to write once.
+    /// Builds one granted write turn for each client.
     fn granted(tokens: &[(&str, u64)]) -> Vec<Turn> {
         let turn = |&(name, token): &(&str, u64)| {
             let asked = Event::Asked {
@@ -181,25 +186,25 @@ mod tests {
     const TWO: &[(&str, u64)] = &[("a", 3), ("b", 5)];
 
     #[test]
-    fn writers_in_turn_are_good_and_so_is_one_that_opened_and_never_wrote() {
+    fn sequential_writers_pass_even_if_one_never_wrote() {
         let entries = [opened("a", 3, 0), opened("b", 5, 0), wrote("b", 5, 1)];
         assert!(judge("volume-1", &entries, &granted(TWO)).is_empty());
     }
 
     #[test]
-    fn a_token_that_goes_back_is_found() {
+    fn decreasing_token_is_detected() {
         let entries = [opened("b", 5, 0), opened("a", 3, 0)];
-        assert_found(&entries, TWO, "a.1/1 came with token 3 after b.1/1 with 5");
+        assert_found(&entries, TWO, "a.1/1 presented token 3 after b.1/1 with 5");
     }
 
     #[test]
-    fn two_writers_with_one_token_are_found() {
+    fn duplicate_writer_token_is_detected() {
         let entries = [opened("a", 3, 0), opened("b", 3, 0)];
         assert_found(&entries, &[("a", 3), ("b", 3)], "both have token 3");
     }
 
     #[test]
-    fn a_lost_update_is_found() {
+    fn lost_update_is_detected() {
         let unopened = [opened("b", 5, 0), wrote("a", 7, 1)];
         assert_found(
             &unopened,
@@ -213,27 +218,27 @@ mod tests {
     }
 
     #[test]
-    fn a_writer_with_a_readers_token_is_found() {
+    fn writer_with_a_reader_token_is_detected() {
         assert_found(&[opened("a", 4, 0)], &[("a", 4)], "the even token 4");
     }
 
     #[test]
-    fn a_writer_that_was_never_granted_its_token_is_found() {
+    fn writer_with_an_ungranted_token_is_detected() {
         assert_found(&[opened("a", 7, 0)], TWO, "which it was never granted");
     }
 
     #[test]
-    fn a_write_that_a_client_made_and_that_is_not_there_is_found() {
+    fn missing_write_is_detected() {
         let mut turns = granted(&[("a", 3)]);
         let crate::history::Outcome::Granted(hold) = &mut turns[0].outcome else {
             panic!("it was granted")
         };
         hold.register.push((2, Event::Wrote { count: 1 }));
         let found = judge("volume-1", &[opened("a", 3, 0)], &turns);
-        assert!(found[0].contains("nothing of it is there"), "{found:?}");
+        assert!(found[0].contains("missing from the register"), "{found:?}");
     }
 
-    /// A reader of `volume-1` that looked twice.
+    /// Builds the turn of a reader that read `volume-1` twice.
     fn looked_twice(token: u64, first: u64, second: u64) -> Vec<Turn> {
         let text = format!(
             "10 1 asked volume-1 read\n20 1 granted {token}\n21 1 valid 100\n22 1 read {first}\n30 1 read {second}\n31 1 released"
@@ -243,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_writer_between_two_looks_of_a_valid_reader_is_found_and_a_late_older_one_is_not() {
+    fn write_between_valid_reads_is_a_violation_only_for_a_newer_writer() {
         let entries = [opened("a", 3, 0), wrote("a", 3, 1)];
         let judge_with = |mut reader: Vec<Turn>| {
             reader.extend(granted(&[("a", 3)]));

@@ -1,4 +1,4 @@
-//! The report of a run: what was done to it, what became of the locks, and whether anything was violated.
+//! The report of a run: the injected faults, lock statistics and violations.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
@@ -9,7 +9,7 @@ use crate::notifications::Findings;
 use crate::record::{Event, Interface, Mode};
 use crate::schedule::{Scenario, Schedule};
 
-/// So many violations are printed; the rest is counted.
+/// Maximum number of violations to print. The rest are only counted.
 const SHOWN_MAX: usize = 20;
 
 /// The results of all checks of a run.
@@ -49,13 +49,13 @@ struct Counts {
     /// Turns that started a new client process.
     short_lived: u64,
     register_writes: u64,
-    /// Uses of a register that came too late: the token was too old.
+    /// Register accesses that were rejected for a stale token.
     refused: u64,
     /// Holds whose process was killed.
     killed: u64,
     failed: BTreeMap<String, u64>,
     lost: BTreeMap<String, u64>,
-    /// By phase: before the faults, during them, after them.
+    /// The longest wait before, during and after the faults.
     longest_wait: [Duration; 3],
 }
 
@@ -84,7 +84,7 @@ impl Report {
         }
     }
 
-    /// Returns whether nothing was violated.
+    /// Returns `true` if there were no violations.
     pub(crate) const fn is_good(&self) -> bool {
         self.judgment.violations.is_empty()
     }
@@ -125,7 +125,7 @@ impl Counts {
     }
 }
 
-/// `3 of this, 4 of that`, or `none`.
+/// Formats counts as a comma-separated list, or as `none`.
 fn listed<K: Display>(counts: &BTreeMap<K, u64>) -> String {
     if counts.is_empty() {
         return "none".into();
@@ -186,7 +186,8 @@ impl Display for Report {
         )?;
         writeln!(
             f,
-            "longest wait: {before:.1?} before the faults, {during:.1?} during them, {after:.1?} after the healing"
+            "longest wait: {before:.1?} before the faults, {during:.1?} during them, \
+             {after:.1?} after them"
         )?;
         writeln!(f, "checked: {}", listed(checked))?;
         writeln!(f, "violations: {}", violations.len())?;

@@ -1,14 +1,14 @@
-//! A run, from the network to the report.
+//! Drives a whole run, from network setup to the report.
 //!
 //! ```text
-//! start       servers, then clients, and a lease of peace
-//! faults      by the schedule, which is printed with the times of the run
-//! healing     every fault that goes on ends; then everybody must be served
-//! judgement   of records, registers, processes and logs
+//! start     start the servers, then the clients, and wait one lease without faults
+//! faults    inject the scheduled faults, printing each with its time
+//! healing   end all active faults; every client must then be served
+//! checks    check the records, registers, processes and logs
 //! ```
 //!
-//! Where anything was violated, the directory with all records and logs stays, the report says where, and with what to run the
-//! same schedule again.
+//! If there are violations, the directory with the records and logs is kept. The report prints its
+//! path and the command that repeats the schedule.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -32,46 +32,48 @@ use crate::report::{Judgment, Report};
 use crate::schedule::Schedule;
 use crate::{disk, notifications, register_checks};
 
-/// How often the processes are looked at.
+/// Interval between process status checks.
 const LOOK: Duration = Duration::from_millis(100);
 /// How late a step of the schedule may be before the rest of the schedule is postponed.
 const LATENESS_MAX: Duration = Duration::from_millis(300);
-/// The healed phase, in leases: long enough for everybody to be granted something after the longest wait that is allowed.
+/// Length of the healed phase, in leases. It lets every client get a grant even after the longest
+/// allowed wait.
 const HEALED_LEASES: u32 = 9;
-/// The most clients and servers: each is a process.
+/// Maximum total number of client and server processes.
 const PROCESSES_MAX: usize = 100;
 
 /// The options of a run.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct RunArgs {
-    /// How long, the healed phase included
+    /// Duration of the run in minutes, including the healed phase
     #[arg(long, default_value_t = 1.0, value_name = "N")]
     minutes: f64,
-    /// What the schedule follows from [default: drawn, and printed]
+    /// Seed for the fault schedule [default: random, and printed]
     #[arg(long)]
     seed: Option<u64>,
-    /// How the servers agree on who is a member
+    /// How the servers agree on cluster membership
     #[arg(long, value_enum, default_value_t = Coordinator::Etcd)]
     coordinator: Coordinator,
-    /// How many servers [default: 1 standalone, 3 with etcd]
+    /// Number of servers [default: 1 standalone, 3 with etcd]
     #[arg(long)]
     servers: Option<usize>,
-    /// How many workers; two listeners, two shells and an agent are added
+    /// Number of workers; two listeners, two shells and an agent are added
     #[arg(long, default_value_t = 10)]
     clients: usize,
     /// How packets are dropped
     #[arg(long, value_enum, default_value_t = Wish::Auto)]
     network: Wish,
-    /// The servers' lease in milliseconds: a short one sees more faults in the same time
+    /// Lease duration in milliseconds. A shorter lease fits more faults into a run
     #[arg(long, default_value_t = 3_000)]
     lease_ms: u64,
-    /// Where records and logs go, and stay [default: a new directory, which stays only if something was violated]
+    /// Directory in which to keep records and logs [default: a temporary directory, kept only on
+    /// failure]
     #[arg(long)]
     dir: Option<PathBuf>,
     /// The directory with the rmd and rmctl to test [default: the directory of this program]
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
-    /// Clients go on after a loss: the judgement must find them out
+    /// Make clients keep using lost locks, which the checks must detect
     #[arg(long, hide = true)]
     ignore_loss: bool,
 }
@@ -83,11 +85,15 @@ impl RunArgs {
             Coordinator::Etcd => 3,
         });
         if self.coordinator == Coordinator::Standalone && servers != 1 {
-            return Err("standalone servers know nothing of each other: say --servers 1, or --coordinator etcd".into());
+            return Err(
+                "standalone servers cannot form a cluster; pass --servers 1 or --coordinator etcd"
+                    .into(),
+            );
         }
         if self.clients == 0 || servers == 0 || self.clients + servers > PROCESSES_MAX {
             return Err(format!(
-                "at least one client and server, and at most {PROCESSES_MAX} in all"
+                "a run needs at least one client and one server, and at most {PROCESSES_MAX} \
+                 in total"
             ));
         }
         Ok(Layout {
@@ -101,7 +107,7 @@ impl RunArgs {
         Duration::from_millis(self.lease_ms)
     }
 
-    /// Returns how long faults begin.
+    /// Returns the length of the fault phase.
     fn faulty(&self) -> Result<Duration, String> {
         let all = Duration::try_from_secs_f64(self.minutes * 60.0);
         let all = all.map_err(|error| format!("--minutes {}: {error}", self.minutes))?;
@@ -109,13 +115,13 @@ impl RunArgs {
         rest.filter(|rest| *rest >= self.lease()).ok_or_else(|| {
             let least = self.lease() * (HEALED_LEASES + 2);
             format!(
-                "--minutes {} is too short: with this lease it takes at least {least:?}",
+                "--minutes {} is too short; a run with this lease needs at least {least:?}",
                 self.minutes
             )
         })
     }
 
-    /// The command that runs the same schedule.
+    /// Returns the command that repeats the schedule.
     fn again(&self, seed: u64, layout: &Layout, network: &str) -> String {
         let coordinator = match layout.coordinator {
             Coordinator::Standalone => "standalone",
@@ -134,7 +140,7 @@ enum Keep {
     Fresh(tempfile::TempDir),
 }
 
-/// Runs, prints the report, and says by the code whether all was well.
+/// Executes a run and prints the report. The exit code indicates whether it passed.
 pub(crate) async fn run(args: RunArgs) -> Result<ExitCode, String> {
     let layout = args.layout()?;
     let span = args.faulty()?;
@@ -171,11 +177,11 @@ pub(crate) async fn run(args: RunArgs) -> Result<ExitCode, String> {
     }
     let dir = keep.stay();
     println!("records and logs: {}", dir.display());
-    println!("the same schedule again: {again}");
+    println!("to repeat this schedule: {again}");
     is_good.map(|_| ExitCode::FAILURE)
 }
 
-/// The run itself: what the clients did, when, and what is wrong with it.
+/// Runs the cluster and returns the clients' turns, the phase times and the check results.
 async fn live_and_judge(
     settings: Settings,
     network: Network,
@@ -193,7 +199,7 @@ async fn live_and_judge(
     Ok((turns, phases, judgment))
 }
 
-/// The faulty phase and the healed one.
+/// Runs the fault phase and the healed phase.
 async fn live(
     cluster: &mut Cluster,
     faults: &[Fault],
@@ -207,14 +213,14 @@ async fn live(
     let mut steps: Vec<(Duration, bool, &Fault)> = Vec::new();
     for fault in faults {
         steps.push((fault.at, false, fault));
-        // What goes on at the end of the phase is healed with it.
+        // Faults that are still active end with the phase.
         let end = fault.end().min(span);
         steps.push((end, true, fault));
     }
     steps.sort_by_key(|(at, is_end, _)| (*at, *is_end));
     for (at, is_end, fault) in steps {
         watch(cluster, began + delay + at).await?;
-        // If a slow step were not to postpone the later ones, their faults would end immediately.
+        // A slow step postpones the later ones. Otherwise their faults would end immediately.
         delay = delay.max(began.elapsed().saturating_sub(at + LATENESS_MAX));
         if is_end {
             cluster.end(fault).await?;
@@ -235,7 +241,7 @@ async fn live(
     })
 }
 
-/// Looks at the processes until then.
+/// Monitors the processes until the deadline.
 async fn watch(cluster: &mut Cluster, until: Instant) -> Result<(), String> {
     loop {
         cluster.look()?;
@@ -282,7 +288,7 @@ fn read_records(dir: &Path) -> Result<(Vec<Turn>, Heartbeats), String> {
     Ok((turns, heartbeats))
 }
 
-/// Everything that is wrong with the records, the registers and the logs of a run.
+/// Checks the records, registers and logs of a run.
 fn judge(
     turns: &[Turn],
     heartbeats: &Heartbeats,
@@ -293,7 +299,7 @@ fn judge(
 ) -> Result<Judgment, String> {
     let mut judgment = judge_records(turns, heartbeats, dir)?;
     let wanted = notifications::judge_wanted(turns, heartbeats, phases, lease);
-    judgment.add("holds that had to hear of a waiter", wanted);
+    judgment.add("holds that required a waiter notification", wanted);
     for server in layout.of(Group::Server) {
         for call in disk::failed_calls(dir, server) {
             *judgment.failed_disk_calls.entry(call).or_default() += 1;
@@ -315,7 +321,7 @@ fn judge(
     Ok(judgment)
 }
 
-/// The same of records and registers, which is what is left when nobody knows the phases any more.
+/// Runs the checks on records and registers that do not need the phase times.
 fn judge_records(turns: &[Turn], heartbeats: &Heartbeats, dir: &Path) -> Result<Judgment, String> {
     let mut judgment = Judgment {
         violations: history::judge(turns),
@@ -333,7 +339,7 @@ fn judge_records(turns: &[Turn], heartbeats: &Heartbeats, dir: &Path) -> Result<
     Ok(judgment)
 }
 
-/// Judges the records in `dir` once more, and says by the code whether all was well.
+/// Checks the records in `dir` again. The exit code indicates whether they passed.
 pub(crate) fn judge_again(dir: &Path) -> Result<ExitCode, String> {
     let (turns, heartbeats) = read_records(dir)?;
     let violations = judge_records(&turns, &heartbeats, dir)?.violations;
@@ -362,7 +368,7 @@ impl Keep {
                 if fs::read_dir(&dir).map_err(unusable)?.next().is_some() {
                     let dir = dir.display();
                     return Err(format!(
-                        "{dir} is not empty: records of two runs would be judged as one"
+                        "{dir} is not empty; the records of two runs would be mixed"
                     ));
                 }
                 Ok(Self::Given(dir))
@@ -371,7 +377,7 @@ impl Keep {
                 .prefix("rm-chaos-")
                 .tempdir()
                 .map(Self::Fresh)
-                .map_err(|error| format!("cannot make a directory: {error}")),
+                .map_err(|error| format!("cannot create a directory: {error}")),
         }
     }
 

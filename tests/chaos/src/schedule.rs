@@ -1,4 +1,4 @@
-//! The schedule of faults, which follows from the seed and the layout.
+//! The fault schedule, which is derived from the seed and the layout.
 //!
 //! The scenarios that the layout allows are dealt from a shuffled deck. Most are a single fault,
 //! which lasts either a fraction of a lease or more than one. The others combine faults in a way
@@ -354,13 +354,13 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_gives_one_schedule_and_another_seed_another() {
+    fn schedule_is_determined_by_the_seed() {
         assert_eq!(long_plan(7), long_plan(7));
         assert_ne!(long_plan(7), long_plan(8));
     }
 
     #[test]
-    fn runs_as_short_as_those_of_ci_include_every_scenario() {
+    fn ci_length_runs_include_every_scenario() {
         for seed in 0..2_000 {
             for (layout, leases) in [(CLUSTER, 32), (STANDALONE, 23)] {
                 let schedule = Schedule::plan(seed, &layout, ALL, LEASE, LEASE * leases);
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn no_process_and_no_disk_has_two_faults_at_once() {
+    fn faults_on_one_process_or_disk_never_overlap() {
         let is_disk = |fault: &Fault| matches!(fault.kind, Kind::Disk(_));
         for selected in [Fault::acts_on_process, is_disk] {
             let mut faults = long_plan(1).faults;
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn one_standalone_server_without_any_link_to_choose_still_has_faults() {
+    fn standalone_server_without_link_control_still_gets_faults() {
         let none = Abilities {
             any_link: false,
             slow: false,

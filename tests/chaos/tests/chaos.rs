@@ -1,8 +1,8 @@
-//! A test of the judgement on a chaos run, end to end: two client processes of `rm-chaos`, one of which is stopped in its tracks
-//! while it writes, until the other has written after it.
+//! End-to-end tests of the chaos checker with two `rm-chaos` client processes. One is paused during
+//! a write until the other has written.
 //!
-//! Nothing is left to chance but which turn it is: the record of a stopped process does not change, so it tells for certain
-//! whether the process was stopped while it held a lock.
+//! Only the affected turn varies between runs. A paused process's record cannot change, so it shows
+//! reliably whether the process was paused while holding a lock.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,13 +13,13 @@ use rm_net::Node;
 use rm_test_support::process::ChildGuard;
 use rustix::process::Signal;
 
-/// The shortest lease there is.
+/// The minimum lease duration.
 const LEASE: Duration = Duration::from_secs(1);
-/// Nothing here takes so long, even on a busy machine.
+/// A timeout that is generous even on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_millis(2);
 
-/// A client process. It is killed with this.
+/// A client process that is killed on drop.
 struct Client {
     child: ChildGuard,
     stdin: Option<ChildStdin>,
@@ -52,7 +52,8 @@ impl Client {
         }
     }
 
-    /// The whole lines of its record, each in words. A read beside a write may see a part of the last.
+    /// Returns the record's complete lines, split into words. A concurrent write may leave the last
+    /// line incomplete.
     fn lines(&self) -> Vec<Vec<String>> {
         let text = fs::read_to_string(&self.record).unwrap_or_default();
         let words = |line: &str| line.split(' ').map(ToOwned::to_owned).collect();
@@ -60,8 +61,8 @@ impl Client {
         whole.lines().map(words).collect()
     }
 
-    /// The volume that it is about to write: the register is open, and the turn goes on. Volumes are wanted all the time, so
-    /// the other one is sure to come.
+    /// Returns the volume whose register the client has opened but not yet written. Volumes are
+    /// always contended, so the other client will request it.
     fn writes(&self) -> Option<String> {
         let lines = self.lines();
         let open = |line: &&Vec<String>| line[2] == "opened";
@@ -73,9 +74,9 @@ impl Client {
         (goes_on && lock.starts_with("volume")).then_some(lock)
     }
 
-    /// Stops it in its tracks while it writes, and says which lock that is.
+    /// Pauses the client during a write and returns the lock's name.
     fn stop_while_it_writes(&self) -> String {
-        until("it is stopped while it writes", || {
+        until("the client is paused during a write", || {
             self.writes()?;
             self.child.signal(Signal::STOP);
             wait_until_stopped(self.child.id());
@@ -87,7 +88,7 @@ impl Client {
         })
     }
 
-    /// Tells it to end, and waits until it has.
+    /// Stops the client and waits for it to exit.
     fn end(mut self) {
         self.stdin = None;
         assert!(self.child.wait().expect("waited for").success());
@@ -105,22 +106,26 @@ fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// A signal to stop takes effect a moment after it was sent.
+/// Waits for `SIGSTOP` to take effect, which happens asynchronously.
 fn wait_until_stopped(process: u32) {
     until("the process is stopped", || {
-        let stat = fs::read_to_string(format!("/proc/{process}/stat")).expect("it is there");
-        let (_, rest) = stat.rsplit_once(") ").expect("a line of words");
+        let stat = fs::read_to_string(format!("/proc/{process}/stat")).expect("the process exists");
+        let (_, rest) = stat.rsplit_once(") ").expect("a valid stat line");
         rest.starts_with('T').then_some(())
     });
 }
 
-/// Lets one client write under an old token, and returns its record and what the judge says.
+/// Makes one client write with a stale token. Returns its record, whether the checks passed, and
+/// the checker's output.
 async fn judged(more: &[&str]) -> (String, bool, String) {
     let dir = tempfile::tempdir().expect("a directory");
     let builder = Node::builder().listen("127.0.0.1:0").lease(LEASE);
     let server = builder.data_dir(dir.path().join("data")).start().await;
     let server = server.expect("started");
-    let endpoint = server.local_addr().expect("it listens").to_string();
+    let endpoint = server
+        .local_addr()
+        .expect("the server is listening")
+        .to_string();
     let dir = dir.path().to_owned();
     let more: Vec<String> = more.iter().map(|&word| word.to_owned()).collect();
     let judged = tokio::task::spawn_blocking(move || {
@@ -129,7 +134,7 @@ async fn judged(more: &[&str]) -> (String, bool, String) {
         let other = Client::start("other", &endpoint, &dir, &[]);
         let lock = sleeper.stop_while_it_writes();
         let before = other.lines().len();
-        until("the other writes after it", || {
+        until("the other client writes", || {
             let lines = other.lines().split_off(before);
             let asked = |line: &Vec<String>| line[2] == "asked" && line[3] == lock;
             let turns: Vec<_> = lines
@@ -142,7 +147,7 @@ async fn judged(more: &[&str]) -> (String, bool, String) {
         });
         sleeper.child.signal(Signal::CONT);
         let woken = sleeper.lines().len();
-        until("the sleeper goes on", || {
+        until("the paused client resumes", || {
             (sleeper.lines().len() > woken + 10).then_some(())
         });
         let record = sleeper.record.clone();
@@ -158,7 +163,7 @@ async fn judged(more: &[&str]) -> (String, bool, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_write_of_a_paused_holder_is_refused_by_its_token_and_judged_right() {
+async fn late_write_of_a_paused_holder_is_fenced_and_passes_the_checks() {
     let (record, is_good, said) = judged(&["--careless", "100"]).await;
     assert!(is_good, "{said}");
     assert!(record.contains(" refused "), "{record}");
@@ -166,7 +171,7 @@ async fn a_late_write_of_a_paused_holder_is_refused_by_its_token_and_judged_righ
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_ignores_its_loss_is_found() {
+async fn client_that_ignores_its_loss_is_detected() {
     let (_, is_good, said) = judged(&["--careless", "100", "--ignore-loss"]).await;
     assert!(!is_good, "{said}");
     assert!(said.contains("was refused by the register"), "{said}");

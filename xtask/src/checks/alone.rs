@@ -33,7 +33,7 @@ pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), Stri
     let features = |name: &str| {
         let package = packages.iter().find(|package| package.name == name);
         let features = package.map(|package| &package.features);
-        features.ok_or_else(|| format!("there is no package {name}"))
+        features.ok_or_else(|| format!("package {name} was not found"))
     };
     // rm-net forwards every feature of rm-node and rm-cli and adds no dependency. Clippy lints the
     // workspace crates below the selected one, so each run covers all three. `--no-deps` would

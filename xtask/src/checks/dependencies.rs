@@ -1,8 +1,8 @@
-//! The rules of `deny.toml` on what may be linked.
+//! Checks dependencies against the rules in `deny.toml`.
 //!
-//! `cargo deny` checks them all, but takes many minutes to build. So the rules that need no network are checked
-//! here, from the same file: licences, sources, pre-releases, wildcards, bans. The real `cargo deny` runs as well
-//! where it is installed; where it is not, the closing summary says what went unchecked.
+//! `cargo deny` checks all the rules, but takes many minutes to build. This module therefore checks
+//! the offline rules itself: licenses, sources, pre-releases, wildcards and bans. `cargo deny` also
+//! runs if it is installed. Otherwise the final summary lists what was not checked.
 
 use std::path::Path;
 
@@ -34,13 +34,13 @@ pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), Stri
         serde_json::from_str(&metadata).map_err(|error| format!("cargo metadata: {error}"))?;
     let packages = metadata["packages"]
         .as_array()
-        .ok_or("cargo metadata names no packages")?;
+        .ok_or("cargo metadata lists no packages")?;
     let complaints: Vec<String> = packages
         .iter()
         .flat_map(|package| rules.complaints(package, workspace.root()))
         .collect();
     println!(
-        "{} crates, {} against the rules of deny.toml",
+        "{} crates, {} violations of deny.toml",
         packages.len(),
         complaints.len()
     );
@@ -80,7 +80,7 @@ impl Rules {
         for licence in list("licenses", "allow")? {
             let name = licence
                 .as_str()
-                .ok_or(format!("{licence:?} is not a licence"))?;
+                .ok_or(format!("{licence:?} is not a license"))?;
             rules
                 .licences
                 .push(Licensee::parse(name).map_err(|error| format!("licence {name:?}: {error}"))?);
@@ -99,7 +99,7 @@ impl Rules {
         Ok(rules)
     }
 
-    /// Returns what speaks against one package of `cargo metadata`.
+    /// Returns the rule violations of one package from `cargo metadata`.
     fn complaints(&self, package: &Value, root: &Path) -> Vec<String> {
         let name = package["name"].as_str().unwrap_or("?");
         let version = package["version"].as_str().unwrap_or("?");
@@ -126,7 +126,7 @@ impl Rules {
         if ours {
             for wildcard in wildcards(package) {
                 refuse(format!(
-                    "takes any version of `{wildcard}`: name the one it needs"
+                    "allows any version of `{wildcard}`; specify a version"
                 ));
             }
         }
@@ -135,11 +135,11 @@ impl Rules {
 
     fn licence_allowed(&self, licence: Option<&str>) -> Result<(), String> {
         let Some(licence) = licence else {
-            return Err("states no licence".into());
+            return Err("declares no license".into());
         };
         // Older crates write `MIT/Apache-2.0`.
         let expression = Expression::parse_mode(licence, ParseMode::LAX)
-            .map_err(|error| format!("licence {licence:?} cannot be read: {}", error.reason))?;
+            .map_err(|error| format!("cannot parse license {licence:?}: {}", error.reason))?;
         let allowed = expression.evaluate(|needed| {
             self.licences
                 .iter()
@@ -148,12 +148,12 @@ impl Rules {
         if allowed {
             Ok(())
         } else {
-            Err(format!("licence {licence:?} is not among those allowed"))
+            Err(format!("license {licence:?} is not allowed"))
         }
     }
 }
 
-/// Returns whether a version names a pre-release: a `-` before the build metadata, which may hold one of its own.
+/// Returns `true` if `version` is a pre-release. Only a `-` before the build metadata counts.
 fn is_prerelease(version: &str) -> bool {
     version
         .split('+')
@@ -161,7 +161,7 @@ fn is_prerelease(version: &str) -> bool {
         .is_some_and(|release| release.contains('-'))
 }
 
-/// The dependencies that a package takes in any version; a path within the workspace is exact enough.
+/// Returns the package's wildcard dependencies. Path dependencies are exempt.
 fn wildcards(package: &Value) -> Vec<&str> {
     let dependencies = package["dependencies"]
         .as_array()
@@ -199,12 +199,12 @@ mod tests {
     }
 
     #[test]
-    fn a_released_crate_with_an_allowed_licence_passes() {
+    fn released_crate_with_an_allowed_license_passes() {
         assert_eq!(complaints(&released()), Vec::<String>::new());
     }
 
     #[test]
-    fn a_licence_passes_only_if_all_that_it_demands_is_allowed() {
+    fn license_expression_must_be_satisfiable_by_allowed_licenses() {
         for (licence, passes) in [
             ("MIT OR GPL-3.0-only", true),
             ("(MIT OR Apache-2.0) AND Unicode-3.0", true),
@@ -220,14 +220,14 @@ mod tests {
     }
 
     #[test]
-    fn a_crate_without_a_licence_is_refused() {
+    fn crate_without_a_license_is_rejected() {
         let mut package = released();
         package["license"] = Value::Null;
-        assert_eq!(complaints(&package), ["a 1.0.0: states no licence"]);
+        assert_eq!(complaints(&package), ["a 1.0.0: declares no license"]);
     }
 
     #[test]
-    fn a_crate_from_git_or_from_a_path_outside_is_refused() {
+    fn git_and_external_path_crates_are_rejected() {
         let mut package = released();
         package["source"] = "git+https://example.org/a".into();
         assert_eq!(complaints(&package).len(), 1);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pre_release_is_refused_and_build_metadata_is_not() {
+    fn pre_release_is_rejected_but_build_metadata_is_not() {
         for (version, passes) in [("2.0.0-beta.4", false), ("1.2.1+spec-1.1.0", true)] {
             let mut package = released();
             package["version"] = version.into();
@@ -259,13 +259,13 @@ mod tests {
         package["manifest_path"] = "/tree/a/Cargo.toml".into();
         assert_eq!(
             complaints(&package),
-            ["a 1.0.0: takes any version of `b`: name the one it needs"]
+            ["a 1.0.0: allows any version of `b`; specify a version"]
         );
     }
 
     #[test]
-    fn rules_without_a_list_of_licences_are_an_error_and_not_an_empty_rule() {
-        let error = Rules::parse("[bans]\ndeny = []").expect_err("there is no list of licences");
+    fn missing_license_list_is_an_error() {
+        let error = Rules::parse("[bans]\ndeny = []").expect_err("the license list is missing");
         assert_eq!(error, "[licenses] has no list `allow`");
     }
 }

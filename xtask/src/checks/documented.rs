@@ -1,7 +1,7 @@
-//! The check of the commands in the documents: each must still be one.
+//! Checks that every command in the documentation is still valid.
 //!
-//! None is carried out. The arguments of our own programs are read up to a `--help` behind them, which ends the program;
-//! those of cargo are compared with the manifests.
+//! No command is executed. Our own programs parse the arguments with `--help` appended, which makes
+//! them exit. Cargo arguments are compared with the manifests.
 
 use std::fs;
 use std::process::Command;
@@ -16,10 +16,13 @@ use crate::packages::{self, Package};
 use crate::workspace::Workspace;
 
 #[test]
-fn every_command_in_the_documents_is_one() {
+fn every_documented_command_is_valid() {
     let workspace = Workspace::locate().expect("cargo runs this test");
     let packages = packages::all(&workspace).expect("cargo reads the manifests");
-    let mut files = manual_pages(workspace.root());
+    let docs = fs::read_dir(workspace.root().join("docs")).expect("the docs directory exists");
+    let mut files: Vec<_> = docs
+        .map(|file| file.expect("the directory entry is readable").path())
+        .collect();
     files.push(workspace.root().join("README.md"));
     files.sort();
 
@@ -50,7 +53,8 @@ fn every_command_in_the_documents_is_one() {
 
 const PROGRAMS: [&str; 3] = ["cargo", "rmctl", "rmd"];
 
-/// The commands in blocks and between backticks that start one of our programs, or cargo, as words.
+/// Extracts the cargo, `rmctl` and `rmd` commands from code blocks and inline code, split into
+/// words.
 fn commands(text: &str) -> Vec<Vec<String>> {
     let mut lines = Vec::new();
     for (index, part) in text.split("```").enumerate() {
@@ -72,8 +76,9 @@ fn commands(text: &str) -> Vec<Vec<String>> {
     commands.filter(is_ours).collect()
 }
 
-/// The command itself, without a prompt and variables before it, and with something in the place of what stands for it:
-/// `[--flag N]` is a flag with a number, `ID` the identity of a transaction, and `[NAME]` is left out, as is `..`.
+/// Normalizes a documented command. Strips the prompt and leading variable assignments, fills in
+/// the placeholders `N` and `ID`, keeps optional flags such as `[--flag N]`, and drops `[NAME]` and
+/// `..`.
 fn meant(words: &[String]) -> Vec<String> {
     let words = words
         .iter()
@@ -89,7 +94,7 @@ fn meant(words: &[String]) -> Vec<String> {
     filled.map(str::to_owned).collect()
 }
 
-/// The arguments with `--help` where it is still read as a flag.
+/// Truncates the arguments at `--` and appends `--help`.
 fn with_help(args: &[String]) -> Vec<&str> {
     let end = args
         .iter()
@@ -118,7 +123,7 @@ fn parsed_by(program: &str, args: &[String]) -> Result<(), String> {
     Err(String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// Returns whether there are the packages, the targets and the features that the arguments name.
+/// Checks that the packages, targets and features named in the arguments exist.
 fn known_to_cargo(args: &[String], packages: &[Package]) -> Result<(), String> {
     let named = |flags: &[&str]| -> Vec<&str> {
         let pairs = args.windows(2).filter(|pair| flags.contains(&&*pair[0]));
@@ -129,7 +134,7 @@ fn known_to_cargo(args: &[String], packages: &[Package]) -> Result<(), String> {
         .iter()
         .find(|name| packages.iter().all(|it| it.name != **name))
     {
-        return Err(format!("there is no package {name}"));
+        return Err(format!("package {name} was not found"));
     }
     let is_chosen = |package: &&Package| chosen.is_empty() || chosen.contains(&&*package.name);
     let chosen: Vec<&Package> = packages.iter().filter(is_chosen).collect();

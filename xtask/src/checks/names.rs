@@ -1,7 +1,8 @@
-//! The check of type names: a private type of the libraries shares its name with no other type.
+//! Checks that no private library type shares its name with another type.
 //!
-//! A search for a name then finds one thing. Public types may share one, as `io::Error` and `fmt::Error` do: their paths tell them
-//! apart, and released names stay. Tests and test kits are left out: each has its own `World`.
+//! This keeps searches by name unambiguous. Public types may share a name, like `io::Error` and
+//! `fmt::Error`, because their paths distinguish them and released names cannot change. Tests and
+//! test kits are exempt, since each has its own `World`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,7 +10,7 @@ use std::fs;
 use crate::quick::git;
 use crate::workspace::Workspace;
 
-/// The files that are held to the rule, as git names them.
+/// Git pathspecs of the files to check.
 const SOURCES: [&str; 5] = [
     "rm-*/src/*.rs",
     ":!*/generated.rs",
@@ -24,7 +25,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
     let mut files = Vec::new();
     for file in git(workspace.root(), &[&list[..], &SOURCES].concat())? {
         let path = workspace.root().join(&file);
-        // Git also names what was deleted since the last commit.
+        // Git also lists files that were deleted since the last commit.
         if path.is_file() {
             let text =
                 fs::read_to_string(path).map_err(|error| format!("cannot read {file}: {error}"))?;
@@ -33,18 +34,18 @@ pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
     }
     let mut complaints = clashes(&files);
     println!(
-        "{} files, {} names of private types are taken twice",
+        "{} files, {} duplicate private type names",
         files.len(),
         complaints.len()
     );
     if complaints.is_empty() {
         return Ok(());
     }
-    complaints.push("say in the name what the type belongs to: `SlotState`, not `State`".into());
+    complaints.push("use a more specific name, such as `SlotState` instead of `State`".into());
     Err(complaints.join("\n       "))
 }
 
-/// Returns a sentence for each name that several types have, of which one at least is private.
+/// Returns a message for each name shared by several types, at least one of which is private.
 fn clashes(files: &[(String, String)]) -> Vec<String> {
     let mut names: BTreeMap<&str, (Vec<&str>, bool)> = BTreeMap::new();
     for (file, text) in files {
@@ -57,7 +58,7 @@ fn clashes(files: &[(String, String)]) -> Vec<String> {
         }
     }
     names.retain(|_, (places, has_private)| {
-        // Two of one file are one type, for different features.
+        // Two definitions in one file are the same type under different features.
         places.dedup();
         *has_private && places.len() > 1
     });

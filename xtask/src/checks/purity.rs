@@ -1,20 +1,20 @@
-//! The boundaries between crates: what the core, the lock types and a lean client may depend on.
+//! Checks which crates the core, the lock types and a lean client may depend on.
 //!
-//! The core decides and never acts: without a runtime, a socket, a clock or a source of randomness among its
-//! dependencies it cannot do otherwise. The standard library's clocks and hash maps are refused by
-//! `rm-core/clippy.toml`. Code under loom has a second reason: a dependency that synchronises by itself would be
-//! invisible to the models.
+//! The core performs no I/O. This is enforced by keeping runtimes, sockets, clocks and random
+//! number generators out of its dependencies. `rm-core/clippy.toml` forbids the standard library's
+//! clocks and hash maps. Code that runs under loom has a second reason: the models cannot see
+//! synchronization inside a dependency.
 
 use std::collections::BTreeSet;
 
 use crate::cargo::Cargo;
 use crate::workspace::Workspace;
 
-/// All that the core links, its dependencies' dependencies included. Whoever adds a row says in the change why
-/// the core stays free of I/O, time, randomness and hidden synchronisation.
+/// All crates that the core may link, including transitive dependencies. A change that adds one
+/// must explain why the core remains free of I/O, time, randomness and hidden synchronization.
 const CORE: [&str; 19] = [
-    // `sha2`, and what it links: a hash that nobody can turn round, by which a session is known to be its run's own
-    // (`session/ticket.rs`). Arithmetic on bytes; all that it looks at beside them is which instructions there are.
+    // `sha2` and its dependencies provide the one-way hash that binds a session to its process
+    // incarnation (`session/ticket.rs`). They only compute on bytes and detect CPU features.
     "block-buffer",
     "cfg-if",
     "cpufeatures",
@@ -22,7 +22,8 @@ const CORE: [&str; 19] = [
     "crypto-common",
     "digest",
     "generic-array",
-    // A table without a hasher: the core gives it the hashes, so its order is the same in every run.
+    // A hash table without a built-in hasher. The core supplies the hashes, so iteration order is
+    // deterministic.
     "hashbrown",
     "once_cell",
     "pin-project-lite",
@@ -39,17 +40,18 @@ const CORE: [&str; 19] = [
     "xxhash-rust",
 ];
 
-/// The crates held to that list. A lock type knows the core and nothing of the network.
+/// The crates restricted to that list. A lock type may depend on the core but not on the network
+/// layer.
 const PURE: [&str; 5] = ["rm-core", "rm-rwlock", "rm-types", "rm-dlm", "rm-txn"];
 
-/// What one of them links beside it.
+/// Additional allowed dependencies, as (crate, dependency) pairs.
 const BESIDE: [(&str, &str); 3] = [
-    // Operators for the flags of the classic interface: arithmetic on an integer.
+    // Bitwise operators for the flags of the classic DLM interface.
     ("rm-dlm", "bitflags"),
-    // It shares the builder of requests with the other types.
+    // `rm-dlm` shares its request builder with the other lock types.
     ("rm-dlm", "rm-types"),
-    // Its locks, without the runtime: they count who has the data of a `Guarded` open. Nobody waits for them, so there is
-    // nothing about them for the models to find.
+    // Only tokio's locks are used, not its runtime. They track access to the data of a `Guarded`.
+    // No task ever waits on them, so the models have nothing to check.
     ("rm-rwlock", "tokio"),
 ];
 
@@ -117,12 +119,13 @@ pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "{}: take it out, or make the case for it in xtask/src/checks/purity.rs",
+        "{}; remove the dependency, or justify it in xtask/src/checks/purity.rs",
         complaints.join(", ")
     ))
 }
 
-/// The names in a dependency tree printed without indentation, one `name vVERSION ..` per line.
+/// Returns the crate names from `cargo tree` output with one unindented `name vVERSION ..` per
+/// line.
 fn names(tree: &str) -> BTreeSet<&str> {
     tree.lines()
         .filter_map(|line| line.split_whitespace().next())
@@ -148,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_runtime_in_the_tree_of_the_core_is_refused() {
+    fn core_may_not_link_a_runtime() {
         let tree = "rm-core v0.1.0 (/x/rm-core)\nslab v0.4.12\ntokio v1.54.1\nmio v1.0.0\nslab v0.4.12 (*)\n";
         assert_eq!(excess("rm-core", tree), ["mio", "tokio"]);
     }

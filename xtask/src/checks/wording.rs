@@ -68,8 +68,9 @@ fn differences(found: &BTreeMap<&str, usize>, allowed: &BTreeMap<&str, usize>) -
         let limit = allowed.get(file).unwrap_or(&0);
         if count > limit {
             errors.push(format!(
-                "{file}: {count} lines have retired words, and {limit} may; list them with \
-                 `git grep -niwE -f {PATTERNS} {file}`, and see docs/internals/style.md"
+                "{file}: {count} lines have retired words, and the limit is {limit}; list \
+                 them with `git grep -niwE -f {PATTERNS} {file}`, and see \
+                 docs/internals/style.md"
             ));
         }
     }

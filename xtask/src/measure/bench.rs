@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: the benchmarks, in release mode, one program after the other.
+//! `cargo xtask bench`: runs the benchmarks sequentially in release mode.
 
 use std::process::{Command, Stdio};
 
@@ -9,36 +9,37 @@ use crate::cargo::Cargo;
 use crate::report::Report;
 use crate::workspace::Workspace;
 
-/// One of the benchmarks. The order of the variants is the order of the run.
+/// A benchmark. The variants are in execution order.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Part {
-    /// Locks of this process beside tokio's, async-lock's, parking_lot's and std's: nanoseconds and ratios
+    /// Latency of local locks compared with tokio, async-lock, parking_lot and std
     Local,
-    /// The same locks in machine instructions, which do not depend on what else the machine does; needs valgrind
+    /// Instruction counts of the same locks, independent of load; needs valgrind
     Instructions,
-    /// How the cost of many tasks, sessions, locks and members grows with their number
+    /// How cost scales with the number of tasks, sessions and locks
     Growth,
-    /// Bytes of a lock, a guard and a future; what their use asks of the allocator
+    /// Sizes of locks, guards and futures, and their heap allocations
     Footprint,
-    /// Locks of a client of a server: cached under a lease, and over the network
+    /// Latency of a client's locks, both cached and over the network
     Network,
-    /// What the agent of a host saves processes that live shortly, and what TLS costs
+    /// Time that a host agent saves short-lived processes, and TLS overhead
     Agent,
-    /// Locks of six modes, from Rust and from C, beside the figures that are published for the kernel's lock manager
+    /// Six-mode locks from Rust and C, compared with published kernel DLM figures
     Dlm,
-    /// What a server's processor does for a grant, and what a lock takes in memory on either side
+    /// Server CPU time per grant, and memory per lock on server and client
     Grants,
-    /// The same work by instructions and system calls; needs valgrind and strace, and is run only when it is named
+    /// Instructions and system calls per grant; needs valgrind and strace; runs only if named
     Profile,
-    /// What each grant policy costs on each workload
+    /// Cost of each grant policy on each workload
     Policies,
-    /// How long readers and writers wait under a flood of the others, in one process and over several
+    /// Wait times of readers and writers under continuous contention
     Fairness,
-    /// Ten thousand clients of one lock: what they cost while idle, and how soon each has its turn
+    /// Idle cost and service time for ten thousand clients of one lock
     Crowd,
-    /// What a member's death costs clients with very many locks in use; needs etcd
+    /// Impact of a member failure on clients that hold many locks; needs etcd
     Failover,
-    /// Transactions at one server and at two, on synchronised disks, beside PostgreSQL and etcd; run only when it is named
+    /// Durable transactions on one and two servers, compared with PostgreSQL and etcd; runs only if
+    /// named
     Transactions,
 }
 
@@ -70,7 +71,7 @@ impl Part {
             Self::Fairness => beside_rmd(workspace, "rm-fairness", &[]),
             Self::Crowd => beside_rmd(workspace, "rm-crowd", &[]),
             Self::Failover if !answers("etcd") => {
-                println!("not measured: what a member's death costs, as etcd is missing (on Debian: apt-get install etcd-server)");
+                println!("not measured: failover, as etcd is missing (on Debian: apt-get install etcd-server)");
                 return Ok(());
             }
             Self::Failover => beside_rmd(workspace, "rm-failover", &[]),
@@ -83,8 +84,8 @@ impl Part {
 const NO_VALGRIND: &str =
     "instructions per operation, as valgrind is missing (on Debian: apt-get install valgrind)";
 
-/// Runs these benchmarks; when none is named, all but the profile, which takes longer than all the others, and the transactions,
-/// which need the clients of other services.
+/// Runs the given benchmarks. If none is given, runs all except the profile, which takes longer
+/// than all the others, and the transactions, which need the client libraries of other services.
 pub(crate) fn run(
     workspace: &Workspace,
     parts: &[Part],
@@ -101,7 +102,8 @@ pub(crate) fn run(
     Ok(())
 }
 
-/// Fails where a cached read or write takes more instructions than it may; in CI also where nothing can count them.
+/// Fails if a cached read or write exceeds its instruction limit. In CI, also fails if valgrind is
+/// missing.
 pub(crate) fn check_instructions(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     if !answers("valgrind") {
         if std::env::var_os("CI").is_some() {
@@ -113,12 +115,12 @@ pub(crate) fn check_instructions(workspace: &Workspace, report: &mut Report) -> 
     alone(workspace, "rm-bench", &["check-instructions"])?.run(report)
 }
 
-/// The command that builds what counts instructions.
+/// Returns the command that builds the instruction counter.
 pub(crate) fn build_instructions(workspace: &Workspace) -> Cargo {
     Cargo::new(workspace, [&["build"], &selection("rm-bench")[..]].concat())
 }
 
-/// A program of `rm-bench`, built as a user of the lock alone would build it.
+/// Returns the cargo arguments that build an `rm-bench` program without the network features.
 const fn selection(name: &str) -> [&str; 5] {
     ["--release", "--package", "rm-bench", "--bin", name]
 }
@@ -147,7 +149,7 @@ fn beside_rmd(workspace: &Workspace, name: &str, args: &[&str]) -> Result<Cargo,
     Cargo::program(workspace, &selection, name, args)
 }
 
-/// Returns whether there is such a program.
+/// Returns `true` if `program` is installed.
 fn answers(program: &str) -> bool {
     let asked = Command::new(program)
         .arg("--version")

@@ -1,6 +1,7 @@
-//! `cargo xtask peers`: the lock services that are installed here beside this one, in release mode.
+//! `cargo xtask peers`: compares this lock service with the installed ones, in release mode.
 //!
-//! The program is `rm-peers`; what is not named here it takes as it is given. It finds `rmd` beside itself.
+//! The program is `rm-peers`, which receives all other arguments unchanged. It expects `rmd` in its
+//! own directory.
 
 use std::ffi::{OsStr, OsString};
 
@@ -11,16 +12,16 @@ use crate::workspace::Workspace;
 /// The options of the comparison.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// Beside these only (comma-separated: etcd, redis, zookeeper, postgres)
+    /// Compare with these peers only (comma-separated: etcd, redis, zookeeper, postgres)
     #[arg(long, value_name = "PEERS")]
     only: Option<OsString>,
-    /// For how long each peer does each workload
+    /// Seconds that each peer runs each workload
     #[arg(long, value_name = "N")]
     seconds: Option<OsString>,
     /// Print one JSON object instead of the table
     #[arg(long)]
     json: bool,
-    /// More for `rm-peers`, such as --workloads, --rounds or --locks
+    /// Extra arguments for `rm-peers`, such as --workloads, --rounds or --locks
     #[arg(
         trailing_var_arg = true,
         allow_hyphen_values = true,
@@ -46,7 +47,7 @@ pub(crate) fn run(
     program(workspace, args)?.run(report)
 }
 
-/// `rm-peers` with these arguments, and `rmd` beside it.
+/// Builds `rm-peers` and `rmd`, and returns the command that runs `rm-peers` with `args`.
 pub(crate) fn program<A: AsRef<OsStr>>(
     workspace: &Workspace,
     args: impl IntoIterator<Item = A>,

@@ -1,4 +1,5 @@
-//! `cargo xtask scale`: what an acquire costs in clusters of every size and shape, by simulation, in release mode.
+//! `cargo xtask scale`: simulates the cost of an acquire in clusters of various sizes and shapes,
+//! in release mode.
 
 use crate::cargo::Cargo;
 use crate::report::Report;

@@ -1,4 +1,5 @@
-//! `cargo xtask simulate`: clusters that fail in simulated time, as many schedules as one likes, in release mode.
+//! `cargo xtask simulate`: runs any number of cluster failure schedules in simulated time, in
+//! release mode.
 
 use std::ffi::OsString;
 
@@ -10,16 +11,17 @@ use crate::workspace::Workspace;
 /// The options of the simulations.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// How many schedules of each kind
+    /// Number of schedules of each kind
     #[arg(long, default_value = "1000", value_name = "N")]
     schedules: String,
-    /// The first seed; each further schedule has the next
+    /// Seed of the first schedule; later schedules use consecutive seeds
     #[arg(long, default_value = "0", value_name = "N")]
     seed: String,
-    /// One kind only: everything, moves, standalone, deaths, heirs, restarts, forced, together or visits
+    /// One kind only: everything, moves, standalone, deaths, heirs, restarts, forced, together or
+    /// visits
     #[arg(long)]
     kind: Option<String>,
-    /// How many run at once [default: as many as there are processors]
+    /// Number of schedules to run concurrently [default: number of CPUs]
     #[arg(long, value_name = "N")]
     threads: Option<String>,
 }

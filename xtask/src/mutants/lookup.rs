@@ -1,4 +1,4 @@
-//! The check that the test which a mutant names exists.
+//! Checks that the test named by a mutant exists.
 //!
 //! The check reads manifests and source files. Listing the tests with cargo would build the
 //! workspace once for each set of features that a mutant names.
@@ -109,7 +109,7 @@ mod tests {
     fn a_test_is_found_by_a_part_of_its_name() {
         for command in [
             "test --profile explore -p rm-tests --test failover -- heirs_wait",
-            "test -p rm-core --features testing --lib a_deadline_moves_on",
+            "test -p rm-core --features testing --lib deadline_only_moves",
             "test -p rm-net --test crowds",
             "xtask loom --bound 2 rw::cancel_races_grant",
         ] {

@@ -1,4 +1,5 @@
-//! The file of one mutant: a comment header that says what is broken and who must notice, then a diff for `git apply`.
+//! The mutant file format: a comment header that describes the defect and names the test that
+//! catches it, followed by a diff for `git apply`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,18 +14,18 @@ pub(crate) struct Patch {
     pub(crate) header: Header,
 }
 
-/// The header of a mutant, which says what it is.
+/// The header that describes a mutant.
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) struct Header {
     /// What the patch breaks, in a sentence.
     pub(crate) what: String,
     /// The test that must fail, as arguments of cargo.
     pub(crate) caught_by: Test,
-    /// The rule of the protocol or of the code that the patch takes away.
+    /// The protocol or code rule that the patch violates.
     pub(crate) rule: String,
 }
 
-/// A test as arguments of cargo, split where its build can be told from its run.
+/// The cargo arguments for a test, split so that it can also be built without running.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Test {
     task: &'static [&'static str],
@@ -32,7 +33,8 @@ pub(crate) struct Test {
 }
 
 impl Test {
-    /// What a mutant may name: both know `--no-run`, so that a mutant which no longer compiles is told from a caught one.
+    /// The commands that a mutant may name. Both support `--no-run`, which distinguishes a mutant
+    /// that no longer compiles from one that is caught.
     const TASKS: [&[&str]; 2] = [&["test"], &["xtask", "loom"]];
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {
@@ -49,7 +51,7 @@ impl Test {
         })
     }
 
-    /// The arguments that run it.
+    /// Returns the arguments that run the test.
     pub(crate) fn run(&self) -> Vec<&str> {
         self.task
             .iter()
@@ -58,7 +60,7 @@ impl Test {
             .collect()
     }
 
-    /// The arguments that build it only.
+    /// Returns the arguments that build the test without running it.
     pub(crate) fn build(&self) -> Vec<&str> {
         let task = self.task.iter().copied();
         task.chain(["--no-run"])
@@ -81,7 +83,7 @@ impl Header {
                 "rule" => &mut rule,
                 other => {
                     return Err(format!(
-                        "unknown key `{other}`: there are what, caught-by and rule"
+                        "unknown key `{other}`; expected what, caught-by or rule"
                     ));
                 }
             };
@@ -109,7 +111,8 @@ impl Header {
 ///
 /// # Errors
 ///
-/// When a file is malformed, a name unknown, or the folder holds no mutant at all: a check of nothing would pass.
+/// Fails if a file is malformed, a name is unknown, or the folder has no mutants. An empty check
+/// would pass vacuously.
 pub(crate) fn load(folder: &Path, names: &[String]) -> Result<Vec<Patch>, String> {
     let mut patches = Vec::new();
     for path in patch_files(folder)? {
@@ -126,7 +129,7 @@ pub(crate) fn load(folder: &Path, names: &[String]) -> Result<Vec<Patch>, String
     }
     patches.sort_by(|a, b| a.name.cmp(&b.name));
     if patches.is_empty() {
-        return Err(format!("{} holds no mutant", folder.display()));
+        return Err(format!("{} contains no mutants", folder.display()));
     }
     if let Some([a, b]) = patches.windows(2).find(|pair| pair[0].name == pair[1].name) {
         let (a, b) = (a.path.display(), b.path.display());
@@ -138,7 +141,7 @@ pub(crate) fn load(folder: &Path, names: &[String]) -> Result<Vec<Patch>, String
     {
         let known: Vec<&str> = patches.iter().map(|patch| patch.name.as_str()).collect();
         return Err(format!(
-            "there is no mutant `{unknown}`; there are {}",
+            "unknown mutant `{unknown}`; the mutants are {}",
             known.join(", ")
         ));
     }
@@ -198,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_header_says_what_is_broken_and_who_must_notice() {
+    fn header_fields_are_parsed() {
         let header = Header::parse(&format!("{HEADER}{DIFF}")).expect("the header is well-formed");
         assert_eq!(header.what, "credit is granted twice");
         assert_eq!(header.rule, "each credit is in one place: always");
@@ -209,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn the_build_of_a_test_stops_before_its_run() {
+    fn build_command_adds_no_run() {
         for (text, build) in [
             ("test -p a b -- --exact", "test --no-run -p a b -- --exact"),
             ("xtask loom cancel", "xtask loom --no-run cancel"),
@@ -221,14 +224,14 @@ mod tests {
     }
 
     #[test]
-    fn a_command_whose_build_cannot_be_told_from_its_run_is_refused() {
+    fn command_without_no_run_support_is_rejected() {
         for text in ["run -p a", "xtask mutants", "cargo test -p a", "test", ""] {
             assert!(Test::parse(text).is_err(), "{text:?}");
         }
     }
 
     #[test]
-    fn a_missing_doubled_or_unknown_key_is_named() {
+    fn missing_duplicate_or_unknown_key_is_reported() {
         assert_eq!(
             error("# what: x\n# caught-by: test a\n"),
             "the header has no `# rule: ..`"
@@ -240,7 +243,7 @@ mod tests {
         assert_eq!(error("# what: x\n# what: y\n"), "`what` is given twice");
         assert_eq!(
             error("# who: x\n"),
-            "unknown key `who`: there are what, caught-by and rule"
+            "unknown key `who`; expected what, caught-by or rule"
         );
         assert_eq!(
             error("# what\n"),
@@ -257,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_of_the_diff_is_not_taken_for_the_header() {
+    fn diff_lines_are_not_parsed_as_header() {
         let text = format!("{HEADER}{DIFF}# what: twice\n");
         assert!(Header::parse(&text).is_ok());
     }

@@ -1,7 +1,8 @@
 //! A copy of the source tree that can be patched and restored.
 //!
-//! Invariant after [`Tree::restore`]: the copy holds exactly the files that git tracks or would track, with the
-//! contents they have in the source tree. Files that are right already are not touched, since cargo rebuilds by date.
+//! After [`Tree::restore`], the copy contains exactly the files that git tracks or would track,
+//! with the same contents as in the source tree. Unchanged files are not rewritten, because cargo
+//! rebuilds based on modification times.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -17,7 +18,8 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
-    /// A copy of `source` in `root`, which need not exist yet; [`Tree::restore`] fills it.
+    /// Creates a handle for a copy of `source` in `root`, which need not exist yet.
+    /// [`Tree::restore`] populates it.
     pub(crate) fn new(source: &Path, root: PathBuf) -> Self {
         Self {
             source: source.to_owned(),
@@ -25,12 +27,12 @@ impl Tree {
         }
     }
 
-    /// The root of the copy.
+    /// Returns the root of the copy.
     pub(crate) fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Makes the copy equal to the source tree, whatever was done to it.
+    /// Resets the copy to match the source tree.
     pub(crate) fn restore(&self) -> Result<(), String> {
         let failed =
             |path: &Path, error: io::Error| format!("cannot copy {}: {error}", path.display());
@@ -46,13 +48,15 @@ impl Tree {
         remove_others(&self.root, &wanted).map_err(|error| failed(&self.root, error))
     }
 
-    /// Applies a patch to the copy and says whether it fitted; git's words about it go to `log`.
+    /// Applies a patch to the copy and returns whether it applied cleanly. Git's output goes to
+    /// `log`.
     pub(crate) fn apply(&self, patch: &Path, log: &Path) -> Result<bool, String> {
         let unusable =
-            |error: io::Error| format!("cannot keep a log in {}: {error}", log.display());
+            |error: io::Error| format!("cannot use the log file {}: {error}", log.display());
         let file = File::create(log).map_err(unusable)?;
-        // The copy lies within the repository's folder, where git would take its paths for ignored ones and skip
-        // them in silence. So git must not look above the copy, and finds no repository at all.
+        // The copy is inside the repository, where git would treat its paths as ignored and
+        // silently skip them. Prevent git from searching above the copy, so that it finds no
+        // repository.
         let above = self.root.parent().unwrap_or(&self.root);
         let above = above
             .canonicalize()
@@ -72,7 +76,7 @@ impl Tree {
         Ok(status.success())
     }
 
-    /// The files that git tracks or would track, relative to the source tree.
+    /// Returns the files that git tracks or would track, relative to the source tree.
     fn source_files(&self) -> Result<Vec<PathBuf>, String> {
         let output = Command::new("git")
             .current_dir(&self.source)

@@ -29,7 +29,7 @@ pub(super) fn of_crate(index: &Index, name: &str) -> Vec<String> {
     lines.chain(paths).collect()
 }
 
-/// The checks that have been generated so far.
+/// The checks generated up to this point.
 #[derive(Debug, Default)]
 struct Checks {
     lines: Vec<String>,

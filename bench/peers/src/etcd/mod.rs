@@ -1,12 +1,16 @@
-//! etcd: the recipes of its client library for Go, `recipes.RWMutex` and `concurrency.Mutex`, over its gRPC interface.
+//! The etcd lock recipes from its Go client library, `recipes.RWMutex` and `concurrency.Mutex`,
+//! implemented over gRPC.
 //!
-//! Both make a key for each request, under the session's lease, and order requests by the revisions that made the keys.
+//! Both recipes create one key per request under the session's lease, and order requests by the
+//! creation revision of their keys.
 //!
-//! **Read-write.** A writer waits until the last key before its own is gone, a reader until the last writer's key before its own
-//! is; then each looks again. So an acquire is a transaction that makes the key, and a range that looks.
+//! **Read-write.** A writer waits until the key preceding its own is deleted, and a reader waits
+//! for the last preceding writer's key. Each then checks again. An acquire therefore costs a
+//! transaction that creates the key and a range query.
 //!
-//! **Exclusive.** The transaction that makes the key looks at the same time who was first. So an acquire that nobody is in the
-//! way of is one request. The key is the session's: a session takes each lock once at a time.
+//! **Exclusive.** The transaction that creates the key also reads the oldest key, so an uncontended
+//! acquire is one request. The key is named after the session, so a session can have only one
+//! request per lock at a time.
 
 mod session;
 mod wire;
@@ -37,9 +41,9 @@ impl Etcd {
         })
     }
 
-    /// Makes a key below the prefix; returns it and the revision that made it.
+    /// Creates a key under `prefix`. Returns the key and its creation revision.
     async fn make(&self, prefix: &str) -> Result<(Bytes, i64), String> {
-        // Only different numbers are asked of it.
+        // Relaxed is enough, because the numbers only have to be unique.
         let number = self.requests.fetch_add(1, Ordering::Relaxed);
         let key = Bytes::from(format!("{prefix}/{:x}-{number}", self.session.lease));
         let transaction = Transaction {
@@ -49,7 +53,7 @@ impl Etcd {
         };
         let made = self.session.transact(transaction).await?;
         if !made.succeeded {
-            return Err("etcd: a request's key was there before".into());
+            return Err("etcd: the request's key already exists".into());
         }
         Ok((key, revision(&made)))
     }
@@ -101,7 +105,7 @@ impl EtcdExclusive {
         Ok(Self { session })
     }
 
-    /// Waits until no key below the prefix is older than that revision.
+    /// Waits until no key under `prefix` is older than `revision`.
     async fn wait(&self, prefix: &str, revision: i64) -> Result<(), String> {
         loop {
             let last = RangeRequest {
@@ -142,20 +146,20 @@ impl Peer for EtcdExclusive {
         };
         let made = self.session.transact(transaction).await?;
         if !made.succeeded {
-            return Err("etcd: a session took a lock twice".into());
+            return Err("etcd: a session acquired the same lock twice".into());
         }
         let own = revision(&made);
         let owner = made.answers.into_iter().find_map(|answer| answer.range);
         let owner = owner.and_then(|range| range.kvs.into_iter().next());
         if owner.is_some_and(|owner| owner.create_revision != own) {
             self.wait(lock, own).await?;
-            // The recipe asks whether its key outlived the wait.
+            // The recipe checks that its key still exists after the wait.
             let own = RangeRequest {
                 key: key.clone(),
                 ..RangeRequest::default()
             };
             if self.session.range(own).await?.kvs.is_empty() {
-                return Err("etcd: the session ended while it waited".into());
+                return Err("etcd: the session expired while waiting for the lock".into());
             }
         }
         Ok(key)
@@ -166,7 +170,7 @@ impl Peer for EtcdExclusive {
     }
 }
 
-/// A client that changes two keys at once.
+/// A client that updates two keys atomically.
 #[derive(Debug)]
 pub(crate) struct EtcdPairs {
     session: Session,
@@ -178,7 +182,7 @@ impl EtcdPairs {
         Ok(Self { session })
     }
 
-    /// Gives both keys that value, in one transaction.
+    /// Sets both keys to `value` in one transaction.
     pub(crate) async fn put(&self, keys: &[Bytes; 2], value: &Bytes) -> Result<(), String> {
         let put = |key: &Bytes| Operation {
             request: Some(Request::Put(PutRequest {
@@ -222,10 +226,10 @@ fn is_absent(key: Bytes) -> Compare {
     }
 }
 
-/// One key of those that begin like that.
+/// Builds a range request for one key that starts with `prefix`.
 fn first_below(prefix: &str) -> RangeRequest {
     let mut end = prefix.as_bytes().to_vec();
-    // The prefixes are text, so the last byte is not the largest.
+    // The prefixes are UTF-8, so incrementing the last byte cannot overflow.
     *end.last_mut().expect("a prefix") += 1;
     RangeRequest {
         key: Bytes::copy_from_slice(prefix.as_bytes()),

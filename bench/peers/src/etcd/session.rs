@@ -1,4 +1,5 @@
-//! A session with etcd as its client library for Go has it: one connection, and a lease that is kept alive beside.
+//! An etcd session modeled on the Go client library: one connection, and a lease that a background
+//! task keeps alive.
 
 use std::sync::Mutex;
 use std::sync::PoisonError;
@@ -20,9 +21,9 @@ use super::wire::{
 };
 use crate::peer::failed;
 
-/// What the library for Go asks for where nothing is said, in seconds.
+/// The Go library's default lease TTL, in seconds.
 const TTL: i64 = 60;
-/// It keeps a lease alive three times in its length.
+/// The Go library renews a lease three times per TTL.
 const KEEP_ALIVE: Duration = Duration::from_secs(20);
 
 const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
@@ -37,7 +38,7 @@ pub(super) struct Session {
     channel: Channel,
     pub(super) lease: i64,
     keeper: JoinHandle<()>,
-    /// Why the lease is not kept any more.
+    /// The error that stopped lease renewal, if any.
     broken: std::sync::Arc<Mutex<Option<String>>>,
 }
 
@@ -74,7 +75,7 @@ impl Session {
         call(&self.channel, RANGE, request).await
     }
 
-    /// Deletes a key that must be there.
+    /// Deletes a key. Fails if the key does not exist.
     pub(super) async fn delete(&self, key: bytes::Bytes) -> Result<(), String> {
         let answer: DeleteResponse = call(&self.channel, DELETE, DeleteRequest { key }).await?;
         if answer.deleted == 1 {
@@ -82,11 +83,11 @@ impl Session {
         }
         let broken = self.broken.lock();
         let why = broken.unwrap_or_else(PoisonError::into_inner).clone();
-        let why = why.unwrap_or_else(|| "its key is gone".into());
-        Err(format!("etcd: a lock was not held any more: {why}"))
+        let why = why.unwrap_or_else(|| "its key was deleted".into());
+        Err(format!("etcd: the lock was no longer held: {why}"))
     }
 
-    /// Waits until that key is deleted, at that revision or after it.
+    /// Waits until `key` is deleted at or after `revision`.
     pub(super) async fn deleted(&self, key: bytes::Bytes, revision: i64) -> Result<(), String> {
         let create = WatchCreate {
             key,
@@ -95,7 +96,7 @@ impl Session {
         let request = WatchRequest {
             create: Some(create),
         };
-        // A watch lasts as long as nobody ends its requests.
+        // The watch stays active only while its request stream is open.
         let requests = tokio_stream::once(request).chain(tokio_stream::pending());
         let answers = stream::<_, WatchResponse>(&self.channel, WATCH, requests).await;
         let mut answers = answers.map_err(failed("etcd"))?;
@@ -117,7 +118,7 @@ impl Drop for Session {
     }
 }
 
-/// Keeps the lease alive, until that fails.
+/// Renews the lease until a renewal fails.
 async fn keep(channel: Channel, id: i64) -> Result<std::convert::Infallible, String> {
     loop {
         tokio::time::sleep(KEEP_ALIVE).await;
@@ -126,7 +127,7 @@ async fn keep(channel: Channel, id: i64) -> Result<std::convert::Infallible, Str
         let answer = answers.map_err(failed("etcd"))?.message().await;
         let answer = answer.map_err(failed("etcd"))?;
         if answer.is_none_or(|answer| answer.ttl <= 0) {
-            return Err("its lease ran out".into());
+            return Err("its lease expired".into());
         }
     }
 }

@@ -1,6 +1,7 @@
-//! The part of etcd's interface that its lock recipes use, under etcd's field numbers.
+//! The subset of etcd's API that its lock recipes use, with etcd's field numbers.
 //!
-//! Written by hand, as it is a page: the crate `rm-net` has the part that it uses itself, which is another one.
+//! The definitions are short, so they are not generated. The `rm-net` crate defines a different
+//! subset for its own use.
 
 use bytes::Bytes;
 use prost::{Message, Oneof};
@@ -19,13 +20,13 @@ pub(super) struct KeyValue {
     pub(super) create_revision: i64,
 }
 
-/// `sort_order` of a range: the largest first.
+/// Value of a range's `sort_order`: descending.
 pub(super) const DESCENDING: i32 = 2;
-/// `sort_order` of a range: the smallest first.
+/// Value of a range's `sort_order`: ascending.
 pub(super) const ASCENDING: i32 = 1;
-/// `sort_target` of a range: the revision that made a key.
+/// Value of a range's `sort_target`: the key's creation revision.
 pub(super) const BY_CREATION: i32 = 2;
-/// `sort_target` of a range: the revision that changed a key last.
+/// Value of a range's `sort_target`: the key's last modification revision.
 pub(super) const BY_CHANGE: i32 = 3;
 
 #[derive(Clone, PartialEq, Message)]
@@ -96,19 +97,19 @@ pub(super) struct Answer {
     pub(super) range: Option<RangeResponse>,
 }
 
-/// A comparison whose result is `EQUAL`, which is 0.
+/// An equality comparison. The `result` field is omitted because `EQUAL` is its default, 0.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Compare {
     #[prost(int32, tag = "2")]
     pub(super) target: i32,
     #[prost(bytes = "bytes", tag = "3")]
     pub(super) key: Bytes,
-    /// Optional, so that zero is sent: it is one of several possible fields to etcd.
+    /// Optional so that zero is encoded, because etcd declares this field in a `oneof`.
     #[prost(int64, optional, tag = "5")]
     pub(super) create_revision: Option<i64>,
 }
 
-/// `target` of a comparison: the revision that made a key.
+/// Value of a comparison's `target`: the key's creation revision.
 pub(super) const CREATION: i32 = 1;
 
 #[derive(Clone, PartialEq, Message)]
@@ -159,7 +160,7 @@ pub(super) struct Event {
     pub(super) kind: i32,
 }
 
-/// `kind` of an event: a key is gone.
+/// Value of an event's `kind`: the key was deleted.
 pub(super) const DELETED: i32 = 1;
 
 #[derive(Clone, PartialEq, Message)]

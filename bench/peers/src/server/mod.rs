@@ -1,7 +1,7 @@
-//! Real servers on loopback: where their programs are, how they are started, and what is said of their settings.
+//! Finds and starts real servers on loopback, and describes their settings.
 //!
-//! Each has a directory of its own, a port that was free, and default settings but for what [`Server::settings`] says. It is killed
-//! with its [`Server`], and its directory goes too.
+//! Each server gets its own directory and a free port. It uses default settings, except as reported
+//! by [`Server::settings`]. Dropping the [`Server`] kills the process and removes the directory.
 
 mod process;
 
@@ -20,31 +20,31 @@ use tempfile::TempDir;
 use self::process::{Ending, NOBODY, Process, User, command};
 use crate::peer::failed;
 
-/// A server is up within this, or never.
+/// Timeout for server startup.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How often that is looked at.
+/// Interval between readiness checks.
 const LOOK: Duration = Duration::from_millis(50);
-/// How often another port is tried, where somebody else took it in between.
+/// Number of ports to try, in case another process takes a port before the server binds it.
 const ATTEMPTS: u32 = 3;
-/// Memory that has a directory.
+/// A memory-backed directory.
 const MEMORY: &str = "/dev/shm";
 
 /// A lock service.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Product {
-    /// This project's server, which is always there
+    /// This project's server (always included)
     Rmd,
-    /// By the recipes of its client library for Go
+    /// The lock recipes of etcd's Go client library
     Etcd,
-    /// By scripts as Redisson has them, and by SET NX PX
+    /// Redisson-style scripts, and SET NX PX
     Redis,
-    /// By Curator's recipe
+    /// Curator's read-write lock recipe
     Zookeeper,
-    /// By advisory locks
+    /// Advisory locks
     Postgres,
 }
 
-/// The place where a server keeps its files.
+/// Where a server stores its files.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Data {
     Disk,
@@ -57,25 +57,26 @@ impl Data {
             Self::Disk => tempfile::tempdir(),
             Self::Memory => tempfile::tempdir_in(MEMORY),
         };
-        directory.map_err(failed("cannot make a directory for a server"))
+        directory.map_err(failed("cannot create the server's directory"))
     }
 }
 
 impl Product {
-    /// Returns how to get it, where it is not there.
+    /// Returns installation instructions.
     pub(crate) const fn install(self) -> &'static str {
         match self {
             Self::Rmd => "cargo build --release --package rm-cli --bin rmd",
-            Self::Etcd => "apt-get install etcd-server, or name the program in RM_ETCD",
+            Self::Etcd => "apt-get install etcd-server, or set RM_ETCD to the path of the program",
             Self::Redis => "apt-get install redis-server",
             Self::Zookeeper => {
-                "apt-get install zookeeper, or name the class path of another in RM_ZOOKEEPER_CLASSPATH"
+                "apt-get install zookeeper, or set RM_ZOOKEEPER_CLASSPATH to the class path \
+                 of another installation"
             }
             Self::Postgres => "apt-get install postgresql",
         }
     }
 
-    /// Returns whether it is there.
+    /// Returns `true` if the product is installed.
     pub(crate) fn is_installed(self) -> bool {
         match self {
             Self::Zookeeper => on_path("java").is_some() && class_path().is_some(),
@@ -115,7 +116,7 @@ impl Product {
                 all
             }
             Self::Zookeeper => {
-                // What its own start script gives it.
+                // The same options as in ZooKeeper's start script.
                 let mut all = words(&["-Xmx1000m", "-cp"]);
                 all.push(class_path().unwrap_or_default());
                 all.push("org.apache.zookeeper.server.quorum.QuorumPeerMain".into());
@@ -126,14 +127,14 @@ impl Product {
                 let mut all = words(&["-h", "127.0.0.1", "-p", &number]);
                 all.extend(words(&["-c", "unix_socket_directories=", "-D"]));
                 all.push(path("data"));
-                // Room for 100,000 locks: by default it has some 6,400.
+                // Capacity for 100,000 locks. The default is about 6,400.
                 all.extend(words(&["-c", "max_locks_per_transaction=2048"]));
                 all
             }
         }
     }
 
-    /// Makes what is needed before it starts.
+    /// Creates the files that the server needs at startup.
     fn prepare(self, dir: &Path, port: u16) -> Result<(), String> {
         match self {
             Self::Zookeeper => {
@@ -164,10 +165,10 @@ impl Product {
     }
 }
 
-/// A server that runs.
+/// A running server.
 #[derive(Debug)]
 pub(crate) struct Server {
-    // Ends before its directory does.
+    // Declared before `dir`, so that the process exits before its directory is removed.
     process: Process,
     dir: TempDir,
     product: Product,
@@ -176,10 +177,11 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Starts one, with `more` arguments, and waits until `connect` succeeds with it.
+    /// Starts a server with the extra arguments `more`, and waits until `connect` succeeds.
     ///
     /// # Errors
-    /// If it does not start, with the end of what it said.
+    ///
+    /// Fails if the server does not start. The error includes the last lines of its log.
     pub(crate) async fn start<C>(
         product: Product,
         data: Data,
@@ -222,7 +224,7 @@ impl Server {
     ) -> Result<C, String> {
         let began = Instant::now();
         loop {
-            // Whether anybody listens is asked first: not every client gives up by itself.
+            // Check that the port accepts connections first, because some clients retry forever.
             let why = match TcpStream::connect(self.address()) {
                 Ok(_) => match connect(self).await {
                     Ok(client) => return Ok(client),
@@ -234,7 +236,7 @@ impl Server {
                 let log = fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
                 let said: Vec<_> = log.lines().rev().take(10).collect();
                 let said = said.into_iter().rev().collect::<Vec<_>>().join("\n");
-                return Err(format!("{:?} does not start: {why}\n{said}", self.product));
+                return Err(format!("{:?} failed to start: {why}\n{said}", self.product));
             }
             tokio::time::sleep(LOOK).await;
         }
@@ -248,30 +250,32 @@ impl Server {
         address(self.port)
     }
 
-    /// The name of one of ours.
+    /// Returns the node name of an `rmd` server.
     pub(crate) fn name(&self) -> String {
         name(self.port)
     }
 
-    /// The memory that it uses, in bytes.
+    /// Returns the server's memory use in bytes.
     pub(crate) fn memory(&self) -> Result<u64, String> {
         self.process.memory()
     }
 
-    /// The processor time that the server and this process, in which its clients are, have used.
+    /// Returns the total CPU time used by the server and by this process, which runs the clients.
     pub(crate) fn processor_time(&self) -> Duration {
         let clients = process::processor_time(std::process::id());
         self.process.processor_time() + clients.unwrap_or_default()
     }
 
-    /// Returns what it says about its version, shortened to a line.
+    /// Returns the server's version number.
     pub(crate) fn version(&self) -> Result<String, String> {
         let text = match self.product {
             Product::Zookeeper => self.four_letters("srvr")?,
             product => {
-                let program = product.program().ok_or("it has gone")?;
+                let program = product
+                    .program()
+                    .ok_or("the server program is no longer installed")?;
                 let output = Command::new(program).arg("--version").output();
-                let output = output.map_err(failed("no version"))?;
+                let output = output.map_err(failed("cannot query the version"))?;
                 String::from_utf8_lossy(&output.stdout).into_owned()
             }
         };
@@ -282,11 +286,11 @@ impl Server {
         };
         let word = line.split_whitespace().find(number).unwrap_or(line);
         let word = word.trim_start_matches("v=").trim_end_matches(',');
-        // ZooKeeper adds what it was built from.
+        // Strip the commit hash that ZooKeeper appends.
         Ok(word.split('-').next().unwrap_or(word).to_owned())
     }
 
-    /// Returns what matters of its settings.
+    /// Describes the settings that affect the results.
     pub(crate) fn settings(&self) -> String {
         let place = match self.data {
             Data::Disk => "files on disk",
@@ -307,7 +311,7 @@ impl Server {
         }
     }
 
-    /// Returns what ZooKeeper answers to a word of four letters.
+    /// Sends a four-letter command to ZooKeeper and returns the response.
     fn four_letters(&self, word: &str) -> Result<String, String> {
         let mut stream = TcpStream::connect(self.address()).map_err(failed("zookeeper"))?;
         stream
@@ -323,7 +327,7 @@ impl Server {
 
 fn etcd(dir: &Path, port: u16) -> Vec<OsString> {
     let client = format!("http://127.0.0.1:{port}");
-    // It has no peers, but wants an address for them.
+    // etcd requires a peer address even if it has no peers.
     let peer = "http://127.0.0.1:0";
     let mut all: Vec<OsString> = vec!["--data-dir".into(), dir.join("data").into()];
     let words = [
@@ -342,7 +346,8 @@ fn etcd(dir: &Path, port: u16) -> Vec<OsString> {
     all
 }
 
-/// PostgreSQL's files. It refuses to be root's, so they are nobody's then.
+/// Creates PostgreSQL's data directory. PostgreSQL refuses to run as root, so under root the
+/// directory is owned by user [`NOBODY`].
 fn make_cluster(dir: &Path) -> Result<(), String> {
     let user = User::NotRoot;
     if user.changes() {
@@ -355,8 +360,9 @@ fn make_cluster(dir: &Path) -> Result<(), String> {
     let initdb = beside
         .filter(|it| it.is_file())
         .or_else(|| on_path("initdb"));
-    let initdb =
-        initdb.ok_or("initdb is not installed beside postgres: apt-get install postgresql")?;
+    let initdb = initdb.ok_or(
+        "initdb was not found in postgres's directory or on PATH; run apt-get install postgresql",
+    )?;
     let mut args: Vec<OsString> = vec!["-D".into(), dir.join("data").into()];
     args.extend(["-U", "postgres", "-A", "trust", "--locale=C", "--no-sync"].map(OsString::from));
     let output = command(initdb, args, user, Ending::Killed).output();
@@ -368,7 +374,8 @@ fn make_cluster(dir: &Path) -> Result<(), String> {
     Err(format!("postgres: initdb failed: {}", said.trim()))
 }
 
-/// Debian keeps them apart by version, and off the path.
+/// Finds the newest PostgreSQL server. Debian installs each version in its own directory outside
+/// `PATH`.
 fn newest_postgres() -> Option<PathBuf> {
     let versions = fs::read_dir("/usr/lib/postgresql").ok()?.flatten();
     let programs = versions.filter_map(|version| {
@@ -379,7 +386,7 @@ fn newest_postgres() -> Option<PathBuf> {
     programs.max().map(|(_, program)| program)
 }
 
-/// Returns what ZooKeeper needs; its jar names the others.
+/// Returns ZooKeeper's class path. Its jar references the other required jars.
 fn class_path() -> Option<OsString> {
     let packaged = Path::new("/usr/share/java/zookeeper.jar");
     let packaged = || packaged.is_file().then(|| packaged.into());
@@ -393,8 +400,10 @@ fn on_path(program: &str) -> Option<PathBuf> {
 }
 
 fn free_port() -> Result<u16, String> {
-    let listener = TcpListener::bind("127.0.0.1:0").map_err(failed("no port is free"))?;
-    let address = listener.local_addr().map_err(failed("no port is free"))?;
+    let listener = TcpListener::bind("127.0.0.1:0").map_err(failed("cannot find a free port"))?;
+    let address = listener
+        .local_addr()
+        .map_err(failed("cannot find a free port"))?;
     Ok(address.port())
 }
 

@@ -1,8 +1,10 @@
-//! A server's process: started with its output in a file, gone with its [`Process`], and the memory and time that it uses.
+//! Starts a server process with its output redirected to a file, and measures its memory and CPU
+//! time. Dropping the [`Process`] stops the server.
 //!
-//! It is started through `setpriv` (of util-linux, which every Debian has), which asks the kernel to kill it when this program
-//! dies, however it does, and changes the user for a server that refuses to be root. The kernel kills when the *thread* ends
-//! that started the process, so servers are started from the thread that runs to the end.
+//! The server is started through `setpriv` (part of util-linux, which every Debian system has).
+//! `setpriv` makes the kernel kill the server when this program dies for any reason, and switches
+//! users for servers that refuse to run as root. The kernel sends the signal when the parent
+//! *thread* exits, so servers must be started from the main thread.
 
 use std::ffi::OsString;
 use std::fs;
@@ -16,40 +18,40 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::peer::failed;
 
-/// So long a server may take to end by itself.
+/// How long to wait for a server to exit before killing it.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How often that is looked at.
+/// Interval between checks for the server's exit.
 const LOOK: Duration = Duration::from_millis(5);
-/// Who is nobody, everywhere.
+/// The conventional ID of the unprivileged user and group.
 pub(super) const NOBODY: u32 = 65_534;
 
-/// The user that a process belongs to.
+/// The user that a process runs as.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum User {
-    /// This program's.
+    /// The same user as this program.
     Own,
-    /// Nobody's, where this program is root's.
+    /// The unprivileged user if this program runs as root, and otherwise the same user.
     NotRoot,
 }
 
 impl User {
-    /// Returns whether another user than this program's has to be.
+    /// Returns `true` if the process must run as a different user than this program.
     pub(super) fn changes(self) -> bool {
         self == Self::NotRoot && rustix::process::geteuid().is_root()
     }
 }
 
-/// The way in which a process ends that is not needed any more.
+/// How to stop a process that is no longer needed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Ending {
-    /// At once.
+    /// Kill the process immediately.
     Killed,
-    /// By itself, on an interrupt: it would leave shared memory behind otherwise. Killed if that takes long.
+    /// Send `SIGINT`, so that the process can remove its shared memory. Kill it after a timeout.
     Interrupted,
 }
 
 impl Ending {
-    /// As `setpriv` wants it.
+    /// Returns the signal name for `setpriv`.
     const fn name(self) -> &'static str {
         match self {
             Self::Killed => "KILL",
@@ -65,7 +67,7 @@ impl Ending {
     }
 }
 
-/// `PROGRAM ARGS`, tied to this program.
+/// Builds a command whose process is stopped when this program exits.
 pub(super) fn command(
     program: impl Into<OsString>,
     args: impl IntoIterator<Item = OsString>,
@@ -79,12 +81,12 @@ pub(super) fn command(
         command.args(["--reuid", &id, "--regid", &id, "--clear-groups"]);
     }
     command.arg("--").arg(program.into()).args(args);
-    // Another user may not be let into the current one.
+    // The other user may lack access to the current directory.
     command.current_dir("/").stdin(Stdio::null());
     command
 }
 
-/// A process that runs.
+/// A running process.
 #[derive(Debug)]
 pub(super) struct Process {
     child: Child,
@@ -92,27 +94,29 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Starts it; what it says goes to the file `log`.
+    /// Starts the process with its output redirected to the file `log`.
     pub(super) fn start(mut command: Command, log: &Path, ending: Ending) -> Result<Self, String> {
-        let file = File::create(log).map_err(failed("cannot keep a log"))?;
-        let errors = file.try_clone().map_err(failed("cannot keep a log"))?;
+        let file = File::create(log).map_err(failed("cannot create the log file"))?;
+        let errors = file
+            .try_clone()
+            .map_err(failed("cannot create the log file"))?;
         let child = command.stdout(file).stderr(errors).spawn();
         Ok(Self {
             ending,
-            child: child.map_err(failed("cannot run setpriv (of util-linux)"))?,
+            child: child.map_err(failed("cannot run setpriv (from util-linux)"))?,
         })
     }
 
-    /// Returns whether it still runs.
+    /// Returns `true` if the process is still running.
     pub(super) fn runs(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// The process and its descendants.
+    /// Returns the PIDs of the process and its descendants.
     fn family(&self) -> Vec<u32> {
         let mut family = vec![self.child.id()];
         let all = parents();
-        // A child's number can be smaller than its parent's, so one pass would not do.
+        // A child's PID can be lower than its parent's, so a single pass is not enough.
         let mut next = 0;
         while let Some(&id) = family.get(next) {
             let children = all.iter().filter(|(_, parent)| *parent == id);
@@ -122,16 +126,17 @@ impl Process {
         family
     }
 
-    /// The processor time that the process and its living descendants have used.
+    /// Returns the CPU time used by the process and its live descendants.
     pub(super) fn processor_time(&self) -> Duration {
         self.family().into_iter().filter_map(processor_time).sum()
     }
 
-    /// The memory that it and its descendants use, in bytes: what they share is counted once.
+    /// Returns the memory used by the process and its descendants, in bytes. Shared pages are
+    /// counted once.
     pub(super) fn memory(&self) -> Result<u64, String> {
         let family = self.family();
-        // One of them may just have ended, but not the first.
-        let first = share(family[0]).ok_or("the server's memory cannot be read")?;
+        // A descendant may have just exited, but the main process must exist.
+        let first = share(family[0]).ok_or("cannot read the server's memory use")?;
         Ok(first + family[1..].iter().filter_map(|&id| share(id)).sum::<u64>())
     }
 }
@@ -143,7 +148,7 @@ impl Drop for Process {
         if let Some(id) = id
             && self.runs()
         {
-            // It may have ended in between.
+            // The process may have exited since the check.
             let _ = kill_process(id, self.ending.signal());
         }
         while self.runs() && began.elapsed() < PATIENCE {
@@ -154,7 +159,7 @@ impl Drop for Process {
     }
 }
 
-/// A process's part of the memory, in bytes: a page that several have counts for each in proportion.
+/// Returns the proportional set size (PSS) of a process, in bytes.
 fn share(process: u32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{process}/smaps_rollup")).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("Pss:"))?;
@@ -162,7 +167,7 @@ fn share(process: u32) -> Option<u64> {
     Some(kilobytes * 1_024)
 }
 
-/// All processes, each with its parent.
+/// Returns the PID and parent PID of every process.
 fn parents() -> Vec<(u32, u32)> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
@@ -173,17 +178,17 @@ fn parent(process: u32) -> Option<u32> {
     stat(process, 4)
 }
 
-/// The processor time that a process has used, in user code and in the kernel.
+/// Returns the user and system CPU time of a process.
 pub(super) fn processor_time(process: u32) -> Option<Duration> {
-    /// The unit in which Linux tells it.
+    /// The unit in which Linux reports CPU time.
     const TICK: Duration = Duration::from_millis(10);
     Some(TICK * (stat(process, 14)? + stat(process, 15)?))
 }
 
-/// A field of a process's `stat`, by its number in proc(5).
+/// Reads a field of `/proc/PID/stat`, numbered as in proc(5).
 fn stat(process: u32, field: usize) -> Option<u32> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // The name before it can contain anything, brackets too.
+    // The command name can contain any character, including parentheses.
     let (_, behind) = stat.rsplit_once(')')?;
     behind.split_whitespace().nth(field - 3)?.parse().ok()
 }
@@ -199,17 +204,20 @@ mod tests {
         Process::start(command, &dir.path().join("log"), Ending::Killed).expect("started")
     }
 
-    /// Waits for what comes soon, a minute at most.
+    /// Polls a condition until it holds. Panics after a minute.
     fn until(mut it_is: impl FnMut() -> bool) {
         let began = Instant::now();
         while !it_is() {
-            assert!(began.elapsed().as_secs() < 60, "it does not come");
+            assert!(
+                began.elapsed().as_secs() < 60,
+                "timed out waiting for the condition"
+            );
             thread::yield_now();
         }
     }
 
     #[test]
-    fn a_process_ends_with_its_handle() {
+    fn dropping_the_handle_stops_the_process() {
         let mut process = sleeper();
         let id = process.child.id();
         assert!(process.runs());
@@ -218,11 +226,11 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_of_children_counts() {
+    fn memory_includes_child_processes() {
         let process = sleeper();
         let id = process.child.id();
         until(|| parents().iter().any(|(_, parent)| *parent == id));
-        let own = share(id).expect("it runs");
-        assert!(process.memory().expect("it runs") > own);
+        let own = share(id).expect("the process is running");
+        assert!(process.memory().expect("the process is running") > own);
     }
 }

@@ -1,6 +1,7 @@
-//! The workload of locks that are new to a client: the case in which a cache of credit is worth nothing.
+//! Workloads in which a client acquires locks for the first time, so that cached credit does not
+//! help.
 //!
-//! No lock is taken twice at a time here, so there is no exclusion to check.
+//! No lock is requested concurrently here, so mutual exclusion is not checked.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,10 +13,10 @@ use super::timer::LoopTimer;
 use super::{Round, Sample, average};
 use crate::peer::{Mode, Peer};
 
-/// Locks that one client uses before the other one's turn is timed.
+/// Number of locks that the first client uses before the second client is timed on them.
 const HANDFUL: u64 = 32;
 
-/// Locks that nobody used before, so many at a time.
+/// Acquires previously unused locks from `at_a_time` concurrent tasks.
 pub(super) async fn first_use<P: Peer>(
     client: &Arc<P>,
     at_a_time: u64,
@@ -34,16 +35,16 @@ pub(super) async fn first_use<P: Peer>(
                 }
                 consume_budget().await;
             }
-            Err("the numbers ran out".into())
+            Err("lock numbers exhausted".into())
         });
     }
     let mut sample = average(tasks).await?;
-    // For the client as a whole, not for each of its tasks.
+    // Report the time per operation of the whole client, not of each task.
     sample.nanos /= at_a_time as f64;
     Ok(sample)
 }
 
-/// Locks that `one` used, and that `other` uses next.
+/// Times `other` on locks that `one` used last.
 pub(super) async fn elsewhere<P: Peer>(
     one: &Arc<P>,
     other: &Arc<P>,

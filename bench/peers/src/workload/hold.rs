@@ -1,13 +1,14 @@
-//! The workload of very many locks held at once by one client, for what they take of memory.
+//! A workload in which one client holds many locks simultaneously, to measure their memory use.
 
 use futures_util::future::try_join_all;
 
 use crate::peer::{Mode, Peer};
 
-/// Requests at a time.
+/// Number of concurrent requests.
 const TASKS: usize = 64;
 
-/// Takes so many locks to write, looks, and forgets them: where giving back is a request, it is not sent.
+/// Acquires `locks` write locks, calls the measurement function, and drops the guards. No release
+/// requests are sent.
 pub(crate) async fn hold<P: Peer, T>(
     client: &P,
     locks: usize,

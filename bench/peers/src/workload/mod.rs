@@ -1,12 +1,16 @@
-//! The workloads, in the same words for every service.
+//! The workloads, which are identical for every service.
 //!
-//! Every workload has all its clients at once in this process, each with a session of its own and one task, except where it says
-//! otherwise. A figure is the time that an acquire and its release took a client, on average; nothing is done under the lock.
-//! Of a client that is alone with one lock it is the median slice of the round, 0.2 ms or one operation long: most slices are
-//! then not interrupted by whatever else the machine does. Elsewhere the average counts, as an operation that needs others
-//! differs from one that does not, and a median would tell of one kind only.
-//! After every turn a task yields if the runtime says that it is time, as it would in a program that also does other things: an
-//! acquire that needs nobody else would otherwise keep its thread for itself.
+//! All clients of a workload run concurrently in this process. Each has its own session and, unless
+//! noted, one task. The result is the time for one acquire and release, with an empty critical
+//! section.
+//!
+//! For a single client on a single lock, the result is the median over time slices of 0.2 ms or one
+//! operation, because most such slices are unaffected by background load. Other workloads report
+//! the mean. They mix local operations with ones that involve other nodes, and a median would
+//! reflect only one kind.
+//!
+//! After each iteration, a task yields if its cooperative scheduling budget is exhausted, as it
+//! would in a real program. Otherwise a loop of local acquires would monopolize its thread.
 
 mod fresh;
 mod hold;
@@ -31,47 +35,47 @@ use crate::peer::{Mode, Modes, Peer};
 
 pub(crate) use self::hold::hold;
 
-/// Clients that any workload needs.
+/// Number of clients that the largest workload needs.
 pub(crate) const CLIENTS: usize = 9;
 
-/// A workload. The order of the variants is the order of the table.
+/// A workload. The variants are in table order.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Workload {
-    /// One client takes the same write lock again and again
+    /// One client repeatedly acquires the same write lock
     WriteAgain,
-    /// One client takes the same read lock again and again
+    /// One client repeatedly acquires the same read lock
     ReadAgain,
-    /// Four clients, 1,000 locks by Zipf's law (exponent 0.99), 95 reads to 5 writes
+    /// Four clients, 1,000 Zipf-distributed locks (exponent 0.99), 95% reads
     Zipf,
-    /// Eight clients, one lock, 90 reads to 10 writes
+    /// Eight clients, one lock, 90% reads
     Hot,
-    /// Two clients write the same lock, each again as soon as it gave back; per change of the holder
+    /// Two clients repeatedly acquire the same write lock; time per handover
     PingPong,
-    /// A writer's wait under eight readers who hold for 1 ms and come again at once
+    /// A writer's wait while eight readers repeatedly hold the lock for 1 ms
     Starve,
-    /// One client writes locks that nobody used before, one after the other
+    /// One client acquires previously unused write locks sequentially
     FirstUse,
-    /// The same, 64 at a time
+    /// One client acquires previously unused write locks, 64 at a time
     FirstUseMany,
-    /// One client writes locks that another one used last, one after the other
+    /// One client sequentially acquires write locks last used by another client
     Elsewhere,
 }
 
 /// The result of one round of a workload.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sample {
-    /// Nanoseconds: of an acquire and a release on average, or the median of waits.
+    /// The time for one acquire and release, or the median wait, in nanoseconds.
     pub(crate) nanos: f64,
     pub(crate) operations: u64,
-    /// The processor time of the round, at the server and at the clients.
+    /// Combined server and client CPU time for the round.
     pub(crate) processor_time: Duration,
-    /// Each wait, where they are timed one by one.
+    /// The individual wait times, if the workload records them.
     pub(crate) waits: Vec<Duration>,
-    /// Waits that were given up as endless.
+    /// Number of waits that exceeded the starvation timeout.
     pub(crate) starved: u64,
 }
 
-/// One round: how long, and a number that no other has.
+/// The parameters of one round: its duration, a unique number and the random seed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Round {
     pub(crate) span: Duration,
@@ -80,7 +84,7 @@ pub(crate) struct Round {
 }
 
 impl Workload {
-    /// The title of the workload's line in the table.
+    /// Returns the title of the workload's table row.
     pub(crate) const fn title(self) -> &'static str {
         match self {
             Self::WriteAgain => "the same write lock again",
@@ -95,7 +99,7 @@ impl Workload {
         }
     }
 
-    /// Returns whether a lock that knows no readers can do it.
+    /// Returns `true` if a lock that supports `modes` can run this workload.
     pub(crate) fn suits(self, modes: Modes) -> bool {
         modes == Modes::ReadAndWrite
             || !matches!(
@@ -104,10 +108,11 @@ impl Workload {
             )
     }
 
-    /// One round of it.
+    /// Runs one round of the workload.
     ///
     /// # Errors
-    /// If exclusion was violated, or the service failed.
+    ///
+    /// Fails if mutual exclusion was violated or the service returned an error.
     pub(crate) async fn run<P: Peer>(
         self,
         clients: &[Arc<P>],
@@ -143,7 +148,7 @@ struct Stage {
     checker: ExclusionChecker,
     start: Barrier,
     span: Duration,
-    /// The client that wrote last, and how often that changed.
+    /// The last client that held the write lock. `changes` counts the handovers.
     last: AtomicUsize,
     changes: AtomicU64,
 }
@@ -160,7 +165,7 @@ impl Stage {
     }
 }
 
-/// One client, one lock, one mode.
+/// Runs one client that repeatedly acquires one lock in one mode.
 async fn again<P: Peer>(
     client: &Arc<P>,
     name: &str,
@@ -180,7 +185,7 @@ async fn again<P: Peer>(
     })
 }
 
-/// Clients that take what they drew, for as long as the round lasts.
+/// Runs clients that each acquire a random sequence of locks until the round ends.
 async fn crowd<P: Peer>(
     clients: &[Arc<P>],
     kind: &str,
@@ -219,10 +224,10 @@ async fn visit<P: Peer>(
         }
         consume_budget().await;
     }
-    Err("a client had nothing to take".into())
+    Err("a client has an empty lock sequence".into())
 }
 
-/// Two writers; what counts is how often the lock went from one to the other.
+/// Runs two writers and measures the time per handover between them.
 async fn ping_pong<P: Peer>(clients: &[Arc<P>], round: Round) -> Result<Sample, String> {
     let stage = Arc::new(Stage::new(1, clients.len(), round.span));
     let mut tasks = JoinSet::new();
@@ -235,7 +240,8 @@ async fn ping_pong<P: Peer>(clients: &[Arc<P>], round: Round) -> Result<Sample, 
             loop {
                 let guard = client.acquire(&lock, Mode::Write).await?;
                 stage.checker.enter(0, Mode::Write)?;
-                // The lock orders it, and the counts are read when all have ended.
+                // The lock orders these accesses, and the count is read only after all tasks have
+                // finished.
                 if stage.last.swap(number, Ordering::Relaxed) != number {
                     stage.changes.fetch_add(1, Ordering::Relaxed);
                 }
@@ -250,12 +256,12 @@ async fn ping_pong<P: Peer>(clients: &[Arc<P>], round: Round) -> Result<Sample, 
     }
     let sample = average(tasks).await?;
     let changes = stage.changes.load(Ordering::Relaxed);
-    // All of them lasted as long as the round.
+    // All tasks ran for the whole round.
     let nanos = round.span.as_nanos() as f64 / changes.max(1) as f64;
     Ok(Sample { nanos, ..sample })
 }
 
-/// Returns what an operation took a client on average.
+/// Joins the tasks and returns the mean time per operation.
 async fn average(mut tasks: JoinSet<Result<Lap, String>>) -> Result<Sample, String> {
     let mut all = Lap::default();
     while let Some(ended) = tasks.join_next().await {

@@ -1,8 +1,9 @@
-//! The sequence of locks that a client takes: drawn before the clock runs, from a seed, and gone through again and again.
+//! The sequence of locks that a client acquires. It is generated from a seed before timing starts,
+//! and then repeated.
 
 use crate::peer::Mode;
 
-/// So many are drawn for a client.
+/// Length of each client's sequence.
 const DRAWN: usize = 1 << 16;
 
 /// A lock, and the mode in which to take it.
@@ -16,14 +17,14 @@ pub(super) struct Pick {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mix {
     pub(super) locks: usize,
-    /// The exponent of the Zipf distribution over them; of one lock it is always that.
+    /// The exponent of the Zipf distribution. It has no effect if there is only one lock.
     pub(super) skew: f64,
-    /// How many of a hundred are writes.
+    /// Percentage of writes.
     pub(super) writes: u32,
 }
 
 impl Mix {
-    /// The picks of a client. The same seed draws the same.
+    /// Generates a client's sequence deterministically from `seed`.
     pub(super) fn draw(self, seed: u64) -> Vec<Pick> {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut sums = Vec::with_capacity(self.locks);
@@ -61,22 +62,22 @@ mod tests {
     }
 
     #[test]
-    fn the_first_of_a_thousand_locks_has_its_share_and_all_are_within() {
+    fn picks_are_in_range_and_follow_zipf() {
         let picks = MIX.draw(7);
         assert!(picks.iter().all(|pick| pick.lock < 1_000));
-        // 1 / sum of rank^-0.99 over a thousand.
+        // The expected share is 1 / sum(rank^-0.99) over 1,000 ranks.
         let first = share(&picks, |pick| pick.lock == 0);
         assert!((0.12..0.15).contains(&first), "{first}");
     }
 
     #[test]
-    fn five_of_a_hundred_are_writes() {
+    fn five_percent_of_picks_are_writes() {
         let writes = share(&MIX.draw(7), |pick| pick.mode == Mode::Write);
         assert!((0.04..0.06).contains(&writes), "{writes}");
     }
 
     #[test]
-    fn a_seed_draws_the_same_again_and_another_does_not() {
+    fn picks_are_determined_by_the_seed() {
         assert_eq!(MIX.draw(1), MIX.draw(1));
         assert_ne!(MIX.draw(1), MIX.draw(2));
     }

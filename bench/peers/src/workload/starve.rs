@@ -1,7 +1,8 @@
-//! The workload of a writer among readers who never let the lock rest: each comes again as soon as it gave back.
+//! A workload in which one writer competes with readers that reacquire the lock immediately after
+//! releasing it.
 //!
-//! A wait that takes [`ENDLESS`] counts as starved. The readers stop then, so that the writer's request, which no recipe could
-//! simply forget, comes to its end.
+//! A wait longer than [`ENDLESS`] counts as starvation. The readers then stop so that the writer's
+//! request completes, because the recipes cannot cancel it cleanly.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,11 +15,11 @@ use super::{Round, Sample};
 use crate::exclusion::ExclusionChecker;
 use crate::peer::{Mode, Peer};
 
-/// For so long a reader has the lock.
+/// How long a reader holds the lock.
 const HOLD: Duration = Duration::from_millis(1);
-/// Between two requests of the writer.
+/// Pause between the writer's requests.
 const PAUSE: Duration = Duration::from_millis(10);
-/// A longer wait is starvation.
+/// A wait longer than this counts as starvation.
 const ENDLESS: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
@@ -26,7 +27,7 @@ struct Stop(AtomicBool);
 
 impl Stop {
     fn is_set(&self) -> bool {
-        // Nothing else follows from it.
+        // Relaxed is enough, because the flag publishes no other data.
         self.0.load(Ordering::Relaxed)
     }
 
@@ -100,7 +101,7 @@ async fn write<P: Peer>(
     Ok(sample)
 }
 
-/// Returns how long it waited.
+/// Acquires and releases the write lock. Returns the wait time.
 async fn write_once<P: Peer>(
     client: Arc<P>,
     checker: Arc<ExclusionChecker>,

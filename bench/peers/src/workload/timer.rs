@@ -1,13 +1,13 @@
-//! A timer of loops, which says when one has gone on for long enough, without a look at the clock for every turn.
+//! A loop timer that avoids reading the clock on every iteration.
 
 use std::mem;
 use std::time::{Duration, Instant};
 
-/// So far apart are two looks at the clock, about.
+/// Target interval between clock reads.
 const APART: Duration = Duration::from_micros(200);
-/// Turns between two looks, at most.
+/// Maximum number of iterations between clock reads.
 const TURNS_MAX: u64 = 1_024;
-/// So many slices between two looks are kept; of a longer loop, the first ones.
+/// Maximum number of time slices to record. Later slices are discarded.
 const SLICES_MAX: usize = 1 << 16;
 
 /// A timer that counts the iterations of a loop and decides when the loop ends.
@@ -22,12 +22,12 @@ pub(super) struct LoopTimer {
     slices: Vec<f64>,
 }
 
-/// A loop that has ended.
+/// The measurements of a finished loop.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lap {
     pub(super) turns: u64,
     pub(super) took: Duration,
-    /// Nanoseconds a turn between each two looks at the clock.
+    /// Nanoseconds per iteration in each interval between clock reads.
     pub(super) slices: Vec<f64>,
 }
 
@@ -45,7 +45,7 @@ impl LoopTimer {
         }
     }
 
-    /// One turn is done. Says how the loop went, if it is to end.
+    /// Records one iteration. Returns the measurements if the loop should end.
     pub(super) fn turned(&mut self) -> Option<Lap> {
         self.done += 1;
         if self.done < self.next_look {
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_loop_lasts_as_long_as_it_should_and_counts_all_its_turns() {
+    fn loop_runs_for_its_duration_and_counts_iterations() {
         let span = Duration::from_millis(5);
         let mut timer = LoopTimer::new(span);
         let mut turns = 0;
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slices_tell_of_the_whole_loop() {
+    fn slices_cover_the_whole_loop() {
         let mut timer = LoopTimer::new(Duration::from_millis(5));
         let lap = loop {
             if let Some(lap) = timer.turned() {
@@ -105,8 +105,10 @@ mod tests {
     }
 
     #[test]
-    fn a_loop_of_no_length_has_one_turn() {
-        let lap = LoopTimer::new(Duration::ZERO).turned().expect("it ends");
+    fn zero_duration_loop_runs_once() {
+        let lap = LoopTimer::new(Duration::ZERO)
+            .turned()
+            .expect("the loop ends");
         assert_eq!(lap.turns, 1);
     }
 }

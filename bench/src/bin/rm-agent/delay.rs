@@ -10,17 +10,18 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Pieces that are under way at once, in one direction of one connection: then the sender waits, as on a network.
+/// Maximum number of chunks in flight per connection and direction. Beyond this limit the sender
+/// blocks, as on a real network.
 const UNDER_WAY_MAX: usize = 1024;
 const PIECE_BYTES: usize = 16 << 10;
 
-/// An address that leads to `server`, until the process ends.
+/// Starts a proxy to `server` and returns its address. The proxy runs until the process exits.
 pub(crate) fn delayed(server: SocketAddr, each_way: Duration) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
-            // Whoever called finds the connection closed.
+            // On failure, the client sees a closed connection.
             let _ = connect(client, server, each_way);
         }
     });
@@ -36,7 +37,7 @@ fn connect(client: TcpStream, server: SocketAddr, each_way: Duration) -> io::Res
     Ok(())
 }
 
-/// One direction.
+/// Forwards one direction of a connection.
 fn pass(mut from: TcpStream, mut to: TcpStream, delay: Duration) {
     let (sent, under_way) = mpsc::sync_channel::<(Instant, Vec<u8>)>(UNDER_WAY_MAX);
     thread::spawn(move || {

@@ -1,4 +1,5 @@
-//! The fixture of the benchmark: two servers, one of which speaks TLS, and one certificate by which both sides know each other.
+//! The benchmark fixture: a plaintext server, a TLS server, and one certificate that authenticates
+//! both clients and server.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -13,11 +14,11 @@ pub(crate) struct Fixture {
     tls: Node,
 }
 
-/// The way of a client to a server.
+/// The settings that a client needs to reach a server.
 #[derive(Clone, Debug)]
 pub(crate) struct Way {
     pub(crate) endpoint: String,
-    /// The files of TLS, where it is spoken.
+    /// The TLS files, if the server uses TLS.
     pub(crate) files: Option<Files>,
 }
 
@@ -34,7 +35,7 @@ impl Files {
             .identity(&self.cert, &self.key)
             .ca(&self.cert)
             .client_ca(&self.cert);
-        TlsConfig::load(files).expect("its own certificate")
+        TlsConfig::load(files).expect("the generated certificate is valid")
     }
 }
 
@@ -69,11 +70,11 @@ impl Fixture {
     }
 
     pub(crate) fn plain_addr(&self) -> SocketAddr {
-        self.plain.local_addr().expect("it listens")
+        self.plain.local_addr().expect("the server is listening")
     }
 
     pub(crate) fn tls_addr(&self) -> SocketAddr {
-        self.tls.local_addr().expect("it listens")
+        self.tls.local_addr().expect("the server is listening")
     }
 
     pub(crate) fn plain_at(&self, address: SocketAddr) -> Way {

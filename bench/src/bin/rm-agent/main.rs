@@ -1,7 +1,7 @@
-//! A benchmark of what the agent of a host saves processes that live shortly, and of what TLS costs.
+//! Measures how much time a host agent saves short-lived processes, and the overhead of TLS.
 //!
-//! The ways to one server are used in turn, operation by operation, so that all see the same machine; the median of each
-//! is printed. Where a network is said to be between, `delay` makes it.
+//! The connection methods alternate after every operation, so that background load affects them
+//! equally. The median of each is printed. The `delay` module simulates network latency.
 //!
 //! ```text
 //! cargo xtask bench agent
@@ -42,7 +42,7 @@ fn median_cell(samples: Vec<Duration>) -> String {
     }
 }
 
-/// One line of a table.
+/// Prints one table row.
 fn line(what: &str, cells: &[String]) {
     print!("{what:<44}");
     for cell in cells {

@@ -1,4 +1,5 @@
-//! A measurement of sessions that are open: what TLS costs each packet, and nothing where none is sent.
+//! Measures TLS overhead on an open session, both for operations that send packets and for cached
+//! ones that do not.
 
 use std::time::{Duration, Instant};
 
@@ -7,9 +8,10 @@ use rm_net::Client;
 use crate::fixture::Fixture;
 use crate::{line, median_cell};
 
-/// Locks that are taken for the first time.
+/// Number of first-time acquires.
 const FIRST: u32 = 4_000;
-/// Takes of a cached lock: so many are timed as one, as one is shorter than the clock is exact.
+/// Number of cached acquires timed as a batch, because a single one is below the clock's
+/// resolution.
 const CACHED: u32 = 1_000;
 const CACHED_ROUNDS: u32 = 401;
 

@@ -1,5 +1,5 @@
-//! A measurement of processes that live shortly: each connects, takes one lock to read, and leaves; straight to the server, or
-//! through an agent that has the credit already.
+//! Measures short-lived processes that connect, acquire one read lock and exit. Each connects
+//! either directly to the server or through an agent that has the credit cached.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -12,13 +12,13 @@ use crate::delay::delayed;
 use crate::fixture::{Fixture, Way};
 use crate::{line, median_cell};
 
-/// How long a round trip takes.
+/// The simulated round-trip times.
 const ROUND_TRIPS: [Duration; 3] = [
     Duration::ZERO,
     Duration::from_millis(1),
     Duration::from_millis(10),
 ];
-/// How often each is done.
+/// Number of repetitions per measurement.
 const TURNS: usize = 51;
 const NAME: &str = "short";
 
@@ -52,7 +52,7 @@ async fn at(fixture: &Fixture, round_trip: Duration) {
         files: None,
     };
     let ways = [plain, tls, by_agent];
-    // The first one through the agent waits for the network, as any.
+    // Warm the agent's cache, because the first request always crosses the network.
     in_process(&ways[2]).await;
     let (mut library, mut process) = ([vec![], vec![], vec![]], [vec![], vec![], vec![]]);
     for _ in 0..TURNS {
@@ -62,7 +62,7 @@ async fn at(fixture: &Fixture, round_trip: Duration) {
         for (way, spent) in ways.iter().zip(&mut process) {
             let mut command = rmctl(way);
             let ran = tokio::task::spawn_blocking(move || run_to_end(&mut command));
-            spent.push(ran.await.expect("it ran"));
+            spent.push(ran.await.expect("the command task does not panic"));
         }
     }
     println!(

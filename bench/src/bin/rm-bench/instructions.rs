@@ -1,8 +1,9 @@
-//! A count of machine instructions per operation, by valgrind's callgrind: the same on a busy machine as on an idle one.
+//! Counts machine instructions per operation with valgrind's callgrind. The counts do not depend on
+//! machine load.
 //!
-//! This program runs itself under callgrind with a loop of two lengths; the difference is what the loop does, and
-//! all that comes before and after it falls out. Callgrind counts the instructions that lock the bus as well: atomic
-//! exchanges, which cost many times as much as the others.
+//! This program runs itself under callgrind with two loop lengths. Subtracting the counts cancels
+//! out setup and teardown. Callgrind also counts bus-locking instructions (atomic exchanges), which
+//! cost many times more than others.
 
 use std::env;
 use std::process::{Command, Stdio};
@@ -13,10 +14,10 @@ use tempfile::TempDir;
 use crate::subject::{NAMES, WATCHED, named};
 use crate::workload::Workload;
 
-/// The argument by which this program runs a loop and nothing else.
+/// The argument that makes this program run only one loop.
 pub(crate) const REPEAT: &str = "repeat";
 
-/// The lengths of the two loops. The shorter one is there to warm up what is set up lazily.
+/// The two loop lengths. The short loop accounts for lazy initialization.
 const SHORT: u64 = 1_000;
 const LONG: u64 = 11_000;
 
@@ -27,8 +28,8 @@ const WORKLOADS: [Workload; 4] = [
     Workload::Upgrade,
 ];
 
-/// The most that an operation of ours may cost: 4 % above the count with rustc 1.95 on x86-64, so that one more copy of a request
-/// shows. Another compiler may need other ceilings.
+/// Maximum cost of our operations. Each limit is 4% above the count with rustc 1.95 on x86-64,
+/// tight enough to detect one extra copy of a request. Another compiler may need different limits.
 const CEILINGS: [(Workload, Cost); 2] = [
     (
         Workload::Read,
@@ -50,14 +51,15 @@ const CEILINGS: [(Workload, Cost); 2] = [
 #[derive(Clone, Copy, Debug)]
 struct Cost {
     instructions: f64,
-    /// Of these, how many are atomic exchanges.
+    /// Number of these instructions that are atomic exchanges.
     exchanges: f64,
 }
 
 /// Prints the table.
 ///
 /// # Errors
-/// When valgrind does not do its work.
+///
+/// Fails if valgrind fails.
 pub(crate) fn run() -> Result<(), String> {
     let scale = Scale::new()?;
     let columns = || NAMES.into_iter().chain([WATCHED]);
@@ -78,10 +80,11 @@ pub(crate) fn run() -> Result<(), String> {
     Ok(())
 }
 
-/// Fails where an operation of ours costs more than it may.
+/// Checks that none of our operations exceeds its cost limit.
 ///
 /// # Errors
-/// Which one does, or when valgrind does not do its work.
+///
+/// Fails if a row exceeds its limit, or if valgrind fails.
 pub(crate) fn check() -> Result<(), String> {
     let scale = Scale::new()?;
     for (workload, ceiling) in CEILINGS {
@@ -91,30 +94,32 @@ pub(crate) fn check() -> Result<(), String> {
             "a cached {what}: {:.1} instructions (at most {}), {:.1} atomic exchanges (at most {})",
             cost.instructions, ceiling.instructions, cost.exchanges, ceiling.exchanges
         );
-        // Now and then the gate is closed and opened again, so an average is a little above a whole number.
+        // The fast path is occasionally closed and reopened, so the average is slightly above an
+        // integer.
         if cost.instructions > ceiling.instructions || cost.exchanges > ceiling.exchanges + 0.5 {
             return Err(format!(
-                "a cached {what} costs more than it may: make it cheaper, or raise its ceiling in bench/src/instructions.rs \
-                 and say why"
+                "a cached {what} exceeds its cost limit; optimize it, or raise the limit in \
+                 bench/src/bin/rm-bench/instructions.rs and explain why"
             ));
         }
     }
     Ok(())
 }
 
-/// Runs one loop: what valgrind looks at.
+/// Runs one loop. This is the entry point under valgrind.
 ///
 /// # Errors
-/// When an argument is none of those that [`Scale`] gives.
+///
+/// Fails if an argument is invalid. [`Scale`] passes only valid ones.
 pub(crate) fn repeat(subject: &str, workload: &str, count: &str) -> Result<(), String> {
-    let lock = named(subject).ok_or(format!("no lock is called {subject}"))?;
-    let workload = Workload::named(workload).ok_or(format!("no workload is called {workload}"))?;
+    let lock = named(subject).ok_or(format!("unknown lock {subject}"))?;
+    let workload = Workload::named(workload).ok_or(format!("unknown workload {workload}"))?;
     let count = count.parse().map_err(|error| format!("{count}: {error}"))?;
     lock.repeat(workload, count);
     Ok(())
 }
 
-/// Callgrind, and a place for what it writes.
+/// A callgrind runner with a temporary directory for its output.
 pub(crate) struct Scale(TempDir);
 
 impl Scale {
@@ -122,7 +127,7 @@ impl Scale {
         let folder = tempfile::tempdir();
         folder
             .map(Self)
-            .map_err(|error| format!("no temporary folder: {error}"))
+            .map_err(|error| format!("cannot create a temporary directory: {error}"))
     }
 
     fn weigh(&self, name: &str, workload: Workload) -> Result<Cost, String> {
@@ -140,9 +145,11 @@ impl Scale {
         })
     }
 
-    /// Counts what this program does when it is given `args`; only within functions of that name, if there is one.
+    /// Runs this program with `args` under callgrind. If `within` is set, counts only inside
+    /// functions that match it.
     pub(crate) fn count(&self, args: &[&str], within: Option<&str>) -> Result<Counts, String> {
-        let program = env::current_exe().map_err(|error| format!("who am I? {error}"))?;
+        let program = env::current_exe()
+            .map_err(|error| format!("cannot find the current executable: {error}"))?;
         let file = self.0.path().join("callgrind.out");
         let output = Command::new("valgrind")
             .args(["--quiet", "--tool=callgrind", "--collect-bus=yes"])
@@ -158,8 +165,9 @@ impl Scale {
             return Err(format!("valgrind failed: {}\n{said}", output.status));
         }
         let text = std::fs::read_to_string(&file);
-        let text = text.map_err(|error| format!("cannot read what callgrind wrote: {error}"))?;
-        Counts::parse(&text).ok_or("callgrind wrote no counts of instructions and exchanges".into())
+        let text = text.map_err(|error| format!("cannot read callgrind's output: {error}"))?;
+        Counts::parse(&text)
+            .ok_or("callgrind's output contains no instruction and exchange counts".into())
     }
 }
 
@@ -171,7 +179,7 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    /// From a file of callgrind's. The line `events:` names the columns of the line `summary:`.
+    /// Parses a callgrind output file. The `events:` line names the columns of the `summary:` line.
     fn parse(file: &str) -> Option<Self> {
         let line = |key| file.lines().find_map(|line| line.strip_prefix(key));
         let (names, counts) = (line("events: ")?, line("summary: ")?);
@@ -193,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_are_read_by_the_names_of_their_columns() {
+    fn counts_are_parsed_by_column_name() {
         let counts = |text| Counts::parse(text);
         let expected = Counts {
             instructions: 131_026,
@@ -208,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_weighed_can_be_named_on_the_command_line() {
+    fn every_lock_and_workload_can_be_looked_up_by_name() {
         for workload in WORKLOADS {
             assert_eq!(Workload::named(workload.name()), Some(workload));
         }

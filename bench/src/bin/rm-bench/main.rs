@@ -1,5 +1,5 @@
-//! Benchmarks of a lock whose credit is in this process already, beside the locks one would compare it with; and of how the cost
-//! of many grows.
+//! Benchmarks a lock with locally cached credit against in-process locks, and measures how costs
+//! scale.
 //!
 //! ```text
 //! cargo xtask bench local           nanoseconds, and ratios
@@ -7,8 +7,8 @@
 //! cargo xtask bench growth          with many tasks, sessions, locks and members
 //! ```
 //!
-//! The method is told in docs/BENCHMARKS.md. `subject` has the locks, `workload` what is done with them, `times` and
-//! `instructions` the two ways to measure it.
+//! docs/BENCHMARKS.md describes the method. `subject` defines the locks and `workload` the
+//! operations. `times` and `instructions` are the two ways to measure them.
 
 mod growth;
 mod instructions;
@@ -19,7 +19,7 @@ mod workload;
 
 use std::process::ExitCode;
 
-const USAGE: &str = "give one of: local, instructions, growth, check-instructions";
+const USAGE: &str = "expected one of: local, instructions, growth, check-instructions";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();

@@ -1,7 +1,7 @@
-//! An observer that only watches, by which it is measured what observing costs where it is on.
+//! A minimal observer and tracing subscriber, for measuring instrumentation overhead.
 //!
-//! A subscriber and an observer that do as little as they can: what is counted is what the lock does for them. It listens in
-//! the whole process, so the lock that is watched runs in one of its own.
+//! Both do as little as possible, so only the lock's own overhead is counted. The subscriber is
+//! global, so the observed lock runs in a separate process.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
@@ -17,9 +17,9 @@ use tracing::{Event, Metadata, Subscriber};
 pub(crate) struct Counts(AtomicU64);
 
 impl Counts {
-    /// From here on a subscriber listens at INFO, too.
+    /// Creates an observer and installs a global subscriber at level INFO.
     pub(crate) fn listen() -> Arc<Self> {
-        // Where the name is only looked up, one does already.
+        // An earlier lookup of the lock by name may have installed one already.
         let _ = tracing::subscriber::set_global_default(Listener);
         Arc::default()
     }
@@ -27,12 +27,12 @@ impl Counts {
 
 impl Observer for Counts {
     fn on_request(&self, _: Subject<'_>, _: Outcome, _: Duration) {
-        // Relaxed: nobody reads it.
+        // Relaxed is enough, because the counter is never read.
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 
     fn on_release(&self, _: Subject<'_>, _: Duration) {
-        // Relaxed: nobody reads it.
+        // Relaxed is enough, because the counter is never read.
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -1,7 +1,7 @@
-//! The locks that are compared: ours, two for async programs, two for threads.
+//! The locks under comparison: ours, two async locks and two blocking locks.
 //!
-//! Each operation takes the lock and lets it go again. Nothing is behind the locks but `()`: what is measured is the lock.
-//! The locks for threads have nothing to await; they are here to show what an async lock costs beyond them.
+//! Each operation acquires and releases the lock. The locks guard only `()`, so nothing but the
+//! lock is measured. The blocking locks show the extra cost of being async.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -17,35 +17,35 @@ use rm_rwlock::{RwCredit, RwLock, RwLockType};
 use crate::observer::Counts;
 use crate::workload::{Workload, repeat, spent};
 
-/// A lock that is measured.
+/// A lock under test.
 pub(crate) trait Subject: Sync {
-    /// Whether there is anything between reading and writing.
+    /// Whether the lock supports upgradable reads.
     const UPGRADES: bool = false;
 
     async fn read(&self);
 
     async fn write(&self);
 
-    /// Reads in a way that the cheapest path does not serve, where there are two.
+    /// Acquires a read lock without the fast path, if the lock has one.
     async fn read_by_mutex(&self) {
         self.read().await;
     }
 
-    /// Reads as one who may write, then writes without letting go in between.
+    /// Acquires an upgradable read lock and upgrades it without releasing it.
     async fn upgrade(&self) {
-        unreachable!("it has no upgrade");
+        unreachable!("this lock does not support upgrades");
     }
 }
 
-/// One of the locks, whichever it is.
+/// An object-safe interface to any lock under test.
 pub(crate) trait Lock {
-    /// Returns whether it can do that at all.
+    /// Returns `true` if the lock supports `workload`.
     fn can(&self, workload: Workload) -> bool;
 
-    /// Returns how long that many threads take that do it so often each.
+    /// Returns the time that `threads` threads take to run `count` operations each.
     fn spent(&self, workload: Workload, threads: usize, count: u64) -> Duration;
 
-    /// Does it so often, on this thread.
+    /// Runs `count` operations on the current thread.
     fn repeat(&self, workload: Workload, count: u64);
 }
 
@@ -63,13 +63,14 @@ impl<S: Subject> Lock for S {
     }
 }
 
-/// The names of all, ours first.
+/// The names of all locks, ours first.
 pub(crate) const NAMES: [&str; 5] = ["ours", "tokio", "async-lock", "parking_lot", "std"];
 
-/// Ours, where a subscriber listens at INFO and an observer counts: for a process of its own.
+/// The name of our lock with an INFO subscriber and a counting observer. It must run in a separate
+/// process.
 pub(crate) const WATCHED: &str = "ours-watched";
 
-/// A new lock, by its name.
+/// Creates the lock called `name`.
 pub(crate) fn named(name: &str) -> Option<Box<dyn Lock>> {
     Some(match name {
         "ours" => Box::new(Ours::new(None)),
@@ -82,7 +83,7 @@ pub(crate) fn named(name: &str) -> Option<Box<dyn Lock>> {
     })
 }
 
-/// A lock of a node that is alone, as the network crate would make it.
+/// A lock on a standalone node, configured as the network crate would configure it.
 struct Ours(RwLock);
 
 impl Ours {
@@ -112,16 +113,16 @@ impl Subject for Ours {
         drop(self.0.write().await.expect("granted"));
     }
 
-    /// By no fast path: it gets a hold of its own, from the owner.
+    /// Bypasses the fast path, so the owner creates a separate hold.
     async fn read_by_mutex(&self) {
-        let resource = self.0.resource().expect("it has a name");
+        let resource = self.0.resource().expect("the name is valid");
         let ask = Ask::new(RwCredit::READ);
         drop(Acquire::new(&**resource, ask).await.expect("granted"));
     }
 
     async fn upgrade(&self) {
         let reader = self.0.upgradable_read().await.expect("granted");
-        drop(reader.upgrade().await.expect("nobody is in the way"));
+        drop(reader.upgrade().await.expect("no other holder exists"));
     }
 }
 
@@ -171,15 +172,15 @@ impl Subject for parking_lot::RwLock<()> {
 
 impl Subject for std::sync::RwLock<()> {
     async fn read(&self) {
-        drop(self.read().expect("nobody panics"));
+        drop(self.read().expect("the lock is not poisoned"));
     }
 
     async fn write(&self) {
-        drop(self.write().expect("nobody panics"));
+        drop(self.write().expect("the lock is not poisoned"));
     }
 }
 
-/// A node without others: only its clock is used, and who counts.
+/// The host of a standalone node. It provides only a clock and an optional observer.
 #[derive(Debug)]
 struct Alone {
     start: Instant,

@@ -1,11 +1,11 @@
-//! A measurement of nanoseconds per operation, and of ratios.
+//! Measures nanoseconds per operation and the ratios between locks.
 //!
-//! A machine that does other things as well slows everything down, for moments or for minutes. So the locks take turns in
-//! rounds that are shorter than a scheduler's time slice, and the median round of each counts: most rounds are not
-//! interrupted, and what slows one down for longer slows its neighbours down too, so the ratios stay.
+//! Background load slows everything down, for moments or for minutes. The locks therefore alternate
+//! in rounds shorter than a scheduler time slice, and the median round is reported. Most rounds are
+//! not interrupted, and longer slowdowns affect adjacent rounds equally, so the ratios are stable.
 //!
-//! Threads that contend must run at the same time, so their rounds are longer than it takes to start them. They need a
-//! core each: on a busy machine they run one after the other, and the figures say little.
+//! Contending threads must overlap, so their rounds last longer than thread startup. Each thread
+//! needs its own core. On a busy machine they run sequentially, and the results mean little.
 
 use std::thread::available_parallelism;
 
@@ -15,7 +15,7 @@ use rm_bench::table;
 use crate::subject::{NAMES, named};
 use crate::workload::Workload;
 
-/// Rounds of each lock, for one thread and for several.
+/// Number of rounds per lock, for single-threaded and multi-threaded workloads.
 const ROUNDS_ALONE: usize = 101;
 const ROUNDS_TOGETHER: usize = 21;
 
@@ -24,7 +24,7 @@ struct Line {
     what: &'static str,
     workload: Workload,
     threads: usize,
-    /// Operations of each thread in a round.
+    /// Operations per thread and round.
     count: u64,
 }
 
@@ -72,7 +72,7 @@ pub(crate) fn run() {
 }
 
 fn row(line: &Line) -> String {
-    let locks = NAMES.map(|name| named(name).expect("it is listed"));
+    let locks = NAMES.map(|name| named(name).expect("the name is listed"));
     let mut rounds: [Vec<f64>; NAMES.len()] = Default::default();
     let count = match line.threads {
         1 => ROUNDS_ALONE,
@@ -96,7 +96,7 @@ fn row(line: &Line) -> String {
     format!("| {} | {ours} |{}", line.what, cells.concat())
 }
 
-/// Returns what it runs on, as far as it can be told.
+/// Describes the machine, as far as the information is available.
 fn machine() -> String {
     let first = |file: &str, key: &str| {
         let text = std::fs::read_to_string(file).ok()?;
@@ -105,7 +105,7 @@ fn machine() -> String {
     };
     let cores = available_parallelism().map_or("?".to_owned(), |cores| cores.to_string());
     let model = first("/proc/cpuinfo", "model name").unwrap_or_default();
-    // The average over the last minute comes first.
+    // The first field is the one-minute average.
     let load = first("/proc/loadavg", "").unwrap_or_default();
     let load = load.split(' ').next().unwrap_or_default();
     format!("{cores} cores, {model}; load before the run: {load}")

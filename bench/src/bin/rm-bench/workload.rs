@@ -1,7 +1,7 @@
-//! The workloads of a lock, and the time that a number of threads take for one.
+//! The lock workloads and their multi-threaded timing.
 //!
-//! Every thread polls its own loop with the same small executor, which sleeps where a future has to wait. So no
-//! runtime's scheduler is measured, and all locks meet the same.
+//! Each thread polls its own loop with the same minimal executor, which parks while a future is
+//! pending. No runtime scheduler is measured, and all locks run under the same conditions.
 
 use core::time::Duration;
 use std::sync::Barrier;
@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use crate::subject::Subject;
 
-/// Of so many operations of a mixed workload, one writes.
+/// In a mixed workload, one of this many operations is a write.
 const MIXED: u64 = 20;
 
 /// The operation that a thread repeats.
@@ -17,7 +17,7 @@ const MIXED: u64 = 20;
 pub(crate) enum Workload {
     Read,
     Write,
-    /// Reads, but not by the cheapest path.
+    /// Reads that bypass the fast path.
     ReadByMutex,
     /// An upgradable read that becomes a write.
     Upgrade,
@@ -45,7 +45,7 @@ impl Workload {
     }
 }
 
-/// Does it so often.
+/// Runs `count` operations of `workload`.
 pub(crate) async fn repeat<S: Subject>(lock: &S, workload: Workload, count: u64) {
     match workload {
         Workload::Read => {
@@ -59,7 +59,7 @@ pub(crate) async fn repeat<S: Subject>(lock: &S, workload: Workload, count: u64)
             }
         }
         Workload::ReadByMutex => {
-            // What is cached may have been passed without the mutex, a moment ago.
+            // Cached credit may have just been used through the fast path.
             lock.read().await;
             for _ in 0..count {
                 lock.read_by_mutex().await;
@@ -82,7 +82,8 @@ pub(crate) async fn repeat<S: Subject>(lock: &S, workload: Workload, count: u64)
     }
 }
 
-/// From the moment that the first thread starts until the last has done it `count` times.
+/// Returns the time from the first thread's start until the last thread has finished `count`
+/// operations.
 pub(crate) fn spent<S: Subject>(
     lock: &S,
     workload: Workload,

@@ -1,12 +1,12 @@
-//! A benchmark of a member's death: three daemons and a real etcd as processes, and clients that have very many locks in use.
+//! Benchmarks member failover with three daemons, a real etcd, and clients that hold many locks.
 //!
 //! ```text
 //! cargo xtask bench failover
 //! ```
 //!
-//! For each number of locks: a client holds so many read locks, a member is killed, and it is measured how long it takes until
-//! requests for what it was the root of are served again. The table stands in docs/BENCHMARKS.md, which says what
-//! the columns are. `rmd` is looked for beside this program.
+//! For each lock count, a client holds that many read locks and a member is killed. The benchmark
+//! measures the time until requests for that member's locks are served again. docs/BENCHMARKS.md
+//! has the results and explains the columns. `rmd` must be in the same directory as this program.
 
 mod probes;
 mod servers;
@@ -22,20 +22,20 @@ use tokio::task::JoinSet;
 use crate::probes::{CachedUse, Turns};
 use crate::servers::{Servers, VICTIM};
 
-/// Requests for locks of the dead root, of each kind.
+/// Number of probe requests of each kind for the killed root's locks.
 const PROBES: usize = 100;
-/// Tasks that take the locks to begin with.
+/// Number of tasks that acquire the initial locks.
 const TAKERS: usize = 64;
-/// For so long etcd's load is counted, and cached reads are timed before the death.
+/// How long to measure etcd's load and cached reads before killing the member.
 const CALM: Duration = Duration::from_secs(8);
 
-/// A benchmark of what a member's death costs the clients of a cluster.
+/// Measure how a member's failure affects the clients of a cluster.
 #[derive(Debug, Parser)]
 struct Options {
-    /// How many locks are in use: one run for each number
+    /// Numbers of locks in use; one run for each
     #[arg(long, value_delimiter = ',', default_values_t = [1_000, 10_000, 100_000])]
     locks: Vec<usize>,
-    /// The lease of clients, in seconds; that of members is 4/15 of it
+    /// Client lease duration in seconds. The member lease is 4/15 of this value
     #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u64).range(3..=3_600))]
     lease: u64,
 }
@@ -45,7 +45,7 @@ fn main() -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
-    let runtime = runtime.map_err(|error| format!("no runtime: {error}"))?;
+    let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
     let lease = Duration::from_secs(options.lease);
     table::print_header(
         "| locks in use | lost | cached read before, after | view | claimed | unclaimed | of others | etcd: idle, in use, after |",
@@ -60,10 +60,11 @@ async fn row(locks: usize, lease: Duration) -> Result<String, String> {
     let mut servers = Servers::start(lease)?;
     let holder = servers.client("holder").await?;
     let prober = servers.client("prober").await?;
-    let stranger = servers.client("stranger").await?;
+    let stranger = servers.client("newcomer").await?;
     let idle = servers.load_while(tokio::time::sleep(CALM)).await;
     let guards = take(&holder, locks).await?;
-    // Half of a sample is asked for by others; the other half is only used.
+    // Other clients request half of the sample. The other half is only read from the holder's
+    // cache.
     let dead = servers::names_of(&holder, VICTIM, "lock", 0..locks);
     let (asked, used): (Vec<_>, Vec<_>) = sample(dead).partition(|(index, _)| index % 2 == 0);
     let use_of_cached = CachedUse::start(&holder, used.iter().map(|(_, name)| name));
@@ -87,7 +88,7 @@ async fn row(locks: usize, lease: Duration) -> Result<String, String> {
         ));
     };
     let after = servers.load_while(served).await;
-    let (view, claimed, unclaimed) = measured.expect("all of it was served");
+    let (view, claimed, unclaimed) = measured.expect("all probes completed");
     let (claimed, unclaimed) = (claimed?, unclaimed?);
     let others = turns.end().await?;
     let since = use_of_cached.end();
@@ -98,7 +99,7 @@ async fn row(locks: usize, lease: Duration) -> Result<String, String> {
     ))
 }
 
-/// So many of these as are probed, over the whole of them.
+/// Selects an evenly spaced sample of `names` to probe.
 fn sample(names: impl Iterator<Item = String>) -> impl Iterator<Item = (usize, String)> {
     let names: Vec<_> = names.collect();
     let step = (names.len() / (2 * PROBES)).max(1);
@@ -106,7 +107,7 @@ fn sample(names: impl Iterator<Item = String>) -> impl Iterator<Item = (usize, S
     every.take(2 * PROBES).enumerate()
 }
 
-/// Takes so many locks to read, and keeps them.
+/// Acquires `locks` read locks and returns their guards.
 async fn take(client: &Client, locks: usize) -> Result<Vec<OwnedReadGuard>, String> {
     let mut takers = JoinSet::new();
     for taker in 0..TAKERS {

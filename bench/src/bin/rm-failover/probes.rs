@@ -1,4 +1,4 @@
-//! The probes of the benchmark: clients that see a member's death.
+//! Probes that measure how clients experience a member's failure.
 
 use std::fmt::{self, Display, Formatter};
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use rm_net::Client;
 use rm_rwlock::RwLock;
 use tokio::task::JoinSet;
 
-/// Between two uses of what is cached, between two writes in turn, and between two looks at the view.
+/// Intervals between cached reads, between alternating writes, and between checks of the view.
 const PAUSE: Duration = Duration::from_micros(200);
 const TURN: Duration = Duration::from_millis(5);
 const LOOK: Duration = Duration::from_millis(1);
-/// Nothing takes as long.
+/// A timeout that no request should reach.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The distribution of how long it took, each time.
+/// A latency histogram.
 #[derive(Clone, Debug)]
 pub(crate) struct Spread(Histogram<u64>);
 
@@ -29,11 +29,13 @@ impl Spread {
     }
 
     fn add(&mut self, took: Duration) {
-        self.0.record(took.as_nanos() as u64).expect("it grows");
+        self.0
+            .record(took.as_nanos() as u64)
+            .expect("the histogram resizes automatically");
     }
 }
 
-/// The median, and the longest.
+/// Formats the median and the maximum.
 impl Display for Spread {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let at = |quantile| Duration::from_nanos(self.0.value_at_quantile(quantile));
@@ -41,7 +43,7 @@ impl Display for Spread {
     }
 }
 
-/// A thread that reads what is cached, all the time.
+/// A thread that continuously reads cached locks.
 pub(crate) struct CachedUse {
     shared: Arc<Shared>,
     thread: JoinHandle<()>,
@@ -64,20 +66,21 @@ impl CachedUse {
         Self { shared, thread }
     }
 
-    /// Returns what was measured so far; what follows is counted anew.
+    /// Returns the measurements collected until now and resets them.
     pub(crate) fn mark(&self) -> Spread {
         let mut spread = self.shared.spread();
         std::mem::replace(&mut *spread, Spread::new())
     }
 
-    /// Ends it. Returns what was measured since the last mark.
+    /// Stops the thread. Returns the measurements since the last call to `mark`.
     ///
     /// # Panics
-    /// If anything was not cached any more.
+    ///
+    /// Panics if a lock was no longer cached.
     pub(crate) fn end(self) -> Spread {
-        // Relaxed: nothing goes by it but the end.
+        // Relaxed is enough, because the flag publishes no other data.
         self.shared.is_over.store(true, Ordering::Relaxed);
-        self.thread.join().expect("all of it stayed cached");
+        self.thread.join().expect("all locks stayed cached");
         self.shared.spread().clone()
     }
 }
@@ -95,14 +98,15 @@ impl Shared {
             let began = Instant::now();
             let read = lock.try_read_cached().is_some();
             let took = began.elapsed();
-            assert!(read, "it is not cached any more");
+            assert!(read, "the lock is no longer cached");
             self.spread().add(took);
             thread::sleep(PAUSE);
         }
     }
 }
 
-/// A task that writes locks of a root that lives: two clients take each from the other, so each turn needs the root.
+/// A task that writes locks of a surviving root. Two clients alternate on each lock, so every
+/// acquire involves the root.
 pub(crate) struct Turns {
     is_over: Arc<AtomicBool>,
     task: tokio::task::JoinHandle<Result<Spread, String>>,
@@ -115,7 +119,7 @@ impl Turns {
         let task = tokio::spawn(async move {
             let mut spread = Spread::new();
             let mut turn = 0;
-            // Relaxed: nothing goes by it but the end.
+            // Relaxed is enough, because the flag publishes no other data.
             while !its.load(Ordering::Relaxed) {
                 let name = &names[turn / 2 % names.len()];
                 let lock = clients[turn % 2].rw_lock(name);
@@ -131,18 +135,19 @@ impl Turns {
         Self { is_over, task }
     }
 
-    /// Ends it. Returns how long each turn waited.
+    /// Stops the task and returns the wait times.
     ///
     /// # Errors
-    /// Where one was refused.
+    ///
+    /// Fails if an acquire failed.
     pub(crate) async fn end(self) -> Result<Spread, String> {
-        // Relaxed: nothing goes by it but the end.
+        // Relaxed is enough, because the flag publishes no other data.
         self.is_over.store(true, Ordering::Relaxed);
         self.task.await.map_err(|error| error.to_string())?
     }
 }
 
-/// Returns how long it took until the client knew a view without that member.
+/// Returns the time until the client has a view without `member`.
 pub(crate) async fn view_without(client: &Client, member: &str, since: Instant) -> Duration {
     loop {
         let view = client.domain().view();
@@ -154,10 +159,11 @@ pub(crate) async fn view_without(client: &Client, member: &str, since: Instant) 
     }
 }
 
-/// Returns how long it took until each of these could be read beside who holds it.
+/// Returns the times until each lock could be read alongside its current holder.
 ///
 /// # Errors
-/// Where one could not.
+///
+/// Fails if a read lock could not be acquired.
 pub(crate) async fn reads(
     client: &Client,
     names: impl Iterator<Item = String>,
@@ -174,10 +180,11 @@ pub(crate) async fn reads(
     spread(tasks).await
 }
 
-/// Returns how long it took until each of these could be written.
+/// Returns the times until each lock could be acquired for writing.
 ///
 /// # Errors
-/// Where one could not.
+///
+/// Fails if a write lock could not be acquired.
 pub(crate) async fn writes(
     client: &Client,
     names: Vec<String>,

@@ -1,4 +1,4 @@
-//! Three daemons as processes, and their etcd. All of them end with it.
+//! Three daemon processes and their etcd. All are stopped on drop.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -13,11 +13,11 @@ use rm_test_support::process::Listening;
 /// The member that is killed.
 pub(crate) const VICTIM: &str = "c";
 const NAMES: [&str; 3] = ["a", "b", VICTIM];
-/// The type of RW locks.
+/// The resource type ID of read-write locks.
 const RW: TypeId = TypeId(1);
-/// The cluster is there within this, or never.
+/// Timeout for cluster formation.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How often something is looked at.
+/// Polling interval.
 const LOOK: Duration = Duration::from_millis(10);
 
 pub(crate) struct Servers {
@@ -28,15 +28,16 @@ pub(crate) struct Servers {
 
 impl Servers {
     /// # Errors
-    /// Where there is no etcd, or `rmd` does not start.
+    ///
+    /// Fails if etcd is not installed or `rmd` does not start.
     pub(crate) fn start(lease: Duration) -> Result<Self, String> {
-        let etcd = Etcd::start().ok_or("this needs etcd")?;
+        let etcd = Etcd::start().ok_or("this benchmark requires etcd")?;
         let start = |name| start_member(name, &etcd.endpoint(), lease);
         let members = NAMES.into_iter().map(start).collect::<Result<_, _>>()?;
         Ok(Self { etcd, members })
     }
 
-    /// A client that knows all of them.
+    /// Connects a client and waits until its view contains all members.
     pub(crate) async fn client(&self, name: &str) -> Result<Client, String> {
         let began = Instant::now();
         loop {
@@ -53,20 +54,20 @@ impl Servers {
             }
             if began.elapsed() >= PATIENCE {
                 let why = client.err().map(|error| error.to_string());
-                return Err(why.unwrap_or_else(|| "they do not become one cluster".into()));
+                return Err(why.unwrap_or_else(|| "the members did not form a cluster".into()));
             }
             tokio::time::sleep(LOOK).await;
         }
     }
 
-    /// Kills a member, by a signal that it cannot catch.
+    /// Kills a member with `SIGKILL`.
     pub(crate) fn kill(&mut self, name: &str) {
         let index = NAMES.iter().position(|&member| member == name);
         let member = &mut self.members[index.expect("the name of a member")];
         member.child.kill_and_wait();
     }
 
-    /// Returns how many requests etcd answers in a second while that lasts.
+    /// Returns etcd's request rate per second while `work` runs.
     pub(crate) async fn load_while(&self, work: impl Future<Output = ()>) -> f64 {
         let answered = || self.etcd.metric("grpc_server_handled_total");
         let (before, began) = (answered(), Instant::now());
@@ -87,19 +88,19 @@ fn start_member(name: &str, etcd: &str, lease: Duration) -> Result<Listening, St
     Listening::start(&mut command)
 }
 
-/// The name of a lock.
+/// Builds a lock name.
 pub(crate) fn name(kind: &str, number: usize) -> String {
     format!("{kind}/{number}")
 }
 
-/// The names whose root that member is, as the client knows it now.
+/// Returns the lock names whose root is `member` in the client's current view.
 pub(crate) fn names_of(
     client: &Client,
     member: &str,
     kind: &'static str,
     numbers: impl Iterator<Item = usize>,
 ) -> impl Iterator<Item = String> {
-    let view = client.domain().view().expect("it knows all members");
+    let view = client.domain().view().expect("the client has a view");
     let member = member.to_owned();
     let names = numbers.map(move |number| name(kind, number));
     names.filter(move |name| root_in(&view, name) == member.as_bytes())

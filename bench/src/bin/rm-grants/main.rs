@@ -1,8 +1,8 @@
-//! A benchmark of grants: what a server's processor does for one, and what a lock takes in memory on either side.
+//! Measures the server's CPU time per grant, and the memory per lock on the server and the client.
 //!
-//! The server is a process of its own on one processor; the clients are in this process, on the others. What the server
-//! spends is read from the clock that counts its processor time only. So a figure hardly depends on what else the machine
-//! does, and none on how fast the clients are.
+//! The server is a separate process pinned to one CPU. The clients run in this process on the other
+//! CPUs. The server's cost is read from its CPU-time clock, so the results barely depend on
+//! background load and not at all on client speed.
 //!
 //! ```text
 //! cargo xtask bench grants
@@ -22,10 +22,10 @@ use rm_bench::table;
 use crate::server::Server;
 use crate::work::Work;
 
-/// Grants per second of one of the server's processors that are aimed at, where many are asked for at once.
+/// Target rate of batched grants per second and server CPU.
 const GRANTS_PER_SECOND: f64 = 300_000.0;
 
-/// Rounds of each workload; the median counts.
+/// Number of rounds per workload. The median is reported.
 const ROUNDS: usize = 7;
 
 fn main() -> ExitCode {
@@ -35,7 +35,7 @@ fn main() -> ExitCode {
         [] => run(),
         [server::ARGUMENT] => server::serve(),
         [profile::ARGUMENT] => profile::run(),
-        _ => Err("it takes no argument, or `profile`".into()),
+        _ => Err("expected no argument or `profile`".into()),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,5 +1,6 @@
-//! A measurement of the memory that a lock takes on either side once nobody uses it, by what the system gave the process: names,
-//! hash tables and what the allocator wastes included. What is asked of the allocator, `cargo xtask bench footprint` says.
+//! Measures resident memory per idle lock on the server and the client, including names, hash
+//! tables and allocator overhead. `cargo xtask bench footprint` reports the requested allocation
+//! sizes instead.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ const LOCKS: u64 = 100_000;
 const AT_ROOT: u64 = 200;
 const AT_CLIENT: u64 = 300;
 
-/// Everything unused is at rest within this.
+/// Time within which all idle locks are compacted.
 const PATIENCE: Duration = Duration::from_secs(25);
 
 fn print(what: &str, bytes: u64, target: u64) {
@@ -26,7 +27,8 @@ fn print(what: &str, bytes: u64, target: u64) {
 /// Prints the table.
 ///
 /// # Errors
-/// Where the server dies, or does not grant.
+///
+/// Fails if the server dies or an acquire fails.
 pub(crate) fn run() -> Result<(), String> {
     table::print_header(&format!(
         "| resident bytes for each of {LOCKS} locks | | target |"
@@ -59,11 +61,11 @@ enum Handles {
     Kept,
 }
 
-/// Returns what a client has that has read each lock once, and the server.
+/// Returns the client's and the server's bytes per lock after the client has read each lock once.
 async fn measure(handles: Handles) -> Result<(u64, u64), String> {
     let mut server = Server::start(&[])?;
     let client = Client::connect(&server.address).await;
-    let client = client.map_err(|error| format!("no session: {error}"))?;
+    let client = client.map_err(|error| format!("cannot connect: {error}"))?;
     let mut kept = Vec::with_capacity(LOCKS as usize);
     let (mine, its) = (Usage::now(), server.usage()?);
     for number in 0..LOCKS {
@@ -73,7 +75,8 @@ async fn measure(handles: Handles) -> Result<(u64, u64), String> {
             kept.push(lock);
         }
     }
-    // A sweep a second looks at 256 locks in each of 64 shards, and each has to be met twice.
+    // One sweep per second visits 256 locks in each of 64 shards, and each lock must be visited
+    // twice.
     tokio::time::sleep(PATIENCE).await;
     let each = |before: Usage, after: Usage| after.resident.saturating_sub(before.resident) / LOCKS;
     let result = (each(mine, Usage::now()), each(its, server.usage()?));

@@ -1,8 +1,9 @@
-//! A profile of the server's work for one operation: machine instructions by what they belong to, allocations, and system calls.
+//! Profiles the server's work per operation: instructions by component, allocations and system
+//! calls.
 //!
-//! The server runs under callgrind, then under strace, for a short round and for a long one. The difference, divided by
-//! the operations that the long one has more, is an operation; what happens once falls out. Instructions of the kernel
-//! are not counted: for these see the system calls.
+//! The server runs a short and a long round under callgrind, and again under strace. Dividing the
+//! difference by the number of extra operations cancels out one-time costs. Kernel instructions are
+//! not counted; see the system call table instead.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,17 +16,17 @@ use tempfile::TempDir;
 use crate::server::Server;
 use crate::work::{Work, runtime};
 
-/// The argument by which this program profiles.
+/// The argument that selects profiling.
 pub(crate) const ARGUMENT: &str = "profile";
 
-/// Operations of the two rounds.
+/// Number of operations in the short and long rounds.
 const SHORT: u64 = 2_048;
 const LONG: u64 = 10_240;
 
-/// The name under which their calls are counted, among the instructions of functions.
+/// The key for the number of allocator calls in the map of per-function instruction counts.
 const ALLOCATIONS: &str = "allocations";
 
-/// What the parts of a name say that a function belongs to. The first that fits counts.
+/// Assigns functions to components by substrings of their names. The first match wins.
 const GROUPS: [(&str, &[&str]); 12] = [
     (
         "memory: allocate, free",
@@ -42,7 +43,7 @@ const GROUPS: [(&str, &[&str]); 12] = [
     ("connection: queue, read, write", &["rm_node::"]),
     ("session: sequence, acknowledgements", &["rm_core::session"]),
     (
-        "owner: the book",
+        "owner: the ledger",
         &["rm_core::owner", "rm_core::fence", "rm_rwlock"],
     ),
     (
@@ -59,9 +60,11 @@ const GROUPS: [(&str, &[&str]); 12] = [
 /// Prints the tables.
 ///
 /// # Errors
-/// Where a tool is missing or fails, and where the server does.
+///
+/// Fails if a tool is missing, or if a tool or the server fails.
 pub(crate) fn run() -> Result<(), String> {
-    let folder = tempfile::tempdir().map_err(|error| format!("no temporary folder: {error}"))?;
+    let folder = tempfile::tempdir()
+        .map_err(|error| format!("cannot create a temporary directory: {error}"))?;
     let mut instructions = BTreeMap::new();
     let mut allocations = Row::default();
     let mut calls = BTreeMap::new();
@@ -107,7 +110,7 @@ pub(crate) fn run() -> Result<(), String> {
     Ok(())
 }
 
-/// A figure for each workload.
+/// One value per workload.
 type Row = [f64; Work::ALL.len()];
 
 fn print_table<'a>(what: &str, rows: impl Iterator<Item = (&'a str, &'a Row)>, digits: usize) {
@@ -134,7 +137,7 @@ fn print_table<'a>(what: &str, rows: impl Iterator<Item = (&'a str, &'a Row)>, d
     println!();
 }
 
-/// The functions that cost most by themselves.
+/// Prints the functions with the highest self cost.
 fn print_functions(work: Work, counted: BTreeMap<String, f64>) {
     const SHOWN: usize = 25;
     let mut counted: Vec<_> = counted.into_iter().collect();
@@ -156,7 +159,7 @@ enum Tool {
 }
 
 impl Tool {
-    /// Returns what it counts for one operation, by name.
+    /// Returns the tool's counts per operation, keyed by function or system call.
     fn count(self, folder: &TempDir, work: Work) -> Result<BTreeMap<String, f64>, String> {
         let file = folder.path().join("counts");
         let (short, done_short) = self.run(&file, work, SHORT)?;
@@ -172,11 +175,11 @@ impl Tool {
     fn run(self, file: &Path, work: Work, operations: u64) -> Result<(Counts, u64), String> {
         let mut server = Server::start(&self.command(file))?;
         let round = runtime().block_on(work.run(&mut server, operations))?;
-        // The tools count all that the server does.
+        // The tools also count the warm-up.
         let done = round.warm_up + round.operations;
         drop(server);
         let text = fs::read_to_string(file);
-        let text = text.map_err(|error| format!("{self:?} wrote nothing: {error}"))?;
+        let text = text.map_err(|error| format!("cannot read the output of {self:?}: {error}"))?;
         let counts = match self {
             Self::Callgrind => {
                 let mut counts = functions(&text);

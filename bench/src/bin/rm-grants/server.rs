@@ -1,7 +1,7 @@
-//! The server as a process of its own, on a processor of its own.
+//! Runs the server as a separate process on a dedicated CPU.
 //!
-//! It tells its address, and then for each line that it reads what it has spent so far. It ends with its input, at once: what
-//! a server does for clients that leave is not measured.
+//! The server prints its address, and then prints its resource usage for each input line. It exits
+//! immediately at end of input, so the cost of client disconnects is not measured.
 
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -11,20 +11,20 @@ use rm_bench::baseline::process_cpu_time;
 use rm_net::Node;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
-/// The argument by which this program is the server.
+/// The argument that makes this program run as the server.
 pub(crate) const ARGUMENT: &str = "server";
 
-/// The resources that a process has used so far.
+/// The cumulative resource usage of a process.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Usage {
-    /// Time of processors.
+    /// CPU time.
     pub(crate) spent: Duration,
-    /// Bytes of memory that the process has from the system.
+    /// Resident memory in bytes.
     pub(crate) resident: u64,
 }
 
 impl Usage {
-    /// Of this process.
+    /// Returns the usage of the current process.
     pub(crate) fn now() -> Self {
         Self {
             spent: process_cpu_time(),
@@ -42,29 +42,31 @@ impl Usage {
     }
 }
 
-/// From the second number of the system's file, in pages.
+/// Reads the resident size from the second field of `/proc/self/statm`, which counts pages.
 fn resident() -> Option<u64> {
     let file = std::fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = file.split(' ').nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as u64)
 }
 
-/// A running server. It ends when this is dropped.
+/// A running server, which is stopped on drop.
 pub(crate) struct Server {
     process: Child,
     input: Option<ChildStdin>,
     output: Lines<BufReader<ChildStdout>>,
-    /// Where it listens.
+    /// The server's listen address.
     pub(crate) address: String,
 }
 
 impl Server {
-    /// Starts one; behind `wrapper`, a program and its arguments, if there are any.
+    /// Starts a server. If `wrapper` is not empty, the server runs under that command.
     ///
     /// # Errors
-    /// Where it does not start.
+    ///
+    /// Fails if the server does not start.
     pub(crate) fn start(wrapper: &[String]) -> Result<Self, String> {
-        let own = std::env::current_exe().map_err(|error| format!("who am I? {error}"))?;
+        let own = std::env::current_exe()
+            .map_err(|error| format!("cannot find the current executable: {error}"))?;
         let mut command = match wrapper {
             [] => Command::new(own),
             [program, arguments @ ..] => {
@@ -78,7 +80,7 @@ impl Server {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let started = command.spawn();
-        let mut process = started.map_err(|error| format!("the server does not start: {error}"))?;
+        let mut process = started.map_err(|error| format!("cannot start the server: {error}"))?;
         let output = process.stdout.take().expect("piped");
         let mut server = Self {
             input: process.stdin.take(),
@@ -90,26 +92,27 @@ impl Server {
         Ok(server)
     }
 
-    /// Ends it, and waits for that.
+    /// Stops the server and waits for it to exit.
     pub(crate) fn end(&mut self) {
         self.input = None;
         let _ = self.process.wait();
     }
 
-    /// Returns what it has used so far.
+    /// Returns the server's cumulative resource usage.
     ///
     /// # Errors
-    /// Where it has died.
+    ///
+    /// Fails if the server has died.
     pub(crate) fn usage(&mut self) -> Result<Usage, String> {
-        let input = self.input.as_mut().expect("it has not been closed");
-        writeln!(input).map_err(|error| format!("the server hears nothing: {error}"))?;
+        let input = self.input.as_mut().expect("the server's input is open");
+        writeln!(input).map_err(|error| format!("cannot write to the server: {error}"))?;
         let line = self.line()?;
-        Usage::parse(&line).ok_or(format!("the server said {line}"))
+        Usage::parse(&line).ok_or(format!("unexpected server output: {line}"))
     }
 
     fn line(&mut self) -> Result<String, String> {
         let line = self.output.next().ok_or("the server has died")?;
-        line.map_err(|error| format!("the server says nothing: {error}"))
+        line.map_err(|error| format!("cannot read from the server: {error}"))
     }
 }
 
@@ -119,47 +122,51 @@ impl Drop for Server {
     }
 }
 
-/// Is the server, until its input ends.
+/// Runs the server until end of input.
 ///
 /// # Errors
-/// Where it cannot serve.
+///
+/// Fails if the server cannot start or its input cannot be read.
 pub(crate) fn serve() -> Result<(), String> {
     stay_on(Side::Server)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
         .build()
-        .map_err(|error| format!("no runtime: {error}"))?;
-    let dir = tempfile::tempdir().map_err(|error| format!("no directory: {error}"))?;
+        .map_err(|error| format!("cannot start the runtime: {error}"))?;
+    let dir = tempfile::tempdir()
+        .map_err(|error| format!("cannot create a temporary directory: {error}"))?;
     let start = Node::builder().listen("127.0.0.1:0").data_dir(dir.path());
     let node = runtime.block_on(start.start());
-    let node = node.map_err(|error| format!("the server does not start: {error}"))?;
-    println!("{}", node.local_addr().expect("it listens"));
+    let node = node.map_err(|error| format!("cannot start the server: {error}"))?;
+    println!("{}", node.local_addr().expect("the server is listening"));
     for line in std::io::stdin().lines() {
-        line.map_err(|error| format!("nothing can be read: {error}"))?;
+        line.map_err(|error| format!("cannot read standard input: {error}"))?;
         let usage = Usage::now();
         let nanos = usage.spent.as_nanos();
         println!("{nanos} {}", usage.resident);
     }
-    // Callgrind writes what it has counted.
+    // Exiting makes callgrind write its counts.
     std::process::exit(0)
 }
 
-/// The side that uses a processor.
+/// The side of the benchmark, which determines its CPUs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
-    /// All but the server's.
+    /// The clients use all CPUs except the server's.
     Clients,
-    /// The last one.
+    /// The server uses the last CPU.
     Server,
 }
 
-/// Keeps this thread, and those that it makes, on the processors of its side; where there is only one, all share it.
+/// Pins this thread and the threads that it spawns to the CPUs of `side`. With only one CPU, both
+/// sides share it.
 ///
 /// # Errors
-/// Where the system does not allow it.
+///
+/// Fails if the CPU affinity cannot be read or set.
 pub(crate) fn stay_on(side: Side) -> Result<(), String> {
-    let failed = |error| format!("processors cannot be chosen: {error}");
+    let failed = |error| format!("cannot set the CPU affinity: {error}");
     let all = sched_getaffinity(None).map_err(failed)?;
     let numbers: Vec<usize> = (0..CpuSet::MAX_CPU)
         .filter(|&cpu| all.is_set(cpu))

@@ -1,4 +1,4 @@
-//! The work that clients give the server.
+//! The workloads that clients run against the server.
 
 use std::time::{Duration, Instant};
 
@@ -7,37 +7,37 @@ use tokio::runtime::Runtime;
 
 use crate::server::{Server, Side, Usage, stay_on};
 
-/// Tasks of each client that ask at the same time.
+/// Number of concurrent tasks per client.
 const TASKS: u64 = 256;
-/// Clients, each with a connection.
+/// Number of clients, each with its own connection.
 const CLIENTS: u64 = 2;
 
 /// A workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Work {
-    /// Many tasks, each reads one lock after the other that nobody has.
+    /// Many tasks each read a sequence of unused locks.
     Batched,
-    /// Many locks go from one client to the other and back, all at the same time.
+    /// Many locks alternate between two clients concurrently.
     HandOversBatched,
-    /// One task reads one lock after the other that nobody has.
+    /// One task reads a sequence of unused locks.
     Single,
-    /// One lock goes from one client to the other and back.
+    /// One lock alternates between two clients.
     HandOvers,
 }
 
 /// The result of a round.
 pub(crate) struct Round {
     pub(crate) operations: u64,
-    /// The operations that were done before these, and not timed.
+    /// Number of untimed warm-up operations.
     pub(crate) warm_up: u64,
-    /// The server's processor.
+    /// The server's CPU time.
     pub(crate) server: Duration,
-    /// This process's processors.
+    /// This process's CPU time.
     pub(crate) client: Duration,
     pub(crate) wall: Duration,
 }
 
-/// Returns what the clients run on.
+/// Builds the clients' runtime.
 pub(crate) fn runtime() -> Runtime {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -57,14 +57,14 @@ impl Work {
 
     pub(crate) const fn words(self) -> &'static str {
         match self {
-            Self::Batched => "first reads of locks, 512 asked for at once by 2 clients",
-            Self::HandOversBatched => "writes taken from another client, 256 at once",
+            Self::Batched => "first reads of locks, 512 concurrently by 2 clients",
+            Self::HandOversBatched => "writes taken from another client, 256 concurrently",
             Self::Single => "first reads of locks, one after the other",
             Self::HandOvers => "writes taken from another client, one after the other",
         }
     }
 
-    /// So many make a round.
+    /// Returns the number of operations per round.
     pub(crate) const fn operations(self) -> u64 {
         match self {
             Self::Batched => 102_400,
@@ -73,20 +73,22 @@ impl Work {
         }
     }
 
-    /// One round.
+    /// Runs one round.
     ///
     /// # Errors
-    /// Where the server dies, or does not grant.
+    ///
+    /// Fails if the server dies or an acquire fails.
     pub(crate) async fn run(self, server: &mut Server, operations: u64) -> Result<Round, String> {
         let mut clients = Vec::new();
         for _ in 0..CLIENTS {
-            // In a task, so that the library's thread starts on the clients' processors, and stays off the server's.
+            // Connect in a task, so that the library's thread inherits the clients' CPU affinity
+            // and stays off the server's CPU.
             let address = server.address.clone();
             let client = tokio::spawn(async move { Client::connect(&address).await });
             let client = client.await.map_err(|error| error.to_string())?;
-            clients.push(client.map_err(|error| format!("no session: {error}"))?);
+            clients.push(client.map_err(|error| format!("cannot connect: {error}"))?);
         }
-        // What happens once only is not measured.
+        // Warm up to exclude one-time costs.
         let warm_up = self.play(&clients, "before", operations / 20).await?;
         let (before, mine, start) = (server.usage()?.spent, Usage::now().spent, Instant::now());
         let done = self.play(&clients, "measured", operations).await?;
@@ -97,12 +99,12 @@ impl Work {
             client: Usage::now().spent - mine,
             server: server.usage()?.spent - before,
         };
-        // First: it is not to see them leave.
+        // Stop the server first, so that it does not process the disconnects.
         server.end();
         Ok(round)
     }
 
-    /// Returns how many operations were done.
+    /// Runs the workload and returns the number of completed operations.
     async fn play(self, clients: &[Client], run: &str, operations: u64) -> Result<u64, String> {
         match self {
             Self::Batched => {
@@ -144,7 +146,7 @@ async fn all(tasks: Vec<tokio::task::JoinHandle<Result<(), String>>>) -> Result<
     Ok(())
 }
 
-/// Reads locks that nobody has, one after the other.
+/// Reads a sequence of unused locks.
 async fn read_fresh(client: Client, prefix: String, count: u64) -> Result<(), String> {
     for number in 0..count {
         let lock = client.rw_lock(format!("{prefix}/{number}"));
@@ -153,7 +155,7 @@ async fn read_fresh(client: Client, prefix: String, count: u64) -> Result<(), St
     Ok(())
 }
 
-/// Takes one lock from one client by the other, over and over.
+/// Acquires one write lock `count` times, alternating between the clients.
 async fn pass_on(clients: Vec<Client>, name: String, count: u64) -> Result<(), String> {
     let locks: Vec<_> = clients.iter().map(|client| client.rw_lock(&name)).collect();
     for (_, lock) in (0..count).zip(locks.iter().cycle()) {

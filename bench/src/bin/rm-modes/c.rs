@@ -1,4 +1,4 @@
-//! The figures from C, through `libdlm` and the agent of this host.
+//! Measures the operations from C, through `libdlm` and the local agent.
 
 use std::fs;
 use std::process::Command;
@@ -8,10 +8,12 @@ use tempfile::TempDir;
 
 use crate::{Measured, TURNS};
 
-/// `None`: there is no C compiler.
+/// Compiles and runs the C program. Returns `None` if compilation fails, for example without a C
+/// compiler.
 pub(crate) fn run(dir: &TempDir) -> Option<Measured> {
     let library = dir.path().join("libdlm_lt.so.3");
-    fs::copy(artifact("libdlm_lt.so"), &library).expect("it lies beside this program");
+    fs::copy(artifact("libdlm_lt.so"), &library)
+        .expect("the library is in this program's directory");
     let program = dir.path().join("figures");
     let compiled = Command::new("cc")
         .arg("-O2")
@@ -31,7 +33,7 @@ pub(crate) fn run(dir: &TempDir) -> Option<Measured> {
         .env("LD_LIBRARY_PATH", dir.path())
         .env("RM_DLM_SOCKET", dir.path().join("run/dlm.sock"))
         .output()
-        .expect("it runs");
+        .expect("the C program runs");
     let text = String::from_utf8_lossy(&ran.stdout);
     let figures = text.lines().map(|line| line.parse().expect("a number"));
     let figures: Vec<f64> = figures.collect();

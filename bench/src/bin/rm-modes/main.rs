@@ -1,7 +1,8 @@
-//! A benchmark of locks of six modes, by the five figures that are published for the lock manager of the Linux kernel: from Rust,
-//! and from a C program through `libdlm`.
+//! Benchmarks six-mode locks on the five operations with published figures for the Linux kernel's
+//! lock manager. It measures them from Rust, and from C through `libdlm`.
 //!
-//! The other's figures are of another machine, and of another time. They say what was thought of as quick.
+//! The kernel's figures come from different, much older hardware. They only indicate what was
+//! considered fast.
 //!
 //! ```text
 //! cargo xtask bench dlm
@@ -16,10 +17,10 @@ use rm_test_support::built::artifact;
 use rm_test_support::process::Listening;
 use tempfile::TempDir;
 
-/// How often each operation is done; the median counts.
+/// Number of repetitions per operation. The median is reported.
 const TURNS: usize = 2_000;
 
-/// What is measured, with the kernel's microseconds on a processor of 700 MHz.
+/// The measured operations, with the kernel's times in microseconds on a 700 MHz CPU.
 const FIGURES: [(&str, f64); 5] = [
     ("new lock, of which the credit is here", 32.0),
     ("conversion, of which the credit is here", 6.2),
@@ -28,7 +29,7 @@ const FIGURES: [(&str, f64); 5] = [
     ("new lock, over the network", 380.0),
 ];
 
-/// Microseconds of each of the figures.
+/// The time of each operation in microseconds.
 type Measured = [f64; 5];
 
 fn main() {

@@ -1,4 +1,4 @@
-//! The figures from Rust: a client of the server, in this process.
+//! Measures the operations from Rust, with a client in this process.
 
 use std::time::{Duration, Instant};
 
@@ -20,18 +20,18 @@ async fn measure(server: &str) -> Measured {
     let mut spent: [Vec<Duration>; 5] = Default::default();
     for turn in 0..TURNS {
         let lock = client.dlm_lock(format!("new/{turn}"));
-        // The first time asks the server, the second finds the credit here.
+        // The first acquire goes to the server, and the second uses cached credit.
         for index in [4, 0] {
             let start = Instant::now();
-            let guard = lock.lock(Mode::Ex).await.expect("it is free");
+            let guard = lock.lock(Mode::Ex).await.expect("the lock is free");
             spent[index].push(start.elapsed());
             drop(guard);
         }
         let lock = client.dlm_lock(format!("converts/{turn}"));
-        let mut guard = lock.lock(Mode::Nl).await.expect("NL is never in the way");
+        let mut guard = lock.lock(Mode::Nl).await.expect("NL never conflicts");
         for (index, mode) in [(2, Mode::Ex), (3, Mode::Nl), (1, Mode::Ex)] {
             let start = Instant::now();
-            guard.convert(mode).await.expect("it is alone");
+            guard.convert(mode).await.expect("no other holder exists");
             spent[index].push(start.elapsed());
         }
     }

@@ -1,12 +1,14 @@
-//! A measurement of locks whose credit is cached at a client, under its lease: no packet, no wait. Beside tokio's lock, which is
-//! for one process only; locks of the server's own process are measured by the program `rm-bench`.
+//! Measures locks whose credit is cached at a client under a lease, so that acquiring sends no
+//! packet. The baseline is tokio's in-process lock. `rm-bench` measures locks in the server's own
+//! process.
 
 use rm_net::{Client, Node};
 use rm_rwlock::RwLock;
 
 use crate::rounds::{ROUNDS, Rounds, line, timed};
 
-/// A round is shorter than a scheduler's time slice: most are not interrupted.
+/// Operations per round. A round is shorter than a scheduler time slice, so most are not
+/// interrupted.
 const OPERATIONS: u64 = 10_000;
 
 pub(crate) async fn run() {
@@ -17,7 +19,10 @@ pub(crate) async fn run() {
         .start()
         .await;
     let server = server.expect("started");
-    let endpoint = server.local_addr().expect("it listens").to_string();
+    let endpoint = server
+        .local_addr()
+        .expect("the server is listening")
+        .to_string();
     let client = Client::connect(&endpoint).await.expect("connected");
     compare(&client.rw_lock("bench")).await;
     client.close().await;
@@ -28,7 +33,7 @@ async fn compare(ours: &RwLock) {
     let beside = tokio::sync::RwLock::new(());
     let (mut read, mut read_beside) = (Rounds::default(), Rounds::default());
     let (mut write, mut write_beside) = (Rounds::default(), Rounds::default());
-    // Everything is borrowed once, and cached from then on.
+    // Borrow all credit once. It stays cached afterwards.
     drop(ours.write().await.expect("granted"));
     for _ in 0..ROUNDS {
         let spent = timed(async {

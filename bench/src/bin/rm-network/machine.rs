@@ -1,4 +1,4 @@
-//! The line about the machine that stands above the figures: its load, a bare round trip, and `PING` of Redis.
+//! The machine summary above the results: load average, raw round-trip time and Redis `PING` time.
 
 use std::io::{self, BufRead as _, BufReader};
 use std::net::TcpListener;
@@ -15,7 +15,7 @@ pub(crate) fn line() -> String {
     };
     let load = baseline::load().map_or("unknown".into(), |load| load.to_string());
     let (echo, ping) = (told(baseline::echo()), told(ping()));
-    format!("load {load}; a bare round trip: {echo}; PING of redis-server: {ping}")
+    format!("load {load}; raw round trip: {echo}; Redis PING: {ping}")
 }
 
 /// Starts a Redis on loopback, and times its `PING`.
@@ -31,9 +31,9 @@ fn ping() -> io::Result<Duration> {
     let mut redis = ChildGuard::spawn(&mut command)?;
     let log = BufReader::new(redis.stdout.take().expect("it is piped"));
     let mut lines = log.lines().map_while(Result::ok);
-    // Only once it has the port: where it has not, somebody else may.
+    // Wait until Redis has bound the port. Otherwise the port may belong to another process.
     match lines.any(|line| line.contains("Ready to accept")) {
         true => baseline::ping(&address.to_string()),
-        false => Err(io::Error::other("it did not start")),
+        false => Err(io::Error::other("redis-server did not start")),
     }
 }

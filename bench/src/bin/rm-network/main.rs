@@ -1,7 +1,7 @@
-//! A benchmark of a client's locks, beside what one would compare them with, in one run.
+//! Benchmarks a client's locks against baselines measured in the same run.
 //!
-//! Machines are noisy and differ, so every figure stands beside another one of the same run, and the
-//! ratio is what counts. Pairs are measured in turn, in short rounds; the median round is printed.
+//! Machines are noisy and differ, so the meaningful result is the ratio to the baseline. The two
+//! sides of each pair alternate in short rounds, and the median round is printed.
 //!
 //! ```text
 //! cargo xtask bench network
@@ -25,12 +25,15 @@ fn main() {
     runtime.block_on(async {
         println!(
             "{:<50} {:>12} {:>12} {:>7}",
-            "what", "ours", "beside", "ratio"
+            "what", "ours", "baseline", "ratio"
         );
         cached::run().await;
         network::run().await;
     });
     if let (Ok(began), Ok(ended)) = (began, baseline::ProcessorTimes::now()) {
-        println!("steal time meanwhile: {:.0} %", ended.steal_since(began));
+        println!(
+            "steal time during the run: {:.0} %",
+            ended.steal_since(began)
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! A measurement of locks that cost packets: beside the raw round trip of the same frames over loopback, in the same runtime.
+//! Measures acquires that send packets. The baseline is a raw loopback round trip with frames of
+//! the same size, in the same runtime.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,10 +11,10 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::rounds::{Rounds, alone, line, text, timed};
 
-/// Rounds, and operations in each.
+/// Number of rounds, and of operations per round.
 const ROUNDS: usize = 11;
 const OPERATIONS: u64 = 1_000;
-/// About as many bytes as a want and a grant have.
+/// Approximate size of a want or grant frame, in bytes.
 const FRAME: usize = 90;
 
 pub(crate) async fn run() {
@@ -24,14 +25,17 @@ pub(crate) async fn run() {
         .start()
         .await;
     let server = server.expect("started");
-    let endpoint = server.local_addr().expect("it listens").to_string();
+    let endpoint = server
+        .local_addr()
+        .expect("the server is listening")
+        .to_string();
     uncached(&endpoint).await;
     hand_over(&endpoint).await;
     many(&endpoint).await;
     server.stop().await;
 }
 
-/// The first read of a lock, beside a raw round trip.
+/// Compares the first read of a lock with a raw round trip.
 async fn uncached(endpoint: &str) {
     let client = Client::connect(endpoint).await.expect("connected");
     let mut raw = Raw::start().await;
@@ -59,7 +63,7 @@ async fn uncached(endpoint: &str) {
     client.close().await;
 }
 
-/// Two clients write in turn: each takes the lock from the other.
+/// Measures two clients that alternately acquire the same write lock.
 async fn hand_over(endpoint: &str) {
     let a = Client::connect(endpoint).await.expect("connected");
     let b = Client::connect(endpoint).await.expect("connected");
@@ -89,7 +93,7 @@ async fn hand_over(endpoint: &str) {
     b.close().await;
 }
 
-/// Many tasks of one client, each with locks of its own: throughput, and how long the slow ones wait.
+/// Measures throughput and tail latency for many tasks of one client, each with its own locks.
 async fn many(endpoint: &str) {
     const TASKS: u64 = 256;
     const EACH: u64 = 400;
@@ -113,7 +117,9 @@ async fn many(endpoint: &str) {
     let mut waits = Histogram::<u64>::new(3).expect("three digits");
     for task in tasks {
         for wait in task.await.expect("no panic") {
-            waits.record(wait.as_nanos() as u64).expect("it grows");
+            waits
+                .record(wait.as_nanos() as u64)
+                .expect("the histogram resizes automatically");
         }
     }
     let spent = start.elapsed();
@@ -128,7 +134,7 @@ async fn many(endpoint: &str) {
     client.close().await;
 }
 
-/// A server that sends every frame back, with a reading and a writing task on each side, as ours have.
+/// An echo server and client with a reader and a writer task on each side, like our connections.
 struct Raw {
     requests: tokio::sync::mpsc::Sender<()>,
     answers: tokio::sync::mpsc::Receiver<()>,
@@ -171,7 +177,7 @@ impl Raw {
     }
 }
 
-/// A task reads, and another one writes what it read.
+/// Echoes frames through separate reader and writer tasks.
 async fn echo(stream: TcpStream) {
     stream.set_nodelay(true).expect("a socket");
     let (mut read, mut write) = stream.into_split();

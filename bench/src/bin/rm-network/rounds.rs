@@ -1,13 +1,13 @@
-//! A measurement of pairs, in turn.
+//! Helpers for measuring and printing pairs of alternating workloads.
 
 use std::time::{Duration, Instant};
 
 use rm_bench::stats;
 
-/// Rounds of each of a pair.
+/// Number of rounds for each side of a pair.
 pub(crate) const ROUNDS: usize = 101;
 
-/// The median of the rounds of one thing, in nanoseconds per operation.
+/// One workload's per-round times, in nanoseconds per operation.
 #[derive(Debug, Default)]
 pub(crate) struct Rounds(Vec<f64>);
 
@@ -28,7 +28,7 @@ pub(crate) async fn timed<F: Future>(f: F) -> Duration {
     start.elapsed()
 }
 
-/// One line: ours, what it stands beside, the ratio.
+/// Prints our time, the baseline and their ratio.
 pub(crate) fn line(what: &str, ours: f64, beside: f64) {
     println!(
         "{what:<50} {:>12} {:>12} {:>7.2}",
@@ -38,12 +38,12 @@ pub(crate) fn line(what: &str, ours: f64, beside: f64) {
     );
 }
 
-/// One line of a figure that stands alone.
+/// Prints a result that has no baseline.
 pub(crate) fn alone(what: &str, figure: &str) {
     println!("{what:<50} {figure:>12}");
 }
 
-/// Nanoseconds, readable.
+/// Formats a time given in nanoseconds.
 pub(crate) fn text(nanos: f64) -> String {
     if nanos < 10_000.0 {
         format!("{nanos:.1} ns")

@@ -22,16 +22,17 @@ pub(super) const CARELESS_HOLDERS: u32 = 50;
 const IMPATIENT_REQUESTS: u32 = 10;
 /// How long a volume is held, in milliseconds.
 const BUSY_HOLD_MS: std::ops::Range<u64> = 0..30;
-/// How long an archive is held, in parts of a hundred of a lease.
+/// How long an archive is held, in percent of a lease.
 const KEEPER_HOLD_PERCENT: std::ops::Range<u32> = 40..120;
 /// How long a task rests between two turns.
 const REST_MS: std::ops::Range<u64> = 10..80;
 /// How long a watched lock is held, in percent of a lease: long enough to span a failover, and
 /// shorter than the longest wait that the judge accepts.
 const WATCHED_HOLD_PERCENT: std::ops::Range<u32> = 250..450;
-/// How long the tasks rest that would otherwise use up the CPU: visitors, and tasks of shells.
+/// The longer pause of visitors and shell tasks, which would otherwise saturate the CPU.
 const LONG_REST_MS: std::ops::Range<u64> = 300..900;
-/// How long a patient request waits, in leases: longer than anybody may have to wait once all faults are over.
+/// The normal request timeout, in leases. It exceeds the longest wait allowed after all faults have
+/// ended.
 const PATIENCE_LEASES: u32 = 7;
 
 /// The behavior of a task.
@@ -47,7 +48,7 @@ pub(super) enum Behavior {
     Script,
 }
 
-/// The plan of a turn.
+/// The plan of a turn, which is one acquire, hold and release.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Turn {
     pub(super) op: u64,
@@ -97,7 +98,7 @@ impl Worker {
         Duration::from_millis(self.random.u64(rest))
     }
 
-    /// Returns what the next turn is to be.
+    /// Plans the next turn at random.
     pub(super) fn draw(&mut self) -> Turn {
         let lease = Duration::from_millis(self.shared.args.lease_ms);
         let writes = match self.behavior {
@@ -134,7 +135,7 @@ impl Worker {
             Behavior::Script => Interface::RmctlLock,
         };
         Turn {
-            // Only told apart, so nothing has to be seen with it.
+            // Relaxed is enough, because the numbers only have to be unique.
             op: self.shared.turns.fetch_add(1, Ordering::Relaxed),
             lock: self.draw_lock(),
             mode,

@@ -1,4 +1,5 @@
-//! Tests of the judgement on histories written by hand: good ones pass, and each thing that must not be is found.
+//! Tests the checks on synthetic histories. Valid histories pass, and each kind of violation is
+//! detected.
 
 use super::*;
 
@@ -9,7 +10,7 @@ const PHASES: Phases = Phases {
     ended: 2_000,
 };
 
-/// The turns of one process, as a record has them.
+/// Parses the turns of one process from record text.
 fn recorded(process: &str, text: &str) -> Vec<Turn> {
     let lines = text
         .lines()
@@ -46,7 +47,7 @@ const WRITER: &str = "10 1 asked x write
     40 1 released";
 
 #[test]
-fn writers_and_readers_in_turn_are_good() {
+fn sequential_writers_and_readers_pass() {
     let readers = "15 1 asked x read
         50 1 granted 4
         51 1 valid 100
@@ -57,7 +58,7 @@ fn writers_and_readers_in_turn_are_good() {
 }
 
 #[test]
-fn two_writers_that_are_valid_at_once_are_found() {
+fn concurrently_valid_writers_are_detected() {
     let other = "15 1 asked x write
         39 1 granted 5
         39 1 valid 100
@@ -66,7 +67,7 @@ fn two_writers_that_are_valid_at_once_are_found() {
 }
 
 #[test]
-fn a_reader_within_a_write_is_found() {
+fn reader_during_a_write_is_detected() {
     let reader = "15 1 asked x read
         25 1 granted 4
         26 1 valid 100
@@ -75,13 +76,13 @@ fn a_reader_within_a_write_is_found() {
 }
 
 #[test]
-fn locks_of_different_names_have_nothing_to_do_with_each_other() {
+fn different_locks_are_independent() {
     let other = WRITER.replace(" x ", " y ");
     assert_good(&[("a.1", WRITER), ("b.1", &other)]);
 }
 
 #[test]
-fn a_token_that_is_not_above_an_earlier_one_is_found() {
+fn non_increasing_token_is_detected() {
     let later = "45 1 asked x write
         50 1 granted 1
         51 1 valid 100
@@ -90,27 +91,27 @@ fn a_token_that_is_not_above_an_earlier_one_is_found() {
 }
 
 #[test]
-fn two_writers_with_one_token_are_found_even_if_one_was_never_seen_valid() {
+fn duplicate_writer_token_is_detected_even_if_never_seen_valid() {
     let other = "15 1 asked x write
         50 1 granted 3
         60 1 lost LeaseExpired";
-    assert_found(&[("a.1", WRITER), ("b.1", other)], "have one token, 3");
+    assert_found(&[("a.1", WRITER), ("b.1", other)], "have the same token 3");
 }
 
 #[test]
-fn a_token_of_the_wrong_kind_is_found() {
+fn token_with_wrong_parity_is_detected() {
     let even = WRITER.replace("granted 3", "granted 4");
-    assert_found(&[("a.1", &even)], "a writer's is odd");
+    assert_found(&[("a.1", &even)], "writer tokens must be odd");
 }
 
-/// Stopped in its tracks after its look at 21, it wakes at 500.
+/// A holder that is paused after its check at time 21 and resumes at 500.
 const SLEEPER: &str = "10 1 asked x write
     20 1 granted 3
     21 1 valid 100
     500 1 lost LeaseExpired";
 
 #[test]
-fn a_holder_that_sleeps_is_valid_until_its_deadline_and_no_longer() {
+fn paused_holder_is_valid_exactly_until_its_deadline() {
     let too_early = "15 1 asked x write
         120 1 granted 5
         120 1 valid 100
@@ -121,7 +122,7 @@ fn a_holder_that_sleeps_is_valid_until_its_deadline_and_no_longer() {
 }
 
 #[test]
-fn a_hold_that_was_lost_for_another_reason_is_valid_until_it_was_last_seen_so() {
+fn hold_lost_without_expiry_is_valid_until_last_observed() {
     let cut = SLEEPER.replace("LeaseExpired", "SessionEnded");
     let next = "15 1 asked x write
         30 1 granted 5
@@ -133,7 +134,7 @@ fn a_hold_that_was_lost_for_another_reason_is_valid_until_it_was_last_seen_so() 
 }
 
 #[test]
-fn a_late_write_that_is_refused_after_the_deadline_is_as_it_should_be() {
+fn late_write_rejected_after_the_deadline_passes() {
     let late = SLEEPER.replace("500", "490 1 refused 5\n500");
     let next = "15 1 asked x write
         130 1 granted 5
@@ -143,7 +144,7 @@ fn a_late_write_that_is_refused_after_the_deadline_is_as_it_should_be() {
 }
 
 #[test]
-fn a_holder_that_says_it_is_valid_after_the_register_refused_it_is_found() {
+fn holder_valid_after_register_rejection_is_detected() {
     let liar = "10 1 asked x write
         20 1 granted 3
         21 1 valid 100
@@ -154,18 +155,18 @@ fn a_holder_that_says_it_is_valid_after_the_register_refused_it_is_found() {
 }
 
 #[test]
-fn a_wait_after_the_healing_that_is_too_long_is_found_and_one_before_it_is_not() {
+fn long_wait_is_a_violation_only_after_faults_end() {
     let waits = "1100 1 asked x read
         1701 1 granted 2
         1701 1 valid 100
         1710 1 released";
-    assert_found(&[("a.1", waits)], "after the healing");
+    assert_found(&[("a.1", waits)], "after the faults ended");
     assert_good(&[("a.1", &waits.replace("1100", "0999"))]);
-    assert_found(&[("a.1", "1100 1 asked x read")], "after the healing");
+    assert_found(&[("a.1", "1100 1 asked x read")], "after the faults ended");
 }
 
 #[test]
-fn a_wait_for_the_turns_of_those_who_asked_before_is_no_fault_and_one_for_later_turns_is() {
+fn waiting_is_excused_only_by_holds_of_older_requests() {
     let waits = "1100 1 asked x read
         1750 1 granted 4
         1750 1 valid 100
@@ -178,7 +179,7 @@ fn a_wait_for_the_turns_of_those_who_asked_before_is_no_fault_and_one_for_later_
         1290 1 released";
     assert_good(&[("a.1", waits), ("b.1", before)]);
     let later = before.replace("1050", "1150");
-    assert_found(&[("a.1", waits), ("b.1", &later)], "after the healing");
+    assert_found(&[("a.1", waits), ("b.1", &later)], "after the faults ended");
     assert_found(
         &[
             (
@@ -187,12 +188,12 @@ fn a_wait_for_the_turns_of_those_who_asked_before_is_no_fault_and_one_for_later_
             ),
             ("b.1", before),
         ],
-        "waited 610.0ns after the healing",
+        "waited 610.0ns after the faults ended",
     );
 }
 
 #[test]
-fn a_client_that_is_served_only_before_the_healing_is_found() {
+fn client_not_served_after_faults_end_is_detected() {
     let turns = recorded("a.1", WRITER);
     let clients = ["a".to_owned()];
     let found = judge_healing(&turns, &clients, PHASES, LEASE);
@@ -202,16 +203,16 @@ fn a_client_that_is_served_only_before_the_healing_is_found() {
         ..PHASES
     };
     let found = judge_healing(&turns, &clients, healed, LEASE);
-    assert_eq!(found, ["a was granted no read after the healing"]);
+    assert_eq!(found, ["a was granted no read after the faults ended"]);
 }
 
 #[test]
-fn a_record_that_says_what_cannot_be_is_an_error() {
+fn inconsistent_record_is_an_error() {
     let wrong = |text: &str| {
         let lines = text.lines().map(|line| line.parse().expect("a line"));
-        turns("a.1", lines.collect()).expect_err("out of turn")
+        turns("a.1", lines.collect()).expect_err("unexpected event")
     };
-    assert!(wrong("1 1 granted 3").contains("out of turn"));
-    assert!(wrong("1 1 asked x read\n2 1 released").contains("out of turn"));
-    assert!(wrong("1 1 asked x read\n2 1 asked x read").contains("out of turn"));
+    assert!(wrong("1 1 granted 3").contains("unexpected event"));
+    assert!(wrong("1 1 asked x read\n2 1 released").contains("unexpected event"));
+    assert!(wrong("1 1 asked x read\n2 1 asked x read").contains("unexpected event"));
 }

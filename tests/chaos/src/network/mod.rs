@@ -1,11 +1,12 @@
-//! The network between the processes of a run, and what can be done to it.
+//! The network between the processes of a run, and its faults.
 //!
-//! A link is directed: from one participant to another. A fault drops or delays what goes over some links, and ends later; where
-//! faults overlap on a link, it is good again when the last of them is over.
+//! A link is a directed connection from one participant to another. A fault temporarily drops or
+//! delays traffic on some links. If faults overlap on a link, the link recovers when the last one
+//! ends.
 //!
-//! Two networks do that. [`namespaces`] gives each process a network namespace of its own, joined by a bridge, where any link can
-//! be cut; it needs the rights to make them. [`proxies`] needs none: TCP proxies in this process stand
-//! before each server.
+//! There are two implementations. [`namespaces`] puts each process in its own network namespace and
+//! connects them with a bridge. It can cut any link, but needs the privilege to create namespaces.
+//! [`proxies`] needs no privileges and runs TCP proxies in this process in front of each server.
 
 mod namespaces;
 mod proxies;
@@ -20,14 +21,14 @@ use self::proxies::Proxies;
 use crate::faults::{Abilities, Fault, Kind};
 use crate::participant::{Layout, Participant};
 
-/// The network that is wished for.
+/// The requested network implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Wish {
-    /// Network namespaces where they are permitted, else proxies
+    /// Network namespaces if permitted, otherwise proxies
     Auto,
-    /// Network namespaces, which take root's rights and the tool `ip`
+    /// Network namespaces, which require root and the `ip` tool
     Netns,
-    /// TCP proxies, which take no rights
+    /// TCP proxies, which require no privileges
     Proxy,
 }
 
@@ -43,12 +44,12 @@ pub(crate) enum Condition {
     Cut,
 }
 
-/// The network of a run. It is gone when this is dropped.
+/// The network of a run. It is removed on drop.
 #[derive(Debug)]
 pub(crate) struct Network {
     backend: Backend,
     layout: Layout,
-    /// How many faults cut, and how many slow down, each link.
+    /// Number of active faults that cut each link, and number that slow it down.
     faults: BTreeMap<Link, (u32, u32)>,
 }
 
@@ -59,7 +60,7 @@ enum Backend {
 }
 
 impl Network {
-    /// Makes the network, and says in a line which one if that was left open.
+    /// Creates the network. Prints a notice if automatic selection falls back to proxies.
     pub(crate) async fn new(wish: Wish, layout: Layout) -> Result<Self, String> {
         let backend = match wish {
             Wish::Netns => Backend::Namespaces(Namespaces::new(&layout).await?),
@@ -67,7 +68,7 @@ impl Network {
             Wish::Auto => match Namespaces::new(&layout).await {
                 Ok(namespaces) => Backend::Namespaces(namespaces),
                 Err(why) => {
-                    println!("no network namespaces, so proxies instead: {why}");
+                    println!("using proxies, because network namespaces are unavailable: {why}");
                     Backend::Proxies(Proxies::new(&layout).await?)
                 }
             },
@@ -79,7 +80,7 @@ impl Network {
         })
     }
 
-    /// Returns what it is, for the report.
+    /// Returns the implementation's name for the report.
     pub(crate) const fn name(&self) -> &'static str {
         match self.backend {
             Backend::Namespaces(_) => "netns",
@@ -87,7 +88,7 @@ impl Network {
         }
     }
 
-    /// Returns what can be done to it.
+    /// Returns the kinds of fault that the network supports.
     pub(crate) const fn abilities(&self) -> Abilities {
         match &self.backend {
             Backend::Namespaces(_) => Abilities {
@@ -101,7 +102,8 @@ impl Network {
         }
     }
 
-    /// A command that runs `program` at `participant`, tied to this process: it is killed when this one dies.
+    /// Builds a command that runs `program` as `participant`. The process is killed when this one
+    /// dies.
     pub(crate) fn command(
         &self,
         participant: Participant,
@@ -117,7 +119,7 @@ impl Network {
         Ok(command)
     }
 
-    /// Returns where the server or the store at `participant` is to listen; port 0 where that is up to the system.
+    /// Returns the address on which a server or etcd should listen. Port 0 lets the system choose.
     pub(crate) fn listen_address(&self, participant: Participant) -> Result<String, String> {
         match &self.backend {
             Backend::Namespaces(namespaces) => Ok(namespaces.address(participant)),
@@ -125,7 +127,7 @@ impl Network {
         }
     }
 
-    /// Returns where `from` finds `to`.
+    /// Returns the address at which `from` reaches `to`.
     pub(crate) fn address(&self, from: Participant, to: Participant) -> String {
         match &self.backend {
             Backend::Namespaces(namespaces) => namespaces.address(to),
@@ -133,7 +135,7 @@ impl Network {
         }
     }
 
-    /// Returns where everybody else finds `server`, if that is not where it listens.
+    /// Returns the address that `server` should advertise, if it differs from its listen address.
     pub(crate) fn advertised(&self, server: Participant) -> Option<String> {
         match &self.backend {
             Backend::Namespaces(_) => None,
@@ -141,7 +143,7 @@ impl Network {
         }
     }
 
-    /// The process at `participant` listens at `address`.
+    /// Records that `participant` is listening on `address`.
     pub(crate) fn on_listening(&self, participant: Participant, address: &str) {
         match &self.backend {
             Backend::Namespaces(_) => {}
@@ -149,7 +151,7 @@ impl Network {
         }
     }
 
-    /// A fault begins.
+    /// Injects a network fault.
     pub(crate) async fn begin(&mut self, fault: &Fault) -> Result<(), String> {
         for link in fault.links(&self.layout) {
             let (cuts, slows) = self.faults.entry(link).or_default();
@@ -161,7 +163,7 @@ impl Network {
         self.apply(&fault.links(&self.layout)).await
     }
 
-    /// A fault that began is over.
+    /// Ends a previously injected network fault.
     pub(crate) async fn end(&mut self, fault: &Fault) -> Result<(), String> {
         for link in fault.links(&self.layout) {
             let (cuts, slows) = self.faults.entry(link).or_default();
@@ -169,7 +171,7 @@ impl Network {
                 Kind::Slow(_) => slows,
                 _ => cuts,
             };
-            *count = count.checked_sub(1).expect("the fault began");
+            *count = count.checked_sub(1).expect("the fault is active");
         }
         self.apply(&fault.links(&self.layout)).await
     }

@@ -1,17 +1,18 @@
-//! A network of namespaces: each process is in one of its own, joined by a bridge in one more, as if each were a machine.
+//! A network in which each process has its own namespace, as if it ran on its own machine. A bridge
+//! in a separate namespace connects them.
 //!
 //! ```text
-//! rmc<pid>-sw         the switch: a bridge, with one end of each cable
+//! rmc<pid>-sw         the switch: a bridge with one end of each veth pair
 //! rmc<pid>-server-1   eth0, 10.77.0.n/24
 //! rmc<pid>-client-1   ..
 //! ```
 //!
-//! **Dropping packets** from A to B takes nothing but the neighbour table of A: there B's address gets a hardware address that
-//! nobody has. A's packets then leave and reach nobody, silently, connections and all; what B sends still comes
-//! in. That needs no packet filter in the kernel and no tool but `ip`.
+//! **Dropping packets** from A to B needs only A's neighbor table, where B's IP address is mapped
+//! to an unused MAC address. A's packets are then silently lost, even on established connections,
+//! while B's packets still arrive. This needs no kernel packet filter and no tool other than `ip`.
 //!
-//! Nothing touches the machine's own network, so runs can go on side by side. The names carry the process that made them: what a
-//! killed run has left is removed by the next.
+//! The host's own network is untouched, so several runs can execute concurrently. The namespace
+//! names include the creator's PID, so that the next run can remove the leftovers of a killed run.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -25,23 +26,23 @@ use tokio::task::JoinSet;
 use super::{Condition, Link};
 use crate::participant::{Group, Layout, Participant};
 
-/// A hardware address that no cable here has: locally administered, and outside what the kernel draws.
+/// A locally administered MAC address that no interface here uses.
 const NOBODY: &str = "02:00:00:00:00:ff";
-/// Servers listen here: each has its own address, so they need no different ports.
+/// The port of every server. Each has its own IP address, so they can share the port number.
 const SERVER_PORT: u16 = 7_600;
 const ETCD_PORT: u16 = 2_379;
 
 #[derive(Debug)]
 pub(super) struct Namespaces {
     prefix: String,
-    /// The last byte of the address of each.
+    /// The last byte of each participant's IP address.
     hosts: BTreeMap<Participant, usize>,
     /// Links that are cut at the moment.
     cut: Vec<Link>,
 }
 
 impl Namespaces {
-    /// Makes all of them, or says why that is not permitted.
+    /// Creates all namespaces. Fails if that is not permitted.
     pub(super) async fn new(layout: &Layout) -> Result<Self, String> {
         remove_leftovers().await;
         let hosts: BTreeMap<Participant, usize> =
@@ -76,7 +77,8 @@ impl Namespaces {
         Ok(this)
     }
 
-    /// A command that runs `program` in the namespace of `participant`, under its own process id.
+    /// Builds a command that runs `program` in the namespace of `participant`, without an
+    /// intermediate process.
     pub(super) fn enter(&self, participant: Participant, program: &Path) -> Command {
         let mut command = Command::new("ip");
         command
@@ -93,7 +95,7 @@ impl Namespaces {
         format!("{}:{port}", self.host_address(participant))
     }
 
-    /// Brings `links` into their condition. There is no slow one here.
+    /// Applies `condition` to each of `links`. Slow links are not supported and count as good.
     pub(super) async fn set(
         &mut self,
         links: &[Link],
@@ -144,7 +146,7 @@ impl Drop for Namespaces {
     fn drop(&mut self) {
         let names = self.hosts.keys().map(|&participant| self.name(participant));
         for name in names.chain([self.switch()]) {
-            // One that was never made cannot be removed, and that is all that can go wrong here.
+            // Ignore errors, because removal fails only for a namespace that was never created.
             let mut remove = std::process::Command::new("ip");
             remove.args(["netns", "del", &name]).stderr(Stdio::null());
             drop(remove.status());
@@ -158,7 +160,7 @@ fn carries_traffic((from, to): Link) -> bool {
     has_server && !from.uses_agent() && !to.uses_agent()
 }
 
-/// Runs lines of `ip`, in one process, in a namespace if one is named.
+/// Runs a batch of `ip` commands in one process, inside `namespace` if given.
 async fn ip(namespace: Option<&str>, lines: &str) -> Result<(), String> {
     if lines.is_empty() {
         return Ok(());
@@ -178,7 +180,7 @@ async fn ip(namespace: Option<&str>, lines: &str) -> Result<(), String> {
         .spawn()
         .map_err(|error| failed(&error))?;
     let mut stdin = child.stdin.take().expect("piped just above");
-    // Where `ip` ended before it read everything, its complaint says more than the broken pipe.
+    // If `ip` exits early, its error message is more useful than the broken pipe.
     let _ = stdin.write_all(lines.as_bytes()).await;
     drop(stdin);
     let output = child.wait_with_output().await.map_err(|e| failed(&e))?;
@@ -189,7 +191,7 @@ async fn ip(namespace: Option<&str>, lines: &str) -> Result<(), String> {
     }
 }
 
-/// Removes namespaces of runs that are over and did not get to remove them.
+/// Removes the namespaces left behind by runs that were killed.
 async fn remove_leftovers() {
     let Ok(listed) = Command::new("ip").args(["netns", "list"]).output().await else {
         return;
@@ -202,7 +204,7 @@ async fn remove_leftovers() {
             && process.parse::<u32>().is_ok()
             && !Path::new("/proc").join(process).exists()
         {
-            // Another run may be doing the same: then it is gone, and that is all that matters.
+            // Ignore errors, because another run may remove the namespace first.
             drop(ip(None, &format!("netns del {name}\n")).await);
         }
     }

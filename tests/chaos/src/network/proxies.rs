@@ -1,17 +1,18 @@
-//! TCP proxies in this process: a network for those who may not make one.
+//! A network of in-process TCP proxies, for users who cannot create namespaces.
 //!
 //! ```text
 //! standalone   client i -> its own proxy -> the server            so each client can be cut off
-//! etcd         anybody  -> the server's proxy -> the server       the address that the server advertises
+//! etcd         any node -> the server's proxy -> the server       the server's advertised address
 //!              server i -> its own proxy -> etcd
 //! ```
 //!
-//! A proxy knows who connects by which proxy it is. A server has one advertised address, so its proxy is for all: it can be cut
-//! off from everybody, and no two can be cut apart but a server and the store. What a cut-off server
-//! dials itself still gets through. The namespaces are the faithful network; this one is for where they are not to be had.
+//! The sender of a connection is known only from the proxy that it uses. A server advertises one
+//! address, so all nodes share its proxy. It can be isolated from all of them together, but the
+//! only pair that can be partitioned is a server and etcd. An isolated server's outgoing
+//! connections still work. Namespaces are more realistic, so this network is only a fallback.
 //!
-//! Bytes that meet a cut wait for its end, as TCP would send them again. While nothing listens behind a proxy, connections to it end
-//! at once.
+//! Data sent over a cut link is delivered when the fault ends, as TCP retransmission would do.
+//! While nothing listens behind a proxy, connections to it are closed immediately.
 
 use std::net::{SocketAddr, TcpListener as Bound};
 use std::time::Duration;
@@ -21,21 +22,21 @@ use rm_test_support::proxy::{Cable, Proxy};
 use super::{Condition, Link};
 use crate::participant::{Coordinator, Group, Layout, Participant};
 
-/// How much longer bytes take over a slow link.
+/// The added latency of a slow link.
 const DELAY: Duration = Duration::from_millis(150);
 
 #[derive(Debug)]
 pub(super) struct Proxies {
     routes: Vec<Route>,
     layout: Layout,
-    /// Where the store listens: its clients have to be told before it runs.
+    /// The listen address of etcd, which is chosen before it starts.
     etcd: Option<SocketAddr>,
 }
 
 /// A proxy and the links that it carries.
 #[derive(Debug)]
 struct Route {
-    /// Whose it is; `None`: anybody's.
+    /// The only participant that uses this proxy, or `None` if it is shared.
     from: Option<Participant>,
     to: Participant,
     proxy: Proxy,
@@ -69,7 +70,7 @@ impl Proxies {
         })
     }
 
-    /// Returns whether each link can be cut by itself.
+    /// Returns `true` if links can be cut individually.
     pub(super) const fn any_link(&self) -> bool {
         matches!(self.layout.coordinator, Coordinator::Standalone)
     }
@@ -88,7 +89,7 @@ impl Proxies {
         let leads = |route: &&Route| route.leads(from, to);
         let route = self.routes.iter().find(leads);
         let address = route.map_or_else(String::new, |route| route.proxy.endpoint.clone());
-        debug_assert!(!address.is_empty(), "{from} has no way to {to}");
+        debug_assert!(!address.is_empty(), "no route from {from} to {to}");
         address
     }
 
@@ -104,7 +105,8 @@ impl Proxies {
         }
     }
 
-    /// Brings every proxy into the condition of its links. One that is anybody's is in a condition if all its links are.
+    /// Applies the link conditions to every proxy. A shared proxy takes a condition only if all its
+    /// links have it.
     pub(super) fn set(&self, condition: impl Fn(Link) -> Condition) {
         let participants = self.layout.participants();
         for route in &self.routes {
@@ -156,10 +158,10 @@ impl Route {
     }
 }
 
-/// An address that nobody listens on at the moment.
+/// Returns a currently unused loopback address.
 fn free_address() -> Result<SocketAddr, String> {
     let bound = Bound::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-    bound.map_err(|error| format!("no port is free on this machine: {error}"))
+    bound.map_err(|error| format!("cannot find a free port: {error}"))
 }
 
 #[cfg(test)]
@@ -178,7 +180,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_way_of_a_link_is_cut_and_what_was_sent_comes_when_it_is_good_again() {
+    async fn one_way_cut_holds_data_until_it_ends() {
         let layout = Layout {
             servers: 1,
             clients: 2,
@@ -198,14 +200,17 @@ mod tests {
         let mut bytes = [0; 4];
         near.read_exact(&mut bytes).await.expect("received");
         assert_eq!(&bytes, b"down");
-        assert!(far.try_read(&mut bytes).is_err(), "nothing comes up");
+        assert!(
+            far.try_read(&mut bytes).is_err(),
+            "no data reaches the server"
+        );
         proxies.set(|_| Condition::Good);
         far.read_exact(&mut bytes[..2]).await.expect("received");
         assert_eq!(&bytes[..2], b"up");
     }
 
     #[tokio::test]
-    async fn a_proxy_for_all_is_cut_only_with_all_of_its_links() {
+    async fn shared_proxy_is_cut_only_when_all_its_links_are() {
         let layout = Layout {
             servers: 2,
             clients: 1,

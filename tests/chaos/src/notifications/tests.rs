@@ -64,17 +64,17 @@ fn running(until: Nanos) -> String {
 }
 
 #[test]
-fn a_holder_that_is_told_of_its_loss_late_or_never_is_found() {
+fn late_or_missing_loss_notification_is_detected() {
     for interface in ["lost", "wanted", "rmctl-hold"] {
         for end in ["61 lost LeaseExpired", ""] {
             let found = judge(&holder(interface, end), ALWAYS, SUCCESSOR);
-            assert_found(&found, "had not been told of its loss");
+            assert_found(&found, "had not been notified of its loss");
         }
     }
 }
 
 #[test]
-fn a_holder_that_is_told_within_the_allowance_for_load_is_good() {
+fn notification_within_the_load_allowance_passes() {
     let told = holder("lost", "60 lost LeaseExpired");
     assert_good(&judge(&told, ALWAYS, SUCCESSOR));
 }
@@ -83,29 +83,29 @@ fn a_holder_that_is_told_within_the_allowance_for_load_is_good() {
 fn a_pause_excuses_a_late_notification_only_while_it_lasts() {
     let told = holder("lost", "90 lost LeaseExpired");
     assert_good(&judge(&told, 20..89, SUCCESSOR));
-    assert_found(&judge(&told, 20..70, SUCCESSOR), "had not been told");
+    assert_found(&judge(&told, 20..70, SUCCESSOR), "had not been notified");
 }
 
 #[test]
-fn a_killed_holder_need_not_be_told() {
+fn killed_holder_needs_no_notification() {
     assert_good(&judge(&holder("lost", ""), 20..300, SUCCESSOR));
 }
 
 #[test]
-fn a_predecessor_that_records_its_grant_late_is_no_successor() {
+fn predecessor_with_late_grant_record_is_not_a_successor() {
     let predecessor = "0 asked x write; 50 granted 1; 50 lost LeaseExpired";
     assert_good(&judge(&holder("lost", "90 released"), ALWAYS, predecessor));
 }
 
 #[test]
-fn a_reader_is_no_successor_of_a_reader() {
+fn reader_is_not_a_successor_of_a_reader() {
     let first = "1 asked x read; 1 uses lost; 2 granted 2; 90 released";
     let second = "5 asked x read; 50 granted 4; 55 released";
     assert_good(&judge(first, ALWAYS, second));
 }
 
 #[test]
-fn a_command_that_runs_after_the_next_grant_is_found() {
+fn command_running_after_the_next_grant_is_detected() {
     let command = |until| holder("rmctl-lock", &format!("{} 90 exited 113", running(until)));
     assert_good(&judge(&command(49), ALWAYS, SUCCESSOR));
     assert_found(&judge(&command(70), ALWAYS, SUCCESSOR), "still running");
@@ -118,14 +118,14 @@ fn a_command_may_outlast_its_lock_while_rmctl_is_paused() {
 }
 
 #[test]
-fn a_command_that_survives_a_killed_rmctl_is_found() {
+fn command_surviving_a_killed_rmctl_is_detected() {
     let command = |until| holder("rmctl-lock", &running(until));
     assert_good(&judge(&command(21), 20..300, SUCCESSOR));
     assert_found(&judge(&command(70), 20..300, SUCCESSOR), "still running");
 }
 
 #[test]
-fn an_rmctl_that_reports_success_after_a_loss_is_found_even_if_it_was_paused() {
+fn success_reported_after_a_loss_is_detected_even_if_paused() {
     for (interface, end) in [
         ("rmctl-lock", "52 finished; 90 exited 7"),
         ("rmctl-hold", "90 released; 90 exited 0"),
@@ -136,7 +136,7 @@ fn an_rmctl_that_reports_success_after_a_loss_is_found_even_if_it_was_paused() {
 }
 
 #[test]
-fn only_the_exit_codes_that_match_the_events_are_good() {
+fn exit_code_must_match_the_events() {
     for (interface, events, good) in [
         ("rmctl-hold", "", &[1, 75][..]),
         ("rmctl-hold", "2 granted 3;", &[]),
@@ -162,7 +162,7 @@ fn only_the_exit_codes_that_match_the_events_are_good() {
 const WAITER: &str = "170 asked x write; 200 granted 5; 201 released";
 
 #[test]
-fn a_holder_that_hears_of_a_waiter_late_or_never_is_found() {
+fn late_or_missing_waiter_notification_is_detected() {
     for rest in ["199 released", "195 wanted; 199 released"] {
         let found = judge(&holder("wanted", rest), ALWAYS, WAITER);
         assert_found(&found, "wanted() did not complete");
@@ -172,12 +172,12 @@ fn a_holder_that_hears_of_a_waiter_late_or_never_is_found() {
 }
 
 #[test]
-fn a_holder_need_not_hear_of_a_waiter_before_the_links_are_healthy() {
+fn waiter_notification_is_not_required_before_links_are_healthy() {
     let early = "110 asked x write; 175 failed Timeout";
     assert_good(&judge(&holder("wanted", "199 released"), ALWAYS, early));
 }
 
 #[test]
-fn a_holder_that_cannot_run_need_not_hear_of_a_waiter() {
+fn paused_holder_needs_no_waiter_notification() {
     assert_good(&judge(&holder("wanted", "199 released"), 175..198, WAITER));
 }

@@ -26,8 +26,8 @@ const ROOTS: [(&str, &[&str], bool); 4] = [
     ("rm-net/wire/src/lib.rs", &[], false),
 ];
 
-/// The remaining cycles. Each entry has a root file, a parent module, and those of its children that
-/// can all reach each other. An entry must be removed when its cycle is broken.
+/// The remaining cycles. Each entry has a root file, a parent module, and those of its children
+/// that can all reach each other. An entry must be removed when its cycle is broken.
 const KNOWN_CYCLES: [(&str, &str); 9] = [
     (CLI, "rmctl::doctor: certificates probe"),
     (CLI, "rmctl::lock: acquire environment"),

@@ -1,4 +1,5 @@
-//! A fixture of domains without a network: what they say lies here, and time passes when it is told to.
+//! A fixture for domains without a network. It records outgoing messages, and its clock advances
+//! manually.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use rm_core::runtime::{Domain, DomainSettings, Host as _, Role};
 use rm_core::session::packet::Item;
 use rm_rwlock::{RwCredit, RwLockType};
 
-/// A root, and its host.
+/// Creates a root domain and its host.
 pub(super) fn root(name: &str) -> (Domain, Arc<FakeHost>) {
     let party = party(NodeId::of_name(name.as_bytes()).0);
     let settings = DomainSettings::new(name, Settings::default().with_party(party, name));
@@ -28,13 +29,14 @@ pub(super) fn root(name: &str) -> (Domain, Arc<FakeHost>) {
     (domain, fake_host)
 }
 
-/// Lets `span` pass, and does all that is due by then.
+/// Advances the clock by `span` and runs all work that is due.
 pub(super) fn pass(domain: &Domain, host: &FakeHost, span: Duration) {
     host.clock.advance(span);
     catch_up(domain, host);
 }
 
-/// Does what is due: a domain does much of one kind in turns.
+/// Runs all work that is due. This takes a loop, because a domain processes large backlogs in
+/// batches.
 pub(super) fn catch_up(domain: &Domain, host: &FakeHost) {
     while domain.next_deadline().is_some_and(|due| due <= host.now()) {
         domain.on_deadline(host.now());
@@ -48,7 +50,7 @@ pub(super) fn party(number: u64) -> Party {
     }
 }
 
-/// The request of a session for a lock. Each has to have a number of its own.
+/// Builds a session's request for a lock. Each request needs a unique `number`.
 pub(super) fn want(session: u64, number: u64, name: &str, level: &RwCredit) -> Item {
     let order = Order {
         class: Class::New,
@@ -58,7 +60,7 @@ pub(super) fn want(session: u64, number: u64, name: &str, level: &RwCredit) -> I
     };
     Item {
         type_id: RwLockType::ID,
-        key: ResourceKey::new(name.as_bytes()).expect("it is short"),
+        key: ResourceKey::new(name.as_bytes()).expect("the name is short"),
         message: Message::Want(Want {
             order,
             version: Version(1),

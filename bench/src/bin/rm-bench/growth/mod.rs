@@ -1,10 +1,12 @@
-//! A measurement of growth: the cost of many waiting, lent or joining at once, at n, 2n and 4n, as the exponent of a power of n.
+//! Measures how cost scales with the number of waiters or lent locks. Each workload runs at sizes
+//! n, 2n and 4n, and the result is the exponent of n.
 //!
 //! ```text
-//! cargo xtask bench growth      by processor time, at the sizes that users have
+//! cargo xtask bench growth      measures CPU time at realistic sizes
 //! ```
 //!
-//! CI holds the exponents by machine instructions, at smaller sizes ([`check`]): they are the same on a busy machine.
+//! CI checks the exponents at smaller sizes with instruction counts, which do not depend on machine
+//! load (see [`check`]).
 
 mod fake_host;
 mod row;
@@ -17,13 +19,13 @@ use rm_bench::table;
 use self::row::Row;
 use crate::instructions::Scale;
 
-/// The argument by which this program does the work of one row and nothing else.
+/// The argument that makes this program run only one row's workload.
 pub(crate) const GROW: &str = "grow";
 
-/// What callgrind counts: only what happens in here.
+/// The function pattern within which callgrind counts instructions.
 const COUNTED: &str = "*growth*measured*";
 
-/// How many times the smallest size.
+/// Multiples of the base size.
 const SIZES: [usize; 3] = [1, 2, 4];
 
 /// Prints the table.
@@ -42,10 +44,11 @@ pub(crate) fn run() {
     }
 }
 
-/// Fails where a cost grows faster than it may.
+/// Checks that no cost grows faster than its limit.
 ///
 /// # Errors
-/// Which one does, or when valgrind does not do its work.
+///
+/// Fails if a row exceeds its limit, or if valgrind fails.
 pub(crate) fn check() -> Result<(), String> {
     let scale = Scale::new()?;
     let mut too_fast = Vec::new();
@@ -58,7 +61,7 @@ pub(crate) fn check() -> Result<(), String> {
         }
         let exponent = exponent(costs);
         println!(
-            "{}: n to the {exponent:.2} (at most {})",
+            "{}: exponent {exponent:.2} (limit {})",
             row.name(),
             row.ceiling()
         );
@@ -69,30 +72,31 @@ pub(crate) fn check() -> Result<(), String> {
     match too_fast[..] {
         [] => Ok(()),
         _ => Err(format!(
-            "this costs more the more there are: {}; see docs/BENCHMARKS.md, Growth",
+            "cost grows faster than allowed for: {}; see docs/BENCHMARKS.md, Growth",
             too_fast.join("; ")
         )),
     }
 }
 
-/// Does the work of one row: what valgrind looks at.
+/// Runs one row's workload. This is the entry point under valgrind.
 ///
 /// # Errors
-/// When an argument is none of those that [`check`] gives.
+///
+/// Fails if `row` or `size` is invalid.
 pub(crate) fn grow(row: &str, size: &str) -> Result<(), String> {
     let found = Row::ALL.into_iter().find(|one| one.name() == row);
-    let found = found.ok_or(format!("no row is called {row}"))?;
+    let found = found.ok_or(format!("unknown row {row}"))?;
     let size = size.parse().map_err(|error| format!("{size}: {error}"))?;
     found.cost(size);
     Ok(())
 }
 
-/// The power of n by which a cost grows, from n to 4n.
+/// Returns the growth exponent of a cost between sizes n and 4n.
 fn exponent([first, _, last]: [f64; SIZES.len()]) -> f64 {
     (last / first).log2() / 2.0
 }
 
-/// Does what is to be measured, and says what it cost this thread.
+/// Runs `work` and returns the CPU time that this thread spent on it.
 #[inline(never)]
 fn measured(work: impl FnOnce()) -> Duration {
     let began = thread_cpu_time();
@@ -105,14 +109,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_doubles_with_n_grows_by_its_first_power() {
+    fn exponent_matches_polynomial_degree() {
         assert!((exponent([1.0, 2.0, 4.0]) - 1.0).abs() < 1e-9);
         assert!((exponent([1.0, 4.0, 16.0]) - 2.0).abs() < 1e-9);
         assert!(exponent([7.0, 7.0, 7.0]).abs() < 1e-9);
     }
 
     #[test]
-    fn each_row_does_its_work() {
+    fn every_row_runs() {
         for row in Row::ALL {
             assert!(
                 row.cost(row.size() / 100) > Duration::ZERO,

@@ -1,4 +1,4 @@
-//! The rows of the table: what there are many of, and what happens to them.
+//! The workloads of the growth table, one per row.
 
 use core::future::IntoFuture as _;
 use core::task::{Context, Poll, Waker};
@@ -17,25 +17,26 @@ use rm_rwlock::{RwCredit, RwLock, RwLockType};
 use super::fake_host::{catch_up, party, pass, root, want};
 use super::measured;
 
-/// The sessions among which locks are spread that are lent.
+/// Number of sessions over which the lent locks are spread.
 const SESSIONS: u64 = 100;
 
-/// A lease long enough for all that happens in a row.
+/// A lease that outlasts each workload.
 const LEASE: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Row {
-    /// Tasks of one process wait to write one lock; each gets it.
+    /// Tasks in one process wait for the same write lock, and each acquires it in turn.
     Tasks,
-    /// They give up at the same time.
+    /// Waiting tasks all time out at the same time.
     TimeOuts,
-    /// Sessions wait to write one lock; each gets it.
+    /// Sessions wait for the same write lock, and each acquires it in turn.
     Writers,
-    /// Sessions wait to read a lock that is written; each gets it.
+    /// Sessions wait to read a write-locked lock, and each acquires it.
     Readers,
-    /// A session without any lock falls silent, is heard again and ends, beside locks that are lent to others.
+    /// A session that holds no locks becomes unresponsive, recovers and ends, while many locks are
+    /// lent to other sessions.
     Event,
-    /// A member joins, takes over half of the locks, and takes them back when the old leases are over.
+    /// A member joins, takes over half of the locks, and reclaims them when the old leases expire.
     Member,
 }
 
@@ -52,15 +53,15 @@ impl Row {
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Tasks => "tasks wait for one lock: to serve all",
-            Self::TimeOuts => "tasks give up at once",
+            Self::TimeOuts => "tasks time out together",
             Self::Writers => "sessions wait to write one lock: to serve all",
             Self::Readers => "sessions wait to read one lock: to serve all",
-            Self::Event => "one session comes and goes, beside so many locks",
-            Self::Member => "a member joins, with so many locks",
+            Self::Event => "one session comes and goes, with n locks lent",
+            Self::Member => "a member joins, with n locks lent",
         }
     }
 
-    /// The smallest n of the table.
+    /// Returns the row's base size n.
     pub(super) const fn size(self) -> usize {
         match self {
             Self::Tasks | Self::TimeOuts => 8_000,
@@ -70,7 +71,7 @@ impl Row {
         }
     }
 
-    /// By how much n is smaller where instructions are counted, which takes fifty times as long.
+    /// Returns the divisor applied to n when counting instructions, which is fifty times slower.
     pub(super) const fn reduced(self) -> usize {
         match self {
             Self::Event => 50,
@@ -78,7 +79,8 @@ impl Row {
         }
     }
 
-    /// The power of n by which the cost may grow: a logarithm, and what is worked off in turns, add a little to the first.
+    /// Returns the maximum allowed exponent. Logarithmic factors and batching add a little to
+    /// linear growth.
     pub(super) const fn ceiling(self) -> f64 {
         match self {
             Self::Event => 0.2,
@@ -87,7 +89,7 @@ impl Row {
         }
     }
 
-    /// Returns what it costs with `count` of them.
+    /// Runs the workload at size `count` and returns its CPU time.
     pub(super) fn cost(self, count: usize) -> Duration {
         match self {
             Self::Tasks => tasks(count),
@@ -104,7 +106,7 @@ fn tasks(count: usize) -> Duration {
     let (domain, _) = root("root");
     let lock = RwLock::new(&domain, "hot");
     let mut cx = Context::from_waker(Waker::noop());
-    let mut held = Some(block_on(lock.write().into_future()).expect("it is free"));
+    let mut held = Some(block_on(lock.write().into_future()).expect("the lock is free"));
     let mut waiting: Vec<_> = (0..count)
         .map(|_| Box::pin(lock.write().into_future()))
         .collect();
@@ -115,7 +117,7 @@ fn tasks(count: usize) -> Duration {
         for one in &mut waiting {
             drop(held.take());
             let Poll::Ready(Ok(guard)) = one.as_mut().poll(&mut cx) else {
-                panic!("the oldest gets it");
+                panic!("the oldest waiter gets the lock");
             };
             held = Some(guard);
         }
@@ -126,7 +128,7 @@ fn time_outs(count: usize) -> Duration {
     let (domain, fake_host) = root("root");
     let lock = RwLock::new(&domain, "hot");
     let mut cx = Context::from_waker(Waker::noop());
-    let _held = block_on(lock.write().into_future()).expect("it is free");
+    let _held = block_on(lock.write().into_future()).expect("the lock is free");
     let limit = Duration::from_secs(1);
     let mut waiting: Vec<_> = (0..count)
         .map(|_| Box::pin(lock.write().timeout(limit).into_future()))
@@ -143,10 +145,11 @@ fn time_outs(count: usize) -> Duration {
     spent
 }
 
-/// One writes; all others ask, and each gives back what it got as soon as it has it.
+/// One session holds the write lock while all others request the lock. Each returns its grant
+/// immediately.
 fn sessions(count: usize, level: &RwCredit) -> Duration {
     let (domain, fake_host) = root("root");
-    let deliver = |peer, item| domain.deliver(peer, item).expect("it is in order");
+    let deliver = |peer, item| domain.deliver(peer, item).expect("the message is valid");
     deliver(PeerId(1), want(1, 1, "hot", &RwLockType::default().write()));
     measured(|| {
         for session in (2..).take(count) {
@@ -155,7 +158,7 @@ fn sessions(count: usize, level: &RwCredit) -> Duration {
         let mut served = 0;
         while served < count {
             let said = fake_host.said();
-            assert!(!said.is_empty(), "somebody is served");
+            assert!(!said.is_empty(), "a waiter is served");
             for (peer, item) in said {
                 if let Message::Grant(grant) = item.message {
                     served += usize::from(peer != PeerId(1));
@@ -181,7 +184,7 @@ fn sessions(count: usize, level: &RwCredit) -> Duration {
 fn event(count: usize) -> Duration {
     let (domain, fake_host) = root("root");
     lend(&domain, count as u64);
-    // They come to rest, as they do in a server.
+    // Let the sweep compact the idle locks, as it does in a server.
     for _ in 0..(3 * count / 16_384 + 3) {
         fake_host.clock.advance(Duration::from_secs(1));
         domain.sweep();
@@ -194,14 +197,14 @@ fn event(count: usize) -> Duration {
     })
 }
 
-/// Lends each of so many locks to one of the sessions, to read.
+/// Lends read credit for `count` locks, spread over the sessions.
 fn lend(domain: &Domain, count: u64) {
     for n in 0..count {
         let session = 1 + n % SESSIONS;
         let item = want(session, n, &format!("lock/{n}"), &RwCredit::READ);
         domain
             .deliver(PeerId(session), item)
-            .expect("it is in order");
+            .expect("the message is valid");
     }
 }
 
@@ -216,7 +219,7 @@ fn member(count: usize) -> Duration {
     });
     let ids = members.each_ref().map(Member::id);
     let view = |epoch, members| {
-        let view = View::new(epoch, LEASE, members).expect("it is a view");
+        let view = View::new(epoch, LEASE, members).expect("the view is valid");
         Arc::new(view.founded_in(1))
     };
     let first = view(1, vec![members[0].clone()]);
@@ -226,7 +229,7 @@ fn member(count: usize) -> Duration {
     for lender in &mut lenders {
         lender.on_good_until(now, Time::MAX);
     }
-    // Each session renewed at a time of its own.
+    // Each session last renewed its lease at a different time.
     let frozen = |peer: PeerId| {
         let renewed = LEASE * (peer.0 as u32) / (4 * SESSIONS as u32);
         Some(Frozen {
@@ -244,7 +247,7 @@ fn member(count: usize) -> Duration {
             at = at.after(Duration::from_micros(10));
             talk(&mut lenders, ids, at);
         }
-        // Until all that was lent before is taken back.
+        // Run until all earlier loans have been reclaimed.
         let next = |lender: &Lender| {
             let times = [lender.next_tick(), joins.next_deadline()];
             times.into_iter().flatten().min()
@@ -257,7 +260,7 @@ fn member(count: usize) -> Duration {
     })
 }
 
-/// Each says what it has to, and hears the answer.
+/// Runs due timers and exchanges reports between the two members.
 fn talk([there, joins]: &mut [Lender; 2], ids: [RootId; 2], now: Time) {
     for lender in [&mut *there, &mut *joins] {
         if lender.next_tick().is_some_and(|next| next <= now) {
