@@ -1,7 +1,7 @@
-/* A libdlm program that a test controls: it reads one command per line and prints one line for each.
+/* A libdlm program that a test controls. It reads one command per line and prints one
+ * line in response.
  *
- * With -DLT it is for libdlm_lt. A failed call prints "error" and errno.
- */
+ * Compile with -DLT for libdlm_lt. A failed call prints "error" and errno. */
 #include <errno.h>
 #include <poll.h>
 #include <signal.h>
@@ -109,7 +109,7 @@ static void fork_and_wait(const char *action)
 		printf("child status %d\n", status);
 }
 
-/* Leaves a child that makes no call, and keeps the handle open until standard input is closed. */
+/* Forks a child that makes no calls and keeps the handle open until stdin is closed. */
 static void fork_idle(void)
 {
 	struct pollfd hangup = { .fd = STDIN_FILENO };

@@ -1,7 +1,6 @@
-/* Calls every function of libdlm, and ends with a line that says what went wrong, or with none.
+/* Calls every libdlm function. If a check fails, prints the failure and exits.
  *
- * With -DLT it is for libdlm_lt. Its arguments are the part to play, and what that part needs.
- */
+ * Compile with -DLT for libdlm_lt. The arguments select a scenario and its parameters. */
 #include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
@@ -27,7 +26,7 @@
 static dlm_lshandle_t space;
 static int outcomes, blockings;
 
-/* A status block that is not aligned, as lvmlockd has them. */
+/* An unaligned status block, like those of lvmlockd. */
 struct packed {
 	char before;
 	struct dlm_lksb block;
@@ -47,7 +46,7 @@ static void on_blocking(void *argument)
 	blockings++;
 }
 
-/* A routine that calls back in, and waits there. */
+/* A completion callback that makes blocking calls back into the library. */
 static void on_outcome_lock(void *argument)
 {
 	struct dlm_lksb inner = { 0 };
@@ -67,7 +66,7 @@ static void dispatch_until(int fd, int *counter, int wanted)
 	}
 }
 
-/* The result of a waiting call for a lock that is not had, in either library. */
+/* Checks that a blocking lock call failed with `why`, in either library variant. */
 static int failed(int result, struct dlm_lksb *block, int why)
 {
 #ifdef LT
@@ -94,7 +93,7 @@ static void waiting_calls(void)
 	CHECK(dlm_ls_lock_wait(space, LKM_PRMODE, asked, LKF_VALBLK, NAME, 4, 0, NULL, NULL, NULL) == 0);
 	CHECK(strcmp(seen, "written") == 0 && other.block.sb_flags == 0);
 
-	/* A conversion that waits for a lock that its holder converts too. */
+	/* A conversion is blocked by another lock of the same process. */
 	CHECK(dlm_ls_lock_wait(space, LKM_PRMODE, held, LKF_CONVERT, NULL, 0, 0, NULL, NULL, NULL) == 0);
 	CHECK(failed(dlm_ls_lock_wait(space, LKM_EXMODE, held, LKF_CONVERT | LKF_NOQUEUE, NULL, 0, 0, NULL, NULL, NULL), held, EAGAIN));
 	CHECK(dlm_ls_unlock_wait(space, other.block.sb_lkid, LKF_CANCEL, asked) == 0);
@@ -103,7 +102,7 @@ static void waiting_calls(void)
 	CHECK(dlm_ls_lock_wait(space, LKM_EXMODE, asked, LKF_CONVERT, NULL, 0, 0, NULL, NULL, NULL) == -1 && errno == ENOENT);
 	CHECK(dlm_ls_unlock_wait(space, one.block.sb_lkid, 0, held) == 0);
 
-	/* What does not go together, and names of all lengths. */
+	/* Invalid arguments, and names at the length limits. */
 	one.block.sb_lvbptr = NULL;
 	CHECK(dlm_ls_lock_wait(space, LKM_PRMODE, held, LKF_VALBLK, NAME, 4, 0, NULL, NULL, NULL) == -1 && errno == EINVAL);
 	CHECK(dlm_ls_lock_wait(space, 6, held, 0, NAME, 4, 0, NULL, NULL, NULL) == -1 && errno == EINVAL);
@@ -153,7 +152,8 @@ static void orphans(void)
 	CHECK(dlm_ls_lock_wait(other, LKM_EXMODE, &block, LKF_PERSISTENT, "kept", 4, 0, NULL, NULL, NULL) == 0);
 	CHECK(dlm_close_lockspace(other) == 0);
 	CHECK(dlm_close_lockspace(other) == -1 && errno == ENOTCONN);
-	/* lvmlockd gives 1 for routines that it has not. The daemon may still have to hear that the other handle is closed. */
+	/* lvmlockd passes 1 for callbacks that it does not have. Retry, because the daemon may
+	 * not have noticed yet that the other handle is closed. */
 	while (dlm_ls_lockx(space, LKM_EXMODE, &block, LKF_PERSISTENT | LKF_ORPHAN, "kept", 4, 0, (void *)1, (void *)1, (void *)1, NULL, NULL)) {
 		CHECK(errno == ENOENT);
 		usleep(1000);
@@ -170,7 +170,7 @@ static void *wait_for_lock(void *block)
 	return NULL;
 }
 
-/* A request is withdrawn while a thread waits for it, in the moment in which it is granted. */
+/* Cancels a request that a thread is waiting for, just as it is granted. */
 static void cancelled_as_it_is_granted(void)
 {
 	for (int i = 0; i < 100; i++) {
@@ -190,7 +190,8 @@ static void cancelled_as_it_is_granted(void)
 	}
 }
 
-/* lock_resource has a block of its own, which is gone when it returns: what is there then belongs to others. */
+/* lock_resource uses a temporary status block. After it returns, the library must not
+ * write to that memory. */
 static void unlock_without_a_block(int number)
 {
 	volatile char other[16384];
@@ -218,7 +219,7 @@ static void default_lockspace(void)
 	dispatch_until(dlm_get_fd(), &outcomes, 2);
 	CHECK(dlm_lock_wait(LKM_EXMODE, &block, 0, NAME, 4, 0, NULL, NULL, NULL) == 0);
 	CHECK(dlm_unlock_wait(block.sb_lkid, 0, &block) == 0);
-	/* Also without a block it waits, until the outcome was told. */
+	/* Even without a status block, the call waits until the completion is delivered. */
 	CHECK(dlm_lock(LKM_EXMODE, &block, 0, NAME, 4, 0, on_outcome, &block, NULL, NULL) == 0);
 	dispatch_until(dlm_get_fd(), &outcomes, 3);
 	CHECK(dlm_unlock_wait(block.sb_lkid, 0, NULL) == 0 && outcomes == 4);
@@ -250,7 +251,7 @@ static void every_function(void)
 	CHECK(!dlm_new_lockspace("test", 0600, DLM_LSFL_NEWEXCL) && errno == EEXIST);
 
 	waiting_calls();
-	/* Programs with a loop of events make the descriptor one that does not wait. */
+	/* Programs with an event loop make the descriptor non-blocking. */
 	CHECK(fcntl(dlm_ls_get_fd(space), F_SETFL, O_NONBLOCK) == 0);
 	waiting_calls();
 	calls_with_routines();
@@ -270,7 +271,8 @@ static void every_function(void)
 	CHECK(dlm_release_lockspace("test", NULL, 1) == -1 && errno == ENOENT);
 }
 
-/* Holds a lock, says so, and waits for its end. The one called "kept" stays when the program is gone. */
+/* Acquires a lock, prints "held", and waits until the lock is lost. The lock named "kept"
+ * persists after the program exits. */
 static void hold(const char *name)
 {
 	struct dlm_lksb block = { 0 };
@@ -280,7 +282,7 @@ static void hold(const char *name)
 	CHECK(dlm_ls_lock_wait(space, LKM_EXMODE, &block, flags, name, strlen(name), 0, NULL, NULL, NULL) == 0);
 	puts("held");
 	fflush(stdout);
-	/* The daemon's end is the end of this descriptor. */
+	/* The descriptor reaches end of file when the daemon exits. */
 	struct pollfd notices = { .fd = dlm_ls_get_fd(space), .events = POLLIN };
 	CHECK(poll(&notices, 1, -1) == 1);
 	CHECK(dlm_dispatch(notices.fd) == -1 && errno == ENOTCONN);
@@ -289,7 +291,7 @@ static void hold(const char *name)
 	puts("lost");
 }
 
-/* Is in a lockspace without a lock until the daemon ends. */
+/* Stays in a lockspace without holding a lock until the daemon exits. */
 static void idle(void)
 {
 	space = dlm_new_lockspace("test", 0600, 0);
@@ -302,7 +304,7 @@ static void idle(void)
 	puts("lost");
 }
 
-/* Takes so many locks, and leaves without a word. */
+/* Acquires `count` locks and returns without releasing them. */
 static void many(int count)
 {
 	struct dlm_lksb *blocks = calloc(count, sizeof(*blocks));

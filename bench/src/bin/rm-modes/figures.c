@@ -1,4 +1,5 @@
-/* The figures from C: a program that is written for libdlm. Prints one a line, in microseconds. */
+/* Measures lock latencies from a C program that uses libdlm. Prints one median per line,
+ * in microseconds. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <time.h>
@@ -20,7 +21,7 @@ static double now(void)
 
 static dlm_lshandle_t space;
 
-/* The time that it takes to lock or to convert. */
+/* Acquires or converts a lock, and returns the elapsed time. */
 static double lock(struct dlm_lksb *block, int mode, int flags, const char *name, int len)
 {
 	double start = now();
