@@ -123,7 +123,7 @@ fn a_difference_that_loses_credit_breaks_a_law() {
 #[test]
 fn panic_on_arbitrary_bytes_breaks_a_law() {
     let law = broken_law::<{ faulty::DECODE_IGNORES_THE_LENGTH }>();
-    assert!(law.contains("is a value or an error"), "{law}");
+    assert!(law.contains("never panics on"), "{law}");
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn invalid_samples_are_rejected() {
             other => panic!("expected a sample error, got {other:?}"),
         }
     };
-    assert!(why(&[]).contains("there are none"));
+    assert!(why(&[]).contains("there are no samples"));
     assert!(why(&[0]).contains("asks for nothing"));
     assert!(why(&[1, 3]).contains("is more than the capital"));
     assert!(why(&[1; SAMPLES_MAX + 1]).contains("more than 6"));

@@ -266,7 +266,8 @@ fn read_request<'a, A: Amount>(
         };
         if record.at < last || record.resource != records[0].resource {
             let what = format!(
-                "{} was {} before the record ahead of it, or of another resource: whoever recorded it was wrong",
+                "{} was {} before the preceding record, or on another resource: the \
+                 recording is invalid",
                 in_words(record),
                 record.what.name()
             );
@@ -298,10 +299,10 @@ fn read_request<'a, A: Amount>(
 
 fn out_of_turn<C>(record: &Record<C>, phase: Phase) -> Violation {
     let was = match phase {
-        Phase::Holding => "it holds already",
+        Phase::Holding => "it is already held",
         Phase::New => "it was not invoked",
-        Phase::Over => "it is over",
-        Phase::Waiting => "it waits",
+        Phase::Over => "it has already ended",
+        Phase::Waiting => "it is still waiting",
     };
     Violation {
         at: record.at,

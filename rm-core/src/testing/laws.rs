@@ -73,7 +73,7 @@ impl LawSettings {
 /// `{}` and `{:?}` produce the same output, so a test can simply return this error.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-#[error("the law \"{law}\" is broken: {counterexample}\n(again: {})", again(.seed))]
+#[error("the law \"{law}\" is broken: {counterexample}\n(to reproduce: {})", again(.seed))]
 pub struct BrokenLaw {
     /// The statement of the law.
     pub law: &'static str,
@@ -152,10 +152,10 @@ pub fn check_credit<C: Credit>(
         encode: bytes_of::<C>,
         decode: C::decode,
         laws: [
-            "decode sets no memory aside for a length that nothing follows",
-            "decode of any bytes is a value or an error",
-            "decode takes only what encode writes",
-            "what decode takes obeys the laws: a <= a, meet(a, a) == a, sup(a, a) == a",
+            "decode does not allocate for a length that exceeds the input",
+            "decode never panics on arbitrary bytes",
+            "decode accepts only what encode writes",
+            "decoded values obey the laws: a <= a, meet(a, a) == a, sup(a, a) == a",
         ],
     };
     let values = samples.prop_map(|(a, _, _)| a);
@@ -182,7 +182,7 @@ pub fn check_asks<T: ResourceType>(
     let ask = || proptest::sample::select(asks.to_vec());
     let pairs = (ask(), ask(), Just(T::Credit::empty()));
     check_amounts(
-        "a + b is more than the capital, and both are asked for  =>  a conflicts with b",
+        "a + b is more than the capital, and both can be requested  =>  a conflicts with b",
         &capital,
         &pairs,
         settings,
@@ -236,7 +236,8 @@ pub fn check_type<T: ResourceType>(
     )?;
     let fast_paths = (Just(T::shared(capital)), Just(T::sole(capital)));
     check(
-        "what is shared is loaned, and conflicts with none of its kind; what one has alone is everything",
+        "shared credit is loaned and does not conflict with itself; exclusive credit is the \
+         whole capital",
         &fast_paths,
         settings,
         |(shared, sole)| {
@@ -254,7 +255,8 @@ pub fn check_type<T: ResourceType>(
     )?;
     let epochs = (1..=EPOCHS, 1..=EPOCHS);
     check(
-        "an epoch opens with all of the capital, or with a part of its own where it is used up",
+        "an epoch opens with the whole capital, or with a separate part of it if credit is \
+         consumable",
         &epochs,
         settings,
         |&(one, other)| {
@@ -509,7 +511,8 @@ fn capital_laws<C: Credit>() -> [(&'static str, Law<C>); 10] {
             a.restrict(&a.less(b)).covers(&a.less(b))
         }),
         (
-            "meet(a, b) is empty  =>  restrict(a, b) is empty: what has nothing in common has no component in common",
+            "meet(a, b) is empty  =>  restrict(a, b) is empty: disjoint amounts have no \
+             component in common",
             |a, b, _, _| !a.meet(b).is_empty() || a.restrict(b).is_empty(),
         ),
         (
@@ -548,13 +551,10 @@ fn use_laws<C: Credit>() -> [(&'static str, Law<C>); 7] {
             b.encode(&mut both);
             both == [bytes_of(a), bytes_of(b)].concat()
         }),
-        (
-            "decode of a part of some bytes is a value or an error",
-            |a, _, _, _| {
-                let bytes = bytes_of(a);
-                (0..bytes.len()).all(|end| is_answered::<C>(&bytes[..end]))
-            },
-        ),
+        ("decode never panics on truncated bytes", |a, _, _, _| {
+            let bytes = bytes_of(a);
+            (0..bytes.len()).all(|end| is_answered::<C>(&bytes[..end]))
+        }),
     ]
 }
 

@@ -77,7 +77,7 @@ pub(crate) fn how_to_replay(seed: u64, command: Option<&str>) -> String {
 pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied())
-        .unwrap_or("no text")
+        .unwrap_or("panic without a message")
 }
 
 /// Returns the number of resources that `f` visits on this thread.

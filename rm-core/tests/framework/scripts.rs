@@ -174,16 +174,16 @@ fn under_another_policy_a_grant_is_larger() {
 
 #[test]
 fn parse_error_names_the_line_and_the_expected_tokens() {
-    let unknown = "an amount is expected instead of `reed`: its words are `read`, `upgradable`, \
+    let unknown = "an amount is expected instead of `reed`: the known names are `read`, `upgradable`, \
                    `write`, `shares`, `all`, `nothing`";
     assert_eq!(mistake("tree T\nR at T: reed"), unknown);
     assert_eq!(
         mistake("tree T; A < T\nR at B: read"),
-        "`B` is no node: there are `T`, `A`"
+        "`B` is not a node; the nodes are `T`, `A`"
     );
     assert_eq!(
         mistake("tree T\nexpect R holds"),
-        "`R` is no request that was made: there are none so far"
+        "`R` is not a known request; the requests are none so far"
     );
     assert_eq!(
         mistake("tree T\nR at T: read\nR frees"),
@@ -310,7 +310,7 @@ fn at_most_32_requests_can_be_inserted_between_two_requests() {
     }
     lock().play(&text);
     let failure = failure(&(text + "one at T: read older than R"));
-    assert_eq!(failure.found, "there is no room for it");
+    assert_eq!(failure.found, "no timestamp is free for it");
 }
 
 /// Calls `test` repeatedly with a random generator, and prints the seed if `test` panics.

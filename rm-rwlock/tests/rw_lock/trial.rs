@@ -121,7 +121,7 @@ fn unfenced_section_passes_without_faults_and_fails_after_a_pause() {
     assert!(calm.is_ok(), "{calm:?}");
     let failure = failure(trial().run(additions(Care::Lock)));
     assert!(failure.what.contains("an update was lost"), "{failure}");
-    assert!(failure.fault.contains("stands still"), "{failure}");
+    assert!(failure.fault.contains("is paused"), "{failure}");
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn opposite_lock_orders_deadlock() {
             });
         }
     }));
-    assert!(failure.what.contains("waits for ever"), "{failure}");
+    assert!(failure.what.contains("blocked forever"), "{failure}");
     assert!(failure.what.contains("task 1 of one"), "{failure}");
 }
 
@@ -161,7 +161,7 @@ fn failure_has_a_trace_and_is_deterministic() {
     let failure = once();
     assert_eq!(failure, once());
     assert!(
-        failure.trace.contains("web-1 goes on with task 1"),
+        failure.trace.contains("web-1 continues with task 1"),
         "{failure}"
     );
     assert!(failure.trace.contains("wakes up"), "{failure}");
@@ -280,7 +280,7 @@ fn tasks_that_never_end_are_an_error() {
             }
         });
     }));
-    assert!(failure.what.contains("no end after"), "{failure}");
+    assert!(failure.what.contains("still running after"), "{failure}");
 }
 
 #[test]

@@ -106,50 +106,56 @@ fn type_that_does_not_advance_the_fencing_counter_is_detected() {
 #[test]
 fn type_that_loses_credit_is_detected() {
     let failure = units::<JOIN_LOSES>().expect_err("joining 2 and 1 yields 2");
-    assert_says(&failure, &["panic", "the books disagree", "adds up to"]);
+    assert_says(&failure, &["panic", "the ledgers disagree", "adds up to"]);
 }
 
 #[test]
 fn lost_grant_makes_the_ledgers_disagree() {
     let failure = failure_of(|number| Sabotage::LoseMessage("Grant", number));
-    assert_says(&failure, &["the books disagree"]);
+    assert_says(&failure, &["the ledgers disagree"]);
 }
 
 #[test]
 fn duplicated_return_is_detected() {
     let failure = failure_of(|number| Sabotage::DoubleMessage("Return", number));
-    assert_says(&failure, &["the books disagree", "misbehaved"]);
+    assert_says(&failure, &["the ledgers disagree", "protocol violation by"]);
 }
 
 #[test]
 fn lost_want_leaves_a_request_waiting_despite_free_credit() {
     let failure = failure_of(|number| Sabotage::LoseMessage("Want", number));
-    assert_says(&failure, &["all is quiet, and", "nothing more can happen"]);
+    assert_says(
+        &failure,
+        &["the system is idle, but", "no further event is possible"],
+    );
 }
 
 #[test]
 fn lost_recall_leaves_a_request_waiting_despite_free_credit() {
     let failure = failure_of(|number| Sabotage::LoseMessage("Recall", number));
-    assert_says(&failure, &["all is quiet, and", "nothing more can happen"]);
+    assert_says(
+        &failure,
+        &["the system is idle, but", "no further event is possible"],
+    );
 }
 
 #[test]
 fn lost_unwant_leaves_a_stale_want() {
     let failure = failure_of(|number| Sabotage::LoseMessage("Unwant", number));
-    assert_says(&failure, &["all is over, and", "all is quiet, and"]);
+    assert_says(&failure, &["the system is idle, but"]);
 }
 
 #[test]
 fn lost_outcome_is_detected() {
     let failure = failure_of(Sabotage::LoseOutcome);
-    let words = ["is still Waiting", "its owner knows nothing of it"];
+    let words = ["is still Waiting", "its owner has no record of it"];
     assert_says(&failure, &words);
 }
 
 #[test]
 fn duplicated_outcome_is_detected() {
     let failure = failure_of(Sabotage::DoubleOutcome);
-    assert_says(&failure, &["which waits for none"]);
+    assert_says(&failure, &["which is not waiting"]);
 }
 
 /// Returns a simulation with continuous readers at one leaf and a writer at another.
@@ -171,7 +177,7 @@ fn wait_longer_than_its_bound_is_detected() {
     let bounded = |bound: Duration| readers_and_a_writer(2).bounding_wait("writer", bound).run();
     bounded(6 * MS).expect("a hold and two round trips");
     let failure = bounded(3 * MS).expect_err("two round trips take longer");
-    assert_says(&failure, &["3ms is the most for a writer"]);
+    assert_says(&failure, &["the limit is 3ms for a writer"]);
 }
 
 #[test]
@@ -180,7 +186,7 @@ fn run_that_exceeds_the_event_limit_fails() {
         .events_max(100)
         .run()
         .expect_err("the run needs more events");
-    assert_says(&failure, &["no rest after 100 events"]);
+    assert_says(&failure, &["still not idle after 100 events"]);
 }
 
 #[test]
@@ -192,7 +198,7 @@ fn a_failure_says_how_to_see_it_again() {
         text.contains("RM_SEED=1 cargo test broken::a_failure_says_how"),
         "{text}"
     );
-    assert!(failure.trace.contains("takes from node") && failure.trace.contains("Grant"));
+    assert!(failure.trace.contains("receives from node") && failure.trace.contains("Grant"));
     assert_eq!(run().expect_err("the run is deterministic"), failure);
 }
 
@@ -240,7 +246,7 @@ fn lost_waiter_notification_is_detected() {
     let failure = (1..5)
         .find_map(run)
         .expect("one of the sabotaged runs fails");
-    assert_says(&failure, &["was not told that"]);
+    assert_says(&failure, &["was not notified that"]);
 }
 
 /// Returns a simulation in which a relay shuts down gracefully while its leaf caches all credit.
@@ -260,5 +266,5 @@ fn graceful_shutdown_that_never_completes_is_detected() {
     let failure = deaf
         .run()
         .expect_err("no other request recalls the leaf's credit");
-    assert_says(&failure, &["node 1 is not wound up"]);
+    assert_says(&failure, &["node 1 has not finished shutting down"]);
 }

@@ -124,7 +124,7 @@ fn readers_that_miss_a_recall_overtake_the_writer_for_too_long() {
     let failure = deaf
         .run()
         .expect_err("the readers keep overtaking the writer");
-    assert!(failure.what.contains("though the older"), "{failure}");
+    assert!(failure.what.contains("although the older"), "{failure}");
 }
 
 #[test]
@@ -133,7 +133,10 @@ fn reader_whose_want_is_lost_waits_too_long_for_free_credit() {
     world().run().expect("the reader gets a share");
     let unheard = world().sabotage(Sabotage::LoseMessage("Want", 4));
     let failure = unheard.run().expect_err("the reader never gets a share");
-    assert!(failure.what.contains("that nobody holds"), "{failure}");
+    assert!(
+        failure.what.contains("although credit is free"),
+        "{failure}"
+    );
 }
 
 #[test]

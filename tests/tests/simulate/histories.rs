@@ -68,7 +68,7 @@ fn concurrent_readers_and_sequential_writers_are_accepted() {
 #[test]
 fn overlapping_writers_are_rejected_and_both_are_named() {
     let history = [held("ann", WRITE, 10, 50, 3), held("bob", WRITE, 49, 60, 5)];
-    let words = ["two holds that conflict at once", "ann", "bob"];
+    let words = ["two conflicting holds overlap", "ann", "bob"];
     assert_refused(&WRITE, &history.concat(), &words);
 }
 
@@ -83,10 +83,10 @@ fn holds_of_different_classes_must_not_overlap_and_need_increasing_tokens() {
     ];
     check(|_| capital, &good.concat()).expect("the classes do not overlap");
     let at_once = [held("a", append, 10, 50, 3), held("b", read, 20, 60, 4)];
-    let words = ["two holds that conflict at once"];
+    let words = ["two conflicting holds overlap"];
     assert_refused(&capital, &at_once.concat(), &words);
     let same_token = [held("a", append, 10, 50, 3), held("b", read, 51, 60, 3)];
-    let words = ["a token that does not rise"];
+    let words = ["a fencing token did not increase"];
     assert_refused(&capital, &same_token.concat(), &words);
 }
 
@@ -96,7 +96,7 @@ fn a_reader_inside_a_write_is_refused() {
     assert_refused(
         &WRITE,
         &history.concat(),
-        &["two holds that conflict at once"],
+        &["two conflicting holds overlap"],
     );
 }
 
@@ -119,7 +119,11 @@ fn more_than_the_capital_is_refused_though_no_two_conflict() {
 fn a_token_that_does_not_rise_is_refused() {
     for fence in [3, 2] {
         let history = [held("a", WRITE, 10, 50, 3), held("b", WRITE, 60, 70, fence)];
-        assert_refused(&WRITE, &history.concat(), &["a token that does not rise"]);
+        assert_refused(
+            &WRITE,
+            &history.concat(),
+            &["a fencing token did not increase"],
+        );
     }
 }
 
@@ -132,7 +136,7 @@ fn reader_token_below_an_earlier_reader_token_is_accepted() {
 #[test]
 fn overlap_within_the_clock_uncertainty_is_accepted() {
     let mut history = [held("a", WRITE, 10, 50, 5), held("b", WRITE, 45, 60, 3)].concat();
-    assert_refused(&WRITE, &history, &["two holds that conflict at once"]);
+    assert_refused(&WRITE, &history, &["two conflicting holds overlap"]);
     for record in &mut history {
         record.uncertainty = 3;
     }
@@ -140,7 +144,7 @@ fn overlap_within_the_clock_uncertainty_is_accepted() {
     for record in &mut history {
         record.uncertainty = 2;
     }
-    assert_refused(&WRITE, &history, &["two holds that conflict at once"]);
+    assert_refused(&WRITE, &history, &["two conflicting holds overlap"]);
 }
 
 #[test]
@@ -161,7 +165,7 @@ fn lost_hold_ends_when_it_is_lost() {
     assert_refused(
         &WRITE,
         &history.concat(),
-        &["two holds that conflict at once"],
+        &["two conflicting holds overlap"],
     );
 }
 
@@ -185,12 +189,12 @@ fn converted_hold_is_checked_in_its_new_mode() {
     assert_refused(
         &WRITE,
         &with(held("b", READ, 15, 40, 4)),
-        &["conflict at once"],
+        &["conflicting holds overlap"],
     );
     assert_refused(
         &WRITE,
         &with(held("b", WRITE, 30, 40, 5)),
-        &["conflict at once"],
+        &["conflicting holds overlap"],
     );
 }
 
@@ -203,22 +207,28 @@ fn a_request_ends_once() {
     let ends: [(&[What<RwCredit>], &str); 7] = [
         (
             &[What::Invoked, grant(), grant()],
-            "granted, but it holds already",
+            "granted, but it is already held",
         ),
         (
             &[What::Invoked, grant(), What::Denied],
-            "denied, but it holds already",
+            "denied, but it is already held",
         ),
         (
             &[What::Invoked, What::Denied, grant()],
-            "granted, but it is over",
+            "granted, but it has already ended",
         ),
         (
             &[What::Invoked, What::Cancelled, What::Cancelled],
-            "cancelled, but it is over",
+            "cancelled, but it has already ended",
         ),
-        (&[What::Invoked, What::Released], "released, but it waits"),
-        (&[What::Invoked, What::Invoked], "invoked, but it waits"),
+        (
+            &[What::Invoked, What::Released],
+            "released, but it is still waiting",
+        ),
+        (
+            &[What::Invoked, What::Invoked],
+            "invoked, but it is still waiting",
+        ),
         (&[grant()], "granted, but it was not invoked"),
     ];
     for (whats, words) in ends {
@@ -253,7 +263,7 @@ fn requests_without_an_outcome_are_counted() {
 #[test]
 fn record_with_a_decreasing_timestamp_is_rejected() {
     let history = held("a", READ, 10, 5, 2);
-    assert_refused(&WRITE, &history, &["before the record ahead of it"]);
+    assert_refused(&WRITE, &history, &["before the preceding record"]);
 }
 
 #[test]
@@ -294,7 +304,7 @@ fn long_simulated_history_is_accepted_until_a_token_is_corrupted() {
     let mut writes = history.iter_mut().filter(is_write);
     let first = writes.next().expect("there are writes").what.clone();
     writes.next_back().expect("there are two").what = first;
-    assert_refused(&WRITE, &history, &["a token that does not rise"]);
+    assert_refused(&WRITE, &history, &["a fencing token did not increase"]);
 }
 
 #[test]

@@ -11,7 +11,10 @@ use crate::resource::{Lending, ResourceType};
 
 /// A breakdown of one owner's credit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "credit cannot be anywhere else")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the ledgers account for every place where credit can be"
+)]
 pub struct Books<C> {
     /// The credit borrowed from the owner's creditor. At the root, this is the capital.
     pub borrowed: C,
@@ -51,7 +54,7 @@ impl<T: ResourceType> Cluster<T> {
         };
         assert!(
             is_whole,
-            "each unit is in exactly one place: {all:?} in all"
+            "each unit must be in exactly one place, but the total is {all:?}"
         );
         if T::LENDING == Lending::Loaned {
             (1..self.owners.len()).for_each(|debtor| self.check_link(debtor));
@@ -60,7 +63,7 @@ impl<T: ResourceType> Cluster<T> {
         for (index, one) in holds.iter().enumerate() {
             for other in &holds[..index] {
                 let conflict = one.conflicts(other, &self.capital);
-                assert!(!conflict, "{one:?} and {other:?} are held at once");
+                assert!(!conflict, "{one:?} and {other:?} are held concurrently");
             }
         }
     }
@@ -103,7 +106,8 @@ impl<T: ResourceType> fmt::Display for Cluster<T> {
             let waiting = self.owners[node].waiting().len();
             writeln!(
                 f,
-                "{name}: borrowed {borrowed:?}, cached {cached:?}, held {held:?}, lent {lent:?}; {waiting} wait",
+                "{name}: borrowed {borrowed:?}, cached {cached:?}, held {held:?}, lent \
+                 {lent:?}; {waiting} waiting",
             )?;
         }
         for Mail { from, to, message } in &self.under_way {

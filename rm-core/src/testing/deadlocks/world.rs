@@ -308,7 +308,8 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         if !doer.was_stuck {
             let names: Vec<_> = path.iter().map(|link| link.request.party.node.0).collect();
             return Err(format!(
-                "task {node} is denied for {names:?}, and was never the youngest in a deadlock since its look began"
+                "task {node} is denied for {names:?}, but was never the youngest in a \
+                 deadlock since its probe started"
             ));
         }
         doer.is_denied = true;

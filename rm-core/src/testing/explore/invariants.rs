@@ -72,7 +72,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         match (0..world.clients.len()).find(is_unfinished) {
             None => Ok(()),
             Some(client) => Err(Fault(format!(
-                "deadlock: nothing can happen, and client {} has not done its script",
+                "deadlock: no step is possible, but client {} has not finished its script",
                 plan.client_name(client)
             ))),
         }
@@ -99,8 +99,8 @@ impl<'a, T: ResourceType> Checked<'a, T> {
                 let (creditor, debtor) =
                     (self.plan.tree.name(creditor), self.plan.tree.name(debtor));
                 return Err(Fault(format!(
-                    "the books disagree: {creditor} has lent {debtor} {lent:?}, but {all:?} is there or \
-                     under way"
+                    "the ledgers disagree: {creditor} has lent {debtor} {lent:?}, but \
+                     {all:?} is borrowed or in flight"
                 )));
             }
         }
@@ -165,8 +165,8 @@ impl<'a, T: ResourceType> Checked<'a, T> {
             if known != written {
                 let client = plan.client_name(index);
                 return Err(Fault(format!(
-                    "client {client} holds, and reads {known:?} (doubtful, bytes) where {written:?} was \
-                     written last"
+                    "client {client} holds the lock and reads {known:?} (possibly stale, \
+                     bytes), but {written:?} was written last"
                 )));
             }
         }
@@ -200,7 +200,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         match colours.find(|&colour| Some(colour) != first) {
             None => Ok(()),
             Some(other) => Err(Fault(format!(
-                "coloured credit of two colours: {first:?} and {other:?}"
+                "credit of two compatibility classes is in use: {first:?} and {other:?}"
             ))),
         }
     }
@@ -265,14 +265,14 @@ impl<'a, T: ResourceType> Checked<'a, T> {
             let client = plan.client_name(request.client);
             if request.try_only {
                 return Err(Fault(format!(
-                    "all is quiet, and the try of client {client} is undecided"
+                    "the system is idle, but the try request of client {client} is undecided"
                 )));
             }
             let part = request.need.draw(&free);
             if T::Level::of(&part).reaches(&request.need) {
                 return Err(Fault(format!(
-                    "all is quiet, and client {client} waits for {:?} though {free:?} is free in the \
-                     world",
+                    "the system is idle, but client {client} waits for {:?} although \
+                     {free:?} is free in the cluster",
                     request.need
                 )));
             }
@@ -292,21 +292,21 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         let fault = |node: usize, what: &str, order: Order| {
             let (node, request) = (plan.tree.name(node), plan.request_name(order));
             Err(Fault(format!(
-                "all is quiet, and {node} still {what} {request}, which is over"
+                "the system is idle, but {node} still {what} {request}, which has ended"
             )))
         };
         for (node, owner) in self.owners().enumerate() {
             if let Some(waiting) = owner.waiting().find(|waiting| is_over(&waiting.order)) {
-                return fault(node, "collects for", waiting.order);
+                return fault(node, "collects credit for", waiting.order);
             }
             if let Some((order, _)) = owner.standing_wants().find(|(order, _)| is_over(order)) {
-                return fault(node, "has a want standing for", order);
+                return fault(node, "has an outstanding want for", order);
             }
             let borrowed = owner.borrowed();
             let does_something = |keep| !Owner::<T>::has_met(borrowed, keep);
             let mut steps = owner.recall_steps();
             if let Some(step) = steps.find(|s| is_over(&s.order) && does_something(&s.keep)) {
-                return fault(node, "gives way to", step.order);
+                return fault(node, "yields to", step.order);
             }
         }
         Ok(())
@@ -334,12 +334,12 @@ impl<'a, T: ResourceType> Checked<'a, T> {
             let is_kept = node != 0 && !owner.is_recalled() && !owner.cached().is_empty();
             if !is_held || is_kept {
                 let what = if is_held {
-                    "keeps what is free"
+                    "keeps free credit"
                 } else {
-                    "is not wound up"
+                    "has not finished shutting down"
                 };
                 return Err(Fault(format!(
-                    "all is quiet, and {} {what}",
+                    "the system is idle, but {} {what}",
                     plan.tree.name(node)
                 )));
             }
@@ -360,7 +360,8 @@ impl<'a, T: ResourceType> Checked<'a, T> {
                     .any(|want| want == (order, version))
                 {
                     return Err(Fault(format!(
-                        "all is quiet, and {} has a want of {} for {} that does not stand there",
+                        "the system is idle, but {} has a want from {} for {} that is not \
+                         outstanding at the debtor",
                         plan.tree.name(node),
                         plan.tree.name(debtor),
                         plan.request_name(order)

@@ -101,7 +101,9 @@ impl<T: ResourceType> Plan<T> {
                 let taken = owner.on_message(now, PeerId(u64::from(from)), message, fx);
                 return taken.map(|()| 0).map_err(|why| {
                     let from = self.tree.name(usize::from(from));
-                    Fault(format!("{from} is said to misbehave: it {why}"))
+                    Fault(format!(
+                        "{from} is reported for a protocol violation: it {why}"
+                    ))
                 });
             }
             Input::End { client, step } => {

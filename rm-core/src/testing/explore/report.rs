@@ -61,8 +61,8 @@ impl fmt::Display for Report {
         } = self;
         write!(
             f,
-            "{runs:>5} runs {states:>10} states ({quiet:>8} quiet) {transitions:>10} transitions, deepest \
-             {deepest:>3}, {:>6.1} s",
+            "{runs:>5} runs {states:>10} states ({quiet:>8} idle) {transitions:>10} \
+             transitions, deepest {deepest:>3}, {:>6.1} s",
             elapsed.as_secs_f64()
         )
     }
@@ -114,7 +114,7 @@ impl<T: ResourceType> Plan<T> {
             Step::Convert { to, colour } => (to, *colour),
             Step::WindUp => {
                 let client = self.client_name(place.client);
-                return format!("{client}'s wind-up (#{})", order.seq);
+                return format!("{client}'s shutdown (#{})", order.seq);
             }
             Step::Cancel
             | Step::Reduce { .. }
@@ -141,7 +141,7 @@ impl<T: ResourceType> Plan<T> {
         let mut last = None;
         for (index, &action) in found.path.iter().chain(&found.cycle).enumerate() {
             if index == found.path.len() {
-                trace.push_str("  ---- from here it goes round ----\n");
+                trace.push_str("  ---- the cycle starts here ----\n");
             }
             let _ = writeln!(
                 trace,
@@ -202,7 +202,7 @@ impl<T: ResourceType> Plan<T> {
                         format!("{verb} {} {ask:?}", mode::<T>(ask, *colour, self))
                     }
                     Step::Cancel if state.phase == Phase::Holding => {
-                        "cancels, and has it already".into()
+                        "cancels, but was already granted".into()
                     }
                     Step::Cancel => "cancels".into(),
                     Step::Convert { to, colour } => {
@@ -212,8 +212,8 @@ impl<T: ResourceType> Plan<T> {
                         format!("reduces to {} {keep:?}", mode::<T>(keep, None, self))
                     }
                     Step::Release => "releases".into(),
-                    Step::ReturnSpare => "has its node return what is spare".into(),
-                    Step::WindUp => "has its node wind up".into(),
+                    Step::ReturnSpare => "makes its node return unused credit".into(),
+                    Step::WindUp => "makes its node shut down".into(),
                     Step::WriteValue => "writes the value".into(),
                 };
                 format!("{name} at {node} {what}")
@@ -224,7 +224,7 @@ impl<T: ResourceType> Plan<T> {
                 let (from, to) = (self.tree.name(from), self.tree.name(to));
                 let message = store.messages(world.queues[index]).next();
                 let message = message.map_or_else(String::new, |m| self.message_in_words(m));
-                format!("{to} takes from {from}: {message}")
+                format!("{to} receives from {from}: {message}")
             }
         }
     }
@@ -236,14 +236,14 @@ impl<T: ResourceType> Plan<T> {
             Told::Grant { token, fence, .. } => {
                 format!("{} is granted, token {fence:#x}", client(token.index))
             }
-            Told::Leaving => "credit leaves".into(),
+            Told::Leaving => "credit is being returned".into(),
             Told::Lost { token, why } => format!("{} loses its hold: {why}", client(token.index)),
             Told::Send { to, message } => {
                 let to = to.0 as usize;
                 let name = if to < self.tree.len() {
                     self.tree.name(to)
                 } else {
-                    "nobody"
+                    "an unknown node"
                 };
                 format!(
                     "to {name}: {}",
@@ -252,7 +252,7 @@ impl<T: ResourceType> Plan<T> {
             }
             Told::Wanted { token, order } => {
                 let waiter = self.request_name(*order);
-                format!("{} is told that {waiter} waits", client(token.index))
+                format!("{} is notified that {waiter} waits", client(token.index))
             }
         }
     }

@@ -293,17 +293,23 @@ impl<C> Client<C> {
                     Step::Acquire { .. } | Step::Convert { .. }
                 );
             match step {
-                Step::Acquire { .. } if holds => return Some("acquires while it holds"),
+                Step::Acquire { .. } if holds => {
+                    return Some("acquires while it already has a hold");
+                }
                 Step::Acquire { .. } => holds = true,
                 Step::ReturnSpare | Step::WindUp => {}
-                _ if !holds => return Some("releases, converts, reduces or cancels nothing"),
-                Step::Cancel if !after_request => return Some("cancels no request"),
+                _ if !holds => {
+                    return Some(
+                        "releases, converts, reduces or cancels without a hold or request",
+                    );
+                }
+                Step::Cancel if !after_request => return Some("cancels without a pending request"),
                 Step::Cancel => holds = matches!(self.steps[index - 1], Step::Convert { .. }),
                 Step::Release => holds = false,
                 Step::Convert { .. } | Step::Reduce { .. } | Step::WriteValue => {}
             }
         }
-        holds.then_some("does not release in the end")
+        holds.then_some("does not release at the end")
     }
 }
 
@@ -496,11 +502,11 @@ mod tests {
         );
         assert_eq!(
             fault(Client::at(0).acquire(1)),
-            Some("does not release in the end")
+            Some("does not release at the end")
         );
         assert_eq!(
             fault(Client::at(0).acquire(1).acquire(1)),
-            Some("acquires while it holds")
+            Some("acquires while it already has a hold")
         );
         assert!(fault(Client::at(0).release()).is_some());
         assert!(fault(Client::at(0).acquire(1).reduce(1).cancel()).is_some());

@@ -42,7 +42,7 @@ impl Limits {
         }
         if steps > steps_max {
             return Err(Fault(format!(
-                "a run of more than {steps_max} steps: it does not end"
+                "a run exceeded {steps_max} steps without terminating"
             )));
         }
         Ok(())
@@ -343,7 +343,7 @@ pub(super) fn without_panic<R>(act: impl FnOnce() -> Result<R, Fault>) -> Result
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text
             .or_else(|| panic.downcast_ref::<&str>().copied())
-            .unwrap_or("no text");
+            .unwrap_or("panic without a message");
         Err(Fault(format!("panic: {text}")))
     })
 }

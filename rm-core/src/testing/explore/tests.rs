@@ -61,7 +61,7 @@ fn conflicting_holds_are_reported_with_shortest_trace() {
     assert!(
         violation
             .trace
-            .contains("root takes from L1: Want level Units(1)"),
+            .contains("root receives from L1: Want level Units(1)"),
         "{violation}"
     );
 }
@@ -77,7 +77,7 @@ fn exceeding_state_limit_is_a_violation() {
 }
 
 #[test]
-#[should_panic(expected = "the script of client 2 does not release in the end")]
+#[should_panic(expected = "the script of client 2 does not release at the end")]
 fn script_without_release_is_rejected() {
     let _ = two_takers::<SOUND>().client(Client::at(0).acquire(Units(1)));
 }

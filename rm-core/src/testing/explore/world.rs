@@ -264,7 +264,7 @@ impl World {
                 } => self.on_grant(plan, store, node, *token, (*credit, *fence))?,
                 Told::Leaving | Told::Wanted { .. } => {}
                 Told::Lost { .. } => {
-                    return Err(Fault("a hold is lost though no session ended".into()));
+                    return Err(Fault("a hold is lost although no session ended".into()));
                 }
                 Told::Send { to, message } => {
                     let to = to.0 as usize;
@@ -274,7 +274,7 @@ impl World {
                         Channel::down(to)
                     } else {
                         return Err(Fault(format!(
-                            "a message to node {to}, which is no neighbour"
+                            "a message to node {to}, which is not a neighbor"
                         )));
                     };
                     self.queues[index] = store.push(plan, self.queues[index], *message);
@@ -310,15 +310,15 @@ impl World {
             if T::LENDING == Lending::UsedUp && !converts && ended.conflicts(credit, &plan.capital)
             {
                 return Err(Fault(format!(
-                    "{credit:?} is granted, and some of it was used up before, as part of {ended:?}"
+                    "{credit:?} is granted, but some of it was already consumed as part of {ended:?}"
                 )));
             }
             if ended_fence >= fence && conflicts {
                 let begins = mode::<T>(credit, colour, plan);
                 let ended = mode::<T>(ended, ended_colour, plan);
                 return Err(Fault(format!(
-                    "the token of this {begins}, {fence:#x}, is not above {ended_fence:#x}, that of a \
-                     {ended} that ended before"
+                    "the token of this {begins}, {fence:#x}, is not above {ended_fence:#x}, \
+                     the token of an earlier {ended}"
                 )));
             }
         }
@@ -360,7 +360,7 @@ impl World {
             }
             _ => {
                 let alone = if client.is_alone {
-                    ", though nobody else was there"
+                    ", although there was no competing request"
                 } else {
                     ""
                 };
@@ -399,7 +399,7 @@ impl World {
             return Ok((index, client.step() - 1));
         }
         Err(Fault(format!(
-            "an outcome for {token}, which waits for none"
+            "an outcome for {token}, which is not waiting"
         )))
     }
 

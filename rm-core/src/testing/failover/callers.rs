@@ -225,7 +225,7 @@ fn ask<T: ResourceType>(
 ) -> Result<Caller<T>, Fault> {
     let resource = stage.random.below(stage.keys.len() as u64) as usize;
     let handle = domain.resource::<T>(&stage.keys[resource]);
-    let handle = handle.map_err(|why| Fault(format!("no resource: {why}")))?;
+    let handle = handle.map_err(|why| Fault(format!("cannot open the resource: {why}")))?;
     let level = (stage.plan.ask)(stage.random);
     let credit = level.draw(handle.capital());
     let mut ask = Ask::new(level);

@@ -72,7 +72,8 @@ impl<T: ResourceType> Oracle<T> {
         for (other, highest) in &mut known.tokens {
             if !is_excused && *highest >= token && other.conflicts(credit, &known.capital) {
                 return Err(Fault(format!(
-                    "the token {token:#x} of a hold of {credit:?} is not above {highest:#x}, that of one of {other:?}"
+                    "the token {token:#x} of a hold of {credit:?} is not above \
+                     {highest:#x}, the token of an earlier hold of {other:?}"
                 )));
             }
             if other == credit {
@@ -118,7 +119,7 @@ impl<T: ResourceType> Oracle<T> {
             return Ok(());
         }
         Err(Fault(format!(
-            "a holder of {resource} reads {value:?}, and {written:?} was written last"
+            "a holder of {resource} reads {value:?}, but {written:?} was written last"
         )))
     }
 
@@ -144,7 +145,7 @@ impl<T: ResourceType> Oracle<T> {
             return Ok(());
         }
         Err(Fault(format!(
-            "a reader of {resource} gets {value:?}, and {since} was written before it asked"
+            "a reader of {resource} gets {value:?}, but {since} was written before the read started"
         )))
     }
 
@@ -167,7 +168,8 @@ impl<T: ResourceType> Oracle<T> {
             let sum = total.join(loan).filter(|sum| capital.covers(sum));
             total = sum.ok_or_else(|| {
                 Fault(format!(
-                    "{total:?} of {resource} are trusted, and {loan:?} more: there are {capital:?}"
+                    "valid loans of {resource} exceed the capital: {total:?} plus {loan:?}, \
+                     out of {capital:?}"
                 ))
             })?;
         }

@@ -403,7 +403,7 @@ impl Faults {
         let now = world.now;
         world.out.note(|| {
             format!(
-                "{:.3} {index} dies, and is back at {back}",
+                "{:.3} {index} crashes and restarts at {back}",
                 now.as_nanos() as f64 / 1e9
             )
         });
@@ -454,15 +454,15 @@ impl Ill {
             Self::Break => "connection broken",
             Self::CleanUp => "record lost",
             Self::Crash => "crash",
-            Self::CutFromStore => "cut from the coordinator",
+            Self::CutFromStore => "cut off from the coordinator",
             Self::CutGroup => "group cut off",
             Self::CutOneWay => "cut one way",
             Self::CutTwoWays => "cut both ways",
             Self::Drain => "drain",
-            Self::Outage => "coordinator away",
+            Self::Outage => "coordinator unavailable",
             Self::Pause => "pause",
             Self::Release(Force::Polite) => "released by force",
-            Self::Release(Force::Now) => "released by force at once",
+            Self::Release(Force::Now) => "released by force immediately",
             Self::SlowStore => "coordinator slow",
         }
     }

@@ -64,7 +64,7 @@ impl<T: ResourceType> World<T> {
         }
         self.go_on(self.now.after(SETTLED), |_| false)?;
         if !self.is_known() {
-            return Err(Fault("a lender waits for something still".into()));
+            return Err(Fault("a lender is still waiting".into()));
         }
         self.check_home()
     }
@@ -100,7 +100,7 @@ impl<T: ResourceType> World<T> {
     fn who_is_not_quiet(&self) -> String {
         use core::fmt::Write as _;
         let leases = HEALED.as_secs_f64() / LEASE.as_secs_f64();
-        let mut words = format!("{leases:.1} leases after all was whole:");
+        let mut words = format!("{leases:.1} leases after the last fault ended:");
         for process in &self.processes {
             let name = process.name.escape_ascii();
             let Some(live) = &process.live else {
@@ -116,12 +116,15 @@ impl<T: ResourceType> World<T> {
                 }
             }
             if !live.borrower.is_settled() {
-                let _ = write!(words, " {name} has no session with somebody;");
+                let _ = write!(words, " {name} is missing a session;");
             }
             if let Some(lending) = &live.lending {
                 let missing: Vec<_> = lending.lender.missing().collect();
                 if !lending.lender.is_active() {
-                    let _ = write!(words, " {name} is not active, it misses {missing:?};");
+                    let _ = write!(
+                        words,
+                        " {name} is not active and is waiting for {missing:?};"
+                    );
                 }
             }
         }
@@ -156,7 +159,8 @@ impl<T: ResourceType> World<T> {
                     (!is_home || owner.is_silent()).then(|| {
                         let loans: Vec<_> = owner.loans().collect();
                         format!(
-                            "of {index} {:?} are at their root {name}, {loans:?} are lent; silent: {}",
+                            "resource {index}: {:?} at its root {name}, {loans:?} lent; \
+                             unresponsive: {}",
                             owner.cached(),
                             owner.is_silent()
                         )

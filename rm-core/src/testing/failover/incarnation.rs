@@ -160,7 +160,7 @@ impl<T: ResourceType> Live<T> {
         let own = if is_known { own } else { u32::MAX };
         if packet.epoch > own {
             return Err(Fault(format!(
-                "a packet of view {} came to one in view {own}",
+                "a packet of view {} reached a member in view {own}",
                 packet.epoch
             )));
         }

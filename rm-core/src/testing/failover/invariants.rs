@@ -92,7 +92,7 @@ impl<T: ResourceType> World<T> {
             if self.now > deadline.max(process.paused_until) {
                 let name = process.name.escape_ascii();
                 return Err(Fault(format!(
-                    "a hold of {name} expired at {deadline}, and `lost()` or `wanted()` is pending"
+                    "a hold of {name} expired at {deadline}, but `lost()` or `wanted()` is pending"
                 )));
             }
         }
@@ -124,7 +124,7 @@ impl<T: ResourceType> World<T> {
                 && !view.has(lending.lender.id())
             {
                 let name = process.name.escape_ascii();
-                return Err(Fault(format!("{name} believes to be in {view}")));
+                return Err(Fault(format!("{name} considers itself in {view}")));
             }
         }
         if self.is_complete {
@@ -152,7 +152,7 @@ impl<T: ResourceType> World<T> {
             {
                 let name = process.name.escape_ascii();
                 return Err(Fault(format!(
-                    "{name} waits {left:?} more for what has been claimed"
+                    "{name} waits {left:?} longer for credit that has already been claimed"
                 )));
             }
         }
@@ -186,7 +186,7 @@ impl<T: ResourceType> World<T> {
             {
                 let name = process.name.escape_ascii();
                 return Err(Fault(format!(
-                    "{name} waits {left:?} for what nobody was lent"
+                    "{name} waits {left:?} for credit that was never lent"
                 )));
             }
         }

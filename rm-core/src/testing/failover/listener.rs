@@ -70,7 +70,7 @@ impl<T: ResourceType> Listener<T> {
             return Err(Fault("a valid hold was reported as lost".into()));
         }
         if !self.was_wanted && self.held.is_wanted() {
-            return Err(Fault("a hold is wanted, and `wanted()` is pending".into()));
+            return Err(Fault("a hold is wanted, but `wanted()` is pending".into()));
         }
         Ok(())
     }

@@ -162,7 +162,7 @@ impl<T: ResourceType> Schedule<'_, T> {
         };
         let trace = match self.simulate(stops_cleanly, true) {
             Err((again, _, trace)) if again == what => last(&trace),
-            Ok(_) | Err(_) => "it does not repeat\n".into(),
+            Ok(_) | Err(_) => "the failure did not reproduce\n".into(),
         };
         let seed = self.seed;
         Err(Box::new(Failure {

@@ -241,7 +241,7 @@ impl<T: ResourceType> World<T> {
         loop {
             self.out.counts.events += 1;
             if self.out.counts.events > EVENTS_MAX {
-                return Err(Fault("it never ends".into()));
+                return Err(Fault("the simulation does not terminate".into()));
             }
             let due = self.due.iter().enumerate().map(|(index, &at)| (at, index));
             let (due, index) = due.min().expect("there are processes");

@@ -105,7 +105,7 @@ pub(super) fn overlap<A: Amount>(capital: &A::Credit, holds: &[Hold<'_, A>]) -> 
         if let Some((_, others)) = conflict {
             let other = others.first().expect("empty groups are removed");
             let (one, other) = (hold.in_words(), holds[*other].in_words());
-            let what = format!("two holds that conflict at once: {one}; {other}");
+            let what = format!("two conflicting holds overlap: {one}; {other}");
             return Some(Violation { at, what });
         }
         match total.join(hold.amount.credit()) {
@@ -113,7 +113,8 @@ pub(super) fn overlap<A: Amount>(capital: &A::Credit, holds: &[Hold<'_, A>]) -> 
             Some(_) | None => {
                 let (one, others) = (hold.in_words(), held.iter().map(|(_, all)| all.len()));
                 let what = format!(
-                    "with {} others, holding {total:?}, more is held than the capital, {capital:?}: {one}",
+                    "with {} other holds totaling {total:?}, more is held than the capital, \
+                     {capital:?}: {one}",
                     others.sum::<usize>()
                 );
                 return Some(Violation { at, what });
@@ -168,7 +169,7 @@ pub(super) fn falling_token<A: Amount>(
         };
         if let Some(&other) = ended.iter().find(falls) {
             let (one, other) = (hold.in_words(), holds[other].in_words());
-            let what = format!("a token that does not rise: {other}; then {one}");
+            let what = format!("a fencing token did not increase: {other}; then {one}");
             return Some(Violation { at, what });
         }
     }

@@ -34,14 +34,15 @@ pub(super) fn check_colours<T: ResourceType>(
     let is_meant = TypeId::of::<T::Level>() == TypeId::of::<InColour<T::Credit>>()
         || !T::coloured(capital).is_empty();
     check(
-        "a type has colours  =>  `in_colour` gives them to requests, and `colour_of` tells them: without, two are held at once",
+        "a type has compatibility classes  =>  `in_colour` sets a request's class and \
+         `colour_of` returns it; otherwise two classes can be held concurrently",
         &Just(T::Level::of(capital)),
         once,
         |_| !is_meant || told.len() > 1,
     )?;
     let colours = of_requests::<T>(capital);
     check(
-        "a request has a colour  =>  read(write(request)) has it too",
+        "a request has a compatibility class  =>  read(write(request)) has it too",
         &Just(()),
         once,
         |()| !has_colours || !colours.is_empty(),
@@ -51,7 +52,7 @@ pub(super) fn check_colours<T: ResourceType>(
     }
     let level = |colour| T::in_colour(T::Level::of(capital), colour);
     check(
-        "in_colour(a, one) == in_colour(a, other)  <=>  colour_of says the same of both",
+        "in_colour(a, one) == in_colour(a, other)  <=>  colour_of returns the same class for both",
         &(select(colours.clone()), select(colours.clone())),
         settings,
         |&(one, other)| {
@@ -60,13 +61,14 @@ pub(super) fn check_colours<T: ResourceType>(
         },
     )?;
     check(
-        "a request has a colour  =>  `coloured` says which credit has one: without, two colours are held at once",
+        "a request has a compatibility class  =>  `coloured` returns the credit that has a \
+         class; otherwise two classes can be held concurrently",
         &select(colours.clone()),
         settings,
         |_| !T::coloured(capital).is_empty(),
     )?;
     check(
-        "at_least, beyond, plus and only_where keep the colour of a request",
+        "at_least, beyond, plus and only_where keep the compatibility class of a request",
         &(samples(strategy, capital), select(colours)),
         settings,
         |((a, b, _), colour)| {

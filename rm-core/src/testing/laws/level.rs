@@ -47,10 +47,10 @@ pub fn check_level<T: ResourceType>(
         encode: bytes_of::<T>,
         decode: T::Level::read,
         laws: [
-            "read sets no memory aside for a length that nothing follows",
-            "read of any bytes is a value or an error",
-            "read takes only what write writes",
-            "what read takes obeys the laws: a reaches a, at_least(a, a) == a",
+            "read does not allocate for a length that exceeds the input",
+            "read never panics on arbitrary bytes",
+            "read accepts only what write writes",
+            "levels returned by read obey the laws: a reaches a, at_least(a, a) == a",
         ],
     };
     let values = samples.prop_map(|(a, _, _)| T::Level::of(&a));

@@ -71,7 +71,7 @@ fn each_fault_breaks_the_corresponding_law() {
 #[cfg(target_os = "linux")]
 #[test]
 fn decoder_that_trusts_a_length_is_detected_before_memory_runs_out() {
-    let law = "decode sets no memory aside for a length that nothing follows";
+    let law = "decode does not allocate for a length that exceeds the input";
     let broken = breaks::<DECODE_BELIEVES_A_LENGTH>(law);
     let told = "memory grows with the length for [0, 0, 0, ";
     assert!(broken.counterexample.starts_with(told), "{broken}");
@@ -79,7 +79,7 @@ fn decoder_that_trusts_a_length_is_detected_before_memory_runs_out() {
 
 #[test]
 fn panic_breaks_the_law_under_test() {
-    let broken = breaks::<DECODE_PANICS>("decode of a part of some bytes is a value or an error");
+    let broken = breaks::<DECODE_PANICS>("decode never panics on truncated bytes");
     assert!(
         broken.counterexample.contains("not eight bytes"),
         "{broken}"
@@ -195,6 +195,9 @@ fn incomplete_compatibility_class_support_is_detected() {
         check::<GIVES_ONE_COLOUR_ONLY>(),
     ] {
         let broken = outcome.expect_err("two classes would be held concurrently");
-        assert!(broken.law.starts_with("a type has colours"), "{broken}");
+        assert!(
+            broken.law.starts_with("a type has compatibility classes"),
+            "{broken}"
+        );
     }
 }

@@ -213,7 +213,7 @@ impl<T: ResourceType> Language<T> {
             let known = self.words.iter().map(|(name, _)| *name);
             let known = list(known.chain(["all", "nothing"]));
             return Err(format!(
-                "an amount is expected {}: its words are {known}",
+                "an amount is expected {}: the known names are {known}",
                 tokens.place()
             ));
         };

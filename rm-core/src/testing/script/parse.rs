@@ -427,7 +427,7 @@ impl<T: ResourceType> Parser<'_, T> {
         let tree = self.tree.as_ref().ok_or(NO_TREE)?;
         let known = (0..tree.len()).map(|node| tree.name(node));
         tree.find(name)
-            .ok_or_else(|| format!("`{name}` is no node: there are {}", list(known)))
+            .ok_or_else(|| format!("`{name}` is not a node; the nodes are {}", list(known)))
     }
 
     pub(super) fn request(&self, name: &str) -> Reading<usize> {
@@ -435,7 +435,7 @@ impl<T: ResourceType> Parser<'_, T> {
         let found = self.requests.iter().position(|known| known == name);
         found.ok_or_else(|| {
             format!(
-                "`{name}` is no request that was made: there are {}",
+                "`{name}` is not a known request; the requests are {}",
                 list(known)
             )
         })

@@ -52,7 +52,7 @@ struct Mark(Marked);
 impl Drop for Mark {
     fn drop(&mut self) {
         if thread::panicking() {
-            eprintln!("an invariant broke here:\n\n{}", self.0);
+            eprintln!("an invariant was violated here:\n\n{}", self.0);
         }
     }
 }
@@ -139,7 +139,7 @@ impl<T: ResourceType> Play<'_, T> {
                 if !self.cluster.can_be_older(asked) {
                     let expected =
                         format!("one more request is older than {}", self.request(other));
-                    return Err(unmet(expected, "there is no room for it"));
+                    return Err(unmet(expected, "no timestamp is free for it"));
                 }
                 Age::OlderThan(asked)
             }
@@ -182,7 +182,7 @@ impl<T: ResourceType> Play<'_, T> {
 
     fn check_does_not_wait(&self, request: usize) -> Result<(), Unmet> {
         let is_met = !self.cluster.waits(self.asked[request]);
-        self.check(is_met, request, "does not convert already")
+        self.check(is_met, request, "has no conversion in progress")
     }
 
     fn check(&self, is_met: bool, request: usize, what: &str) -> Result<(), Unmet> {
@@ -214,7 +214,10 @@ impl<T: ResourceType> Play<'_, T> {
             }
             Expectation::Leaving { node, was_told } => {
                 let found = self.cluster.take_leaving(*node) > 0;
-                let what = format!("whether {} is told that credit leaves is", self.node(*node));
+                let what = format!(
+                    "whether {} is notified that credit is being returned is",
+                    self.node(*node)
+                );
                 same(&what, was_told, &found)
             }
             Expectation::Messages(count) => {
@@ -259,7 +262,7 @@ impl<T: ResourceType> Play<'_, T> {
             Expectation::Told { request, of } => {
                 let found = self.cluster.take_notices(self.asked[*request]);
                 let found = self.names(&self.numbers(&found));
-                let what = format!("{} is told of", self.request(*request));
+                let what = format!("{} is notified of", self.request(*request));
                 same(&what, &self.names(of), &found)
             }
             Expectation::Waits(request) => self.check_waits(*request),
@@ -317,7 +320,7 @@ impl<T: ResourceType> Play<'_, T> {
             return Ok(());
         }
         let expected = format!(
-            "the token of {} is {is:?} than, or to, that of {}",
+            "the token of {} is {is:?} compared with the token of {}",
             self.request(first),
             self.request(second)
         );
@@ -348,14 +351,14 @@ impl<T: ResourceType> Play<'_, T> {
             Some(Outcome::Denied(why)) => format!(", and its conversion was denied: {why}"),
             Some(Outcome::Waits) => ", and its conversion waits".into(),
             Some(Outcome::Holds | Outcome::Lost(_) | Outcome::Over) => {
-                ", and its conversion is over".into()
+                ", and its conversion has ended".into()
             }
         };
         match self.cluster.outcome(asked) {
             Outcome::Denied(why) => format!("it was denied: {why}"),
             Outcome::Holds => format!("it holds {held:?}{converts}"),
             Outcome::Lost(why) => format!("it was lost: {why}"),
-            Outcome::Over => "it is over".into(),
+            Outcome::Over => "it has already ended".into(),
             Outcome::Waits => "it waits".into(),
         }
     }

@@ -261,7 +261,7 @@ impl<T: ResourceType> World<'_, T> {
             Ok(())
         } else {
             Err(Fault(format!(
-                "{} waits, and its owner knows nothing of it",
+                "{} is waiting, but its owner has no record of it",
                 self.client_name(client)
             )))
         }
@@ -412,7 +412,7 @@ impl<T: ResourceType> World<'_, T> {
             }
             Some(_) | None => {
                 return Err(Fault(format!(
-                    "{} is granted {asked:?}, and its owner has {hold:?}",
+                    "{} is granted {asked:?}, but its owner recorded {hold:?}",
                     self.client_name(client)
                 )));
             }
@@ -455,7 +455,7 @@ impl<T: ResourceType> World<'_, T> {
         let state = state.filter(|state| state.node as usize == node && !state.holds.is_empty());
         let Some(state) = state else {
             return Err(Fault(format!(
-                "{token} of node {node} is wanted, and holds nothing"
+                "{token} of node {node} is wanted but holds nothing"
             )));
         };
         state.told = true;
@@ -503,7 +503,7 @@ impl<T: ResourceType> World<'_, T> {
             }
             _ => {
                 let alone = if is_alone {
-                    ", though nobody else was there"
+                    ", although there was no competing request"
                 } else {
                     ""
                 };
@@ -534,7 +534,7 @@ impl<T: ResourceType> World<'_, T> {
             Ok(client)
         } else {
             Err(Fault(format!(
-                "an outcome for {token} of node {node}, which waits for none"
+                "an outcome for {token} of node {node}, which is not waiting"
             )))
         }
     }
@@ -546,7 +546,7 @@ impl<T: ResourceType> World<'_, T> {
         self.oracle.on_outcome(&state.asked, state.order);
         match state.deadline {
             Some(deadline) if self.now > deadline => Err(Fault(format!(
-                "{} hears of its request later than its deadline",
+                "{} receives the outcome of its request after its deadline",
                 self.client_name(client)
             ))),
             Some(_) | None => Ok(()),
@@ -563,7 +563,7 @@ impl<T: ResourceType> World<'_, T> {
         match bounds.find(|(bounded, most)| *bounded == name && wait > *most) {
             None => Ok(()),
             Some((_, most)) => Err(Fault(format!(
-                "{} has waited for {:?}, and {:?} is the most for a {name}",
+                "{} has waited for {:?}, but the limit is {:?} for a {name}",
                 self.client_name(client),
                 Duration::from_nanos(wait),
                 Duration::from_nanos(*most),

@@ -70,8 +70,8 @@ impl<T: ResourceType> World<'_, T> {
             return Ok(());
         }
         Err(Fault(format!(
-            "the books disagree: node {creditor} has lent node {debtor} {lent:?}, which has {borrowed:?}, and \
-             {:?} is under way",
+            "the ledgers disagree: node {creditor} has lent node {debtor} {lent:?}, which \
+             has {borrowed:?}, and {:?} is in flight",
             link.under_way
         )))
     }
@@ -97,7 +97,7 @@ impl<T: ResourceType> World<'_, T> {
             return Ok(());
         }
         Err(Fault(format!(
-            "the credit of all adds up to {total:?}, not to {:?}",
+            "the total credit adds up to {total:?}, not to {:?}",
             self.issued
         )))
     }
@@ -113,7 +113,7 @@ impl<T: ResourceType> World<'_, T> {
             let name = self.client_name(client as usize);
             if state.try_only {
                 return Err(Fault(format!(
-                    "all is quiet, and the try of {name} is undecided"
+                    "the system is idle, but the try request of {name} is undecided"
                 )));
             }
             // Consumable credit is never recalled.
@@ -121,7 +121,8 @@ impl<T: ResourceType> World<'_, T> {
             let need = asked.beyond(&T::Level::of(&state.holds));
             if T::LENDING == Lending::Loaned && need.draw_all(&free).is_some() {
                 return Err(Fault(format!(
-                    "all is quiet, and {name} waits for {need:?} though {free:?} is free in the world"
+                    "the system is idle, but {name} waits for {need:?} although {free:?} is \
+                     free in the cluster"
                 )));
             }
             free = free.less(&need.draw(&free));
@@ -135,7 +136,7 @@ impl<T: ResourceType> World<'_, T> {
         if let Some(client) = self.clients.iter().position(|c| c.phase != Phase::Idle) {
             let (name, phase) = (self.client_name(client), self.clients[client].phase);
             return Err(Fault(format!(
-                "nothing more can happen, and {name} is still {phase:?}"
+                "no further event is possible, but {name} is still {phase:?}"
             )));
         }
         self.check_sum()?;
@@ -168,7 +169,7 @@ impl<T: ResourceType> World<'_, T> {
             };
             if let Some(&other) = waiting.iter().find(is_in_the_way) {
                 return Err(Fault(format!(
-                    "all is quiet, and {} was not told that {} waits for what it holds",
+                    "the system is idle, but {} was not notified that {} waits for its credit",
                     self.client_name(client),
                     self.client_name(other as usize)
                 )));
@@ -181,9 +182,9 @@ impl<T: ResourceType> World<'_, T> {
     /// finished run, every request must have an outcome and every hold must have been released.
     pub(super) fn check_history(&self) -> Result<(), Fault> {
         match history::check(|_| self.plan.capital.clone(), &self.report.history) {
-            Err(violation) => Err(Fault(format!("the history is not good {violation}"))),
+            Err(violation) => Err(Fault(format!("the history is invalid {violation}"))),
             Ok(summary) if summary.unanswered + summary.unended > 0 => Err(Fault(format!(
-                "the history has requests or holds without an end: {summary:?}"
+                "the history has unfinished requests or holds: {summary:?}"
             ))),
             Ok(_) => Ok(()),
         }
@@ -203,21 +204,21 @@ impl<T: ResourceType> World<'_, T> {
             let fault = |what: &str, order: Order| {
                 let whose = request_name(&order);
                 Err(Fault(format!(
-                    "all is quiet, and node {node} still {what} {whose}, which is over"
+                    "the system is idle, but node {node} still {what} {whose}, which has ended"
                 )))
             };
             if let Some(waiting) = owner.waiting().find(|waiting| is_over(&waiting.order)) {
-                return fault("collects for", waiting.order);
+                return fault("collects credit for", waiting.order);
             }
             if let Some((order, _)) = owner.standing_wants().find(|(order, _)| is_over(order)) {
-                return fault("has a want standing for", order);
+                return fault("has an outstanding want for", order);
             }
             let borrowed = owner.borrowed();
             let mut steps = owner.recall_steps();
             if let Some(step) = steps
                 .find(|step| is_over(&step.order) && !Owner::<T>::has_met(borrowed, &step.keep))
             {
-                return fault("gives way to", step.order);
+                return fault("yields to", step.order);
             }
         }
         Ok(())

@@ -159,7 +159,7 @@ impl<T: ResourceType> World<'_, T> {
             return Ok(());
         }
         Err(Fault(format!(
-            "{} has waited for {:?} for {:?} beside credit that nobody holds and no older request waits for",
+            "{} has waited for {:?} for {:?} although credit is free and no older request needs it",
             self.client_name(client),
             self.clients[client].asked,
             Duration::from_nanos(due),
@@ -217,7 +217,7 @@ impl<T: ResourceType> World<'_, T> {
             report.passed_max = report.passed_max.max(other.passed);
             report.bypass_age_max = report.bypass_age_max.max(Duration::from_nanos(waited));
             if self.fairness.is_kept && self.knows(node, other.order, &granted) {
-                return Err(self.passed(client, passed, "and its own node knows"));
+                return Err(self.passed(client, passed, "and its own node knows of that request"));
             }
             let links = self.plan.tree.distance(node, other.node as usize);
             let word = (links as u64).saturating_mul(self.fairness.delay_max);
@@ -250,7 +250,7 @@ impl<T: ResourceType> World<'_, T> {
     fn passed(&self, client: usize, passed: usize, why: &str) -> Fault {
         let other = &self.clients[passed];
         Fault(format!(
-            "{} is granted {:?} though the older {} has waited for {:?} for {:?}, {why}",
+            "{} is granted {:?} although the older {} has waited for {:?} for {:?}, {why}",
             self.client_name(client),
             self.clients[client].asked,
             self.client_name(passed),

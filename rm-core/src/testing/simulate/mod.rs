@@ -336,7 +336,9 @@ impl<T: ResourceType> Simulation<T> {
             let from = found.event.saturating_sub(TRACED);
             let trace = match simulate(&self.plan, seed, from) {
                 Err(again) if again.what == found.what => again.trace,
-                Ok(_) | Err(_) => "    it does not repeat: a closure does not replay\n".into(),
+                Ok(_) | Err(_) => {
+                    "    the failure did not reproduce: a closure is not deterministic\n".into()
+                }
             };
             Failure {
                 what: found.what,

@@ -51,12 +51,13 @@ impl<T: ResourceType> World<'_, T> {
             });
             if !is_held {
                 return Err(Fault(format!(
-                    "all is quiet, and node {node} is not wound up"
+                    "the system is idle, but node {node} has not finished shutting down"
                 )));
             }
             if node != 0 && !owner.is_recalled() && !owner.cached().is_empty() {
                 return Err(Fault(format!(
-                    "all is quiet, and node {node} winds up and keeps {:?}, which is free",
+                    "the system is idle, but node {node} is shutting down and keeps {:?}, \
+                     which is free",
                     owner.cached()
                 )));
             }

@@ -37,7 +37,8 @@ impl<T: ResourceType> World<'_, T> {
             return Ok(());
         }
         Err(Fault(format!(
-            "{} holds, and reads {reads:?} (doubtful, bytes) where {:?} was written last",
+            "{} holds the lock and reads {reads:?} (possibly stale, bytes), but {:?} was \
+             written last",
             self.client_name(client),
             self.written,
         )))

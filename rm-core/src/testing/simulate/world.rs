@@ -273,7 +273,7 @@ impl<'a, T: ResourceType> World<'a, T> {
             self.event += 1;
             if self.event > self.plan.events_max {
                 return Err(Fault(format!(
-                    "no rest after {} events",
+                    "still not idle after {} events",
                     self.plan.events_max
                 )));
             }
@@ -337,7 +337,7 @@ impl<'a, T: ResourceType> World<'a, T> {
         } = self.mail.remove(mail);
         self.note(|world| {
             let message = world.in_words(&message);
-            format!("node {to} takes from node {from}: {message}")
+            format!("node {to} receives from node {from}: {message}")
         });
         if let Some(credit) = message.credit() {
             let link = &mut self.nodes[debtor];
@@ -351,7 +351,7 @@ impl<'a, T: ResourceType> World<'a, T> {
         })?
         .map_err(|why| {
             Fault(format!(
-                "node {to} says that node {from} misbehaved: it {why}"
+                "node {to} reports a protocol violation by node {from}: it {why}"
             ))
         })?;
         Ok(to)
@@ -409,7 +409,7 @@ impl<'a, T: ResourceType> World<'a, T> {
         match effect {
             Effect::Deny { token, why } => self.on_deny(node, *token, why),
             Effect::Grant { token, fence } => self.on_grant(node, *token, *fence, cause.hops),
-            Effect::Lost { .. } => Err(Fault("a hold is lost though no session ended".into())),
+            Effect::Lost { .. } => Err(Fault("a hold is lost although no session ended".into())),
             Effect::Leaving | Effect::Send { .. } | Effect::Wanted { .. } => Ok(()),
         }
     }
@@ -425,7 +425,7 @@ impl<'a, T: ResourceType> World<'a, T> {
         let to_debtor = to != 0 && to < tree.len() && tree.creditor(to) == node;
         if !to_debtor && (node == 0 || tree.creditor(node) != to) {
             return Err(Fault(format!(
-                "a message to node {to}, which is no neighbour"
+                "a message to node {to}, which is not a neighbor"
             )));
         }
         let debtor = if to_debtor { to } else { node };
@@ -555,12 +555,12 @@ impl<'a, T: ResourceType> World<'a, T> {
 
 pub(super) fn both<C: Credit>(one: &C, other: &C) -> Result<C, Fault> {
     let sum = one.join(other);
-    sum.ok_or_else(|| Fault(format!("there is {other:?} twice, or more than fits")))
+    sum.ok_or_else(|| Fault(format!("{other:?} is counted twice, or the sum overflows")))
 }
 
 pub(super) fn request_name(order: &Order) -> String {
     if order.seq as u32 == NO_CLIENT {
-        return format!("the wind-up of node {}", order.seq >> 32);
+        return format!("the shutdown of node {}", order.seq >> 32);
     }
     format!("client {}'s #{}", order.seq as u32, order.seq >> 32)
 }

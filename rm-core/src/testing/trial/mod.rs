@@ -152,8 +152,8 @@ impl Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Pause => "stands still past its lease",
-            Self::Loss => "is cut off until its lease is over",
+            Self::Pause => "is paused until its lease expires",
+            Self::Loss => "is cut off until its lease expires",
             Self::Crash => "dies",
         })
     }
@@ -273,7 +273,8 @@ impl fmt::Display for Passed {
         } = self;
         write!(
             f,
-            "{orders} orders, {faults} runs with a fault, {losses} of them at a node that held something"
+            "{orders} orders, {faults} runs with a fault, {losses} of them at a node that \
+             held credit"
         )
     }
 }
@@ -281,9 +282,7 @@ impl fmt::Display for Passed {
 /// A failed run. `{}` and `{:?}` produce the same output, so a test can simply return this error.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-#[error(
-    "{what}\nin the order of seed {seed}, {fault}; all that happened:\n{trace}repeat it: {replay}"
-)]
+#[error("{what}\nin the order of seed {seed}, {fault}; full trace:\n{trace}replay it: {replay}")]
 pub struct Failure {
     /// A description of the failure.
     pub what: String,

@@ -118,7 +118,7 @@ fn play(
         points += 1;
     }
     Err(format!(
-        "no end after {TURNS_MAX} steps: let each task come to an end by itself"
+        "still running after {TURNS_MAX} steps: make sure that each task terminates"
     ))
 }
 
@@ -145,7 +145,7 @@ fn rest(world: &World, points: usize, has_struck_a_holder: bool) -> Result<Ran, 
         });
     }
     Err(format!(
-        "it waits for ever, and nothing is under way: {}",
+        "blocked forever with no message in flight: {}",
         unfinished.join(", ")
     ))
 }

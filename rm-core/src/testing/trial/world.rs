@@ -205,7 +205,7 @@ impl World {
         let (node, waker) = (running.node, Waker::from(Arc::clone(&running.woken)));
         let task = running.task.take()?;
         let line = format!(
-            "{} goes on with {}",
+            "{} continues with {}",
             self.nodes[node].name,
             self.task_name(index)
         );
@@ -270,7 +270,7 @@ impl World {
         self.post.clock.set(time);
         // A trial never delivers deadlock probes, so drop them before they accumulate.
         self.post.lose_looks();
-        self.note(&format!("it is {time}"));
+        self.note(&format!("the clock advances to {time}"));
         self.server.on_deadline(time);
         for process in self.nodes.iter().filter(|it| it.state == State::Runs) {
             process.domain.on_deadline(time);
@@ -342,7 +342,7 @@ impl World {
             None => (SERVER, &self.server),
         };
         let said = render::of_message(&item.message, &|_| "a request".into());
-        let line = format!("{name} hears of {}: {said}", item.key);
+        let line = format!("{name} receives the outcome of {}: {said}", item.key);
         let done = domain.deliver(from, item);
         self.note(&line);
         done.expect("nodes of the same version follow the protocol");
@@ -352,7 +352,7 @@ impl World {
         let session = &mut self.nodes[node].session;
         session.is_taken_back = true;
         self.server.on_debtor_down(session.down);
-        let line = format!("{SERVER} takes back what {} had", self.nodes[node].name);
+        let line = format!("{SERVER} reclaims the credit of {}", self.nodes[node].name);
         self.note(&line);
     }
 
@@ -369,7 +369,7 @@ impl World {
         domain.on_creditor_down(session.up, LostReason::LeaseExpired);
         domain.on_deadline(now);
         let line = format!(
-            "{} finds that its session is over, and opens the next",
+            "{} finds that its session has ended and opens a new one",
             self.nodes[node].name
         );
         self.note(&line);

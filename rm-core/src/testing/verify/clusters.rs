@@ -59,9 +59,9 @@ impl fmt::Display for Simulated {
 fn trees() -> [(&'static str, Tree); 4] {
     [
         ("a root and 6 leaves", Tree::star(6)),
-        ("a row of 4 below the root", Tree::chain(4)),
+        ("a chain of 4 below the root", Tree::chain(4)),
         ("a binary tree of 15", Tree::uniform(15, 2)),
-        ("a tree of 40 by 6", Tree::uniform(40, 6)),
+        ("a tree of 40 with arity 6", Tree::uniform(40, 6)),
     ]
 }
 

@@ -144,11 +144,11 @@ impl<C: Credit> Samples<C> {
     fn fault(&self, capital: &C) -> Option<String> {
         let Self { asks, .. } = self;
         if asks.is_empty() {
-            return Some("there are none: give one of each kind of request".into());
+            return Some("there are no samples: provide one for each kind of request".into());
         }
         if asks.len() > SAMPLES_MAX {
             return Some(format!(
-                "there are more than {SAMPLES_MAX}: give one of each kind"
+                "there are more than {SAMPLES_MAX}: provide one for each kind of request"
             ));
         }
         asks.iter().find_map(|ask| {
@@ -366,5 +366,5 @@ fn explore<T: ResourceType>(
 /// Runs `act` and converts a panic in the type's credit methods into an error.
 fn without_panic<R>(act: impl FnOnce() -> Result<R, String>) -> Result<R, String> {
     quietly(|| catch_unwind(AssertUnwindSafe(act)))
-        .unwrap_or_else(|_| Err("a method of the credit panicked over them".into()))
+        .unwrap_or_else(|_| Err("a method of the credit type panicked on them".into()))
 }

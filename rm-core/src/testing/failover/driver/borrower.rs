@@ -179,7 +179,9 @@ impl Borrower {
         let is_useless = upward.trust.is_some() && !upward.session.can_resume();
         let mut fx = SessionEffects::new();
         if is_useless && !self.domain.is_held_over(upward.peer) {
-            upward.session.bye(now, "it cannot go on", &mut fx);
+            upward
+                .session
+                .bye(now, "the session cannot continue", &mut fx);
         }
         self.work_off(now, root, fx, out)
     }
@@ -411,7 +413,7 @@ impl Borrower {
         for root in roots {
             let mut fx = SessionEffects::new();
             if let Some(upward) = self.upward.get_mut(&root) {
-                upward.session.bye(now, "it stops", &mut fx);
+                upward.session.bye(now, "the process is stopping", &mut fx);
             }
             self.work_off(now, root, fx, out)?;
         }

@@ -263,7 +263,7 @@ impl Lending {
             if (self.downward.values_mut()).any(|it| it.line_to(to).is_some()) {
                 let me = self.lender.id();
                 return Err(Fault(format!(
-                    "{me} has a connection with {to}, and leaves its report unanswered"
+                    "{me} is connected to {to} but does not answer its report"
                 )));
             }
         }
@@ -374,7 +374,7 @@ impl Lending {
         let mut fx = SessionEffects::new();
         let stamp = self.domain.stamps().highest();
         let Some(downward) = self.downward.get_mut(&peer) else {
-            return Err(Fault("a session that is not over is not there".into()));
+            return Err(Fault("a live session is missing".into()));
         };
         match downward.session.resume(now, hello, &mut fx) {
             Ok(()) => {
