@@ -565,5 +565,5 @@ impl<T: ResourceType> Owner<T> {
 /// Adds two parts of the same capital.
 fn sum<C: Credit>(a: &C, b: &C) -> C {
     a.join(b)
-        .expect("parts of the same capital must have a sum")
+        .expect("parts of one capital must add up without overflow")
 }
