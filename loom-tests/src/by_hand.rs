@@ -1,7 +1,8 @@
-//! A wrapper by which a future is polled step by step.
+//! A wrapper for polling a future manually, one step at a time.
 //!
-//! A model drops a request while it waits, or leaves it waiting, at a point of its own choosing. Its waker only
-//! counts, so that a future that became ready without a wake-up is found out.
+//! With this wrapper, a model can drop a pending request or leave it pending at a chosen point. The
+//! waker only counts wake-ups, so the model can detect a future that became ready without being
+//! woken.
 
 use core::fmt;
 use core::future::Future;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Wake;
 
-/// A waker that counts.
+/// A waker that counts wake-ups.
 #[derive(Debug, Default)]
 struct Count(AtomicU64);
 
@@ -26,16 +27,16 @@ impl Wake for Count {
     }
 }
 
-/// A future, polled when told to. Dropping it drops the future.
+/// A future that is polled only on demand. Dropping the wrapper drops the future.
 pub struct ByHand<F: Future> {
     future: Pin<Box<F>>,
     wakes: Arc<Count>,
-    /// Wake-ups before the last poll; `None` before the first.
+    /// The number of wake-ups before the last poll, or `None` if the future has not been polled.
     seen: Option<u64>,
 }
 
 impl<F: Future> ByHand<F> {
-    /// Nothing happens before the first poll.
+    /// Wraps `future` without polling it.
     pub fn new(future: F) -> Self {
         Self {
             future: Box::pin(future),
@@ -44,7 +45,7 @@ impl<F: Future> ByHand<F> {
         }
     }
 
-    /// Polls it once.
+    /// Polls the future once.
     pub fn poll(&mut self) -> Poll<F::Output> {
         // Relaxed: the engine runs one thread at a time.
         self.seen = Some(self.wakes.0.load(Ordering::Relaxed));
@@ -52,41 +53,47 @@ impl<F: Future> ByHand<F> {
         self.future.as_mut().poll(&mut Context::from_waker(&waker))
     }
 
-    /// Polls it once.
+    /// Polls the future once and asserts that it is pending.
     ///
     /// # Panics
-    /// If it does not wait.
+    ///
+    /// Panics if the future is ready.
     pub fn expect_waiting(mut self) -> Self {
-        assert!(self.poll().is_pending(), "it was expected to wait");
+        assert!(
+            self.poll().is_pending(),
+            "expected the future to be pending"
+        );
         self
     }
 
-    /// Polls it for what it must have at its first poll.
+    /// Polls the future once and returns its output.
     ///
     /// # Panics
-    /// If it waits.
+    ///
+    /// Panics if the future is pending.
     pub fn expect_ready(mut self) -> F::Output {
         match self.poll() {
             Poll::Ready(output) => output,
-            Poll::Pending => panic!("it was expected not to wait"),
+            Poll::Pending => panic!("expected the future to be ready"),
         }
     }
 
-    /// Polls it for what it must have by now, all other threads being done.
+    /// Polls the future and returns its output. Call this after all other threads have finished.
     ///
     /// # Panics
-    /// If it waits, or waited and nobody has woken it since.
+    ///
+    /// Panics if the future is pending, or if it has not been woken since the previous poll.
     pub fn expect_woken(self) -> F::Output {
         let wakes = self.wakes.0.load(Ordering::Relaxed);
         let woken = self.seen.is_none_or(|seen| wakes > seen);
         let output = self.expect_ready();
-        assert!(woken, "it is ready, and nobody has said so");
+        assert!(woken, "the future is ready but was never woken");
         output
     }
 }
 
 impl<F: Future + Unpin> ByHand<F> {
-    /// The future as it stands, to be driven by another waker.
+    /// Returns the inner future, so that it can be polled with another waker.
     pub fn into_future(self) -> F {
         *Pin::into_inner(self.future)
     }

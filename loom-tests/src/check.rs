@@ -1,17 +1,17 @@
-//! The runner of models: it takes one through its executions.
+//! The model runner.
 //!
-//! **One process per model.** A deadlock makes the engine panic while the model's wakers are alive; dropping them then
-//! panics again and aborts the process. So [`check`] starts the test program anew for its one test, and a
-//! model takes no other down.
+//! **One process per model.** On a deadlock, the engine panics while the model's wakers are still
+//! alive. Dropping the wakers panics again, which aborts the process. [`check`] therefore runs each
+//! test in a child process, so that a failing model does not affect the others.
 //!
-//! **Cases.** A model can be tried on several cases, such as all pairs of modes that conflict. Each is searched by
-//! itself, one after the other in the process of the model, and the report adds them up.
+//! **Cases.** A model can run on several cases, such as all pairs of conflicting modes. The cases
+//! are explored one at a time in the model's process, and the report contains the totals.
 //!
-//! **What failed.** Under loom, the steps of the shortest run that fails; under shuttle, the schedule. And the command that
-//! runs it again.
+//! **Failure output.** Loom failures show the steps of the shortest failing execution, and shuttle
+//! failures show the schedule. Both include a command that reproduces the failure.
 //!
-//! **Complete or failed.** Loom stops without a word when a limit on time or on executions is reached. Here that is
-//! a failure: a model that was cut short has shown nothing.
+//! **Incomplete runs fail.** Loom stops silently when it reaches a time or execution limit. This
+//! runner treats that as a failure, because a truncated run proves nothing.
 
 mod again;
 #[cfg(rm_loom)]
@@ -32,15 +32,16 @@ pub use self::exhaustive::{Limits, explore};
 #[cfg(all(rm_shuttle, not(rm_loom)))]
 pub use self::random::{Limits, explore, replay};
 
-/// Tells the process that runs one model which one.
+/// The environment variable that names the model for a child process to run.
 const MODEL_VARIABLE: &str = "RM_LOOM_MODEL";
 
-/// The part of what can happen that loom explores. Shuttle draws its schedules at random, and has no bound.
+/// The bound on the interleavings that loom explores. Shuttle uses random schedules and ignores the
+/// bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bound {
-    /// Every order. For two threads, and three that do little.
+    /// All interleavings. Suitable for two threads, or for three that do little work.
     Full,
-    /// Up to as many preemptions per execution as `LOOM_MAX_PREEMPTIONS` says, 3 if it says nothing.
+    /// At most `LOOM_MAX_PREEMPTIONS` preemptions per execution (3 by default).
     Given,
 }
 
@@ -49,13 +50,13 @@ pub enum Bound {
 pub struct Report {
     /// The model's name.
     pub name: String,
-    /// The number of cases that it was tried on.
+    /// The number of cases that were run.
     pub cases: usize,
-    /// The number of executions that all of them had.
+    /// The total number of executions across all cases.
     pub executions: u64,
-    /// The time that it took.
+    /// The duration of the run.
     pub duration: Duration,
-    /// The kind of these executions, in words.
+    /// A human-readable description of the search, such as its bound or seed.
     pub search: String,
 }
 
@@ -77,21 +78,25 @@ impl fmt::Display for Report {
     }
 }
 
-/// Checks `model` in a process of its own, and prints its [`Report`].
+/// Checks `model` in a child process and prints its [`Report`].
 ///
-/// To be called once, by the test called `name`: the new process runs that test. The name of a test in a module has
-/// the module's in front, as in `train::exclusion_of_two`.
+/// Call this function once, from the test named `name`, because the child process reruns that test.
+/// If the test is in a module, include the module path, as in `train::exclusion_of_two`.
 ///
 /// # Panics
-/// If an execution fails, the run is incomplete, or there is no test of that name.
+///
+/// Panics if an execution fails, the run is incomplete, or there is no test named `name`.
 pub fn check(name: &str, bound: Bound, model: impl Fn() + Clone + Send + Sync + 'static) {
     check_each(name, bound, &[()], move |()| model());
 }
 
-/// As [`check`], on each of several cases. Without any there is nothing to show, and the report says so.
+/// Checks `model` on each of `cases`, like [`check`]. If `cases` is empty, prints a note and
+/// returns.
 ///
 /// # Panics
-/// If an execution of any case fails, the run is incomplete, or there is no test of that name.
+///
+/// Panics if an execution of any case fails, the run is incomplete, or there is no test named
+/// `name`.
 pub fn check_each<C>(
     name: &str,
     bound: Bound,
@@ -101,7 +106,7 @@ pub fn check_each<C>(
     C: Clone + fmt::Debug + Send + Sync + 'static,
 {
     if cases.is_empty() {
-        println!("model {name}: no case, as no modes of this type can meet so");
+        println!("model {name}: no cases; the scenario does not apply to this type's modes");
     } else if env::var(MODEL_VARIABLE).as_deref() == Ok(name) {
         let erased = |case: &C| {
             let (case, model) = (case.clone(), model.clone());
@@ -117,19 +122,20 @@ pub fn check_each<C>(
     }
 }
 
-/// A model on one case, without its type: so the engine is compiled once, and not for each of hundreds of models.
+/// A model bound to one case. The type is erased so that the engine is compiled once instead of
+/// once for each of hundreds of models.
 struct ErasedCase {
     words: String,
     model: Box<dyn Fn() + Send + Sync>,
 }
 
-/// Explores each case, in the process of one model.
+/// Explores each case. Runs in the model's child process.
 fn explore_each(name: &str, bound: Bound, cases: &mut dyn Iterator<Item = ErasedCase>) -> Report {
     let started = Instant::now();
     let limits = Limits::new(bound);
     let mut total: Option<Report> = None;
     for (index, ErasedCase { words, model }) in cases.enumerate() {
-        // The last of these lines tells which case failed.
+        // The last such line in the output identifies the failing case.
         eprintln!("{CASE}{index}: {words}");
         #[cfg(all(rm_shuttle, not(rm_loom)))]
         if let Some(schedule) = random::asked_for(name) {
@@ -156,28 +162,28 @@ fn explore_each(name: &str, bound: Bound, cases: &mut dyn Iterator<Item = Erased
         cases: 1,
         executions: 1,
         duration: started.elapsed(),
-        search: "replayed, and it passes".into(),
+        search: "replay passed".into(),
     })
 }
 
-/// The start of the line that announces a case.
+/// The prefix of the output line that announces a case.
 const CASE: &str = "case ";
 
-/// The end of a model's process.
+/// The exit status and standard error output of a model's process.
 struct Ended {
     status: ExitStatus,
     said: String,
 }
 
-/// Runs one model in a process of its own.
+/// Runs one model in a child process.
 fn run(name: &str, variables: &[(&str, String)]) -> Ended {
-    let program = env::current_exe().expect("a test knows its program");
+    let program = env::current_exe().expect("cannot determine the path of the test executable");
     let output = Command::new(program)
         .args([name, "--exact", "--nocapture"])
         .env(MODEL_VARIABLE, name)
         .envs(variables.iter().map(|(variable, value)| (variable, value)))
         .output()
-        .expect("a test program can be started again");
+        .expect("cannot run the test executable in a child process");
     Ended {
         status: output.status,
         said: String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -199,10 +205,10 @@ fn run_apart(name: &str) {
     }
 }
 
-/// The output of another process, set off from our own.
+/// Formats a child process's output as an indented quotation.
 ///
-/// A panic during another one prints a backtrace, whether that was asked for or not. A deadlock has one, a hundred lines long,
-/// which says nothing of the model.
+/// Omits backtraces unless `RUST_BACKTRACE` requests them. A deadlock causes a double panic, which
+/// always prints a backtrace of about a hundred lines that is irrelevant to the model.
 fn quoted(text: &str) -> String {
     let is_asked_for = env::var("RUST_BACKTRACE").is_ok_and(|it| it != "0");
     let mut is_trace = false;
@@ -214,13 +220,13 @@ fn quoted(text: &str) -> String {
     lines.map(|line| format!("  | {line}\n")).collect()
 }
 
-/// The steps that led to the failure, and the command that runs the model again, as it failed.
+/// Returns the steps that led to the failure and the command that reproduces it.
 fn again(name: &str, said: &str) -> String {
     #[cfg(rm_loom)]
     {
         let steps = steps::shortest(name, said).unwrap_or_default();
         let command = again::command("loom", name);
-        format!("{steps}the search is the same every time: {command}\n")
+        format!("{steps}the search is deterministic; to reproduce, run: {command}\n")
     }
     #[cfg(all(rm_shuttle, not(rm_loom)))]
     random::again(name, said)
@@ -231,7 +237,7 @@ mod tests {
     use super::quoted;
 
     #[test]
-    fn a_backtrace_that_nobody_asked_for_is_left_out() {
+    fn unrequested_backtrace_is_omitted() {
         let said = "deadlock\nstack backtrace:\n   0: 0x1 - f\n      at f.rs:1\naborting";
         if std::env::var_os("RUST_BACKTRACE").is_none() {
             assert_eq!(quoted(said), "  | deadlock\n  | aborting\n");

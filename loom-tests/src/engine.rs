@@ -1,13 +1,14 @@
-//! The engine that runs a model: loom or shuttle, by one set of names.
+//! A common API for the two model-checking engines, loom and shuttle.
 //!
-//! Models take threads and `block_on` from here, and mutexes and atomics from [`rm_core::sync`].
+//! Models use threads and `block_on` from this module, and mutexes and atomics from
+//! [`rm_core::sync`].
 
 #[cfg(rm_loom)]
 pub use loom::future::block_on;
 #[cfg(all(rm_shuttle, not(rm_loom)))]
 pub use shuttle::future::block_on;
 
-/// The threads of the engine.
+/// The engine's thread API.
 pub mod thread {
     #[cfg(rm_loom)]
     use loom::thread as of_engine;
@@ -16,7 +17,8 @@ pub mod thread {
 
     pub use self::of_engine::*;
 
-    /// Starts a thread. Its closure is boxed, so that the engine is not compiled anew for each.
+    /// Spawns a thread. The closure is boxed so that the engine's code is not instantiated for each
+    /// closure type.
     #[cfg(all(rm_shuttle, not(rm_loom)))]
     #[track_caller]
     pub fn spawn<F, T>(f: F) -> JoinHandle<T>
@@ -27,7 +29,8 @@ pub mod thread {
         of_engine::spawn(Box::new(f) as Box<dyn FnOnce() -> T + Send>)
     }
 
-    /// Starts a thread. Its closure is boxed, so that the engine is not compiled anew for each.
+    /// Spawns a thread. The closure is boxed so that the engine's code is not instantiated for each
+    /// closure type.
     #[cfg(rm_loom)]
     #[track_caller]
     pub fn spawn<F, T>(f: F) -> JoinHandle<T>
@@ -39,10 +42,11 @@ pub mod thread {
     }
 }
 
-/// Waits for a thread of the model.
+/// Waits for a model thread to finish and returns its result.
 ///
 /// # Panics
-/// If it panicked.
+///
+/// Panics if the thread panicked.
 pub fn join<T: 'static>(thread: thread::JoinHandle<T>) -> T {
     match thread.join() {
         Ok(value) => value,

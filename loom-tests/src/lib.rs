@@ -1,44 +1,61 @@
-//! Models of lock types, for loom and shuttle; compiled only under `--cfg rm_loom` or `--cfg rm_shuttle`.
+//! A test kit for model-checking lock types with loom and shuttle.
 //!
-//! A model is a small concurrent program. Loom runs it once for each order in which its threads can meet, up to
-//! a bound of preemptions; shuttle draws schedules at random, also for many threads. `cargo xtask loom` and `cargo
-//! xtask shuttle` set the flags and the bounds; without a flag this crate is empty. The flags are our own, because
-//! `--cfg loom` would reach into tokio and take parts of it away.
+//! A model is a small concurrent program. Loom runs it once for each interleaving of its threads,
+//! up to a preemption bound. Shuttle runs random schedules and scales to more threads.
 //!
-//! **For a resource type of yours**, write a `subject::Subject`, which says what is asked of it, and
-//! `models!` makes the suite. **For a lock of another make**, or for what your handles add, write a
-//! `lock::ModelLock`. docs/MODELS.md is the guide.
+//! This crate is empty unless it is compiled with `--cfg rm_loom` or `--cfg rm_shuttle`.
+//! `cargo xtask loom` and `cargo xtask shuttle` set these flags and the bounds. The usual
+//! `--cfg loom` flag is not used because it disables parts of tokio.
 //!
-//! ```text
-//! subject     a resource type, and what is asked of it
-//! lock        what a lock brings to be modelled: modes, requests, the conflict relation, what else it can do
-//! suite       `models!`: the scenarios on all cases of a type, each as a test
-//! matrix      which modes meet in which scenario
-//! scenarios   the models that every lock type should pass, written once
-//! check       runs a model: each in a process of its own, executions counted, a truncated run fails
-//! engine      loom or shuttle, by one set of names
-//! witness     watches the critical sections: conflicting holds, and what a later holder missed
-//! by_hand     a future polled step by step, to drop it or to leave it waiting at a chosen point
-//! node        a domain on a fake host: a clock to be set, queues instead of sessions
-//! local       a subject on one node, as a lock
-//! pair        a root and a debtor joined by those queues
-//! rw          the RW lock as a subject
+//! To test **your own resource type**, implement `subject::Subject`, which describes the requests
+//! to make, and generate the test suite with `models!`. To test **another lock implementation**, or
+//! the logic in your own handles, implement `lock::ModelLock`. See docs/MODELS.md for a guide.
+//!
+//! # Examples
+//!
+//! Generate the suite for the built-in read-write lock. Replace `Rw` with your own subject.
+//!
+//! ```no_run
+//! #[cfg(any(rm_loom, rm_shuttle))]
+//! rm_loom::models! { mod rw for resource rm_loom::rw::Rw }
+//! # fn main() {}
 //! ```
 //!
-//! The models of this project are in `tests/`: one test is one model, and has its name.
+//! # Modules
 //!
-//! **What is modelled.** The mutexes and atomics of `rm_core::sync`, and the fake host's clock and queues.
-//! `std::sync::Arc` is used on purpose: its count is not what is in question, and each modelled operation
-//! multiplies the executions. The counters by which models check themselves are std's: both engines run one thread
-//! at a time, and what they do not see costs no branch. But they also try no orders for it, so nothing that a
-//! model is *about* may be std's.
+//! ```text
+//! subject     describes a resource type and the requests to make
+//! lock        traits for a lock under test: modes, requests, conflicts, optional features
+//! suite       `models!`, which generates one test per scenario
+//! matrix      selects the mode combinations for each scenario
+//! scenarios   generic models that every lock type should pass
+//! check       runs a model in a child process and fails truncated runs
+//! engine      a common API for loom and shuttle
+//! witness     checks critical sections for exclusion and memory ordering
+//! by_hand     polls a future manually, to drop it or leave it pending at a chosen point
+//! node        a domain on a fake host, with a manual clock and queues instead of sessions
+//! local       adapts a subject on one node to the lock traits
+//! pair        a root and a debtor connected by queues
+//! rw          the read-write lock as a subject
+//! ```
 //!
-//! **What loom cannot show.** It weakens `SeqCst` accesses to acquire and release, and does not reorder a load
-//! with a later store. No code here rests on either.
+//! This project's own models are in `tests/`. Each test runs one model of the same name.
 //!
-//! **What shuttle cannot show.** It takes every atomic operation for a sequentially consistent one, so a fault of
-//! ordering passes; and it shows nothing for certain, as it tries a sample of the schedules. It is for faults of
-//! logic among more threads than loom can take.
+//! # Scope and limitations
+//!
+//! **Modeled operations.** The engines control the mutexes and atomics in `rm_core::sync`, and the
+//! fake host's clock and queues. `std::sync::Arc` is used deliberately, because reference counting
+//! is not under test and each modeled operation multiplies the number of executions. Counters used
+//! only for assertions also come from `std`. Both engines run one thread at a time, and operations
+//! that they cannot see add no branches. The engines do not explore interleavings of those
+//! operations, so the code under test must not synchronize through `std`.
+//!
+//! **Loom** weakens `SeqCst` accesses to acquire and release, and does not reorder a load with a
+//! later store. No code here depends on either behavior.
+//!
+//! **Shuttle** treats every atomic operation as sequentially consistent, so it misses
+//! memory-ordering bugs. It only samples schedules, so a passing run is not a proof. Use it to find
+//! logic bugs that need more threads than loom can handle.
 
 #![cfg(any(rm_loom, rm_shuttle))]
 

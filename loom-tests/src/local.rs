@@ -1,4 +1,4 @@
-//! A subject on one node, as a lock: what the scenarios take, convert and shut down.
+//! An adapter that lets the scenarios acquire, convert and shut down a subject on one node.
 
 use core::future::Future;
 
@@ -12,7 +12,7 @@ use crate::lock::{Converts, ModelLock, ShutsDown};
 use crate::node::{AcquireOf, HandleOf, HeldOf, Node, ask};
 use crate::subject::{CreditOf, Subject};
 
-/// The resource of a [`Subject`] on one node. Clones are handles to it.
+/// The resource of a [`Subject`] on one node. Clones refer to the same resource.
 #[derive(Clone, Debug)]
 pub struct Local<S: Subject> {
     node: Node<S>,
@@ -20,32 +20,33 @@ pub struct Local<S: Subject> {
 }
 
 impl<S: Subject> Local<S> {
-    /// The resource on `node`.
+    /// Opens the subject's resource on `node`.
     #[must_use]
     pub fn on(node: Node<S>) -> Self {
         let handle = node.handle();
         Self { node, handle }
     }
 
-    /// The node under test.
+    /// Returns the node under test.
     #[must_use]
     pub const fn node(&self) -> &Node<S> {
         &self.node
     }
 
-    /// The resource.
+    /// Returns the resource handle.
     #[must_use]
     pub const fn handle(&self) -> &HandleOf<S> {
         &self.handle
     }
 
-    /// Asks for it, and waits as long as it takes.
+    /// Creates a request for `mode` that waits indefinitely.
     #[must_use]
     pub fn ask(&self, mode: S::Mode) -> ByHand<AcquireOf<S>> {
         ByHand::new(self.request(mode, Patience::Forever))
     }
 
-    /// Takes it if that needs no message and no wait.
+    /// Acquires the resource from cached credit, or returns `None` if that requires a message or
+    /// waiting.
     #[must_use]
     pub fn take_cached(&self, mode: S::Mode) -> Option<HeldOf<S>> {
         let level = S::level(mode, self.handle.capital());
@@ -70,7 +71,7 @@ impl<S: Subject> ModelLock for Local<S> {
 
     fn acquire(&self, mode: S::Mode) -> impl Future<Output = HeldOf<S>> + Send + 'static {
         let asking = self.request(mode, Patience::Forever);
-        async move { asking.await.expect("nobody who waits is refused") }
+        async move { asking.await.expect("a waiting request should not fail") }
     }
 
     fn try_acquire(
@@ -82,7 +83,7 @@ impl<S: Subject> ModelLock for Local<S> {
             match asking.await {
                 Ok(held) => Some(held),
                 Err(AcquireError::Busy { .. }) => None,
-                Err(error) => panic!("it says yes or busy, not: {error}"),
+                Err(error) => panic!("expected a grant or a busy error, got: {error}"),
             }
         }
     }
@@ -91,9 +92,11 @@ impl<S: Subject> ModelLock for Local<S> {
         !Self::fit(&[a, b])
     }
 
-    /// As the type says it: there is enough for all, no two conflict, and none is of another colour than the others.
+    /// Returns `true` if the capital covers all the modes, no two of them conflict, and they do not
+    /// belong to different compatibility classes.
     fn fit(together: &[S::Mode]) -> bool {
-        let key = ResourceKey::new(S::KEY.as_bytes()).expect("the key is a name");
+        let key =
+            ResourceKey::new(S::KEY.as_bytes()).expect("the key should be a valid resource name");
         let capital = S::resource_type().capital(&key);
         let mut left = capital.clone();
         let mut drawn: Vec<CreditOf<S>> = Vec::new();
@@ -120,7 +123,10 @@ impl<S: Subject> ModelLock for Local<S> {
             assert_eq!(owner.cached(), owner.capital(), "all credit is cached");
         });
         for &mode in S::MODES {
-            assert!(self.take_cached(mode).is_some(), "{mode:?} can be had");
+            assert!(
+                self.take_cached(mode).is_some(),
+                "{mode:?} should be available"
+            );
         }
     }
 }
@@ -131,7 +137,7 @@ impl<S: Subject> Converts for Local<S> {
         match guard.convert(to).await {
             Ok(()) => true,
             Err(AcquireError::WouldDeadlock { .. }) => false,
-            Err(error) => panic!("it says yes or deadlock, not: {error}"),
+            Err(error) => panic!("expected a grant or a deadlock error, got: {error}"),
         }
     }
 
@@ -154,7 +160,7 @@ impl<S: Subject> ShutsDown for Local<S> {
             match asking.await {
                 Ok(held) => Some(held),
                 Err(AcquireError::ShuttingDown | AcquireError::SessionLost(_)) => None,
-                Err(error) => panic!("it says yes or that it shut down, not: {error}"),
+                Err(error) => panic!("expected a grant or a shutdown error, got: {error}"),
             }
         }
     }

@@ -1,38 +1,40 @@
-//! The interface of a lock type that is to be modelled: [`ModelLock`], and a trait for each thing that only some locks can do.
+//! Traits for a lock under test: [`ModelLock`], plus one trait for each optional feature.
 //!
-//! A [`Subject`](crate::subject::Subject) gets all of them from [`Local`](crate::local::Local) and
-//! [`Pair`](crate::pair::Pair). Implement them by hand for a handle of your own, to model what it adds.
+//! [`Local`](crate::local::Local) and [`Pair`](crate::pair::Pair) provide all of these traits for a
+//! [`Subject`](crate::subject::Subject). Implement them yourself to test the logic in your own
+//! handle type.
 
 use core::fmt;
 use core::future::Future;
 
-/// A lock, as the [scenarios](crate::scenarios) see it. Clones are handles to the same lock.
+/// A lock that the [scenarios](crate::scenarios) can test. Clones refer to the same lock.
 pub trait ModelLock: Clone + Send + Sync + 'static {
-    /// The mode in which it can be taken.
+    /// A mode in which the lock can be acquired.
     type Mode: Copy + fmt::Debug + PartialEq + Send + Sync + 'static;
-    /// The right to use it, until dropped, on whatever thread.
+    /// A guard that releases the lock when dropped, on any thread.
     type Guard: Send + 'static;
 
-    /// The modes that the models are made from. Two or three: each pair of them is tried.
+    /// The modes to test. Use two or three, because every pair is tested.
     const MODES: &'static [Self::Mode];
 
-    /// A fresh lock in a world of its own.
+    /// Creates a lock that shares no state with other locks.
     fn new() -> Self;
 
-    /// Takes it; waits as long as it must.
+    /// Acquires the lock, waiting as long as necessary.
     fn acquire(&self, mode: Self::Mode) -> impl Future<Output = Self::Guard> + Send + 'static;
 
-    /// Takes it if nobody is in the way. Must not wait for a holder.
+    /// Acquires the lock if it is available. Must not wait for a holder.
     fn try_acquire(
         &self,
         mode: Self::Mode,
     ) -> impl Future<Output = Option<Self::Guard>> + Send + 'static;
 
-    /// Returns whether two holders exclude each other.
+    /// Returns `true` if modes `a` and `b` conflict.
     fn conflict(a: Self::Mode, b: Self::Mode) -> bool;
 
-    /// Returns whether there can be holders in all of these modes at once. Unless said otherwise, where no two conflict; a
-    /// semaphore says otherwise.
+    /// Returns `true` if all of these modes can be held simultaneously. The default implementation
+    /// checks that no two modes conflict. Override it for locks with a capacity, such as
+    /// semaphores.
     fn fit(together: &[Self::Mode]) -> bool {
         let conflicts = |(index, &a): (usize, &Self::Mode)| {
             let mut others = together[index + 1..].iter();
@@ -41,101 +43,110 @@ pub trait ModelLock: Clone + Send + Sync + 'static {
         !together.iter().enumerate().any(conflicts)
     }
 
-    /// Asserts that nobody holds it or waits for it, and that all of it can be had again.
+    /// Asserts that the lock has no holders or waiters and is fully available again.
     ///
     /// # Panics
-    /// If not.
+    ///
+    /// Panics if the lock is not idle.
     fn assert_idle(&self);
 }
 
-/// A lock whose holders can change what they hold without letting go in between.
+/// A lock whose holders can change modes without releasing it.
 pub trait Converts: ModelLock {
-    /// Makes the hold one in the mode `to`. False if that is refused, as another holder converts too and each waits for
-    /// the other: then the guard holds what it held, and so it does when the future is dropped.
+    /// Converts the hold to mode `to`. Returns `false` if the conversion would deadlock with
+    /// another holder's conversion. In that case, or if the future is dropped, the guard keeps its
+    /// previous mode.
     fn convert(guard: &mut Self::Guard, to: Self::Mode) -> impl Future<Output = bool> + Send;
 
-    /// Returns whether there is such a conversion. Unless said otherwise, there is one between any two modes.
+    /// Returns `true` if the lock supports converting from `from` to `to`. By default, any two
+    /// distinct modes are convertible.
     fn has_conversion(from: Self::Mode, to: Self::Mode) -> bool {
         from != to
     }
 }
 
-/// A lock whose node can be stopped.
+/// A lock whose node can be shut down.
 pub trait ShutsDown: ModelLock {
-    /// Stops the node: what is held here is lost, and whoever waits is told.
+    /// Shuts down the node. Holds on the node are lost, and pending requests fail.
     fn shut_down(&self);
 
-    /// Takes the lock; `None` once the node has stopped.
+    /// Acquires the lock, or returns `None` if the node has shut down.
     fn acquire_if_up(
         &self,
         mode: Self::Mode,
     ) -> impl Future<Output = Option<Self::Guard>> + Send + 'static;
 
-    /// Returns whether the guard may still be used.
+    /// Returns `true` if the guard is still valid.
     fn is_valid(guard: &Self::Guard) -> bool;
 
-    /// Asserts that nobody holds it or waits for it.
+    /// Asserts that the lock has no holders or waiters.
     ///
     /// # Panics
-    /// If not.
+    ///
+    /// Panics if the lock has a holder or a waiter.
     fn assert_unused(&self);
 }
 
-/// One lock on two nodes: one lends what the other uses. Clones are handles to it.
+/// A lock shared by two nodes, a root and a debtor. Clones refer to the same pair.
 ///
-/// Messages move when the model carries them, and not before: so a model chooses what is under way while threads race.
-/// One thread carries at a time, as a session has one driver.
+/// Messages are delivered only when the model requests it, so the model controls which messages are
+/// in flight while threads race. Only one thread may deliver messages at a time, because a session
+/// has a single driver.
 pub trait ModelPair: Clone + Send + Sync + 'static {
-    /// The lock, as seen on either node.
+    /// The lock type on both nodes.
     type Lock: ModelLock;
 
-    /// Two nodes with a session, and all credit at the root.
+    /// Creates two connected nodes, with all credit at the root.
     fn new() -> Self;
 
-    /// The lock on the node that lends.
+    /// Returns the lock on the lending node.
     fn root(&self) -> &Self::Lock;
 
-    /// The lock on the node that borrows.
+    /// Returns the lock on the borrowing node.
     fn debtor(&self) -> &Self::Lock;
 
-    /// Takes the lock at the debtor if that needs no message and no wait.
+    /// Acquires the lock from the debtor's cache, or returns `None` if that requires a message or
+    /// waiting.
     fn take_cached(&self, mode: Mode<Self>) -> Option<Guard<Self>>;
 
-    /// The debtor sends home what it does not use.
+    /// Makes the debtor return its unused credit.
     fn return_spare(&self);
 
-    /// Carries what the debtor has sent. Returns how many messages.
+    /// Delivers the debtor's queued messages to the root and returns their number.
     fn carry_up(&self) -> usize;
 
-    /// Carries what the root has sent. Returns how many messages.
+    /// Delivers the root's queued messages to the debtor and returns their number.
     fn carry_down(&self) -> usize;
 
-    /// Carries messages until nobody has anything to say.
+    /// Delivers messages in both directions until both queues are empty.
     ///
     /// # Panics
-    /// If that does not come about.
+    ///
+    /// Panics if the nodes never stop sending messages.
     fn settle(&self) {
         settle(|| self.carry_up() + self.carry_down());
     }
 
-    /// Asserts that nobody holds or waits on either node, and that one has lent what the other has borrowed.
+    /// Asserts that neither node has holders or waiters, and that the lent credit equals the
+    /// borrowed credit.
     ///
     /// # Panics
-    /// If not.
+    ///
+    /// Panics if either condition is violated.
     fn assert_idle(&self);
 }
 
-/// Carries until nothing is left to carry.
+/// Calls `carry` until it delivers no more messages.
 pub(crate) fn settle(carry: impl Fn() -> usize) {
     let is_quiet = (0..MESSAGES_MAX).any(|_| carry() == 0);
-    assert!(is_quiet, "two nodes talk for ever");
+    assert!(is_quiet, "the nodes never stop exchanging messages");
 }
 
-/// More messages than any model has: beyond it, two nodes talk for ever.
+/// An upper bound on the messages in any model. Exceeding it indicates an endless exchange.
 pub(crate) const MESSAGES_MAX: usize = 64;
 
-/// The mode in which the lock of a pair can be taken.
+/// The mode type of a pair's lock.
 pub type Mode<P> = <<P as ModelPair>::Lock as ModelLock>::Mode;
 
-/// The right to use the lock of a pair.
+/// The guard type of a pair's lock.
 pub type Guard<P> = <<P as ModelPair>::Lock as ModelLock>::Guard;

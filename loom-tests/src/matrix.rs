@@ -1,11 +1,11 @@
-//! The choice of modes for each scenario, worked out from the conflicts between them.
+//! Selects the mode combinations for each scenario, based on which modes conflict.
 //!
-//! A scenario with two parties is tried on every pair that it makes sense for. Those with three threads cost a hundred
-//! times as much, and are tried on the extremes only: the mode that excludes most, and the one that excludes least.
+//! A two-thread scenario runs on every applicable pair of modes. Three-thread scenarios cost about
+//! a hundred times as much, so they use only the modes with the most and the fewest conflicts.
 
 use crate::lock::{Converts, ModelLock};
 
-/// Each pair of modes once, in one order.
+/// Returns every unordered pair of modes, including each mode paired with itself.
 #[must_use]
 pub fn pairs<L: ModelLock>() -> Vec<[L::Mode; 2]> {
     let mut pairs = Vec::new();
@@ -15,13 +15,14 @@ pub fn pairs<L: ModelLock>() -> Vec<[L::Mode; 2]> {
     pairs
 }
 
-/// `[held, asked]`: who asks must wait for the holder.
+/// Returns every `[held, asked]` in which `asked` must wait for `held`.
 #[must_use]
 pub fn conflicts<L: ModelLock>() -> Vec<[L::Mode; 2]> {
     ordered::<L>(|held, asked| !L::fit(&[held, asked]))
 }
 
-/// `[held, waiting, late]`: the second must wait for the first, and the third for the second, but not for the first.
+/// Returns every `[held, waiting, late]` in which `waiting` must wait for `held`, and `late`
+/// conflicts with `waiting` but not with `held`.
 #[must_use]
 pub fn barriers<L: ModelLock>() -> Vec<[L::Mode; 3]> {
     let mut barriers = Vec::new();
@@ -33,7 +34,8 @@ pub fn barriers<L: ModelLock>() -> Vec<[L::Mode; 3]> {
     barriers
 }
 
-/// `[held, other, to]`: the first fits beside the second, and must wait for it to convert to the third.
+/// Returns every `[held, other, to]` in which `held` is compatible with `other`, but converting to
+/// `to` must wait for `other`.
 #[must_use]
 pub fn upgrades<L: Converts>() -> Vec<[L::Mode; 3]> {
     let mut upgrades = Vec::new();
@@ -45,14 +47,16 @@ pub fn upgrades<L: Converts>() -> Vec<[L::Mode; 3]> {
     upgrades
 }
 
-/// `[held, to]`: two can hold the first, and neither can convert to the second beside the other.
+/// Returns every `[held, to]` in which two holders can share `held`, and each blocks the other's
+/// conversion to `to`.
 #[must_use]
 pub fn rivals<L: Converts>() -> Vec<[L::Mode; 2]> {
     let is_rival = |[held, other, to]: [L::Mode; 3]| (held == other).then_some([held, to]);
     upgrades::<L>().into_iter().filter_map(is_rival).collect()
 }
 
-/// `[held, to, waiting]`: who waits for the first fits beside the second, which excludes nothing else.
+/// Returns every `[held, to, waiting]` in which `waiting` conflicts with `held` but not with `to`,
+/// and converting from `held` to `to` adds no conflicts.
 #[must_use]
 pub fn downgrades<L: Converts>() -> Vec<[L::Mode; 3]> {
     let mut downgrades = Vec::new();
@@ -69,7 +73,8 @@ pub fn downgrades<L: Converts>() -> Vec<[L::Mode; 3]> {
     downgrades
 }
 
-/// Three in the mode that excludes most, and three that fit two by two but not together, if there are any.
+/// Returns a triple of the mode with the most conflicts. If some mode allows two holders but not
+/// three, also returns a triple of that mode.
 #[must_use]
 pub fn three_alike<L: ModelLock>() -> Vec<[L::Mode; 3]> {
     let (strongest, _) = extremes::<L>();
@@ -82,7 +87,8 @@ pub fn three_alike<L: ModelLock>() -> Vec<[L::Mode; 3]> {
         .collect()
 }
 
-/// The mode that excludes most of the others and the one that excludes fewest: the first of each in the type's list.
+/// Returns the modes with the most and the fewest conflicts. Ties go to the mode that is listed
+/// first.
 #[must_use]
 pub fn extremes<L: ModelLock>() -> (L::Mode, L::Mode) {
     let excludes = |mode: L::Mode| {

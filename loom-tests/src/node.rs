@@ -1,7 +1,7 @@
 //! A domain with one resource type, on a fake host.
 //!
-//! The host's clock stands still until the model sets it, and its sessions are queues that nobody empties but the
-//! model.
+//! The host's clock advances only when the model sets it. Sessions are queues that only the model
+//! drains.
 
 use core::marker::PhantomData;
 use std::sync::Arc;
@@ -17,16 +17,16 @@ use rm_core::time::Time;
 use crate::by_hand::ByHand;
 use crate::subject::{CreditOf, LevelOf, Subject};
 
-/// The handle by which a request refers to its resource here.
+/// The handle type for a subject's resource.
 pub type HandleOf<S> = Handle<<S as Subject>::Type>;
 
-/// The hold that a granted request becomes here.
+/// The hold type for a subject's resource.
 pub type HeldOf<S> = Held<<S as Subject>::Type, HandleOf<S>>;
 
-/// A request here.
+/// The request future for a subject's resource.
 pub type AcquireOf<S> = Acquire<<S as Subject>::Type, HandleOf<S>>;
 
-/// One node. Clones are handles to it.
+/// A node on a fake host. Clones refer to the same node.
 #[derive(Clone, Debug)]
 pub struct Node<S> {
     domain: Domain,
@@ -35,7 +35,7 @@ pub struct Node<S> {
 }
 
 impl<S: Subject> Node<S> {
-    /// A node called `name`; it grants what is asked for and no more.
+    /// Creates a node named `name` that grants exactly the requested credit.
     #[must_use]
     pub fn new(name: &str, role: Role) -> Self {
         let host = Arc::new(FakeHost::default());
@@ -55,7 +55,7 @@ impl<S: Subject> Node<S> {
         }
     }
 
-    /// A node that is the root of every resource, and was before.
+    /// Creates a node that is the root of every resource and has no grace period.
     #[must_use]
     pub fn root() -> Self {
         let role = Role::Root {
@@ -65,29 +65,33 @@ impl<S: Subject> Node<S> {
         Self::new("root", role)
     }
 
-    /// A node that borrows, once it has a creditor.
+    /// Creates a debtor node, which borrows credit once it has a creditor.
     #[must_use]
     pub fn debtor() -> Self {
         Self::new("debtor", Role::Debtor)
     }
 
-    /// The node's domain.
+    /// Returns the node's domain.
     #[must_use]
     pub const fn domain(&self) -> &Domain {
         &self.domain
     }
 
-    /// The resource that models are about.
+    /// Returns a handle to the resource under test.
     ///
     /// # Panics
-    /// If the subject's key is no name.
+    ///
+    /// Panics if the subject's key is not a valid resource name.
     #[must_use]
     pub fn handle(&self) -> HandleOf<S> {
-        let key = ResourceKey::new(S::KEY.as_bytes()).expect("the subject's key is a name");
-        self.domain.resource(&key).expect("there is room for one")
+        let key = ResourceKey::new(S::KEY.as_bytes())
+            .expect("the subject's key should be a valid resource name");
+        self.domain
+            .resource(&key)
+            .expect("the domain should have capacity for one resource")
     }
 
-    /// Asks for the resource, and waits as long as it takes.
+    /// Creates a request for `mode` that waits indefinitely.
     #[must_use]
     pub fn ask(&self, mode: S::Mode) -> ByHand<AcquireOf<S>> {
         let handle = self.handle();
@@ -95,10 +99,11 @@ impl<S: Subject> Node<S> {
         ByHand::new(Acquire::new(handle, ask))
     }
 
-    /// Looks at the book of the resource, after checking it.
+    /// Checks the invariants of the resource's ledger, then calls `f` with its owner.
     ///
     /// # Panics
-    /// If the book breaks an invariant.
+    ///
+    /// Panics if the ledger violates an invariant.
     pub fn with_owner<R>(&self, f: impl FnOnce(&Owner<S::Type>) -> R) -> R {
         self.handle().with_owner(|owner| {
             owner.check();
@@ -106,18 +111,19 @@ impl<S: Subject> Node<S> {
         })
     }
 
-    /// Sets its clock. Time must not go back.
+    /// Sets the node's clock. The clock must not move backward.
     pub fn set_clock(&self, now: Time) {
         self.host.clock.set(now);
     }
 
-    /// The oldest message to `to`. What is queued for others before it is dropped, as for peers that are gone.
+    /// Removes and returns the oldest message for `to`. Earlier messages for other peers are
+    /// discarded, as if those peers had disconnected.
     pub(crate) fn next_sent(&self, to: PeerId) -> Option<Item> {
         self.host.next_said_to(to)
     }
 }
 
-/// A request in that mode: its level and its fast path.
+/// Builds a request with the level and fast path of `mode`.
 pub(crate) fn ask<S: Subject>(mode: S::Mode, capital: &CreditOf<S>) -> Ask<LevelOf<S>> {
     Ask {
         door: S::fast_path(mode),

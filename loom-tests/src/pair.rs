@@ -1,7 +1,8 @@
-//! A root and a debtor, joined.
+//! A root and a debtor connected by message queues.
 //!
-//! Messages move only when a model carries them, so it chooses what is under way while threads race. One thread
-//! carries at a time: a session delivers in order, and has one driver.
+//! Messages are delivered only when the model requests it, so the model controls which messages are
+//! in flight while threads race. Only one thread may deliver messages at a time, because a session
+//! has a single driver and preserves message order.
 
 use core::task::Poll;
 use std::sync::Arc;
@@ -17,19 +18,19 @@ use crate::lock::{MESSAGES_MAX, ModelPair, settle};
 use crate::node::{AcquireOf, HeldOf, Node};
 use crate::subject::Subject;
 
-/// The root, as the debtor's session calls it.
+/// The root's peer ID on the debtor.
 pub const ROOT: PeerId = PeerId(1);
-/// The debtor, as the root's session calls it.
+/// The debtor's peer ID on the root.
 pub const DEBTOR: PeerId = PeerId(2);
-/// The time at which the debtor's lease runs out, unless it is extended.
+/// The time at which the debtor's lease expires unless it is extended.
 pub const LEASE_END: Time = Time::from_nanos(1_000);
 
-/// A root and a debtor with a session. Clones are handles to it.
+/// A root and a debtor with a session between them. Clones refer to the same nodes.
 #[derive(Clone, Debug)]
 pub struct Pair<S: Subject> {
     /// The creditor.
     pub root: Node<S>,
-    /// The one that borrows.
+    /// The borrowing node.
     pub debtor: Node<S>,
     /// The debtor's view of its lease.
     pub trust: Arc<LeaseDeadline>,
@@ -44,7 +45,7 @@ impl<S: Subject> Default for Pair<S> {
 }
 
 impl<S: Subject> Pair<S> {
-    /// A root and a debtor without a session.
+    /// Creates a root and a debtor without a session.
     #[must_use]
     pub fn apart() -> Self {
         Self {
@@ -54,22 +55,23 @@ impl<S: Subject> Pair<S> {
         }
     }
 
-    /// The debtor hears that there is a session.
+    /// Notifies the debtor that the session is established.
     pub fn join(&self) {
         let lease = Arc::clone(&self.trust);
         self.debtor.domain().on_creditor_up(ROOT, lease);
     }
 
-    /// The debtor asks for the resource.
+    /// Creates a request for the resource on the debtor.
     #[must_use]
     pub fn debtor_asks(&self, mode: S::Mode) -> ByHand<AcquireOf<S>> {
         self.debtor.ask(mode)
     }
 
-    /// The debtor gets the resource.
+    /// Acquires the resource on the debtor, delivering messages as needed.
     ///
     /// # Panics
-    /// If it cannot be had.
+    ///
+    /// Panics if the resource is unavailable.
     pub fn debtor_holds(&self, mode: S::Mode) -> HeldOf<S> {
         let mut asking = self.debtor_asks(mode);
         let outcome = match asking.poll() {
@@ -79,52 +81,61 @@ impl<S: Subject> Pair<S> {
                 asking.expect_woken()
             }
         };
-        outcome.expect("nobody else holds it")
+        outcome.expect("there should be no other holder")
     }
 
-    /// The root takes the resource beside whoever else has it.
+    /// Acquires the resource on the root, alongside any existing holders.
     ///
     /// # Panics
-    /// If it cannot.
+    ///
+    /// Panics if the request is not granted immediately.
     pub fn root_holds(&self, mode: S::Mode) -> HeldOf<S> {
         let asking = self.root.ask(mode);
-        asking.expect_ready().expect("there is enough for both")
+        asking
+            .expect_ready()
+            .expect("there should be enough credit for both holders")
     }
 
-    /// Carries what the debtor has sent. Returns how many messages.
+    /// Delivers the debtor's queued messages to the root and returns their number.
     ///
     /// # Panics
-    /// If the root finds that the debtor misbehaved.
+    ///
+    /// Panics if the root detects a protocol violation by the debtor.
     pub fn carry_up(&self) -> usize {
         carry(&self.debtor, ROOT, &self.root, DEBTOR)
     }
 
-    /// Carries what the root has sent. Returns how many messages.
+    /// Delivers the root's queued messages to the debtor and returns their number.
     ///
     /// # Panics
-    /// If the debtor finds that the root misbehaved.
+    ///
+    /// Panics if the debtor detects a protocol violation by the root.
     pub fn carry_down(&self) -> usize {
         carry(&self.root, DEBTOR, &self.debtor, ROOT)
     }
 
-    /// Carries messages until nobody has anything to say.
+    /// Delivers messages in both directions until both queues are empty.
     ///
     /// # Panics
-    /// If that does not come about.
+    ///
+    /// Panics if the nodes never stop sending messages.
     pub fn settle(&self) {
         settle(|| self.carry_up() + self.carry_down());
     }
 
-    /// The debtor hears that the session is over. The root waits for the lease.
+    /// Notifies the debtor that the session has ended. The root still waits for the lease to
+    /// expire.
     pub fn creditor_down(&self) {
         let domain = self.debtor.domain();
         domain.on_creditor_down(ROOT, LostReason::SessionEnded);
     }
 
-    /// Asserts that nobody holds or waits, and that what one has borrowed the other has lent.
+    /// Asserts that neither node has holders or waiters, and that the lent credit equals the
+    /// borrowed credit.
     ///
     /// # Panics
-    /// If not.
+    ///
+    /// Panics if either condition is violated.
     pub fn assert_idle(&self) {
         for node in [&self.root, &self.debtor] {
             let totals = node.domain().totals();
@@ -132,12 +143,13 @@ impl<S: Subject> Pair<S> {
         }
         let lent = self.root.with_owner(|owner| owner.lent().clone());
         let borrowed = self.debtor.with_owner(|owner| owner.borrowed().clone());
-        assert_eq!(lent, borrowed, "one has lent what the other has borrowed");
+        assert_eq!(lent, borrowed, "lent credit should equal borrowed credit");
     }
 }
 
-/// A pair whose resource is in use on both nodes, so that it neither rests nor vanishes: what the
-/// [scenarios](crate::scenarios) for pairs need. Clones are handles to it.
+/// A pair that keeps a handle to the resource on both nodes, so that the resource is never
+/// compacted or evicted. The two-node [scenarios](crate::scenarios) require this. Clones refer to
+/// the same nodes.
 #[derive(Clone, Debug)]
 pub struct Joined<S: Subject> {
     pair: Pair<S>,
@@ -190,9 +202,9 @@ fn carry<S: Subject>(from: &Node<S>, to: PeerId, receiver: &Node<S>, as_peer: Pe
     let mut count = 0;
     while let Some(item) = from.next_sent(to) {
         let delivered = receiver.domain().deliver(as_peer, item);
-        delivered.expect("correct peers do not misbehave");
+        delivered.expect("a correct peer should not violate the protocol");
         count += 1;
-        assert!(count < MESSAGES_MAX, "a node talks for ever");
+        assert!(count < MESSAGES_MAX, "a node never stops sending messages");
     }
     count
 }

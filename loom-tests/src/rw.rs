@@ -1,4 +1,4 @@
-//! The RW lock as a subject of models.
+//! The read-write lock as a model subject.
 
 use rm_core::runtime::FastPath;
 use rm_rwlock::{Mode, Read, RwCredit, RwLock, RwLockType, Write};
@@ -8,23 +8,23 @@ use crate::node::{HeldOf, Node};
 use crate::pair::Pair;
 use crate::subject::Subject;
 
-/// The number of shares of a lock: few, so that traces read well.
+/// The number of shares per lock, kept small so that traces are readable.
 const SHARES: u64 = 4;
 
-/// RW locks.
+/// The subject for read-write locks without the fast path.
 #[derive(Clone, Copy, Debug)]
-#[expect(clippy::exhaustive_structs, reason = "a name for a subject")]
+#[expect(clippy::exhaustive_structs, reason = "a marker type")]
 pub struct Rw;
 
-/// The mode in which an RW lock can be taken.
+/// A mode of a read-write lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "the modes of an RW lock")]
 pub enum RwMode {
-    /// Shared.
+    /// Shared access.
     Read,
-    /// Shared, and to be converted to exclusive.
+    /// Shared access that can be upgraded to exclusive access.
     Upgradable,
-    /// Exclusive.
+    /// Exclusive access.
     Write,
 }
 
@@ -47,9 +47,10 @@ impl Subject for Rw {
     }
 }
 
-/// RW locks whose readers and writers pass the gate, as those of programs do.
+/// The subject for read-write locks whose readers and writers take the fast path, as they do in
+/// applications.
 #[derive(Clone, Copy, Debug)]
-#[expect(clippy::exhaustive_structs, reason = "a name for a subject")]
+#[expect(clippy::exhaustive_structs, reason = "a marker type")]
 pub struct Gated;
 
 impl Subject for Gated {
@@ -66,7 +67,7 @@ impl Subject for Gated {
         Rw::level(mode, capital)
     }
 
-    // For subjects that ask this one by the former name.
+    // Supports subjects that delegate to this one through the old method name.
     fn door(mode: RwMode) -> Option<FastPath> {
         Self::fast_path(mode)
     }
@@ -86,14 +87,14 @@ pub type RwNode = Node<Rw>;
 /// Two nodes with RW locks.
 pub type RwPair = Pair<Rw>;
 
-/// The hold that requests for an RW lock end in.
+/// A hold on a read-write lock.
 pub type RwHeld = HeldOf<Rw>;
 
 /// An RW lock at its root.
 pub type RwLocal = Local<Rw>;
 
 impl Node<Rw> {
-    /// The lock that most models are about, as programs have it.
+    /// Returns the lock under test through the public API.
     #[must_use]
     pub fn lock(&self) -> RwLock {
         RwLock::new(self.domain(), Rw::KEY)

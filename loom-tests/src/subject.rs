@@ -1,34 +1,35 @@
-//! The subject of a model: a resource type, and what the models ask of it.
+//! The subject of a model: a resource type and the requests to test it with.
 
 use core::fmt;
 
 use rm_core::resource::ResourceType;
 use rm_core::runtime::FastPath;
 
-/// A resource type with a few things that can be asked of it: all that the models need.
+/// A resource type together with the request modes to test it with.
 ///
-/// Choose a small capital and two or three modes, the least of those that behave differently: what goes wrong with
-/// many goes wrong with few, and each mode multiplies the models.
+/// Choose a small capital and the smallest set of modes that behave differently, usually two or
+/// three. Bugs that occur with many modes also occur with few, and each extra mode multiplies the
+/// number of cases.
 pub trait Subject: Clone + fmt::Debug + Send + Sync + 'static {
-    /// The type.
+    /// The resource type under test.
     type Type: ResourceType;
 
-    /// The name of what is asked for.
+    /// An identifier for a kind of request.
     type Mode: Copy + fmt::Debug + PartialEq + Send + Sync + 'static;
 
-    /// The modes that the models are made from.
+    /// The modes to test.
     const MODES: &'static [Self::Mode];
 
-    /// The name of the one resource in the models.
+    /// The name of the single resource that the models use.
     const KEY: &'static str = "x";
 
-    /// The type, as each node registers it.
+    /// Returns the resource type to register on each node.
     fn resource_type() -> Self::Type;
 
-    /// The level of a request in this mode, for a resource with that capital.
+    /// Returns the level to request for `mode` on a resource with the given capital.
     fn level(mode: Self::Mode, capital: &CreditOf<Self>) -> LevelOf<Self>;
 
-    /// The fast path of such a request; none, unless said otherwise.
+    /// Returns the fast path for requests in `mode`. The default is `None`.
     fn fast_path(mode: Self::Mode) -> Option<FastPath> {
         Self::door(mode)
     }
@@ -40,15 +41,16 @@ pub trait Subject: Clone + fmt::Debug + Send + Sync + 'static {
         None
     }
 
-    /// Returns whether a holder in the mode `from` may convert to `to`: to any other mode, unless said otherwise. Who shares its
-    /// hold with others at its node does not convert.
+    /// Returns `true` if a hold can convert from `from` to `to`. By default, any two distinct modes
+    /// are convertible, unless `from` uses the shared fast path, where local holders share one
+    /// hold.
     fn has_conversion(from: Self::Mode, to: Self::Mode) -> bool {
         from != to && Self::fast_path(from) != Some(FastPath::Shared)
     }
 }
 
-/// The credit of a subject.
+/// The credit type of a subject.
 pub type CreditOf<S> = <<S as Subject>::Type as ResourceType>::Credit;
 
-/// The level that requests for a subject ask for.
+/// The request level type of a subject.
 pub type LevelOf<S> = <<S as Subject>::Type as ResourceType>::Level;

@@ -1,7 +1,7 @@
-//! The suites: each scenario on all cases that make sense for a type, and each as one test.
+//! Test suites, which run each scenario as one test over all cases that apply to a type.
 //!
-//! [`models!`](crate::models) makes the tests. The functions here are what they call: one model each, that takes
-//! its name.
+//! The [`models!`](crate::models) macro generates tests that call the functions in this module.
+//! Each function runs one model and takes the name of the calling test.
 
 use crate::check::Bound::{Full, Given};
 use crate::check::check_each;
@@ -9,23 +9,24 @@ use crate::lock::{Converts, ModelLock, ModelPair, ShutsDown};
 use crate::matrix;
 use crate::scenarios::{conversion, lock, pair, shut_down};
 
-/// Makes the models of a type: a module of tests, each of which is one model with its cases.
+/// Generates a test module for a type. Each test runs one model on all of its cases.
 ///
-/// For a [`Subject`](crate::subject::Subject), which has everything:
+/// For a [`Subject`](crate::subject::Subject), generate all the suites:
 ///
 /// ```text
 /// rm_loom::models! { mod train for resource Train }
 /// ```
 ///
-/// For locks that were made by hand, what each of them can do:
+/// For a custom lock, list the features that it supports:
 ///
 /// ```text
 /// rm_loom::models! { mod handle for lock MyLock, converts MyLock, shuts_down MyLock, pair MyPair }
 /// ```
 ///
-/// `three_threads MyLock` adds the models that cost a hundred times as much.
+/// Add `three_threads MyLock` to include the three-thread models, which cost about a hundred times
+/// as much.
 ///
-/// The crate that invokes it compiles it only under `#![cfg(any(rm_loom, rm_shuttle))]`.
+/// Put `#![cfg(any(rm_loom, rm_shuttle))]` on the test crate that invokes this macro.
 #[macro_export]
 macro_rules! models {
     (mod $name:ident for resource $subject:ty) => {
@@ -47,7 +48,7 @@ macro_rules! models {
     };
 }
 
-/// The tests of one suite.
+/// Generates the tests of one suite.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __models {
@@ -95,7 +96,7 @@ macro_rules! __tests {
     };
 }
 
-/// Loom could not go through a crowd.
+/// Expands to nothing, because loom cannot explore models with many threads.
 #[cfg(rm_loom)]
 #[doc(hidden)]
 #[macro_export]
@@ -112,7 +113,7 @@ macro_rules! __crowds {
     };
 }
 
-/// The name that a test program knows a test by: without the name of its crate.
+/// Returns a test's name as the test harness knows it, without the crate name.
 #[must_use]
 pub fn name_of(module_path: &str, test: &str) -> String {
     match module_path.split_once("::") {
@@ -121,14 +122,15 @@ pub fn name_of(module_path: &str, test: &str) -> String {
     }
 }
 
-/// Each pair of modes, taken by two threads.
+/// Checks mutual exclusion between two threads for each pair of modes.
 pub fn exclusion_of_two<L: ModelLock>(name: &str) {
     check_each(name, Full, &matrix::pairs::<L>(), |modes| {
         lock::exclusion::<L>(&modes);
     });
 }
 
-/// The mode that excludes most, and two of the one that excludes fewest.
+/// Checks mutual exclusion among three threads, one in the mode with the most conflicts and two in
+/// the mode with the fewest.
 pub fn exclusion_of_three<L: ModelLock>(name: &str) {
     let (strongest, weakest) = matrix::extremes::<L>();
     check_each(name, Given, &[[strongest, weakest, weakest]], |modes| {
@@ -136,21 +138,21 @@ pub fn exclusion_of_three<L: ModelLock>(name: &str) {
     });
 }
 
-/// Three of one mode.
+/// Checks mutual exclusion among three threads that use the same mode.
 pub fn exclusion_of_three_alike<L: ModelLock>(name: &str) {
     check_each(name, Given, &matrix::three_alike::<L>(), |modes| {
         lock::exclusion::<L>(&modes);
     });
 }
 
-/// A holder lets go while another asks.
+/// Races a release against one request.
 pub fn hand_over<L: ModelLock>(name: &str) {
     check_each(name, Full, &matrix::conflicts::<L>(), |[held, asked]| {
         lock::hand_over::<L>(held, &[asked]);
     });
 }
 
-/// A holder lets go while two others ask.
+/// Races a release against two requests.
 pub fn hand_over_to_two<L: ModelLock>(name: &str) {
     let (strongest, weakest) = matrix::extremes::<L>();
     let cases = [
@@ -162,7 +164,8 @@ pub fn hand_over_to_two<L: ModelLock>(name: &str) {
     });
 }
 
-/// Checks that who waits behind a request that is dropped gets through, if the holder does not exclude it.
+/// Checks that canceling a queued request unblocks a later request that is compatible with the
+/// holder.
 pub fn cancel_while_queued<L: ModelLock>(name: &str) {
     check_each(
         name,
@@ -174,42 +177,42 @@ pub fn cancel_while_queued<L: ModelLock>(name: &str) {
     );
 }
 
-/// A request is dropped while it is granted.
+/// Races the cancellation of a request against its grant.
 pub fn cancel_races_grant<L: ModelLock>(name: &str) {
     check_each(name, Full, &matrix::conflicts::<L>(), |[held, asked]| {
         lock::cancel_races_grant::<L>(held, asked, held);
     });
 }
 
-/// A request is made and dropped while the holder lets go.
+/// Creates and cancels a request while the holder releases the lock.
 pub fn ask_and_give_up<L: ModelLock>(name: &str) {
     check_each(name, Full, &matrix::conflicts::<L>(), |[held, asked]| {
         lock::ask_and_give_up::<L>(held, asked);
     });
 }
 
-/// A guard is dropped on another thread.
+/// Checks that a guard can be dropped on another thread.
 pub fn guard_dropped_elsewhere<L: ModelLock>(name: &str) {
     check_each(name, Full, &matrix::conflicts::<L>(), |[held, asked]| {
         lock::guard_dropped_elsewhere::<L>(held, asked);
     });
 }
 
-/// A `try` has its answer at once.
+/// Checks that `try_acquire` completes on its first poll.
 pub fn try_never_waits<L: ModelLock>(name: &str) {
     check_each(name, Full, &matrix::conflicts::<L>(), |[held, tried]| {
         lock::try_never_waits::<L>(held, tried);
     });
 }
 
-/// A `try` and a request take the lock at once.
+/// Races `try_acquire` against `acquire`.
 pub fn try_races_request<L: ModelLock>(name: &str) {
     check_each(name, Full, &matrix::conflicts::<L>(), |[asked, tried]| {
         lock::try_races_request::<L>(asked, tried);
     });
 }
 
-/// The barrier against late comers.
+/// Checks that a waiting request acts as a barrier to later conflicting requests.
 pub fn late_comer_waits<L: ModelLock>(name: &str) {
     check_each(
         name,
@@ -221,28 +224,28 @@ pub fn late_comer_waits<L: ModelLock>(name: &str) {
     );
 }
 
-/// A conversion hears of the release that it waits for.
+/// Races an upgrade against the release that it waits for.
 pub fn upgrade_races_release<L: Converts>(name: &str) {
     check_each(name, Full, &matrix::upgrades::<L>(), |[held, other, to]| {
         conversion::upgrade_races_release::<L>(held, other, to);
     });
 }
 
-/// A conversion is dropped while it is granted.
+/// Races the cancellation of an upgrade against its grant.
 pub fn upgrade_given_up_races_grant<L: Converts>(name: &str) {
     check_each(name, Full, &matrix::upgrades::<L>(), |[held, other, to]| {
         conversion::upgrade_given_up_races_grant::<L>(held, other, to);
     });
 }
 
-/// Two conversions wait for each other.
+/// Checks that two upgrades that block each other do not deadlock.
 pub fn rival_upgrades_end<L: Converts>(name: &str) {
     check_each(name, Full, &matrix::rivals::<L>(), |[held, to]| {
         conversion::rival_upgrades_end::<L>(held, to);
     });
 }
 
-/// A hold that becomes less lets others in.
+/// Checks that a downgrade admits compatible requests.
 pub fn downgrade_admits<L: Converts>(name: &str) {
     check_each(
         name,
@@ -254,7 +257,7 @@ pub fn downgrade_admits<L: Converts>(name: &str) {
     );
 }
 
-/// A request against the end of the node.
+/// Races a request against node shutdown.
 pub fn shut_down_races_request<L: ShutsDown>(name: &str) {
     check_each(
         name,
@@ -264,21 +267,21 @@ pub fn shut_down_races_request<L: ShutsDown>(name: &str) {
     );
 }
 
-/// A waiter against the end of the node.
+/// Races a blocked request against node shutdown.
 pub fn shut_down_races_waiter<L: ShutsDown>(name: &str) {
     check_each(name, Full, &matrix::conflicts::<L>(), |[held, asked]| {
         shut_down::shut_down_races_waiter::<L>(held, asked);
     });
 }
 
-/// A release against the end of the node.
+/// Races a release against node shutdown.
 pub fn shut_down_races_release<L: ShutsDown>(name: &str) {
     check_each(name, Full, &matrix::conflicts::<L>(), |[held, asked]| {
         shut_down::shut_down_races_release::<L>(held, asked);
     });
 }
 
-/// A recall against who takes what is cached.
+/// Races a recall against an acquisition of cached credit.
 pub fn recall_races_cached_take<P: ModelPair>(name: &str) {
     check_each(
         name,
@@ -290,7 +293,7 @@ pub fn recall_races_cached_take<P: ModelPair>(name: &str) {
     );
 }
 
-/// A recall against a release.
+/// Races a recall against a release.
 pub fn recall_races_release<P: ModelPair>(name: &str) {
     check_each(
         name,
@@ -302,7 +305,7 @@ pub fn recall_races_release<P: ModelPair>(name: &str) {
     );
 }
 
-/// A want against a release at the root.
+/// Races a debtor's want against a release on the root.
 pub fn want_races_release<P: ModelPair>(name: &str) {
     check_each(
         name,
@@ -314,12 +317,12 @@ pub fn want_races_release<P: ModelPair>(name: &str) {
     );
 }
 
-/// A grant on its way against the loss of interest.
+/// Races an in-flight grant against the cancellation of its request.
 pub fn grant_races_cancel<P: ModelPair>(name: &str) {
     check_each(name, Full, P::Lock::MODES, pair::grant_races_cancel::<P>);
 }
 
-/// The way back of spare credit against who takes it.
+/// Races the return of unused credit against a cached acquisition.
 pub fn spare_return_races_cached_take<P: ModelPair>(name: &str) {
     check_each(
         name,
@@ -329,12 +332,12 @@ pub fn spare_return_races_cached_take<P: ModelPair>(name: &str) {
     );
 }
 
-/// Many threads on one node. For shuttle.
+/// Runs many threads on one node. Intended for shuttle.
 pub fn crowd_on_one_node<L: ModelLock>(name: &str) {
     crate::check::check(name, Full, crate::scenarios::crowd::on_one_node::<L>);
 }
 
-/// Many threads on two nodes. For shuttle.
+/// Runs many threads on two nodes. Intended for shuttle.
 pub fn crowd_on_two_nodes<P: ModelPair>(name: &str) {
     crate::check::check(name, Full, crate::scenarios::crowd::on_two_nodes::<P>);
 }

@@ -1,9 +1,12 @@
-//! A witness of critical sections, which notices when two overlap.
+//! A checker that detects overlapping critical sections.
 //!
-//! Two things are checked. *Exclusion*: all who are inside at once may be; who is inside is kept where the engine does
-//! not see it. *Order*: a holder sees what every conflicting holder before it did. For that each visit leaves a trace
-//! in a cell of loom, which fails the model where a later access is not ordered after an earlier one. Shuttle orders
-//! everything, so there the traces say nothing.
+//! The witness checks two properties:
+//!
+//! - **Exclusion.** All holders in the critical section are compatible. The list of holders is
+//!   invisible to the engine.
+//! - **Ordering.** A holder sees the writes of every earlier conflicting holder. Each visit writes
+//!   to a loom cell, and loom fails the model if that write does not happen before a later read.
+//!   Shuttle is sequentially consistent, so this check has no effect there.
 
 use std::sync::{Mutex, MutexGuard};
 
@@ -11,12 +14,12 @@ use rm_core::sync::{AtomicU64, Ordering, UnsafeCell};
 
 use crate::lock::ModelLock;
 
-/// The witness of one lock.
+/// The critical-section checker for one lock.
 #[derive(Debug)]
 pub struct Witness<L: ModelLock> {
     visits: Mutex<Vec<Visit<L::Mode>>>,
-    /// A step in each critical section, at which another thread may come: without one, two could never be seen in
-    /// it at once.
+    /// Provides a preemption point inside each critical section. Without one, the engine could
+    /// never make two critical sections overlap.
     steps: AtomicU64,
 }
 
@@ -24,7 +27,8 @@ pub struct Witness<L: ModelLock> {
 struct Visit<M> {
     mode: M,
     is_over: bool,
-    /// Written by this visit and read by later ones, without anything that orders the two.
+    /// Written by this visit and read by later ones. The witness itself does not synchronize these
+    /// accesses.
     trace: UnsafeCell<()>,
 }
 
@@ -38,20 +42,22 @@ impl<L: ModelLock> Default for Witness<L> {
 }
 
 impl<L: ModelLock> Witness<L> {
-    /// Does what a holder in `mode` does between getting its guard and dropping it.
+    /// Simulates the critical section of a holder in `mode`. Call this while holding the guard.
     ///
     /// # Panics
-    /// If somebody is inside who should not be, or what an earlier holder did is not to be seen.
+    ///
+    /// Panics if an incompatible holder is in the critical section, or if the writes of an earlier
+    /// conflicting holder are not visible.
     pub fn visit(&self, mode: L::Mode) {
         let index = self.enter(mode);
         #[cfg(rm_loom)]
         tracing::trace!(?mode, "visit");
-        // Relaxed: the lock under test is what orders these.
+        // Relaxed: only the lock under test may order these accesses.
         self.steps.fetch_add(1, Ordering::Relaxed);
         self.visits()[index].is_over = true;
     }
 
-    /// The number of visits.
+    /// Returns the number of visits so far.
     pub fn visited(&self) -> usize {
         self.visits().len()
     }

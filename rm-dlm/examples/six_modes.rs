@@ -1,7 +1,8 @@
-//! An example of six lock modes: a catalogue that many read while one changes it, and what each mode shuts out.
+//! Demonstrates the six lock modes. Prints their compatibility matrix, then updates a catalog while
+//! a reader uses it.
 //!
-//! Run it with `cargo run -p rm-dlm --example six_modes`. Here the cluster is one node without a network; the same code runs
-//! on a client: `client.dlm_lock(name)`.
+//! Run it with `cargo run -p rm-dlm --example six_modes`. The example uses a single node and no
+//! network. On a client, get the lock with `client.dlm_lock(name)` and use it in the same way.
 
 use rm_dlm::{AcquireError, DlmLock, Mode, doc};
 
@@ -9,7 +10,7 @@ use rm_dlm::{AcquireError, DlmLock, Mode, doc};
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let catalogue = DlmLock::new(&doc::domain(), "catalogue");
 
-    println!("beside   {}", Mode::ALL.map(Mode::name).join("  "));
+    println!("held     {}", Mode::ALL.map(Mode::name).join("  "));
     for held in Mode::ALL {
         let _guard = catalogue.lock(held).await?;
         let mut row = String::new();
@@ -24,7 +25,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         println!("{held}       {}", row.trim_end());
     }
 
-    // One plans a change while others look things up, and shuts them out only for the moment in which it is made.
+    // Prepare the change in PW, which allows concurrent lookups. Convert to EX only to apply it.
     let mut change = catalogue.lock(Mode::Pw).label("new prices").await?;
     let lookup = catalogue.lock(Mode::Cr).await?;
     println!(

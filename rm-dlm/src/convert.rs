@@ -1,4 +1,4 @@
-//! A conversion: a guard's change from one mode to another.
+//! Conversion of a guard from one mode to another.
 
 use core::fmt;
 use core::future::Future;
@@ -12,10 +12,16 @@ use rm_core::runtime::{self, AcquireError, Held, Patience, ResourceRef, Transact
 use crate::credit::DlmType;
 use crate::mode::Mode;
 
-/// A conversion: set how long it may wait, then await it, or block a thread on it. It is asked for at the first poll.
+/// A future that converts a guard to another mode.
 ///
-/// Cancel safe: dropping it leaves the guard in the mode that it had. Only from PR to CW, or back, it may have been granted by
-/// then, and others of the new mode may have come in: so it stays, and [`Guard::mode`](crate::Guard::mode) says so.
+/// Set an optional timeout, then await the future or call [`blocking`](Self::blocking). The
+/// conversion is requested on the first poll.
+///
+/// # Cancel safety
+///
+/// Dropping the future leaves the guard in its previous mode, with one exception. If a conversion
+/// between PR and CW has already been granted, other holders may have acquired the new mode. The
+/// guard then keeps the new mode, which [`Guard::mode`](crate::Guard::mode) reports.
 #[must_use = "a conversion does nothing unless awaited"]
 pub struct Convert<'a, R: ResourceRef<DlmType>> {
     change: runtime::Convert<DlmType, R, &'a mut Held<DlmType, R>>,
@@ -32,18 +38,18 @@ impl<'a, R: ResourceRef<DlmType>> Convert<'a, R> {
         Self { change, mode, to }
     }
 
-    /// Gives up after so long, counted from the first poll.
+    /// Sets a timeout, measured from the first poll.
     pub const fn timeout(self, timeout: Duration) -> Self {
         self.with(Patience::AtMost(timeout))
     }
 
-    /// Gives up at `deadline`.
+    /// Makes the conversion time out at `deadline`.
     pub fn deadline(self, deadline: Instant) -> Self {
         self.timeout(deadline.saturating_duration_since(Instant::now()))
     }
 
-    /// Makes the guard part of a transaction from here on, unless it was asked for as part of one. A conversion waits on behalf of
-    /// its guard's.
+    /// Adds the guard to a lock transaction, unless it was acquired as part of one. A conversion
+    /// waits on behalf of its guard's transaction.
     pub fn transaction(mut self, of: &Transaction) -> Self {
         self.change.set_transaction(of);
         self
@@ -58,13 +64,16 @@ impl<'a, R: ResourceRef<DlmType>> Convert<'a, R> {
         self
     }
 
-    /// Converts, and parks this thread until that is decided. It needs no runtime.
+    /// Blocks the current thread until the conversion completes. Does not require an async runtime.
     ///
     /// # Errors
-    /// As the awaited conversion.
+    ///
+    /// Returns the same errors as awaiting the conversion.
     ///
     /// # Panics
-    /// In a task of the runtime in which the client lives (`without_thread`): no answer could be read.
+    ///
+    /// Panics if called from a task on the runtime that drives the client (see `without_thread`),
+    /// because blocking would prevent the client from reading the response.
     #[track_caller]
     pub fn blocking(self) -> Result<(), AcquireError> {
         self.change.assert_may_block();
@@ -95,7 +104,7 @@ impl<R: ResourceRef<DlmType>> Drop for Convert<'_, R> {
     }
 }
 
-// Nothing in it is pinned.
+// No field is structurally pinned.
 impl<R: ResourceRef<DlmType>> Unpin for Convert<'_, R> {}
 
 impl<R: ResourceRef<DlmType>> fmt::Debug for Convert<'_, R> {

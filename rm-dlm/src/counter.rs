@@ -10,7 +10,8 @@
 //! Counters live in memory. They survive a clean restart or a drain of their server. If a server
 //! crashes, or a node is lost while it has the credit, calls fail with [`CounterError::Doubtful`]
 //! until [`set`](Counter::set), [`at_least`](Counter::at_least) or [`delete`](Counter::delete) is
-//! called. A crashed server also forgets which names were in use, so new names fail in the same way.
+//! called. A crashed server also forgets which names were in use, so new names fail in the same
+//! way.
 //!
 //! For a number that survives crashes, use the `add` step of an object transaction, or a
 //! [`Sequence`](rm_types::Sequence) if gaps are acceptable.
@@ -30,16 +31,16 @@ use rm_core::runtime::{Acquire, AcquireError, Ask, Domain, Handle, Held, Patienc
 use rm_core::value::{READ_ONLY_LABEL, Value, WriteError};
 use thiserror::Error;
 
-/// The type of counters: one pen, which one at a time has.
+/// The resource type for counters. Each counter has a single unit of credit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct CounterType;
 
 impl CounterType {
-    /// Registers the default of this type with a domain.
+    /// Registers this resource type with `domain`, using the default settings.
     ///
-    /// Not generic, so that the whole engine for this type is compiled once, here, and not again by each crate that
-    /// registers it.
+    /// This function is not generic, so the engine for this type is compiled once in this crate
+    /// instead of in every crate that registers it.
     #[must_use]
     pub fn register(domain: Domain) -> Domain {
         domain.with_type(Self::default())
@@ -62,9 +63,12 @@ impl ResourceType for CounterType {
     }
 }
 
-/// The width of a counter: beyond its largest number it goes on from zero.
+/// The width of a counter. A counter wraps around to zero after its maximum value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "a number has one to four words")]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "a counter has one to four 32-bit words"
+)]
 pub enum Width {
     /// 32 bits.
     Bits32,
@@ -80,13 +84,13 @@ pub enum Width {
 impl Width {
     const ALL: [Self; 4] = [Self::Bits32, Self::Bits64, Self::Bits96, Self::Bits128];
 
-    /// The width of so many bits, if there is one.
+    /// Returns the width with the given number of bits, or `None` if it is not supported.
     #[must_use]
     pub fn from_bits(bits: u32) -> Option<Self> {
         Self::ALL.into_iter().find(|width| width.bits() == bits)
     }
 
-    /// The number of bits.
+    /// Returns the number of bits.
     #[must_use]
     pub const fn bits(self) -> u32 {
         match self {
@@ -97,7 +101,7 @@ impl Width {
         }
     }
 
-    /// The largest number that fits.
+    /// Returns the maximum value for this width.
     #[must_use]
     pub const fn max(self) -> u128 {
         u128::MAX >> (u128::BITS - self.bits())
@@ -114,7 +118,7 @@ impl fmt::Display for Width {
     }
 }
 
-/// The reason why a counter was not read or changed.
+/// An error from reading or updating a counter.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum CounterError {
@@ -124,13 +128,13 @@ pub enum CounterError {
         doubt(*last)
     )]
     Doubtful {
-        /// The last number that is known; `None`: none is.
+        /// The last known value, if any.
         last: Option<u128>,
     },
-    /// The number is larger than the counter counts.
-    #[error("{number} is too large for a counter of {width}: it counts to {}", width.max())]
+    /// The number exceeds the counter's maximum value.
+    #[error("{number} is too large for a counter of {width}; the maximum is {}", width.max())]
     TooLarge {
-        /// The number.
+        /// The rejected number.
         number: u128,
         /// The width of the counter.
         width: Width,
@@ -143,17 +147,19 @@ pub enum CounterError {
         /// The amount that was to be subtracted.
         by: u128,
     },
-    /// The counter was set with another width.
+    /// The counter's stored width differs from the width of this handle.
     #[error(
-        "the counter has {is}, and this handle of it {asked}: give all who share it one width, or `set` it anew"
+        "the counter has {is}, but this handle uses {asked}; use the same width everywhere, \
+         or call `set` to change it"
     )]
     OtherWidth {
-        /// The width that it was set with.
+        /// The counter's stored width.
         is: Width,
-        /// That of the handle.
+        /// The width of this handle.
         asked: Width,
     },
-    /// The pen was not had, or was lost: whether the call was carried out is not known where the node was cut off meanwhile.
+    /// The counter's credit could not be acquired or was lost. If the node was disconnected during
+    /// the call, the call may or may not have taken effect.
     #[error(transparent)]
     Acquire(#[from] AcquireError),
 }
@@ -172,13 +178,15 @@ impl From<WriteError> for CounterError {
         Self::Acquire(match error {
             WriteError::Lost(why) => AcquireError::SessionLost(why),
             _ => AcquireError::BadRequest {
-                why: "this node allows no values, which counters are made of: raise value_bytes_max",
+                why: "counters are stored as values, which are disabled on this node; raise \
+                 value_bytes_max",
             },
         })
     }
 }
 
-/// A handle to a counter, by its name. Cheap to clone; all handles of one name are the same counter.
+/// A handle to a named cluster-wide counter. Handles are cheap to clone, and all handles with the
+/// same name refer to the same counter.
 ///
 /// # Examples
 /// ```
@@ -196,19 +204,22 @@ impl From<WriteError> for CounterError {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Counter {
-    // A name that is none shows at the first call: a handle itself cannot fail.
+    // Creating a handle cannot fail, so an invalid name is reported by the first call.
     resource: Result<Handle<CounterType>, AcquireError>,
     width: Width,
     patience: Patience,
 }
 
 impl Counter {
-    /// The counter called `name`, which has 1 to 255 bytes. It counts from 0, in 64 bits.
+    /// Creates a handle to the counter `name`, which must be 1 to 255 bytes long. By default, a
+    /// counter is 64 bits wide and starts at 0.
     ///
-    /// A bad name shows at the first call, and so does a node that has as many resources as it may.
+    /// If the name is invalid or the node has reached its resource limit, the first call returns an
+    /// error.
     ///
     /// # Panics
-    /// If the domain has no counters registered.
+    ///
+    /// Panics if [`CounterType`] is not registered with the domain.
     pub fn new(domain: &Domain, name: impl AsRef<[u8]>) -> Self {
         let key = ResourceKey::new(name.as_ref()).map_err(AcquireError::from);
         Self {
@@ -218,7 +229,8 @@ impl Counter {
         }
     }
 
-    /// The same counter in so many bits. All who share it say the same; [`set`](Self::set) changes it.
+    /// Sets the width that this handle uses. All users of a counter must use the same width.
+    /// [`set`](Self::set) changes the stored width.
     #[must_use]
     pub const fn width(mut self, width: Width) -> Self {
         self.width = width;
@@ -240,6 +252,8 @@ impl Counter {
     /// This asks the server, unless this node was the last to change the counter.
     ///
     /// # Errors
+    ///
+    /// Fails if the counter is unavailable, is possibly stale, or has a different width. See
     /// [`CounterError`].
     pub async fn current(&self) -> Result<u128, CounterError> {
         let resource = self.checked()?;
@@ -252,10 +266,13 @@ impl Counter {
         self.number_in(value?.as_deref())
     }
 
-    /// Adds `by`, and returns the sum: of two calls one has the smaller number, until the counter wraps.
+    /// Adds `by` and returns the new value. Calls are linearizable, so a later addition returns a
+    /// larger value unless the counter wraps or is lowered.
     ///
     /// # Errors
-    /// [`CounterError`]. Nothing was added, but for what [`CounterError::Acquire`] says.
+    ///
+    /// See [`CounterError`]. The counter is unchanged after an error, except as described for
+    /// [`CounterError::Acquire`].
     pub async fn add(&self, by: u128) -> Result<u128, CounterError> {
         self.fits(by)?;
         let pen = self.pen().await?;
@@ -266,7 +283,9 @@ impl Counter {
     /// Subtracts `by` and returns the result.
     ///
     /// # Errors
-    /// [`CounterError::Underflow`] if the counter is below `by`. Otherwise as [`add`](Self::add).
+    ///
+    /// Returns [`CounterError::Underflow`] if the counter is less than `by`. The other errors are
+    /// the same as for [`add`](Self::add).
     pub async fn sub(&self, by: u128) -> Result<u128, CounterError> {
         self.fits(by)?;
         let pen = self.pen().await?;
@@ -275,12 +294,13 @@ impl Counter {
         self.write(&pen, rest.ok_or(CounterError::Underflow { number, by })?)
     }
 
-    /// Deletes the counter, whatever its width and even if it is in doubt.
+    /// Deletes the counter, regardless of its width and even if it is possibly stale.
     ///
     /// The server frees its memory, and the name behaves like one that was never used.
     ///
     /// # Errors
-    /// [`CounterError::Acquire`]. Nothing was deleted.
+    ///
+    /// Returns [`CounterError::Acquire`] if the counter is unavailable. The counter is not deleted.
     pub async fn delete(&self) -> Result<(), CounterError> {
         self.pen().await?.set_value([])?;
         self.checked()?.return_spare();
@@ -289,15 +309,19 @@ impl Counter {
 
     /// Sends this node's changes to the server, and waits until the server has them.
     ///
-    /// Afterwards the loss of this node cannot put the counter in doubt, until the node changes the
-    /// counter again. Older servers do not confirm the changes, so this only sends them.
+    /// After a flush, losing this node cannot make the counter stale until the node changes it
+    /// again. Older servers do not confirm changes, so with those servers this method only sends
+    /// them.
     ///
     /// # Errors
-    /// [`CounterError::Acquire`]. The server may not have the changes yet.
+    ///
+    /// Returns [`CounterError::Acquire`] if the counter is unavailable. The server may not have
+    /// received the changes.
     pub async fn flush(&self) -> Result<(), CounterError> {
         let resource = self.checked()?;
-        // The answer to a read follows the return. A grant for a canceled call can arrive during
-        // the first read, which that grant then serves locally.
+        // The server answers the read only after it has processed the returned credit. Try twice,
+        // because a grant for a canceled call can arrive during the first read and satisfy that
+        // read locally.
         for _ in 0..2 {
             resource.return_spare();
             self.read().await?;
@@ -309,21 +333,27 @@ impl Counter {
         Ok(())
     }
 
-    /// Gives it the number, whatever it had, and the width of this handle. It is in no doubt from then on.
+    /// Sets the counter to `number` and its width to that of this handle. This also clears the
+    /// possibly stale state.
     ///
     /// # Errors
-    /// [`CounterError`], but for [`Doubtful`](CounterError::Doubtful) and [`OtherWidth`](CounterError::OtherWidth).
+    ///
+    /// Returns a [`CounterError`] other than [`Doubtful`](CounterError::Doubtful) or
+    /// [`OtherWidth`](CounterError::OtherWidth).
     pub async fn set(&self, number: u128) -> Result<(), CounterError> {
         self.fits(number)?;
         self.write(&self.pen().await?, number)?;
         Ok(())
     }
 
-    /// Raises it to `number` unless it is there or beyond, and returns what it has then. It is in no doubt from then on: who asks
-    /// says that it has surely not passed `number`, or what is known of it.
+    /// Raises the counter to at least `number` and returns the resulting value.
+    ///
+    /// This also clears the possibly stale state. The caller thereby asserts that the counter never
+    /// exceeded the larger of `number` and its last known value.
     ///
     /// # Errors
-    /// [`CounterError`], but for [`Doubtful`](CounterError::Doubtful).
+    ///
+    /// Returns a [`CounterError`] other than [`Doubtful`](CounterError::Doubtful).
     pub async fn at_least(&self, number: u128) -> Result<u128, CounterError> {
         self.fits(number)?;
         let pen = self.pen().await?;
@@ -337,14 +367,15 @@ impl Counter {
         }
     }
 
-    /// The counter's name, if it is one.
+    /// Returns the counter's name, or `None` if the name is invalid or the resource could not be
+    /// created.
     #[must_use]
     pub fn name(&self) -> Option<&[u8]> {
         let resource = self.resource.as_ref().ok();
         resource.map(|resource| resource.key().as_bytes())
     }
 
-    /// The resource behind it, for those who look at books.
+    /// Returns the underlying resource, for example to inspect its ledger.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<CounterType>> {
         self.resource.as_ref().ok()
@@ -380,7 +411,7 @@ impl Counter {
         Ok(())
     }
 
-    /// Returns the number that the holder of `pen` sees.
+    /// Returns the counter's value as seen through the hold `pen`.
     fn known(&self, pen: &Pen<'_>) -> Result<u128, CounterError> {
         let value = pen.value().map_err(AcquireError::SessionLost)?;
         self.number_in(value.as_deref())
@@ -413,14 +444,14 @@ impl Counter {
     }
 }
 
-/// The hold of the one pen.
+/// A hold on the counter's single unit of credit.
 type Pen<'a> = Held<CounterType, &'a Resource<CounterType>>;
 
 fn has_credit(resource: &Resource<CounterType>) -> bool {
     resource.with_owner(|owner| !owner.borrowed().is_empty())
 }
 
-/// The number in a value and its width: one to four words, the lowest first.
+/// Decodes a little-endian number of one to four 32-bit words, and returns it with its width.
 fn number_of(value: &Value) -> Option<(u128, Width)> {
     let bits = u32::try_from(value.bytes.len()).ok()?.checked_mul(8)?;
     let width = Width::from_bits(bits)?;

@@ -1,9 +1,11 @@
-//! The credit of a lock of six modes: shares of two pools, A and B.
+//! The credit of a six-mode lock, which consists of shares from two pools, A and B.
 //!
-//! Whoever is there at all takes a share of A, and EX takes all of it. Whoever keeps others from writing or from reading
-//! undisturbed takes a share of B, and PW takes all of that. CW excludes PR, and neither excludes its own kind. Counts alone
-//! cannot say that, since what excludes by its count excludes its like too; so B has a colour, and the two take it in different
-//! ones.
+//! Every mode except NL takes a share of A, and EX takes all of A. CW and PR also take a share of
+//! B, and PW and EX take all of B.
+//!
+//! CW and PR conflict with each other, but neither conflicts with itself. Counts alone cannot
+//! express that, so pool B also has a compatibility class, and the two modes request different
+//! classes.
 
 use core::fmt;
 
@@ -17,18 +19,19 @@ use rm_types::request::{Kind, sealed::Sealed};
 
 use crate::mode::{Mode, PROTECTED_READ};
 
-/// An amount of credit: shares of the two pools.
+/// An amount of credit, as a number of shares from each pool.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "two numbers, and nothing else")]
+#[expect(clippy::exhaustive_structs, reason = "always exactly two numbers")]
 pub struct Shares {
-    /// Of pool A: one for whoever is there at all.
+    /// Shares of pool A. Every mode except NL takes at least one.
     pub a: u64,
-    /// Of pool B, which is coloured: one for whoever keeps others from writing, or from reading undisturbed.
+    /// Shares of pool B, which has a compatibility class. CW and PR take one share, and PW and EX
+    /// take all of them.
     pub b: u64,
 }
 
 impl fmt::Debug for Shares {
-    /// Traces are full of them.
+    /// Uses a compact format, because shares appear frequently in traces.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         (self.a, self.b).fmt(f)
     }
@@ -89,7 +92,8 @@ impl Credit for Shares {
         }
     }
 
-    /// Two that together want more than there is. What colours exclude is not for counts to say.
+    /// Returns `true` if the two amounts together exceed the capital. Ignores compatibility
+    /// classes.
     fn conflicts(&self, other: &Self, capital: &Self) -> bool {
         let fits = self.join(other).is_some_and(|both| capital.covers(&both));
         !self.is_empty() && !other.is_empty() && !fits
@@ -116,14 +120,14 @@ impl Credit for Shares {
     }
 }
 
-/// The shares at the start of some bytes, and the rest.
+/// Decodes shares from the start of `bytes`, and returns them with the remaining bytes.
 fn read(bytes: &[u8]) -> Result<(Shares, &[u8]), Malformed> {
     let (a, rest) = number::decode(bytes)?;
     let (b, rest) = number::decode(rest)?;
     Ok((Shares { a, b }, rest))
 }
 
-/// A request: shares, and perhaps the colour in which it needs those of B.
+/// A request level, which consists of shares and an optional compatibility class for pool B.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Level {
     shares: Shares,
@@ -173,7 +177,7 @@ impl credit::Level<Shares> for Level {
         self.shares.meet(credit)
     }
 
-    /// The shares, and the colour if there is one.
+    /// Encodes the shares, followed by the compatibility class if there is one.
     fn write(&self, out: &mut Vec<u8>) {
         self.shares.encode(out);
         out.extend(self.colour.map(|colour| colour.0));
@@ -190,31 +194,32 @@ impl credit::Level<Shares> for Level {
     }
 }
 
-/// The resource type of locks of six modes.
+/// The resource type for six-mode locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct DlmType {
     capital: Shares,
 }
 
 impl DlmType {
-    /// Locks with so many shares of each pool: as many holders at once. Every node must say the same.
+    /// Creates a type with the given number of shares in each pool, which limits the number of
+    /// concurrent holders. All nodes must use the same capital.
     ///
-    /// It is for tests, in which a small capital keeps the states few.
+    /// Intended for tests, where a small capital reduces the state space.
     #[must_use]
     pub const fn with_shares(capital: Shares) -> Self {
         Self { capital }
     }
 
-    /// All the shares that there are.
+    /// Returns the total number of shares in each pool.
     #[must_use]
     pub const fn shares(&self) -> Shares {
         self.capital
     }
 
-    /// Registers the default of this type with a domain.
+    /// Registers this resource type with `domain`, using the default settings.
     ///
-    /// Not generic, so that the whole engine for this type is compiled once, here, and not again by each crate that
-    /// registers it.
+    /// This function is not generic, so the engine for this type is compiled once in this crate
+    /// instead of in every crate that registers it.
     #[must_use]
     pub fn register(domain: Domain) -> Domain {
         domain.with_type(Self::default())
@@ -222,7 +227,7 @@ impl DlmType {
 }
 
 impl Default for DlmType {
-    /// For 4,294,967,296 holders.
+    /// Allows 4,294,967,296 concurrent holders.
     fn default() -> Self {
         let most = 1 << 32;
         Self::with_shares(Shares { a: most, b: most })
@@ -241,7 +246,8 @@ impl ResourceType for DlmType {
         self.capital
     }
 
-    /// Only PW and EX shut out their own kind, and only who has all of B changes its colour.
+    /// Only PW and EX conflict with themselves, and changing the compatibility class of B requires
+    /// all of B.
     fn may_tick(loan: &Shares, capital: &Shares) -> bool {
         loan.conflicts(loan, capital)
     }
@@ -270,7 +276,7 @@ impl ResourceType for DlmType {
         Level::new(level.shares, Some(colour))
     }
 
-    /// NL, CR and PR read.
+    /// Classifies NL, CR and PR as shared access, and the other modes as exclusive access.
     fn access(ask: &Level, capital: &Shares) -> Access {
         let Shares { a, b } = ask.shares;
         let is_all = a >= capital.a || b >= capital.b;
@@ -282,7 +288,8 @@ impl ResourceType for DlmType {
         }
     }
 
-    /// The mode whose shares it reaches: what is lent may be more than one mode takes.
+    /// Returns the name of the strongest mode that the shares cover. A loan may contain more shares
+    /// than that mode needs.
     fn mode_name(ask: &Level, capital: &Shares) -> &'static str {
         let Shares { a, b } = ask.shares;
         let mode = if a >= capital.a && b >= capital.b {
@@ -305,7 +312,8 @@ impl ResourceType for DlmType {
 impl Sealed for DlmType {}
 
 impl Kind for DlmType {
-    /// EX alone: what passes beside others has no hold of its own, and so could not convert.
+    /// Only EX uses the fast path. Holders on the shared fast path have no individual hold, so they
+    /// could not convert.
     fn fast_path(ask: &Level, capital: &Shares) -> Option<FastPath> {
         let is_sole = Self::sole(capital).as_ref() == Some(ask);
         is_sole.then_some(FastPath::Sole)
@@ -317,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reading_is_what_shuts_out_no_reader() {
+    fn only_nl_cr_and_pr_count_as_shared_access() {
         let capital = DlmType::default().shares();
         for mode in Mode::ALL {
             let access = DlmType::access(&mode.level(&capital), &capital);
@@ -327,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_called_as_its_mode() {
+    fn request_is_named_after_its_mode() {
         let capital = DlmType::default().shares();
         for mode in Mode::ALL {
             assert_eq!(

@@ -1,4 +1,4 @@
-//! Guards: the right to use a lock in some mode, until dropped or lost.
+//! Guards, which hold a lock in one mode until they are dropped or lost.
 
 use core::future::Future;
 use core::pin::Pin;
@@ -19,22 +19,23 @@ use crate::convert::Convert;
 use crate::credit::{DlmType, Level, Shares};
 use crate::mode::Mode;
 
-/// A guard that goes on in its mode: it could not become weaker.
+/// An error from [`Guard::reduce`]. The guard keeps its current mode.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ReduceError {
-    /// The other mode has rights that this one has not.
-    #[error("{to} is not weaker than {from}: ask for it by `convert`")]
+    /// The requested mode has rights that the current mode lacks.
+    #[error("{to} is not weaker than {from}; use `convert` instead")]
     NotWeaker {
-        /// The guard's mode.
+        /// The guard's current mode.
         from: Mode,
-        /// The mode that was named.
+        /// The requested mode.
         to: Mode,
     },
-    /// To keep out another kind of holders from here on takes a fencing token, and there is none at the moment: the server does
-    /// not answer, or this node is closing.
+    /// The reduction changes the compatibility class, which requires a new fencing token. No token
+    /// is available because the server is unresponsive or this node is shutting down.
     #[error(
-        "not at once: the server does not answer, or this node is closing; `convert` waits for it, and NL and CR are had at once"
+        "cannot reduce the mode immediately: the server is unresponsive or this node is \
+         shutting down; use `convert` to wait, or reduce to NL or CR"
     )]
     NotNow,
     /// The guard was lost.
@@ -42,9 +43,26 @@ pub enum ReduceError {
     Lost(LostReason),
 }
 
-/// The right to use a lock in some mode; `R` is how it refers to the lock.
+/// A guard that holds a six-mode lock. `R` is a borrowed or owned reference to the lock.
 ///
-/// Dropping it gives the right back: synchronously, without fail, without a runtime. The credit stays cached.
+/// Dropping the guard releases the lock. The release is synchronous, cannot fail and needs no
+/// runtime. The credit stays cached on this node.
+///
+/// # Examples
+///
+/// ```
+/// # use rm_dlm::doc::{block_on, domain};
+/// use rm_dlm::{DlmLock, Mode};
+///
+/// # block_on(async {
+/// # let domain = domain();
+/// let lock = DlmLock::new(&domain, "catalog");
+/// let mut guard = lock.lock(Mode::Pr).await?;
+/// guard.convert(Mode::Ex).await?;
+/// assert_eq!(guard.mode(), Mode::Ex);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
+/// ```
 #[derive(Debug)]
 #[must_use = "dropping the guard releases the lock"]
 pub struct Guard<R: ResourceRef<DlmType>> {
@@ -60,7 +78,7 @@ impl<R: ResourceRef<DlmType>> Fenced for Guard<R> {
 
 /// A guard that borrows the lock's handle.
 pub type GuardRef<'a> = Guard<&'a Resource<DlmType>>;
-/// A guard with a handle of its own.
+/// A guard that owns a handle to the lock.
 pub type OwnedGuard = Guard<Handle<DlmType>>;
 
 impl<R: ResourceRef<DlmType>> Guard<R> {
@@ -68,37 +86,49 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         Self { held, mode }
     }
 
-    /// The mode in which the lock is held.
+    /// Returns the mode in which the lock is held.
     #[must_use]
     pub const fn mode(&self) -> Mode {
         self.mode
     }
 
-    /// Asks that its mode become `to`, without letting go of anything meanwhile: set how long it may wait, then await it.
+    /// Converts the guard to mode `to` without releasing the lock. Set an optional timeout on the
+    /// returned future, then await it.
     ///
-    /// It goes before new requests. Cancel safe: dropping the future withdraws it ([`Convert`] has the one exception).
+    /// Conversions take priority over new requests. This method is cancel safe: dropping the future
+    /// cancels the conversion. See [`Convert`] for one exception.
     ///
     /// # Errors
-    /// [`AcquireError::WouldDeadlock`], at once, where another guard converts too and each waits for the other: drop one
-    /// of them, or [`reduce`](Self::reduce) it, and ask again. [`AcquireError::SessionLost`] where the guard was lost. After any
-    /// other error it is as it was.
+    ///
+    /// Fails immediately with [`AcquireError::WouldDeadlock`] if this conversion and another
+    /// guard's conversion block each other. Drop or [`reduce`](Self::reduce) one of the guards and
+    /// retry.
+    ///
+    /// Returns [`AcquireError::SessionLost`] if the guard was lost. After any other error, the
+    /// guard is unchanged.
     pub fn convert(&mut self, to: Mode) -> Convert<'_, R> {
         let level = to.level(self.held.resource().capital());
         Convert::new(self.held.convert(level), &mut self.mode, to)
     }
 
-    /// Asks that its mode become `to`, if nobody is in the way. As [`convert`](Self::convert).
+    /// Converts the guard to mode `to` if nothing blocks the conversion. See
+    /// [`convert`](Self::convert).
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and those of [`convert`](Self::convert).
+    ///
+    /// Returns [`AcquireError::Busy`] if the conversion is blocked. The other errors are the same
+    /// as for [`convert`](Self::convert).
     pub fn try_convert(&mut self, to: Mode) -> Convert<'_, R> {
         self.convert(to).at_once()
     }
 
-    /// Goes on in a weaker mode, and lets others in. At once; it sends nothing that anybody waits for.
+    /// Downgrades the guard to a weaker mode, which may unblock other requests. Returns
+    /// immediately, without a network round trip.
     ///
     /// # Errors
-    /// [`ReduceError`]: it goes on in its mode.
+    ///
+    /// Returns a [`ReduceError`] and leaves the mode unchanged if `to` is not weaker, no fencing
+    /// token is available, or the guard was lost.
     pub fn reduce(&mut self, to: Mode) -> Result<(), ReduceError> {
         let from = self.mode;
         if !from.includes(to) {
@@ -110,7 +140,8 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
             self.mode = to;
             return Ok(());
         }
-        // What stays of B has the kind of the new mode, which is a conversion that no other holder is in the way of.
+        // The remaining share of B needs the new mode's compatibility class. That requires a
+        // conversion, but no other holder can block it.
         let mut convert = self.try_convert(to);
         let mut cx = Context::from_waker(Waker::noop());
         match Pin::new(&mut convert).poll(&mut cx) {
@@ -120,45 +151,55 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         }
     }
 
-    /// The value block, as the last writer left it; `None`: none was written. Sends nothing: it came with the credit.
+    /// Returns the value block, or `None` if it was never written. Sends no message, because the
+    /// value arrives with the credit.
     ///
-    /// It is *doubtful* ([`Value::is_doubtful`]) where one who may have written later was lost.
+    /// The value is *possibly stale* ([`Value::is_doubtful`]) if a holder that may have written a
+    /// newer value was lost.
     ///
     /// # Errors
-    /// [`AcquireError::BadRequest`] in NL and CR, beside which others write: [`read_value`](Self::read_value) asks for it.
-    /// [`AcquireError::SessionLost`] where the guard was lost.
+    ///
+    /// Returns [`AcquireError::BadRequest`] in NL and CR, which allow concurrent writers. Use
+    /// [`read_value`](Self::read_value) in those modes. Returns [`AcquireError::SessionLost`] if
+    /// the guard was lost.
     pub fn value(&self) -> Result<Option<Arc<Value>>, AcquireError> {
         if !self.mode.reads_value() {
             return Err(AcquireError::BadRequest {
-                why: "NL and CR do not keep writers out: ask by `read_value`",
+                why: "cannot use `value` in NL or CR, which allow concurrent writers; use `read_value`",
             });
         }
         self.held.value().map_err(AcquireError::SessionLost)
     }
 
-    /// The value block, in any mode. In NL and CR it asks the cluster, and waits for no writer: beside one it is what that one
-    /// wrote last.
+    /// Reads the value block in any mode.
     ///
-    /// It is *doubtful* where that is not told: another request waits for the writer too, or the value has more than 1,024 bytes
-    /// and its writer is at another node.
+    /// In NL and CR, this method queries the cluster without waiting for writers. If a writer holds
+    /// the lock, the result is that writer's latest value.
     ///
-    /// Cancel safe: dropping the future changes nothing.
+    /// The result is marked *possibly stale* if the writer's value is unavailable. This happens if
+    /// another request is also waiting for the writer, or if the writer is on another node and the
+    /// value exceeds 1,024 bytes.
+    ///
+    /// This method is cancel safe: dropping the future has no effect.
     ///
     /// # Errors
-    /// Those of a `try`, but for [`AcquireError::Busy`].
+    ///
+    /// Returns the same errors as [`DlmLock::try_lock`](crate::DlmLock::try_lock), except
+    /// [`AcquireError::Busy`].
     pub async fn read_value(&self) -> Result<Option<Arc<Value>>, AcquireError> {
         if self.mode.reads_value() {
             return self.value();
         }
-        // Beside readers and beside concurrent writers, neither of which write the value.
+        // Try PR, then CW, to be compatible with holders of either mode. Neither mode writes the
+        // value.
         for mode in [Mode::Pr, Mode::Cw] {
             let holders = match self.look(mode).await {
                 Err(AcquireError::Busy { holders }) => holders,
-                // Who may only read cannot look beside concurrent writers.
+                // A caller with read-only permission cannot request CW.
                 Err(AcquireError::NotAllowed { .. }) if mode == Mode::Cw => break,
                 looked => return looked,
             };
-            // Of two writers one has let go meanwhile.
+            // If two writers are reported, one has since released the lock, so use the newer value.
             let told = holders.into_iter().filter_map(|holder| holder.value);
             if let Some(value) = told.max_by_key(|value| value.version) {
                 let is_written = *value != Value::not_written();
@@ -168,7 +209,7 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         self.held.known_value().map_err(AcquireError::SessionLost)
     }
 
-    /// Reads the value with a share of B, of the kind that a mode has.
+    /// Reads the value by briefly acquiring one share of B in the compatibility class of `mode`.
     async fn look(&self, mode: Mode) -> Result<Option<Arc<Value>>, AcquireError> {
         let any = Level::new(Shares { a: 0, b: 1 }, mode.colour());
         let resource: &Resource<DlmType> = self.held.resource();
@@ -176,64 +217,75 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         look.value().map_err(AcquireError::SessionLost)
     }
 
-    /// Writes the value block, for all who hold after this guard. Sends nothing: it goes where the credit goes. Where this guard
-    /// or its node is lost before that, the value that others read is doubtful.
+    /// Writes the value block for subsequent holders.
+    ///
+    /// Sends no message, because the value travels with the credit. If this guard or its node is
+    /// lost before the credit is returned, other holders see a possibly stale value.
     ///
     /// # Errors
-    /// [`WriteError::NotExclusive`] in other modes than PW and EX, and others. Then nothing was written.
+    ///
+    /// Returns a [`WriteError`], such as [`WriteError::NotExclusive`] if the mode is not PW or EX.
+    /// The value is unchanged.
     pub fn set_value(&self, bytes: impl AsRef<[u8]>) -> Result<(), WriteError> {
         self.held.set_value(bytes)
     }
 
-    /// Makes the value block *doubtful* for all who read it, until the next write: for a holder who cannot say what should stand
-    /// there.
+    /// Marks the value block as *possibly stale* until the next write. Use this when the holder
+    /// cannot determine the correct value.
     ///
     /// # Errors
-    /// [`WriteError::NotExclusive`] in other modes than PW and EX, and others. Then nothing changed.
+    ///
+    /// Returns a [`WriteError`], such as [`WriteError::NotExclusive`] if the mode is not PW or EX.
+    /// The value is unchanged.
     pub fn doubt_value(&self) -> Result<(), WriteError> {
         self.held.doubt_value()
     }
 
-    /// The fencing token, never zero: larger than that of every conflicting hold that ended before this one
-    /// began. That of PW and EX is odd.
+    /// Returns the fencing token. The token is nonzero and greater than that of every conflicting
+    /// hold that ended before this one began. Tokens for PW and EX are odd.
     #[must_use]
     pub const fn fence(&self) -> u64 {
         self.held.fence()
     }
 
-    /// Returns whether the guard may still be used, by this node's clock at this moment. Once it may not, it never may again.
+    /// Returns `true` if the guard is still valid according to this node's clock. An invalid guard
+    /// never becomes valid again.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.held.is_valid()
     }
 
-    /// The time for which it may still be used if its lease is not extended; zero once it was lost; `None` where no
-    /// lease bounds it, at the root's own process.
+    /// Returns how long the guard stays valid if its lease is not renewed. Returns zero if the
+    /// guard was lost, and `None` in the root's own process, where there is no lease.
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {
         self.held.valid_for()
     }
 
-    /// Returns whether somebody waits because of this guard, as far as this node knows.
+    /// Returns `true` if this node knows of a request that this guard blocks.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
         self.held.is_wanted()
     }
 
-    /// Waits until somebody waits because of this guard, and says who and in which mode: the *blocking notice* of the
-    /// classic managers. Each is told once; the next call waits for the next.
+    /// Waits until this guard blocks a request, and returns the requester and the requested mode.
     ///
-    /// Cancel safe: dropping the future loses no notice.
+    /// This corresponds to the *blocking notice* (BAST) of classic lock managers. Each waiter is
+    /// reported once, and the next call waits for another waiter.
+    ///
+    /// This method is cancel safe: dropping the future does not lose a notice.
     ///
     /// # Errors
-    /// Why it was lost, if it is.
+    ///
+    /// If the guard is lost, returns the reason.
     pub async fn wanted(&self) -> Result<Waiter, LostReason> {
         self.held.wanted().await
     }
 
-    /// Waits until it is lost, and says why. Never ends while it is valid.
+    /// Waits until the guard is lost, and returns the reason. Never completes while the guard is
+    /// valid.
     ///
-    /// Cancel safe: dropping the future changes nothing.
+    /// This method is cancel safe: dropping the future has no effect.
     pub async fn lost(&self) -> LostReason {
         self.held.lost().await
     }

@@ -1,31 +1,57 @@
-//! Locks of six modes, as the classic distributed lock managers have them.
+//! Six-mode locks, as provided by classic distributed lock managers (DLMs).
 //!
-//! | mode | its holder | goes with |
+//! | Mode | Access | Compatible with |
 //! |---|---|---|
-//! | [`Nl`](Mode::Nl), null | has a place to convert from, and no right | all |
-//! | [`Cr`](Mode::Cr), concurrent read | reads, whatever others do | all but EX |
-//! | [`Cw`](Mode::Cw), concurrent write | writes beside other writers | NL, CR, CW |
-//! | [`Pr`](Mode::Pr), protected read | reads, and nobody writes | NL, CR, PR |
-//! | [`Pw`](Mode::Pw), protected write | is the only writer; CR may read beside | NL, CR |
-//! | [`Ex`](Mode::Ex), exclusive | is alone | NL |
+//! | [`Nl`](Mode::Nl), null | none; a placeholder for later conversion | all modes |
+//! | [`Cr`](Mode::Cr), concurrent read | read, while others may write | all except EX |
+//! | [`Cw`](Mode::Cw), concurrent write | write, while others may write | NL, CR, CW |
+//! | [`Pr`](Mode::Pr), protected read | read, with no writers | NL, CR, PR |
+//! | [`Pw`](Mode::Pw), protected write | write, with no other writers | NL, CR |
+//! | [`Ex`](Mode::Ex), exclusive | exclusive | NL |
 //!
-//! The mode is a value and not a type: programs of this kind choose it while they run. A lock that is read or written and no more
-//! is a read-write lock, whose guards know their mode at compile time: take that one where it will do.
+//! The mode is a value instead of a type, because DLM applications choose it at run time. If you
+//! need only shared and exclusive access, prefer the read-write lock, whose guards encode their
+//! mode in their type.
 //!
-//! **Fairness.** Requests are served in one order over the whole cluster, and wait only for older ones that conflict with them. A
-//! guard that converts goes before new requests. Of two that convert and wait for each other the younger is denied at once
-//! ([`AcquireError::WouldDeadlock`]), and keeps what it had.
+//! # Examples
 //!
-//! **Value block.** A lock has a value of some bytes. Who holds PW or EX writes it, who holds CW, PR, PW or EX reads it without a
-//! message.
+//! ```
+//! # use rm_dlm::doc::{block_on, domain};
+//! use rm_dlm::{DlmLock, Mode};
 //!
-//! **Cancellation.** A request is its future: dropping it withdraws the request. A dropped conversion leaves the guard in its
-//! mode.
+//! # block_on(async {
+//! # let domain = domain();
+//! let lock = DlmLock::new(&domain, "catalog");
 //!
-//! Beside the locks there is the [`Counter`] of those managers: a number that all nodes count on.
+//! // Prepare an update while concurrent readers continue.
+//! let mut writer = lock.lock(Mode::Pw).await?;
+//! let reader = lock.lock(Mode::Cr).await?;
+//! drop(reader);
 //!
-//! **Guards** are `Send`. Dropping one is synchronous, cannot fail and needs no runtime. A guard over a network can be *lost*,
-//! when the lease of its node's session runs out; what is lost stays lost.
+//! // Exclude all readers to apply it.
+//! writer.convert(Mode::Ex).await?;
+//! writer.set_value("edition 2")?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! # }).unwrap();
+//! ```
+//!
+//! # Behavior
+//!
+//! **Fairness.** Requests have a single cluster-wide order, and wait only for older conflicting
+//! requests. Conversions take priority over new requests. If two conversions block each other, the
+//! younger one fails immediately with [`AcquireError::WouldDeadlock`] and keeps its current mode.
+//!
+//! **Value block.** Each lock stores a small byte string. Holders in PW or EX can write it, and
+//! holders in CW, PR, PW or EX can read it without sending a message.
+//!
+//! **Cancellation.** Dropping a request's future cancels the request. Dropping a conversion leaves
+//! the guard in its previous mode, except as described for [`Convert`].
+//!
+//! **Counters.** This crate also provides [`Counter`], a cluster-wide counter like those of classic
+//! lock managers.
+//!
+//! **Guards** are `Send`. Dropping a guard is synchronous, cannot fail and needs no runtime. A
+//! guard on a client is *lost* if the lease of its session expires. The loss is permanent.
 
 mod convert;
 pub mod counter;
@@ -39,7 +65,7 @@ mod mode;
 #[expect(
     clippy::exhaustive_enums,
     clippy::exhaustive_structs,
-    reason = "they change with the version that the first packet says"
+    reason = "changes are covered by the protocol version in the first packet"
 )]
 pub mod packet;
 

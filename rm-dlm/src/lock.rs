@@ -1,4 +1,4 @@
-//! The handle of a lock, by which it is asked for.
+//! The handle through which a six-mode lock is acquired.
 
 use rm_core::id::ResourceKey;
 use rm_core::runtime::{AcquireError, Domain, Handle, Held, Patience, Resource};
@@ -8,7 +8,8 @@ use crate::credit::{DlmType, Level};
 use crate::guard::{Guard, GuardRef, OwnedGuard};
 use crate::mode::Mode;
 
-/// A handle to a lock of six modes, by its name. Cheap to clone; all handles of one name are the same lock.
+/// A handle to a named six-mode lock. Handles are cheap to clone, and all handles with the same
+/// name refer to the same lock.
 ///
 /// # Examples
 /// ```
@@ -30,17 +31,19 @@ use crate::mode::Mode;
 /// ```
 #[derive(Clone, Debug)]
 pub struct DlmLock {
-    // A name that is none shows at the first request: a handle itself cannot fail.
+    // Creating a handle cannot fail, so an invalid name is reported by the first request.
     resource: Result<Handle<DlmType>, AcquireError>,
 }
 
 impl DlmLock {
-    /// The lock called `name`, which has 1 to 255 bytes.
+    /// Creates a handle to the lock `name`, which must be 1 to 255 bytes long.
     ///
-    /// A bad name shows at the first request, and so does a node that has as many resources as it may.
+    /// If the name is invalid or the node has reached its resource limit, the first request returns
+    /// an error.
     ///
     /// # Panics
-    /// If the domain has no locks of this type registered.
+    ///
+    /// Panics if [`DlmType`] is not registered with the domain.
     pub fn new(domain: &Domain, name: impl AsRef<[u8]>) -> Self {
         let key = ResourceKey::new(name.as_ref()).map_err(AcquireError::from);
         Self {
@@ -48,29 +51,34 @@ impl DlmLock {
         }
     }
 
-    /// Asks for the lock in a mode, and waits for older requests and for holders that conflict with it.
+    /// Acquires the lock in `mode`, waiting for conflicting holders and older conflicting requests.
     ///
-    /// Await it for a [`GuardRef`], after setting [`timeout`](Request::timeout) or [`label`](Request::label) if
-    /// wanted. Cancel safe: dropping the future withdraws the request.
+    /// Optionally set a [`timeout`](Request::timeout) or [`label`](Request::label) on the request,
+    /// then await it to get a [`GuardRef`]. This method is cancel safe: dropping the future cancels
+    /// the request.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// Awaiting the request returns an [`AcquireError`] if the lock cannot be acquired.
     pub fn lock(&self, mode: Mode) -> Request<DlmType, &Resource<DlmType>, GuardRef<'_>> {
         Request::new(self.ask(mode), Patience::Forever)
     }
 
-    /// Asks for the lock if it can be had without waiting for a holder or an older request.
+    /// Acquires the lock if no holder or older request blocks it.
     ///
-    /// It may ask the cluster: for that it waits about one round trip, and at most two seconds for nodes that do
-    /// not answer. Cancel safe.
+    /// This may query the cluster, which takes about one round trip, or up to two seconds if a node
+    /// is unresponsive. This method is cancel safe.
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// Awaiting the request returns [`AcquireError::Busy`] if it is blocked, or another
+    /// [`AcquireError`] if it fails.
     pub fn try_lock(&self, mode: Mode) -> Request<DlmType, &Resource<DlmType>, GuardRef<'_>> {
         Request::new(self.ask(mode), Patience::Try)
     }
 
-    /// Takes the lock if that needs no message and no wait.
+    /// Acquires the lock from cached credit, or returns `None` if that requires a message or
+    /// waiting.
     #[must_use]
     pub fn try_lock_cached(&self, mode: Mode) -> Option<GuardRef<'_>> {
         let (resource, ask) = self.ask(mode).ok()?;
@@ -78,31 +86,36 @@ impl DlmLock {
         Some(Guard::new(held, mode))
     }
 
-    /// Asks for the lock; the guard keeps the lock's handle instead of borrowing it. As [`lock`](Self::lock).
+    /// Acquires the lock like [`lock`](Self::lock), but returns a guard that owns a handle instead
+    /// of borrowing this one.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// Awaiting the request returns an [`AcquireError`] if the lock cannot be acquired.
     pub fn lock_owned(&self, mode: Mode) -> Request<DlmType, Handle<DlmType>, OwnedGuard> {
         Request::new(self.ask_owned(mode), Patience::Forever)
     }
 
-    /// Asks for the lock if it can be had without waiting; the guard keeps the lock's handle. As
-    /// [`try_lock`](Self::try_lock).
+    /// Acquires the lock like [`try_lock`](Self::try_lock), but returns a guard that owns a handle
+    /// instead of borrowing this one.
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// Awaiting the request returns [`AcquireError::Busy`] if it is blocked, or another
+    /// [`AcquireError`] if it fails.
     pub fn try_lock_owned(&self, mode: Mode) -> Request<DlmType, Handle<DlmType>, OwnedGuard> {
         Request::new(self.ask_owned(mode), Patience::Try)
     }
 
-    /// The lock's name, if it is one.
+    /// Returns the lock's name, or `None` if the name is invalid or the resource could not be
+    /// created.
     #[must_use]
     pub fn name(&self) -> Option<&[u8]> {
         let resource = self.resource.as_ref().ok();
         resource.map(|resource| resource.key().as_bytes())
     }
 
-    /// The resource behind it, for those who look at books.
+    /// Returns the underlying resource, for example to inspect its ledger.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<DlmType>> {
         self.resource.as_ref().ok()

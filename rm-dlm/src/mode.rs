@@ -1,4 +1,4 @@
-//! The six modes, and which go together.
+//! The six lock modes and their compatibility.
 
 use core::fmt;
 use core::str::FromStr;
@@ -8,18 +8,19 @@ use thiserror::Error;
 
 use crate::credit::{Level, Shares};
 
-/// The colour of protected reads.
+/// The compatibility class of protected reads.
 pub(crate) const PROTECTED_READ: Colour = Colour(0);
-/// The colour of concurrent writes.
+/// The compatibility class of concurrent writes.
 pub(crate) const CONCURRENT_WRITE: Colour = Colour(1);
 
-/// A mode of a lock. The [crate](crate) has them in a table.
+/// A lock mode. See the [crate documentation](crate) for the compatibility table.
 ///
-/// Their order is that of the C interface, not of strength: CW and PR exclude each other.
+/// Modes are ordered as in the C interface. This is not strictly an order of strength, because
+/// neither CW nor PR includes the other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "there are six")]
+#[expect(clippy::exhaustive_enums, reason = "there are exactly six modes")]
 pub enum Mode {
-    /// Null: a place to convert from.
+    /// Null. Grants no access, and serves as a placeholder for later conversion.
     #[default]
     Nl,
     /// Concurrent read.
@@ -35,10 +36,10 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// All of them.
+    /// All six modes.
     pub const ALL: [Self; 6] = [Self::Nl, Self::Cr, Self::Cw, Self::Pr, Self::Pw, Self::Ex];
 
-    /// The usual two letters, such as `PW`.
+    /// Returns the two-letter abbreviation, such as `PW`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -51,7 +52,7 @@ impl Mode {
         }
     }
 
-    /// Returns whether holders of both may be there at once.
+    /// Returns `true` if both modes can be held simultaneously.
     ///
     /// ```
     /// use rm_dlm::Mode;
@@ -69,7 +70,8 @@ impl Mode {
         }
     }
 
-    /// Returns whether this mode has every right of `other`: a holder may go from it to `other` without asking anybody.
+    /// Returns `true` if this mode grants every right of `other`, so that a holder can convert to
+    /// `other` without waiting for other holders.
     #[must_use]
     pub const fn includes(self, other: Self) -> bool {
         match (self, other) {
@@ -82,13 +84,14 @@ impl Mode {
         }
     }
 
-    /// Returns whether its holder keeps others from writing, and so can rely on the value block.
+    /// Returns `true` if this mode excludes writers of the value block, so that its holder can rely
+    /// on the value.
     #[must_use]
     pub const fn reads_value(self) -> bool {
         !matches!(self, Self::Nl | Self::Cr)
     }
 
-    /// The shares it takes of that capital.
+    /// Returns the shares of `capital` that this mode takes.
     #[must_use]
     pub const fn shares(self, capital: &Shares) -> Shares {
         match self {
@@ -100,7 +103,7 @@ impl Mode {
         }
     }
 
-    /// The colour in which it takes B.
+    /// Returns the compatibility class that this mode requires for pool B, if any.
     #[must_use]
     pub const fn colour(self) -> Option<Colour> {
         match self {
@@ -110,13 +113,13 @@ impl Mode {
         }
     }
 
-    /// The mode that asks for that, of that capital; `None`: none does.
+    /// Returns the mode that requests exactly `level`, if there is one.
     pub(crate) fn of(level: &Level, capital: &Shares) -> Option<Self> {
         let mut all = Self::ALL.into_iter();
         all.find(|mode| mode.level(capital) == *level)
     }
 
-    /// The request for it, of that capital.
+    /// Returns the request level for this mode, given the lock's capital.
     #[must_use]
     pub const fn level(self, capital: &Shares) -> Level {
         Level::new(self.shares(capital), self.colour())
@@ -129,13 +132,13 @@ impl fmt::Display for Mode {
     }
 }
 
-/// A text that names no mode.
+/// An error from parsing an invalid mode name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("not a lock mode: there are nl, cr, cw, pr, pw and ex")]
+#[error("invalid lock mode; expected nl, cr, cw, pr, pw or ex")]
 #[non_exhaustive]
 pub struct UnknownMode;
 
-/// The two letters, large or small.
+/// Parses a two-letter abbreviation, ignoring case.
 impl FromStr for Mode {
     type Err = UnknownMode;
 
@@ -152,9 +155,10 @@ mod tests {
     use crate::credit::DlmType;
     use rm_core::credit::Credit as _;
 
-    /// Two go together if the shares suffice and their colours do not differ.
+    /// Two modes are compatible if the capital covers both and their compatibility classes do not
+    /// differ.
     #[test]
-    fn the_arithmetic_is_the_classic_table() {
+    fn share_arithmetic_matches_classic_compatibility_table() {
         let capital = DlmType::default().shares();
         for one in Mode::ALL {
             for other in Mode::ALL {
@@ -171,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mode_includes_what_is_compatible_with_all_that_it_is_compatible_with() {
+    fn includes_agrees_with_compatibility() {
         for one in Mode::ALL {
             for other in Mode::ALL {
                 let mut beside = Mode::ALL
@@ -184,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mode_is_read_in_large_and_small_letters() {
+    fn mode_parsing_ignores_case() {
         assert_eq!("pw".parse(), Ok(Mode::Pw));
         assert_eq!("Ex".parse(), Ok(Mode::Ex));
         assert_eq!("write".parse::<Mode>(), Err(UnknownMode));

@@ -1,25 +1,27 @@
-//! Packets between the C library and the daemon of a host: fixed structs, over Unix sockets of sequenced packets.
+//! The protocol between the C library and the host's daemon. Packets are fixed-size structs sent
+//! over Unix `SOCK_SEQPACKET` sockets.
 //!
-//! A program has two sockets for each lockspace that it opens. On the first it calls ([`Request`]), and each call is answered at
-//! once ([`Answer`]). The second it makes known to the first ([`Request::Attach`]); there the daemon sends notices ([`Notice`]).
-//! When the first is closed, also by the end of the program, its locks go.
+//! A program uses two sockets for each open lockspace. On the call socket, it sends each
+//! [`Request`] and immediately receives an [`Answer`]. On the notice socket, which it links to the
+//! call socket with [`Request::Attach`], it receives each [`Notice`]. Closing the call socket,
+//! including by exiting, releases the program's locks.
 //!
-//! Both ends are on one machine, so numbers are in its order of bytes. The first packet says the version, which changes with any
-//! of these structs.
+//! Both ends run on the same machine, so integers use native byte order. The first packet carries
+//! the protocol version, which must change whenever one of these structs changes.
 //!
-//! This file is all that the library has of this crate, so it uses nothing of the others.
+//! The C library includes only this file, so the file must not depend on the rest of the crate.
 
-/// The most bytes of the name of a lock or a lockspace.
+/// The maximum length of a lock or lockspace name, in bytes.
 pub const NAME_MAX: usize = 64;
-/// The version of these packets.
+/// The protocol version.
 pub const VERSION: u32 = 2;
-/// The bytes of a value block of the C library.
+/// The size of the C library's value block, in bytes.
 pub const VALUE_BYTES: usize = 32;
-/// No packet has more bytes.
+/// The maximum packet size, in bytes.
 pub const PACKET_MAX: usize = 256;
-/// The path of the daemon's socket, unless told.
+/// The default path of the daemon's socket.
 pub const SOCKET: &str = "/run/rm/dlm.sock";
-/// The environment variable with another path.
+/// The environment variable that overrides the socket path.
 pub const SOCKET_VARIABLE: &str = "RM_DLM_SOCKET";
 
 /// The packet with which a process asks to be killed when the locks of a connection are lost.
@@ -32,14 +34,14 @@ pub const REGISTER: &[u8] = &[9];
 /// The bit in the result of [`Request::Attach`] that is set if the agent accepts [`REGISTER`].
 pub const ACCEPTS_REGISTER: u64 = 1;
 
-/// A part of a packet.
+/// A value that can be encoded in a packet.
 trait PacketPart: Sized {
     fn write(&self, out: &mut Vec<u8>);
-    /// Takes it from the front.
+    /// Decodes a value from the front of `bytes` and advances the slice.
     fn read(bytes: &mut &[u8]) -> Option<Self>;
 }
 
-/// Takes so many bytes from the front.
+/// Removes `N` bytes from the front of `bytes`.
 fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     let (first, rest) = bytes.split_first_chunk()?;
     *bytes = rest;
@@ -83,7 +85,7 @@ macro_rules! structs {
 }
 
 impl Callback {
-    /// No numbers, and no blocking notices.
+    /// Empty callback data, which also disables blocking notices.
     pub const NONE: Self = Self {
         status: 0,
         completion: 0,
@@ -92,7 +94,7 @@ impl Callback {
     };
 }
 
-/// The bytes of a name or a value, of which there are fewer than `N + 1`.
+/// An inline byte string of at most `N` bytes, used for names and values.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Bytes<const N: usize> {
     len: u8,
@@ -105,7 +107,7 @@ pub type Name = Bytes<NAME_MAX>;
 pub type Value = Bytes<VALUE_BYTES>;
 
 impl<const N: usize> Bytes<N> {
-    /// Copies the bytes, unless there are too many.
+    /// Copies `from`, or returns `None` if it is too long.
     #[must_use]
     pub fn new(from: &[u8]) -> Option<Self> {
         let mut bytes = [0; N];
@@ -114,7 +116,7 @@ impl<const N: usize> Bytes<N> {
         Some(Self { len, bytes })
     }
 
-    /// The bytes.
+    /// Returns the bytes as a slice.
     #[must_use]
     pub fn as_slice(&self) -> &[u8] {
         &self.bytes[..usize::from(self.len)]
@@ -148,119 +150,122 @@ impl<const N: usize> PacketPart for Bytes<N> {
 }
 
 structs! {
-    /// The numbers that an owner of locks wants back with notices. The manager looks at none but `blocking`.
+    /// Opaque callback data that is returned to the lock owner in notices. The manager inspects
+    /// only `blocking`.
     Callback {
-        /// Its status block.
+        /// The address of the owner's status block.
         status: u64,
-        /// The routine for outcomes.
+        /// The address of the completion callback.
         completion: u64,
-        /// The argument of both routines.
+        /// The argument for both callbacks.
         argument: u64,
-        /// The routine for blocking notices. 0: it wants none.
+        /// The address of the blocking callback, or 0 to disable blocking notices.
         blocking: u64,
     }
-    /// The first call: opens a lockspace. Its answer is the number by which the other socket attaches itself.
+    /// The first request on a connection, which opens a lockspace. The answer contains the token
+    /// for attaching the notice socket.
     Open {
-        /// [`VERSION`].
+        /// The protocol version, which must be [`VERSION`].
         version: u32,
-        /// 0: this host has joined it. 1: join it. 2: join it, and it must be new.
+        /// The open mode. 0 requires that this host has already joined the lockspace, 1 joins it,
+        /// and 2 joins it only if it is new to this host.
         how: u32,
         /// The name of the lockspace.
         name: Name,
     }
-    /// A call of `lock`. Its answer is the number of the lock.
+    /// A lock or conversion request. The answer contains the lock ID.
     Lock {
-        /// The flags of `libdlm.h`.
+        /// The flags, as defined in `libdlm.h`.
         flags: u32,
-        /// The number of the mode, from 0 for NL.
+        /// The numeric mode, starting at 0 for NL.
         mode: u32,
-        /// The lock to convert, with the flag CONVERT.
+        /// The ID of the lock to convert. Used only with the `CONVERT` flag.
         lock: u32,
-        /// The name, without it.
+        /// The name of the lock. Used only without the `CONVERT` flag.
         name: Name,
-        /// With the flag TIMEOUT, in hundredths of a second.
+        /// The timeout in hundredths of a second. Used only with the `TIMEOUT` flag.
         timeout: u64,
-        /// The transaction of this host that it is part of. 0: none.
+        /// The host-wide number of the lock transaction, or 0 for none.
         transaction: u64,
-        /// The numbers that come back with notices.
+        /// The callback data to include in notices.
         callback: Callback,
-        /// Whether there is a buffer for the value. 0: no.
+        /// Nonzero if the caller supplied a value block buffer.
         has_value: u8,
-        /// Its bytes.
+        /// The contents of the value block.
         value: Value,
     }
-    /// A call of `unlock`. Its answer is 1 if a notice follows.
+    /// An unlock request. The answer contains 1 if a notice follows.
     Unlock {
-        /// The flags of `libdlm.h`.
+        /// The flags, as defined in `libdlm.h`.
         flags: u32,
-        /// The number of the lock.
+        /// The lock ID.
         lock: u32,
-        /// The status block that comes back with the notice.
+        /// The address of the status block to include in the notice.
         status: u64,
-        /// The argument that comes back with it. 0: that of the call before.
+        /// The callback argument to include in the notice, or 0 to keep the previous one.
         argument: u64,
-        /// Whether there is a buffer for the value. 0: no.
+        /// Nonzero if the caller supplied a value block buffer.
         has_value: u8,
-        /// Its bytes.
+        /// The contents of the value block.
         value: Value,
     }
-    /// A call that releases what processes have left behind.
+    /// A request to release orphan locks.
     Purge {
-        /// The number of a host. 0: this one.
+        /// The host's node ID, or 0 for this host.
         node: i32,
-        /// The process. 0: all.
+        /// The process ID, or 0 for all processes.
         process: i32,
     }
-    /// A call that leaves a lockspace.
+    /// A request to leave a lockspace.
     Leave {
-        /// Whatever is held there. 0: no.
+        /// Nonzero to leave even if the lockspace contains locks.
         is_forced: u32,
         /// The name of the lockspace.
         name: Name,
     }
-    /// A question for the lockspaces of this host, one after the other.
+    /// A request for the next lockspace on this host, used to enumerate them.
     List {
-        /// [`VERSION`].
+        /// The protocol version, which must be [`VERSION`].
         version: u32,
-        /// The last one that is known.
+        /// The name of the previously returned lockspace.
         after: Name,
     }
-    /// The answer to a call.
+    /// The response to a request.
     Answer {
-        /// A [`Code`].
+        /// The status, as a [`Code`].
         code: u32,
-        /// The result of a call that went well.
+        /// The result of a successful request.
         result: u64,
         /// The name of the lockspace, for [`List`].
         name: Name,
     }
     /// A notice about a lock.
     Notice {
-        /// The lock.
+        /// The lock ID.
         lock: u32,
-        /// 0: a blocking notice. Else the [`Code`] of the outcome of a call.
+        /// The [`Code`] of a completion, or 0 for a blocking notice.
         code: u32,
         /// The flags of the status block.
         flags: u8,
-        /// Whether there is a value. 0: no.
+        /// Nonzero if the notice carries a value block.
         has_value: u8,
-        /// The value.
+        /// The value block.
         value: Value,
-        /// The numbers that came with the call.
+        /// The callback data from the call.
         callback: Callback,
     }
 }
 
 macro_rules! requests {
     ($($number:literal $name:ident($type:ty): $about:literal,)*) => {
-        /// A call of a program.
+        /// A request from a program to the daemon.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Request {
             $(#[doc = $about] $name($type),)*
         }
 
         impl Request {
-            /// The packet.
+            /// Encodes the request as a packet.
             #[must_use]
             pub fn encode(&self) -> Vec<u8> {
                 let mut out = Vec::with_capacity(PACKET_MAX);
@@ -273,7 +278,7 @@ macro_rules! requests {
                 out
             }
 
-            /// The call in a packet; `None`: there is none.
+            /// Decodes a packet, or returns `None` if it is malformed.
             #[must_use]
             pub fn decode(packet: &[u8]) -> Option<Self> {
                 let (number, mut rest) = packet.split_first()?;
@@ -289,19 +294,19 @@ macro_rules! requests {
 
 requests! {
     1 Open(Open): "Opens a lockspace.",
-    2 Attach(u64): "Makes this the socket for notices of the other one, whose number that is.",
-    3 Lock(Lock): "Asks for a lock.",
+    2 Attach(u64): "Makes this socket the notice socket for the connection with the given token.",
+    3 Lock(Lock): "Requests or converts a lock.",
     4 Unlock(Unlock): "Releases a lock.",
-    5 Purge(Purge): "Releases locks that processes have left behind.",
+    5 Purge(Purge): "Releases orphan locks.",
     6 Leave(Leave): "Leaves a lockspace.",
-    7 List(List): "Asks for the next lockspace.",
-    8 Deadlock(u32): "Withdraws what is asked for a lock, which is told that it was in a deadlock.",
+    7 List(List): "Requests the name of the next lockspace.",
+    8 Deadlock(u32): "Cancels a lock's pending request and completes it with a deadlock status.",
 }
 
 macro_rules! packets {
     ($($name:ident)*) => {$(
         impl $name {
-            /// The packet.
+            /// Encodes this value as a packet.
             #[must_use]
             pub fn encode(&self) -> Vec<u8> {
                 let mut out = Vec::with_capacity(PACKET_MAX);
@@ -309,7 +314,7 @@ macro_rules! packets {
                 out
             }
 
-            /// Decodes a packet; `None`: it is something else.
+            /// Decodes a packet, or returns `None` if it is malformed.
             #[must_use]
             pub fn decode(mut packet: &[u8]) -> Option<Self> {
                 Self::read(&mut packet).filter(|_| packet.is_empty())
@@ -322,14 +327,14 @@ packets!(Answer Notice);
 
 macro_rules! codes {
     ($($name:ident = $number:literal: $about:literal,)*) => {
-        /// A status on the wire. The library has the system's number for it.
+        /// A status code in the protocol. The library maps it to an `errno` value.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Code {
             $(#[doc = $about] $name = $number,)*
         }
 
         impl Code {
-            /// The one with that number.
+            /// Returns the code with the given number, if there is one.
             #[must_use]
             pub const fn of(number: u32) -> Option<Self> {
                 match number {
@@ -342,18 +347,18 @@ macro_rules! codes {
 }
 
 codes! {
-    Done = 1: "It went well: 0.",
-    Unlocked = 2: "The lock is gone: EUNLOCK.",
-    Cancelled = 3: "It was withdrawn: ECANCEL.",
-    WouldBlock = 4: "Somebody is in the way: EAGAIN.",
-    TimedOut = 5: "It waited long enough: ETIMEDOUT.",
-    Deadlock = 6: "Two conversions wait for each other: EDEADLK.",
-    Busy = 7: "The lock is being asked for or converted, or the lockspace is in use: EBUSY.",
-    Invalid = 8: "The arguments do not go together: EINVAL.",
+    Done = 1: "Success: 0.",
+    Unlocked = 2: "The lock was released: EUNLOCK.",
+    Cancelled = 3: "The request was canceled: ECANCEL.",
+    WouldBlock = 4: "The request would block: EAGAIN.",
+    TimedOut = 5: "The request timed out: ETIMEDOUT.",
+    Deadlock = 6: "The request would deadlock: EDEADLK.",
+    Busy = 7: "A request or conversion is pending on the lock, or the lockspace is in use: EBUSY.",
+    Invalid = 8: "The arguments are invalid: EINVAL.",
     NotFound = 9: "There is no such lock or lockspace: ENOENT.",
-    Exists = 10: "The lockspace is there already: EEXIST.",
-    TooMany = 11: "A limit is reached: ENOLCK.",
-    NotAllowed = 12: "A rule forbids it: EACCES.",
+    Exists = 10: "The lockspace already exists: EEXIST.",
+    TooMany = 11: "A limit was reached: ENOLCK.",
+    NotAllowed = 12: "An access rule denies the request: EACCES.",
     NotConnected = 13: "There is no connection to the cluster, or the lease was lost: ENOTCONN.",
 }
 
@@ -365,19 +370,19 @@ mod tests {
         Lock {
             flags: 9,
             mode: 5,
-            name: Name::new(&[7; 64]).expect("it has 64 bytes"),
+            name: Name::new(&[7; 64]).expect("a 64-byte name should fit"),
             callback: Callback {
                 argument: u64::MAX,
                 ..Callback::default()
             },
             has_value: 1,
-            value: Value::new(b"v").expect("it is short"),
+            value: Value::new(b"v").expect("the value should fit"),
             ..Lock::default()
         }
     }
 
     #[test]
-    fn a_packet_says_what_was_said_and_fits() {
+    fn packets_round_trip_and_fit_the_size_limit() {
         let call = Request::Lock(lock());
         let packet = call.encode();
         assert!(packet.len() <= PACKET_MAX);
@@ -390,13 +395,13 @@ mod tests {
     }
 
     #[test]
-    fn packets_that_are_cut_or_longer_or_have_a_name_of_more_bytes_than_fit_are_none() {
+    fn malformed_packets_are_rejected() {
         let packet = Request::Lock(lock()).encode();
         for len in 0..packet.len() {
             assert_eq!(Request::decode(&packet[..len]), None, "{len} bytes");
         }
         assert_eq!(Request::decode(&[&packet[..], &[0]].concat()), None);
-        // Behind its kind, the flags, the mode and the number of the lock.
+        // The name's length follows the request type, flags, mode and lock ID.
         let mut wrong = packet;
         wrong[13] = 65;
         assert_eq!(Request::decode(&wrong), None);

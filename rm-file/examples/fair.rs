@@ -1,4 +1,5 @@
-//! The cost of a file lock beside the system's own, and how long a writer waits among readers.
+//! Compares this crate's file lock with `flock(2)`, measuring uncontended cost and a writer's wait
+//! time among readers.
 //!
 //! `cargo run --release -p rm-file --example fair`
 
@@ -45,7 +46,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         || drop(system(FlockOperation::LockExclusive)),
     );
     println!(
-        "a writer beside {READERS} readers, median and longest: ours {ours:?}, flock(2) {theirs:?}"
+        "writer wait with {READERS} readers, median and maximum: ours {ours:?}, flock(2) {theirs:?}"
     );
     Ok(())
 }

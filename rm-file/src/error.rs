@@ -1,4 +1,4 @@
-//! The errors of a request for a file lock.
+//! File lock errors.
 
 use std::fmt;
 use std::io;
@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A process that has the file locked.
+/// A process that holds a lock on the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Holder {
-    /// Its number.
+    /// The process ID.
     pub pid: u32,
-    /// Its name, where the system tells it.
+    /// The program name, if the operating system reports it.
     pub program: Option<String>,
 }
 
@@ -25,38 +25,40 @@ impl fmt::Display for Holder {
     }
 }
 
-/// The reason why a file was not locked.
+/// An error from locking a file.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FileLockError {
-    /// Somebody else has it, and the request was not to wait.
+    /// The file is locked, and the request did not allow waiting.
     #[error("'{}' is locked{}", path.display(), by(holders))]
     Busy {
         /// The file.
         path: PathBuf,
-        /// The holders, as far as the system tells.
+        /// The holders that the operating system reports.
         holders: Vec<Holder>,
     },
-    /// Somebody else had it for all the time that the request was to wait.
+    /// The file remained locked until the request timed out.
     #[error("'{}' was not free within {after:?}: it is locked{}", path.display(), by(holders))]
     Timeout {
         /// The file.
         path: PathBuf,
-        /// The time.
+        /// The request's timeout.
         after: Duration,
-        /// The holders, as far as the system tells.
+        /// The holders that the operating system reports.
         holders: Vec<Holder>,
     },
-    /// It lies on a file system that other hosts use, too.
+    /// The file is on a network file system.
     #[error(
-        "'{}' lies on a network file system, which may lose a lock unnoticed: take a lock of a cluster, or a file on a local disk", path.display()
+        "'{}' is on a network file system, which can silently lose locks; use a cluster lock \
+         or a file on a local disk", path.display()
     )]
     NetworkFileSystem {
         /// The file.
         path: PathBuf,
     },
-    /// It may only be read, so it can only be locked shared.
-    #[error("'{}' may only be read by this user, and so only be locked shared", path.display())]
+    /// The file is read-only, so it supports only shared locks.
+    #[error("cannot lock '{}' exclusively: the file is read-only for this user; use a shared lock or \
+     grant write permission", path.display())]
     ReadOnly {
         /// The file.
         path: PathBuf,
@@ -69,12 +71,12 @@ pub enum FileLockError {
         /// The file.
         path: PathBuf,
     },
-    /// The system refused something.
+    /// A system call failed.
     #[error("cannot lock '{}': {source}", path.display())]
     System {
         /// The file.
         path: PathBuf,
-        /// The error of the system.
+        /// The error from the operating system.
         source: Arc<io::Error>,
     },
 }

@@ -1,4 +1,4 @@
-//! The hold of a file lock.
+//! The guard for a file lock.
 
 use std::io;
 use std::path::Path;
@@ -9,12 +9,13 @@ use rustix::io::{FdFlags, fcntl_getfd, fcntl_setfd};
 
 use crate::system::{self, LockableFile, Mode};
 
-/// A file that is locked until the last [share](Self::share) of this is dropped, or the process dies.
+/// A guard that keeps a file locked. The lock is released when the guard and all its
+/// [shares](Self::share) are dropped, or when the process exits.
 ///
 /// The lock belongs to the process that acquired it. In a forked child the guard is not
 /// [valid](Self::is_valid), and dropping it only closes the child's copy of the file.
 #[derive(Debug)]
-#[must_use = "the lock is free once this is dropped"]
+#[must_use = "dropping the guard releases the lock"]
 pub struct FileGuard(Arc<LockedFile>);
 
 #[derive(Debug)]
@@ -29,7 +30,7 @@ impl FileGuard {
         Self(Arc::new(LockedFile { file, path, mode }))
     }
 
-    /// The mode in which it is locked.
+    /// Returns the mode in which the file is locked.
     #[must_use]
     pub fn mode(&self) -> Mode {
         self.0.mode
@@ -41,7 +42,7 @@ impl FileGuard {
         self.0.path.given()
     }
 
-    /// Another part of the same hold, for whoever needs the lock meanwhile: it waits for nobody, not for a writer that waits either.
+    /// Returns another guard for the same hold. This never waits, even if a writer is queued.
     pub fn share(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
@@ -55,11 +56,12 @@ impl FileGuard {
         !self.0.file.is_inherited() && system::is_at(&self.0.file, self.0.path.resolved())
     }
 
-    /// Lets programs that are started from here on keep the file locked, if this process dies before them. Dropping the guard frees
-    /// it for them, too.
+    /// Lets programs started after this call inherit the lock, so that the file stays locked if
+    /// this process dies before they exit. Dropping the guard still releases the lock for them.
     ///
     /// # Errors
-    /// Where the system refuses that.
+    ///
+    /// Fails if the close-on-exec flag cannot be cleared.
     pub fn inherit(&self) -> io::Result<()> {
         let flags = fcntl_getfd(&*self.0.file)?;
         fcntl_setfd(&*self.0.file, flags - FdFlags::CLOEXEC)?;

@@ -1,4 +1,6 @@
-//! Read-write locks on files, between the processes and threads of one host, without a server.
+//! Read-write file locks for the processes and threads of one host. No server is required.
+//!
+//! # Examples
 //!
 //! ```
 //! use rm_file::FileLock;
@@ -12,23 +14,29 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! * **Who is excluded.** All programs that lock the same file as a whole: those of this crate, `flock(1)` and whoever calls
-//!   `flock(2)`, and whoever calls `fcntl(2)`, such as Python's `fasteners`. On systems without locks of open file descriptions
-//!   (all but Linux and Android), the last are not.
-//! * **Order.** Who waits, waits in a queue that the processes share: a writer among readers has its turn. Programs that know only
-//!   the system's locks are not in it.
-//! * **Loss.** The system frees the lock of a process that dies. A living process does not lose one, so there is neither a lease
-//!   nor a fencing token.
-//! * **Between hosts** take a lock of a cluster. Network file systems may lose a lock unnoticed, and are refused.
+//! # Behavior
 //!
-//! Nothing is written into the file, and it stays. While somebody waits, there is an empty file beside it: `PATH.wait`.
+//! * **Interoperability.** These locks exclude other programs that lock the whole file with this
+//!   crate, `flock(1)` or `flock(2)`. On Linux and Android, which have open file description locks,
+//!   they also exclude programs that use `fcntl(2)`, such as Python's `fasteners`.
+//! * **Fairness.** Waiters in all processes share one queue, so readers cannot starve a writer.
+//!   Programs that use the operating system's locks directly bypass the queue.
+//! * **Crashes.** The operating system releases the lock when its process dies. A running process
+//!   cannot lose a lock, so there are no leases or fencing tokens.
+//! * **Multiple hosts.** Use a cluster lock to coordinate between hosts. Network file systems can
+//!   silently lose locks, so they are rejected by default.
+//!
+//! The lock file is never written to or deleted. While a request is waiting, an empty file named
+//! `PATH.wait` exists next to it.
+//!
+//! # Source layout
 //!
 //! ```text
-//! lock       what is to be locked, and the request
-//! waiters    requests of this process that can end before they are granted
-//! queue      the order between processes
-//! guard      what is held
-//! system     the locks of the system
+//! lock       lock handles and requests
+//! waiters    requests in this process that can time out or be canceled
+//! queue      the wait queue shared between processes
+//! guard      held locks
+//! system     the operating system's locks
 //! ```
 
 mod error;

@@ -1,4 +1,4 @@
-//! The lock of a file, and requests for it.
+//! File lock handles and requests.
 
 use std::fs::File;
 use std::future::{Future, IntoFuture};
@@ -17,7 +17,8 @@ use crate::queue::{self, Head};
 use crate::system::{self, LockableFile, Mode};
 use crate::waiters::{self, FileWaiter};
 
-/// A lock on a file, between all processes and threads of this host.
+/// A read-write lock on a file, shared by all processes and threads on this host. See the [crate
+/// documentation](crate) for an example.
 ///
 /// The value holds only a path and its settings. You can clone it, create another one for the same
 /// path, or use it in a forked child, whose requests then compete with the parent's.
@@ -28,7 +29,8 @@ pub struct FileLock {
 }
 
 impl FileLock {
-    /// The lock of the file at `path`, which is made when it is first locked. Its folder must be there.
+    /// Creates a handle for the file at `path`. The file is created when it is first locked, but
+    /// its directory must already exist.
     ///
     /// A relative path is resolved now. Changing the working directory later does not change which
     /// file is locked.
@@ -40,7 +42,8 @@ impl FileLock {
         }
     }
 
-    /// Takes files of network file systems, too: if the server or the connection fails, such a lock may be lost unnoticed.
+    /// Allows locking files on network file systems. Such a lock can be lost silently if the file
+    /// server or the connection fails.
     #[must_use]
     pub const fn any_file_system(mut self) -> Self {
         self.any_file_system = true;
@@ -53,22 +56,22 @@ impl FileLock {
         self.path.given()
     }
 
-    /// Locks it beside other readers.
+    /// Requests a shared lock.
     pub fn read(&self) -> FileRequest {
         self.request(Mode::Read)
     }
 
-    /// Locks it alone.
+    /// Requests an exclusive lock.
     pub fn write(&self) -> FileRequest {
         self.request(Mode::Write)
     }
 
-    /// Locks it beside other readers, if nobody is in the way.
+    /// Requests a shared lock, failing with [`FileLockError::Busy`] instead of waiting.
     pub fn try_read(&self) -> FileRequest {
         self.read().timeout(Duration::ZERO)
     }
 
-    /// Locks it alone, if nobody is in the way.
+    /// Requests an exclusive lock, failing with [`FileLockError::Busy`] instead of waiting.
     pub fn try_write(&self) -> FileRequest {
         self.write().timeout(Duration::ZERO)
     }
@@ -81,7 +84,7 @@ impl FileLock {
         }
     }
 
-    /// Opens the file, where it may be locked like that.
+    /// Opens the file and checks that it can be locked in `mode`.
     pub(crate) fn open(&self, mode: Mode) -> Result<File, FileLockError> {
         let failed = |error| self.failed(error);
         let path = || self.path().to_path_buf();
@@ -95,7 +98,7 @@ impl FileLock {
         Ok(file)
     }
 
-    /// Locks the file if it is free, whoever waits.
+    /// Locks the file if it is available, ignoring the wait queue.
     pub(crate) fn try_take(&self, mode: Mode) -> Result<Option<FileGuard>, FileLockError> {
         loop {
             let file = self.open(mode)?;
@@ -108,7 +111,7 @@ impl FileLock {
         }
     }
 
-    /// Waits for the file in the kernel.
+    /// Blocks in the kernel until the file is locked.
     fn take(&self, mode: Mode) -> Result<FileGuard, FileLockError> {
         loop {
             let file = LockableFile::new(self.open(mode)?);
@@ -119,7 +122,7 @@ impl FileLock {
         }
     }
 
-    /// The guard of a file that was locked. `None`: the path names another one by now.
+    /// Wraps a locked file in a guard. Returns `None` if the path no longer refers to that file.
     fn hold(&self, file: LockableFile, mode: Mode) -> Option<FileGuard> {
         let is_there = system::is_at(&file, self.path.resolved());
         let guard = FileGuard::new(file, self.path.clone(), mode);
@@ -134,9 +137,9 @@ impl FileLock {
     }
 }
 
-/// A request for a file lock: [await](IntoFuture) it, or call [`blocking`](Self::blocking).
+/// A request for a file lock. [Await](IntoFuture) it or call [`blocking`](Self::blocking).
 #[derive(Clone, Debug)]
-#[must_use = "nothing is locked before it is awaited, or `blocking` is called"]
+#[must_use = "a request does nothing unless you await it or call `blocking`"]
 pub struct FileRequest {
     pub(crate) lock: FileLock,
     pub(crate) mode: Mode,
@@ -144,7 +147,7 @@ pub struct FileRequest {
 }
 
 impl FileRequest {
-    /// Waits no longer than that.
+    /// Sets the maximum time to wait for the lock.
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
@@ -153,8 +156,9 @@ impl FileRequest {
     /// Blocks this thread until the file is locked.
     ///
     /// # Errors
-    /// [`Busy`](FileLockError::Busy) and [`Timeout`](FileLockError::Timeout) where somebody else has it; others where it cannot be
-    /// locked.
+    ///
+    /// Returns [`Busy`](FileLockError::Busy) or [`Timeout`](FileLockError::Timeout) if the lock is
+    /// not available in time, and another [`FileLockError`] if the file cannot be locked.
     pub fn blocking(self) -> Result<FileGuard, FileLockError> {
         match self.begin()? {
             FirstAttempt::Done(done) => done,
@@ -170,7 +174,7 @@ impl FileRequest {
         }
     }
 
-    /// Tries once.
+    /// Makes one attempt to lock the file.
     fn begin(&self) -> Result<FirstAttempt, FileLockError> {
         if self.timeout == Some(Duration::ZERO) {
             waiters::let_leave(self.lock.path.resolved());
@@ -220,9 +224,10 @@ impl IntoFuture for FileRequest {
     }
 }
 
-/// The future of a request for a file lock. It needs no runtime.
+/// A future that acquires a file lock. It works with any async runtime.
 ///
-/// **Cancel safety.** Dropping it withdraws the request; if the file was locked meanwhile, it is free again.
+/// **Cancel safety.** Dropping the future cancels the request. If the lock has already been
+/// granted, it is released.
 ///
 /// If the request is waiting when the process forks, it stays with the parent. The child's copy
 /// fails with [`FileLockError::Inherited`], and dropping that copy has no effect.
@@ -250,7 +255,7 @@ impl Future for Pending {
                 }
             }
         }
-        let waiter = this.waiter.as_ref().expect("it was made above");
+        let waiter = this.waiter.as_ref().expect("the waiter was created above");
         if ProcessBound::is_inherited(waiter) {
             let path = this.request.lock.path().to_path_buf();
             return Poll::Ready(Err(FileLockError::Inherited { path }));

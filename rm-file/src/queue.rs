@@ -1,11 +1,13 @@
-//! The queue of those who wait for a file, in all processes: a second file beside it, `PATH.wait`.
+//! The cross-process wait queue for a lock file, implemented with a second file named `PATH.wait`.
 //!
-//! Whoever waits marks itself there, and takes that file's own lock. Whoever has it is at the head: it waits for the file itself,
-//! and then lets the next one up. The last one removes the file. It is there while somebody waits, and until the next use after a
-//! process died that waited.
+//! Each waiter marks the queue file with a shared `fcntl` lock, then waits for an exclusive `flock`
+//! on it. The holder of that `flock` is the head of the queue. The head acquires the actual lock
+//! and then leaves the queue. The last waiter removes the queue file. If a waiting process dies,
+//! the file remains until the lock is next used.
 //!
-//! **Invariant.** Order alone rests on it, never exclusion. Where it is deleted, or cannot be made, requests are served in the
-//! order in which the system wakes them.
+//! **Invariant.** The queue affects only ordering, never mutual exclusion. If the queue file is
+//! deleted or cannot be created, requests are served in the order in which the operating system
+//! wakes them.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -13,28 +15,29 @@ use std::path::{Path, PathBuf};
 
 use crate::system::{self, LockableFile};
 
-/// The head of the queue. It is left when this is dropped.
+/// The position at the head of the queue. Dropping it leaves the queue.
 #[derive(Debug)]
 pub(crate) struct Head {
     path: PathBuf,
-    /// `None`: there can be no queue.
+    /// The queue file, or `None` if it could not be created or locked.
     file: Option<LockableFile>,
 }
 
 impl Head {
-    /// Waits, in the kernel, until it is the caller's turn to wait for the file `of`.
+    /// Blocks until the caller is at the head of the queue for the file `of`.
     pub(crate) fn wait(of: &Path) -> Self {
         Self::wait_telling(of, || {})
     }
 
-    /// The same. `on_behind` is called before it waits for somebody else.
+    /// Blocks like `wait`, but calls `on_behind` before waiting behind another waiter.
     pub(crate) fn wait_telling(of: &Path, on_behind: impl Fn()) -> Self {
         let path = beside(of);
         let file = loop {
             let Some(file) = stand(&path, &on_behind) else {
                 break None;
             };
-            // Who was at the head before may have removed it meanwhile: then others stand at another one.
+            // The previous head may have removed the queue file, in which case new waiters use a
+            // different one.
             if system::is_at(&file, &path) {
                 break Some(file);
             }
@@ -54,7 +57,7 @@ impl Drop for Head {
     }
 }
 
-/// Returns whether somebody waits for the file `of`, so that a newcomer is behind them.
+/// Returns `true` if the file `of` has waiters, so that a new request must queue behind them.
 pub(crate) fn is_waited_for(of: &Path) -> bool {
     let path = beside(of);
     let Ok(file) = File::open(&path) else {
@@ -63,8 +66,8 @@ pub(crate) fn is_waited_for(of: &Path) -> bool {
     if !matches!(system::is_marked_by_others(&file), Ok(false)) {
         return true;
     }
-    // Left behind by a process that died. Whoever comes at this moment makes another one.
-    // Its lock, and not a mark: that would look like somebody who waits.
+    // The queue file was left by a dead process, so remove it. A concurrent waiter will create a
+    // new one. Use `flock` instead of a mark, because a mark would look like a waiter.
     if matches!(system::try_lock_order(&file), Ok(true)) {
         let file = LockableFile::new(file);
         if system::is_at(&file, &path) {
@@ -74,19 +77,20 @@ pub(crate) fn is_waited_for(of: &Path) -> bool {
     false
 }
 
-/// Removes the file of a queue that nobody stands in. The caller has its lock, without which nobody removes it.
+/// Removes the file of an empty queue. The caller must hold its `flock`.
 fn remove(file: &File, path: &Path) {
-    // What has contents is a file of somebody else who chose that name.
+    // A nonempty file is an unrelated file that happens to have this name.
     if file
         .metadata()
         .is_ok_and(|it| it.is_file() && it.len() == 0)
     {
-        // Where it stays, the next one tries again.
+        // If the removal fails, the next request retries it.
         let _ = fs::remove_file(path);
     }
 }
 
-/// Marks the caller as waiting, and waits for the head. `None`: the file cannot be made or locked.
+/// Marks the caller as a waiter and blocks until it reaches the head of the queue. Returns `None`
+/// if the queue file cannot be created or locked.
 fn stand(path: &Path, on_behind: impl Fn()) -> Option<LockableFile> {
     let file = LockableFile::new(system::open(path).ok()?.0);
     system::mark(&file).ok()?;

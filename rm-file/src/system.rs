@@ -1,7 +1,9 @@
-//! The system's locks on a file as a whole: `flock(2)`, and behind it the lock of the open file description.
+//! Whole-file operating system locks: `flock(2)`, followed by an open file description (OFD) lock.
 //!
-//! Each keeps out other programs, so a file is locked by both or by none. Both belong to the open file, not to the process: closing
-//! another descriptor of the same file frees nothing, and two threads that open it exclude each other.
+//! The two kinds exclude different programs, so this module takes either both or neither. Both
+//! belong to the open file description instead of the process. Closing another descriptor for the
+//! same file therefore releases nothing, and two threads that open the file separately exclude each
+//! other.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -16,11 +18,11 @@ use crate::error::Holder;
 
 /// The mode of a file lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "there is no third")]
+#[expect(clippy::exhaustive_enums, reason = "there are only two modes")]
 pub enum Mode {
-    /// Beside other readers.
+    /// Shared with other readers.
     Read,
-    /// Alone.
+    /// Exclusive.
     Write,
 }
 
@@ -65,15 +67,17 @@ impl Drop for LockableFile {
     }
 }
 
-/// Opens a file to lock it, and makes it where there is none. The flag says whether it may be locked exclusively.
+/// Opens a file for locking, creating it if necessary. The returned flag is `true` if the file is
+/// writable and can therefore be locked exclusively.
 pub(crate) fn open(path: &Path) -> io::Result<(File, bool)> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).truncate(false);
     let opened = match options.open(path) {
-        // Not at once: in folders such as /tmp and /run/lock, Linux refuses to make what is there and another user's.
+        // Use `O_CREAT` only if the file is missing. In directories such as /tmp and /run/lock,
+        // Linux rejects `O_CREAT` on another user's existing file.
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let made = options.clone().create(true).open(path);
-            // Somebody else may have made it just now.
+            // Another process may have just created the file.
             made.or_else(|error| options.open(path).map_err(|_| error))
         }
         opened => opened,
@@ -86,7 +90,7 @@ pub(crate) fn open(path: &Path) -> io::Result<(File, bool)> {
                 ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem
             ) =>
         {
-            // What can be read can be shared.
+            // Read access is enough for a shared lock.
             let file = File::open(path).map_err(|_| error)?;
             Ok((file, false))
         }
@@ -94,7 +98,7 @@ pub(crate) fn open(path: &Path) -> io::Result<(File, bool)> {
     }
 }
 
-/// Tries to lock the file without waiting. Returns whether it is locked now.
+/// Tries to lock the file without waiting. Returns `true` on success.
 pub(crate) fn try_lock(file: &File, mode: Mode) -> io::Result<bool> {
     let operation = match mode {
         Mode::Read => FlockOperation::NonBlockingLockShared,
@@ -110,9 +114,10 @@ pub(crate) fn try_lock(file: &File, mode: Mode) -> io::Result<bool> {
     done
 }
 
-/// Waits in the kernel until it is locked.
+/// Blocks in the kernel until the file is locked.
 ///
-/// It never waits for one of the two while it has the other: whoever takes both in the other order would wait for this one.
+/// Never waits for one kind of lock while holding the other, because that could deadlock with a
+/// program that takes them in the opposite order.
 pub(crate) fn lock(file: &File, mode: Mode) -> io::Result<()> {
     let operation = match mode {
         Mode::Read => FlockOperation::LockShared,
@@ -132,12 +137,13 @@ pub(crate) fn lock(file: &File, mode: Mode) -> io::Result<()> {
     }
 }
 
-/// Waits in the kernel for the first of the two alone, exclusively: for a file that others mark by the second.
+/// Blocks until it gets an exclusive `flock`, without taking an OFD lock. Used for queue files,
+/// where OFD locks serve as marks.
 pub(crate) fn lock_order(file: &File) -> io::Result<()> {
     again(|| Ok(rustix::fs::flock(file, FlockOperation::LockExclusive)?))
 }
 
-/// Returns whether that is had at once.
+/// Tries to get an exclusive `flock` without waiting. Returns `true` on success.
 pub(crate) fn try_lock_order(file: &File) -> io::Result<bool> {
     let lock = || {
         Ok(rustix::fs::flock(
@@ -148,17 +154,17 @@ pub(crate) fn try_lock_order(file: &File) -> io::Result<bool> {
     is_done(again(lock))
 }
 
-/// Marks the file as used, beside others who do.
+/// Marks the file as in use by taking a shared OFD lock.
 pub(crate) fn mark(file: &File) -> io::Result<()> {
     again(|| description::lock(file, Mode::Read))
 }
 
-/// Returns whether another open description of the file is marked or locked.
+/// Returns `true` if another open file description has marked or locked the file.
 pub(crate) fn is_marked_by_others(file: &File) -> io::Result<bool> {
     description::has_others(file)
 }
 
-/// Returns whether the path still names that file.
+/// Returns `true` if `path` still refers to `file`.
 pub(crate) fn is_at(file: &File, path: &Path) -> bool {
     let identity = |metadata: std::fs::Metadata| (metadata.dev(), metadata.ino());
     let (Ok(open), Ok(there)) = (file.metadata(), path.metadata()) else {
@@ -167,10 +173,11 @@ pub(crate) fn is_at(file: &File, path: &Path) -> bool {
     identity(open) == identity(there)
 }
 
-/// Returns whether other hosts may use the file system, which then may lose a lock.
+/// Returns `true` if the file is on a network file system, which can lose locks.
 #[cfg(any(target_os = "android", target_os = "linux"))]
 pub(crate) fn is_remote(file: &File) -> io::Result<bool> {
-    /// Those of NFS, SMB (three of them), FUSE, Ceph, 9P, AFS and Coda, from the kernel's `magic.h`.
+    /// The magic numbers of NFS, SMB (three variants), FUSE, Ceph, 9P, AFS and Coda, from the
+    /// kernel's `magic.h`.
     const REMOTE: [u32; 9] = [
         0x6969,
         0x517B,
@@ -183,7 +190,7 @@ pub(crate) fn is_remote(file: &File) -> io::Result<bool> {
         0x7375_7245,
     ];
     let kind = rustix::fs::fstatfs(file)?.f_type;
-    // Of 64 bits, the upper half says nothing.
+    // Only the low 32 bits are significant.
     Ok(REMOTE.contains(&(kind as u32)))
 }
 
@@ -192,7 +199,7 @@ pub(crate) fn is_remote(_: &File) -> io::Result<bool> {
     Ok(false)
 }
 
-/// The processes that have the file locked, as far as the system tells.
+/// Returns the processes that hold a lock on the file, according to `/proc/locks`.
 pub(crate) fn holders(file: &File) -> Vec<Holder> {
     let (Ok(locks), Ok(metadata)) = (std::fs::read_to_string("/proc/locks"), file.metadata())
     else {
@@ -209,7 +216,8 @@ pub(crate) fn holders(file: &File) -> Vec<Holder> {
     holders.collect()
 }
 
-/// Reads lines such as `1: FLOCK  ADVISORY  WRITE 4711 08:01:12345 0 EOF`. Who waits has an arrow in it.
+/// Parses lines such as `1: FLOCK  ADVISORY  WRITE 4711 08:01:12345 0 EOF`. Lines for waiters
+/// contain an arrow and are skipped.
 fn pids_of(locks: &str, device: u64, inode: u64) -> Vec<u32> {
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let place = format!("{major:02x}:{minor:02x}:{inode}");
@@ -218,13 +226,13 @@ fn pids_of(locks: &str, device: u64, inode: u64) -> Vec<u32> {
         let [_, _, _, _, pid, file, ..] = words[..] else {
             return None;
         };
-        // A lock of an open file description has no process: its number is -1.
+        // An OFD lock has no owning process, so its PID is -1.
         (file == place).then(|| pid.parse().ok()).flatten()
     };
     locks.lines().filter_map(pid).collect()
 }
 
-/// Does it again where a signal came in between.
+/// Calls `f`, retrying if a signal interrupts it.
 fn again(mut f: impl FnMut() -> io::Result<()>) -> io::Result<()> {
     loop {
         match f() {
@@ -234,11 +242,12 @@ fn again(mut f: impl FnMut() -> io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Returns whether a lock was had that was not waited for.
+/// Converts the result of a nonblocking lock call to `true` if it succeeded, or `false` if the file
+/// is busy.
 fn is_done(done: io::Result<()>) -> io::Result<bool> {
     match done {
         Ok(()) => Ok(true),
-        // The second where `fcntl` says that somebody has it.
+        // `fcntl` may report a conflicting lock as `PermissionDenied`.
         Err(error)
             if matches!(
                 error.kind(),
@@ -251,7 +260,7 @@ fn is_done(done: io::Result<()>) -> io::Result<bool> {
     }
 }
 
-/// Locks of open file descriptions.
+/// Open file description locks.
 #[cfg(any(target_os = "android", target_os = "linux"))]
 mod description {
     use std::fs::File;
@@ -290,7 +299,7 @@ mod description {
         }
     }
 
-    /// The file as a whole, however long it grows.
+    /// Describes a lock on the whole file, including any future growth.
     const fn whole(kind: i32) -> libc::flock {
         libc::flock {
             l_type: kind as i16,
@@ -302,7 +311,7 @@ mod description {
     }
 }
 
-/// Nothing, where a system has no locks of open file descriptions.
+/// No-op stubs for systems without open file description locks.
 #[cfg(not(any(target_os = "android", target_os = "linux")))]
 mod description {
     use std::fs::File;
@@ -322,7 +331,7 @@ mod description {
         Ok(())
     }
 
-    /// Nobody knows, so the file stays.
+    /// Assumes that there are other waiters, so the queue file is never removed.
     pub(super) fn has_others(_: &File) -> io::Result<bool> {
         Ok(true)
     }
@@ -333,7 +342,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn holders_are_read_from_the_lines_of_their_file() {
+    fn parses_holders_of_the_matching_file() {
         let locks = "1: FLOCK  ADVISORY  WRITE 12 08:01:77 0 EOF\n\
                      1: -> FLOCK  ADVISORY  WRITE 13 08:01:77 0 EOF\n\
                      2: OFDLCK ADVISORY  READ  -1 08:01:77 0 EOF\n\

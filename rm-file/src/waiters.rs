@@ -1,8 +1,10 @@
-//! Requests of this process that may end before they are granted: with a time-out, or because their future is dropped.
+//! Requests in this process that can end before they are granted, because they time out or their
+//! future is dropped.
 //!
-//! A thread that waits in the kernel cannot be called back. So one thread for each file on which such requests wait does that for
-//! them: it stands in the queue of all processes, and at the head tries the file for the first of them that still wants it. It ends
-//! with the last one. One more thread, for all files, ends what is awaited with a time-out.
+//! A blocking lock call cannot be canceled, so a helper thread for each file waits on behalf of
+//! these requests. The thread joins the cross-process queue. At the head of the queue, it polls the
+//! lock for the oldest pending request. It exits when no requests remain. One timer thread, shared
+//! by all files, expires async requests that have a timeout.
 //!
 //! A forked child has none of these threads, so it starts with empty statics of its own.
 
@@ -21,36 +23,36 @@ use crate::guard::FileGuard;
 use crate::lock::FileRequest;
 use crate::queue::Head;
 
-/// The pauses between two tries at the head of the queue: the first, and the longest.
+/// The minimum and maximum delay between lock attempts at the head of the queue.
 const PAUSES: (Duration, Duration) = (Duration::from_micros(50), Duration::from_millis(10));
 
-/// Those who wait, by file. A file is here while its thread runs.
+/// The pending requests for each file. A file has an entry while its helper thread runs.
 static FILES: ProcessLocal<Mutex<BTreeMap<PathBuf, FileQueue>>> = ProcessLocal::new(Mutex::default);
-/// A thread has left the queue of its file, or has found others before it there.
+/// Signaled when a helper thread leaves its file's queue or finds other waiters ahead of it.
 static SETTLED: ProcessLocal<Condvar> = ProcessLocal::new(Condvar::new);
 
-/// A newcomer waits no longer than this for a thread that is about to leave the queue.
+/// The maximum time that a new request waits for an idle helper thread to leave the queue.
 const LEAVING_MAX: Duration = Duration::from_millis(250);
 
-/// The requests of this process for one file.
+/// This process's requests for one file.
 #[derive(Default)]
 struct FileQueue {
     slots: VecDeque<Arc<FileSlot>>,
-    /// Their thread waits in the kernel, behind somebody else.
+    /// Whether the helper thread is blocked in the kernel behind another waiter.
     is_behind: bool,
 }
 
-/// The times at which requests end.
+/// The deadlines of pending requests.
 static DEADLINES: ProcessLocal<Mutex<Deadlines>> = ProcessLocal::new(Mutex::default);
 static EARLIER: ProcessLocal<Condvar> = ProcessLocal::new(Condvar::new);
 
 type Done = Result<FileGuard, FileLockError>;
 
-/// A request that waits. It is withdrawn when this is dropped.
+/// A pending request. Dropping it cancels the request.
 #[derive(Debug)]
 pub(crate) struct FileWaiter {
     slot: Arc<FileSlot>,
-    /// Its place among the [deadlines](DEADLINES), if it has a time.
+    /// The request's key in the [deadline table](DEADLINES), if it has a timeout.
     ends: Option<(Instant, u64)>,
 }
 
@@ -65,10 +67,10 @@ struct FileSlot {
 enum FileSlotState {
     #[default]
     Waits,
-    /// In a task, which is to be woken.
+    /// The request is pending and has a task to wake.
     Polled(Waker),
     Done(Done),
-    /// Its time is over, or nobody wants it any more.
+    /// The request timed out, was canceled, or has delivered its result.
     Over,
 }
 
@@ -77,8 +79,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl FileWaiter {
+    /// Queues `request`, starting the file's helper thread if necessary.
+    ///
     /// # Errors
-    /// Where the system gives no thread.
+    ///
+    /// Fails if the thread cannot be spawned.
     pub(crate) fn new(request: FileRequest) -> Result<Self, FileLockError> {
         let path = request.lock.path.resolved().to_path_buf();
         let slot = Arc::new(FileSlot {
@@ -90,7 +95,7 @@ impl FileWaiter {
         let is_new = !files.contains_key(&path);
         if is_new {
             let of = slot.request.lock.path.clone();
-            // It looks at the file only when this one lets go of the lock.
+            // The new thread cannot read the file's entry until this thread unlocks `FILES`.
             start("rm-file", move || serve(of.resolved())).map_err(|error| slot.failed(error))?;
         }
         let waiting = files.entry(path).or_default();
@@ -100,7 +105,7 @@ impl FileWaiter {
         Ok(Self { slot, ends: None })
     }
 
-    /// Blocks until it is done. `None`: its time is over.
+    /// Blocks until the request completes. Returns `None` on timeout.
     pub(crate) fn block(self, by: Option<Instant>) -> Option<Done> {
         let mut state = lock(&self.slot.state);
         loop {
@@ -117,7 +122,7 @@ impl FileWaiter {
         }
     }
 
-    /// Looks whether it is done. `None`: its time is over.
+    /// Polls the request. Resolves to `None` on timeout.
     pub(crate) fn poll(&self, cx: &Context<'_>) -> Poll<Option<Done>> {
         let waker = cx.waker().clone();
         let mut state = lock(&self.slot.state);
@@ -133,17 +138,19 @@ impl FileWaiter {
             }
             FileSlotState::Waits | FileSlotState::Polled(_) => {
                 *state = FileSlotState::Polled(waker);
-                // Dropping a waker may drop a task, with what that waits for.
+                // Unlock before dropping the old waker, which may drop a task and its pending
+                // requests.
                 drop(state);
                 Poll::Pending
             }
         }
     }
 
-    /// Ends it then, if it is not done before.
+    /// Makes the request time out at `by`.
     ///
     /// # Errors
-    /// Where the system gives no thread.
+    ///
+    /// Fails if the timer thread cannot be spawned.
     pub(crate) fn end_at(&mut self, by: Instant) -> Result<(), FileLockError> {
         let mut deadlines = lock(&DEADLINES);
         deadlines.count += 1;
@@ -163,15 +170,15 @@ impl FileWaiter {
 impl Drop for FileWaiter {
     fn drop(&mut self) {
         let state = std::mem::replace(&mut *lock(&self.slot.state), FileSlotState::Over);
-        // Its thread is in the way of others until it knows.
+        // Wake the helper thread, which blocks other waiters until it notices the cancellation.
         self.slot.changed.notify_all();
-        // What came too late is free again: not under the lock, since that takes calls of the system.
+        // Release a late grant outside the mutex, because releasing makes system calls.
         drop(state);
         if let Some(ends) = self.ends {
             let mut deadlines = lock(&DEADLINES);
             deadlines.all.remove(&ends);
             if deadlines.all.is_empty() {
-                // Its thread ends.
+                // Let the timer thread exit.
                 EARLIER.notify_one();
             }
         }
@@ -190,7 +197,7 @@ impl FileSlot {
         self.request.lock.failed(error)
     }
 
-    /// Sleeps for that time, or until nobody wants it any more.
+    /// Sleeps for `time`, or until the request ends.
     fn rest(&self, time: Duration) {
         let state = lock(&self.state);
         if matches!(*state, FileSlotState::Waits | FileSlotState::Polled(_)) {
@@ -198,7 +205,8 @@ impl FileSlot {
         }
     }
 
-    /// Sets its outcome. Where nobody wants that any more, it is given back.
+    /// Sets the request's outcome. If the request has already ended, drops the outcome, which
+    /// releases any lock.
     fn end(&self, outcome: FileSlotState) {
         let mut state = lock(&self.state);
         if matches!(*state, FileSlotState::Over | FileSlotState::Done(_)) {
@@ -215,7 +223,7 @@ impl FileSlot {
     }
 }
 
-/// Serves those who wait for that file, until nobody does.
+/// Serves the requests for a file until none remain.
 fn serve(path: &Path) {
     let set_behind = |is_behind| {
         if let Some(waiting) = lock(&FILES).get_mut(path) {
@@ -230,7 +238,8 @@ fn serve(path: &Path) {
         while let Some(slot) = first(path) {
             let FileRequest { lock, mode, .. } = &slot.request;
             if let Some(outcome) = lock.try_take(*mode).transpose() {
-                // First: whoever is told, and then tries the file again, is behind nobody.
+                // Leave the queue first, so that the caller does not find it occupied if it locks
+                // the file again immediately.
                 drop(head);
                 slot.end(FileSlotState::Done(outcome));
                 break;
@@ -240,12 +249,13 @@ fn serve(path: &Path) {
     }
 }
 
-/// The pause after so long a wait: a job that waits for hours costs next to nothing, and nobody waits much longer for it.
+/// Returns the delay before the next attempt. The delay grows with `waited`, so long waits use
+/// little CPU and short waits gain little latency.
 fn pause_after(waited: Duration) -> Duration {
     (waited / 16).clamp(PAUSES.0, PAUSES.1)
 }
 
-/// The first who still waits for that file.
+/// Returns the oldest pending request for the file.
 fn first(path: &Path) -> Option<Arc<FileSlot>> {
     let mut files = lock(&FILES);
     let waiting = &mut files.get_mut(path)?.slots;
@@ -258,7 +268,8 @@ fn first(path: &Path) -> Option<Arc<FileSlot>> {
     None
 }
 
-/// Returns whether the thread of that file is to end, as nobody waits. Who comes after that has a thread of its own.
+/// Returns `true` if no requests remain and the file's helper thread must exit. A later request
+/// starts a new thread.
 fn ends(path: &Path) -> bool {
     let mut files = lock(&FILES);
     let ends = files.get(path).is_none_or(FileQueue::is_over);
@@ -269,8 +280,8 @@ fn ends(path: &Path) -> bool {
     ends
 }
 
-/// Waits for the thread of that file to leave the queue, if it stands there for nobody any more: a newcomer would take it
-/// for somebody who waits.
+/// Waits for the file's helper thread to leave the queue if it has no requests left. Otherwise a
+/// new request would mistake the thread for a waiter.
 pub(crate) fn let_leave(path: &Path) {
     let leaves = |waiting: &FileQueue| !waiting.is_behind && waiting.is_over();
     drop(
@@ -286,7 +297,7 @@ impl FileQueue {
     }
 }
 
-/// Requests that end at a time, each with a number of its own.
+/// Request deadlines, each keyed by its time and a unique sequence number.
 #[derive(Default)]
 struct Deadlines {
     all: BTreeMap<(Instant, u64), Weak<FileSlot>>,
@@ -294,7 +305,7 @@ struct Deadlines {
     has_thread: bool,
 }
 
-/// Ends what is late, until nothing has a time any more.
+/// Expires overdue requests until no deadlines remain.
 fn keep_time() {
     let mut deadlines = lock(&DEADLINES);
     while let Some(next) = deadlines.all.first_entry() {
@@ -327,15 +338,15 @@ mod tests {
     use crate::FileLock;
 
     #[test]
-    fn a_long_wait_is_cheap_and_a_short_one_is_short() {
+    fn retry_delay_grows_with_wait_time() {
         let ms = Duration::from_millis;
         assert!(pause_after(ms(16)) <= ms(1));
         assert!(pause_after(ms(3_600_000)) >= ms(10));
     }
 
     #[test]
-    fn the_time_of_a_request_that_is_over_is_forgotten() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn finished_request_removes_its_deadline() {
+        let folder = tempfile::tempdir().expect("the directory should be accessible");
         let lock_of_all = FileLock::new(folder.path().join("job"));
         let guard = lock_of_all.write().blocking().expect("free");
         for _ in 0..3 {

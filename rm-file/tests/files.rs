@@ -1,4 +1,4 @@
-//! Tests of file locks: between threads, and beside other programs on the same file.
+//! Tests of file locks between threads and against other programs.
 
 use std::fs;
 use std::future::{Future as _, IntoFuture as _};
@@ -16,17 +16,17 @@ use std::time::{Duration, Instant};
 use rm_file::{FileLock, FileLockError, Mode};
 use tempfile::TempDir;
 
-/// Longer than anything takes that does not hang.
+/// A timeout that only a hung test reaches.
 const PATIENCE: Duration = Duration::from_secs(20);
 const MS: Duration = Duration::from_millis(1);
 
 fn file() -> (TempDir, PathBuf) {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the directory should be accessible");
     let path = folder.path().join("job");
     (folder, path)
 }
 
-/// Another program that has said a line, as it does once it has its lock, and ends with its input.
+/// A child process that prints a line once it holds its lock, and exits when its input is closed.
 struct Other(Child);
 
 impl Other {
@@ -36,10 +36,12 @@ impl Other {
             .args(args)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
-        let mut child = command.spawn().expect("it runs");
+        let mut child = command.spawn().expect("the child should start");
         let output = child.stdout.take().expect("piped");
         let mut line = String::new();
-        BufReader::new(output).read_line(&mut line).expect("a line");
+        BufReader::new(output)
+            .read_line(&mut line)
+            .expect("the child should print a line");
         assert_eq!(line, "locked\n");
         Self(child)
     }
@@ -51,13 +53,13 @@ impl Other {
 
     fn end(mut self) {
         drop(self.0.stdin.take());
-        self.0.wait().expect("it ends");
+        self.0.wait().expect("the child should exit");
     }
 }
 
 impl Drop for Other {
     fn drop(&mut self) {
-        // It may have ended.
+        // The child may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -76,7 +78,7 @@ fn is_busy(lock: &FileLock, mode: Mode) -> bool {
 }
 
 #[test]
-fn readers_share_and_a_writer_is_alone() {
+fn readers_share_and_writer_is_exclusive() {
     let (_folder, path) = file();
     let [one, other] = [FileLock::new(&path), FileLock::new(&path)];
     let reader = one.read().blocking().expect("free");
@@ -89,7 +91,7 @@ fn readers_share_and_a_writer_is_alone() {
 }
 
 #[test]
-fn those_who_call_flock_are_excluded_and_named() {
+fn flock_users_are_excluded_and_reported() {
     let (_folder, path) = file();
     let lock = FileLock::new(&path);
     let other = Other::flock("-x", &path);
@@ -106,13 +108,13 @@ fn those_who_call_flock_are_excluded_and_named() {
         let status = Command::new("flock")
             .args(["-n", flag, path, "true"])
             .status();
-        status.expect("it runs").success()
+        status.expect("the child should start").success()
     };
     assert!(try_it("-s") && !try_it("-x"));
 }
 
 #[test]
-fn those_who_call_fcntl_are_excluded() {
+fn fcntl_users_are_excluded() {
     if Command::new("python3").arg("--version").output().is_err() {
         eprintln!("skipped: there is no python3");
         return;
@@ -128,7 +130,7 @@ fn those_who_call_fcntl_are_excluded() {
 }
 
 #[test]
-fn who_takes_both_kinds_of_locks_in_the_other_order_is_not_waited_for_forever() {
+fn opposite_lock_order_does_not_deadlock() {
     if Command::new("python3").arg("--version").output().is_err() {
         eprintln!("skipped: there is no python3");
         return;
@@ -140,12 +142,12 @@ fn who_takes_both_kinds_of_locks_in_the_other_order_is_not_waited_for_forever() 
     let mut other = Other::start("python3", &["-c", script, path.to_str().expect("text")]);
     let (done, is_done) = mpsc::channel();
     thread::spawn(move || done.send(lock.write().blocking().map(drop)));
-    // It waits in the kernel once its queue is there and its lock is tried: an arrow marks that.
+    // Wait until the request blocks in the kernel, which `/proc/locks` shows with an arrow.
     let inode = format!(":{} ", fs::metadata(&path).expect("there").ino());
     let waits = |line: &str| line.contains("->") && line.contains(&inode);
     let begun = Instant::now();
     while !fs::read_to_string("/proc/locks").is_ok_and(|locks| locks.lines().any(waits)) {
-        assert!(begun.elapsed() < PATIENCE, "it does not wait");
+        assert!(begun.elapsed() < PATIENCE, "the request never blocked");
         thread::yield_now();
     }
     drop(other.0.stdin.take());
@@ -154,21 +156,21 @@ fn who_takes_both_kinds_of_locks_in_the_other_order_is_not_waited_for_forever() 
 }
 
 #[test]
-fn the_lock_of_a_process_that_is_killed_is_free() {
+fn killing_the_holder_releases_the_lock() {
     let (_folder, path) = file();
     let mut other = Other::flock("-x", &path);
     let waiting = thread::spawn({
         let lock = FileLock::new(&path);
         move || lock.write().timeout(PATIENCE).blocking().map(drop)
     });
-    // The shell that it started has a copy of the file, and ends with its input.
+    // The shell that `flock` started also has the file open, and exits when its input is closed.
     other.0.kill().expect("killed");
     drop(other.0.stdin.take());
     assert!(waiting.join().expect("no panic").is_ok());
 }
 
 #[test]
-fn a_writer_among_readers_that_overlap_has_its_turn() {
+fn overlapping_readers_do_not_starve_a_writer() {
     let (_folder, path) = file();
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -197,7 +199,7 @@ fn a_writer_among_readers_that_overlap_has_its_turn() {
 }
 
 #[test]
-fn a_request_whose_future_is_dropped_is_in_nobody_s_way() {
+fn dropped_request_does_not_block_others() {
     let (_folder, path) = file();
     let lock = FileLock::new(&path);
     let reader = lock.read().blocking().expect("free");
@@ -212,7 +214,7 @@ fn a_request_whose_future_is_dropped_is_in_nobody_s_way() {
 }
 
 #[tokio::test]
-async fn a_task_waits_without_holding_up_its_thread() {
+async fn async_wait_does_not_block_the_thread() {
     let (_folder, path) = file();
     let lock = FileLock::new(&path);
     let guard = lock.write().await.expect("free");
@@ -231,7 +233,7 @@ async fn a_task_waits_without_holding_up_its_thread() {
 }
 
 #[test]
-fn a_file_that_was_replaced_is_another_lock_and_its_holder_sees_that() {
+fn replacing_the_file_invalidates_the_guard() {
     let (_folder, path) = file();
     let lock = FileLock::new(&path);
     let guard = lock.write().blocking().expect("free");
@@ -242,7 +244,7 @@ fn a_file_that_was_replaced_is_another_lock_and_its_holder_sees_that() {
 }
 
 #[test]
-fn a_queue_that_a_dead_process_left_behind_keeps_nobody_out() {
+fn stale_queue_file_does_not_block_requests() {
     let (_folder, path) = file();
     let queue = path.with_extension("wait");
     fs::write(&queue, "").expect("written");
@@ -252,7 +254,7 @@ fn a_queue_that_a_dead_process_left_behind_keeps_nobody_out() {
 }
 
 #[test]
-fn a_file_of_somebody_else_beside_the_lock_is_left_alone() {
+fn unrelated_wait_file_is_preserved() {
     let (_folder, path) = file();
     let own = path.with_extension("wait");
     fs::write(&own, "a diary").expect("written");
@@ -265,7 +267,7 @@ fn a_file_of_somebody_else_beside_the_lock_is_left_alone() {
 }
 
 #[test]
-fn those_who_find_the_queue_of_a_dead_process_do_not_take_each_other_for_it() {
+fn concurrent_stale_queue_cleanup_does_not_report_busy() {
     let (_folder, path) = file();
     let queue = path.with_extension("wait");
     let lock = FileLock::new(&path);
@@ -273,14 +275,15 @@ fn those_who_find_the_queue_of_a_dead_process_do_not_take_each_other_for_it() {
         fs::write(&queue, "").expect("written");
         thread::scope(|scope| {
             for _ in 0..4 {
-                scope.spawn(|| assert!(!is_busy(&lock, Mode::Read), "nobody has it alone"));
+                scope
+                    .spawn(|| assert!(!is_busy(&lock, Mode::Read), "there is no exclusive holder"));
             }
         });
     }
 }
 
 #[test]
-fn no_queue_is_left_when_nobody_waits_any_more() {
+fn queue_file_is_removed_after_last_waiter() {
     let (folder, path) = file();
     let lock = FileLock::new(&path);
     let guard = lock.write().blocking().expect("free");
@@ -294,12 +297,14 @@ fn no_queue_is_left_when_nobody_waits_any_more() {
     }
     drop(guard);
     waiting.join().expect("no panic").expect("granted");
-    let files = fs::read_dir(folder.path()).expect("a folder").count();
-    assert_eq!(files, 1, "the lock file alone");
+    let files = fs::read_dir(folder.path())
+        .expect("the directory should be accessible")
+        .count();
+    assert_eq!(files, 1, "only the lock file should remain");
 }
 
 #[test]
-fn who_was_granted_the_file_last_can_try_it_again_at_once() {
+fn last_waiter_can_relock_immediately() {
     let (_folder, path) = file();
     let lock = FileLock::new(&path);
     for _ in 0..200 {
@@ -308,19 +313,22 @@ fn who_was_granted_the_file_last_can_try_it_again_at_once() {
             let lock = lock.clone();
             move || {
                 drop(lock.write().timeout(PATIENCE).blocking().expect("granted"));
-                assert!(!is_busy(&lock, Mode::Write), "nobody else wants it");
+                assert!(
+                    !is_busy(&lock, Mode::Write),
+                    "there should be no competing request"
+                );
             }
         });
         while !path.with_extension("wait").exists() {
             thread::yield_now();
         }
         drop(guard);
-        waiting.join().expect("it was free");
+        waiting.join().expect("the lock should have been available");
     }
 }
 
 #[test]
-fn a_part_of_a_hold_waits_for_nobody_and_the_last_one_frees_it() {
+fn shared_guard_keeps_the_lock_until_dropped() {
     let (_folder, path) = file();
     let lock = FileLock::new(&path);
     let guard = lock.write().blocking().expect("free");
@@ -332,44 +340,49 @@ fn a_part_of_a_hold_waits_for_nobody_and_the_last_one_frees_it() {
 }
 
 #[test]
-fn a_program_keeps_what_it_inherits_until_the_guard_is_dropped() {
+fn inherited_lock_lasts_until_guard_is_dropped() {
     let (_folder, path) = file();
     let lock = FileLock::new(&path);
     let guard = lock.write().blocking().expect("free");
-    guard.inherit().expect("it may");
+    guard.inherit().expect("the lock should be inheritable");
     let mut child = Command::new("sh")
         .args(["-c", "echo; read line"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
-        .expect("it runs");
+        .expect("the child should start");
     let mut begun = [0];
     let output = child.stdout.as_mut().expect("piped");
-    output.read_exact(&mut begun).expect("a line");
+    output
+        .read_exact(&mut begun)
+        .expect("the child should print a line");
     assert!(is_busy(&lock, Mode::Write));
     drop(guard);
-    assert!(!is_busy(&lock, Mode::Write), "it goes on without the lock");
+    assert!(
+        !is_busy(&lock, Mode::Write),
+        "the child should no longer hold the lock"
+    );
     drop(child.stdin.take());
-    child.wait().expect("it ends");
+    child.wait().expect("the child should exit");
 }
 
 #[test]
-fn a_file_of_another_user_in_a_folder_of_all_is_locked_alone() {
-    // Linux guards such files where `fs.protected_regular` is set.
+fn other_users_file_in_sticky_directory_can_be_locked_exclusively() {
+    // Linux restricts such files if `fs.protected_regular` is set.
     let (folder, path) = file();
     fs::write(&path, "").expect("written");
     let allow = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode));
     allow(folder.path(), 0o1777).expect("own");
     allow(&path, 0o666).expect("own");
     if chown(&path, Some(65534), None).is_err() {
-        eprintln!("skipped: only root can give a file away");
+        eprintln!("skipped: only root can change a file's owner");
         return;
     }
     assert!(!is_busy(&FileLock::new(&path), Mode::Write));
 }
 
 #[test]
-fn a_folder_that_is_missing_is_said_to_be_that() {
+fn missing_directory_is_reported() {
     let (_folder, path) = file();
     let error = FileLock::new(path.join("no/where")).write().blocking();
     let text = error.unwrap_err().to_string();
@@ -380,7 +393,7 @@ fn a_folder_that_is_missing_is_said_to_be_that() {
 }
 
 #[test]
-fn a_request_that_was_withdrawn_is_not_in_the_way_of_the_next() {
+fn canceled_request_does_not_block_the_next() {
     let (_folder, path) = file();
     let lock = FileLock::new(&path);
     for round in 0..200 {

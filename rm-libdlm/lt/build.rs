@@ -1,4 +1,4 @@
-//! The name by which programs know the library.
+//! Sets the library's soname.
 
 fn main() {
     println!("cargo::rustc-cdylib-link-arg=-Wl,-soname,libdlm_lt.so.3");

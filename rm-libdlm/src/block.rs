@@ -1,6 +1,9 @@
-//! The status block of a lock, `struct dlm_lksb`, and the routines for notices about it: what the program has given.
+//! Access to the lock status blocks (`struct dlm_lksb`) and callbacks that the C program supplies.
 
-#![expect(unsafe_code, reason = "memory and routines are the program's")]
+#![expect(
+    unsafe_code,
+    reason = "accesses the C program's memory and calls its callbacks"
+)]
 
 use core::ffi::{c_char, c_int, c_void};
 use core::mem;
@@ -23,7 +26,7 @@ pub(crate) struct Lksb {
 }
 
 impl Lksb {
-    /// A block of the library's own, for a program that has none.
+    /// Creates a status block for calls in which the program supplies none.
     pub(crate) const fn of(lock: u32) -> Self {
         Self {
             sb_status: 0,
@@ -38,7 +41,7 @@ impl Lksb {
         self.sb_lkid
     }
 
-    /// Returns whether its call has ended so.
+    /// Returns `Ok` if the status equals `good`. Otherwise returns the status as an error.
     #[cfg(not(feature = "lt"))]
     pub(crate) fn result(&self, good: c_int) -> Result<(), Errno> {
         if self.sb_status == good {
@@ -48,21 +51,25 @@ impl Lksb {
     }
 }
 
-/// The address that says to the daemon: no block, and not that of the call before either, which 0 stands for.
+/// A sentinel address that means "no status block". Zero cannot be used, because the daemon
+/// interprets it as the previous call's block.
 pub(crate) const NO_BLOCK: u64 = 1;
 
-/// A pointer to a status block, or to none.
+/// An optional pointer to a status block.
 ///
-/// **Invariant.** Whoever makes one has the program's word that the block is there until the last call about its lock is over: so
-/// `libdlm` wants it. It need not be aligned: `lvmlockd` has some in packed structs.
+/// **Invariant.** The block stays valid until the last call on its lock completes, as `libdlm`
+/// requires of programs. The block may be unaligned, because `lvmlockd` keeps some in packed
+/// structs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StatusBlock(*mut Lksb);
 
 impl StatusBlock {
-    /// The block at an address that the program has given.
+    /// Wraps an address supplied by the program.
     ///
     /// # Safety
-    /// There must be a `struct dlm_lksb`, or the address is 0 or [`NO_BLOCK`]; and so it stays as long as this is used.
+    ///
+    /// `address` must be 0, [`NO_BLOCK`], or the address of a `struct dlm_lksb` that stays valid
+    /// while the returned value is in use.
     pub(crate) unsafe fn at(address: u64) -> Self {
         Self(ptr::with_exposed_provenance_mut(address as usize))
     }
@@ -71,12 +78,13 @@ impl StatusBlock {
         self.0.addr() as u64 <= NO_BLOCK
     }
 
-    /// The status; 0 where there is no block.
+    /// Returns the status, or 0 if there is no block.
     pub(crate) fn status(self) -> c_int {
         if self.is_none() {
             return 0;
         }
-        // SAFETY: it does not stand for none, so there is a block, by the invariant.
+        // SAFETY: the pointer is not a sentinel, so the type's invariant guarantees that it is
+        // valid.
         unsafe { (&raw const (*self.0).sb_status).read_unaligned() }
     }
 
@@ -87,7 +95,7 @@ impl StatusBlock {
         }
     }
 
-    /// The number of the lock; 0 where there is no block.
+    /// Returns the lock ID, or 0 if there is no block.
     pub(crate) fn lock(self) -> u32 {
         if self.is_none() {
             return 0;
@@ -103,7 +111,7 @@ impl StatusBlock {
         }
     }
 
-    /// The buffer for the value; null where there is none.
+    /// Returns the value block buffer, or null if there is none.
     fn buffer(self) -> *mut u8 {
         if self.is_none() {
             return ptr::null_mut();
@@ -112,18 +120,20 @@ impl StatusBlock {
         unsafe { (&raw const (*self.0).sb_lvbptr).read_unaligned() }.cast()
     }
 
-    /// The value in the buffer, if there is one.
+    /// Reads the value block buffer, if there is one.
     pub(crate) fn value(self) -> Option<Value> {
         let buffer = self.buffer();
         if buffer.is_null() {
             return None;
         }
-        // SAFETY: `libdlm` wants 32 bytes there in each call that uses the value, and only such a call asks for it.
+        // SAFETY: `libdlm` requires a 32-byte buffer for every call that uses the value block, and
+        // only those calls use this method.
         let bytes = unsafe { buffer.cast::<[u8; VALUE_BYTES]>().read_unaligned() };
         Value::new(&bytes)
     }
 
-    /// Writes the outcome of a call, and its status last: a program may look at that alone.
+    /// Writes the outcome of a call. The status is written last, because a program may poll that
+    /// field to detect completion.
     fn finish(self, notice: &Notice, status: c_int) {
         if self.is_none() {
             return;
@@ -140,30 +150,32 @@ impl StatusBlock {
             // SAFETY: the daemon sends a value only for calls that use it: see `value`.
             unsafe { buffer.cast::<[u8; VALUE_BYTES]>().write_unaligned(bytes) }
         }
-        // For a program that looks at it without a lock.
+        // Order the writes for programs that poll the status without a lock.
         fence(Ordering::Release);
         self.set_status(status);
     }
 }
 
-/// The address of something of the program, as the daemon keeps it.
+/// Converts a program's pointer to the integer that the daemon stores.
 pub(crate) fn address(of: *const c_void) -> u64 {
     of.expose_provenance() as u64
 }
 
-/// A routine of the program, with its argument.
+/// A program's callback and its argument.
 #[derive(Debug)]
 pub(crate) struct Routine {
     code: u64,
     argument: u64,
 }
 
-/// Writes what a notice says to the status block. The routine is to be run after it, without any lock.
+/// Applies a notice to its status block and returns the callback. The caller must run the callback
+/// without holding any mutex.
 pub(crate) fn tell(notice: &Notice, status: c_int) -> Routine {
     let callback = &notice.callback;
     let is_outcome = notice.code != 0;
     if is_outcome {
-        // SAFETY: the daemon sends back the address that came with the call, which is not over for the program.
+        // SAFETY: the daemon returns the address supplied with the call, and the program has not
+        // yet seen that call complete.
         unsafe { StatusBlock::at(callback.status) }.finish(notice, status);
     }
     Routine {
@@ -177,16 +189,18 @@ pub(crate) fn tell(notice: &Notice, status: c_int) -> Routine {
 }
 
 impl Routine {
-    /// Calls it, if there is one. 1 stands for none in programs that had to give something.
+    /// Runs the callback, if there is one. Programs that must pass a non-null callback use 1 to
+    /// mean none.
     pub(crate) fn run(self) {
         if self.code <= 1 {
             return;
         }
         let code = ptr::with_exposed_provenance::<()>(self.code as usize);
-        // SAFETY: the daemon sends back the address that came with a call, which is that of such a routine.
+        // SAFETY: the daemon returns the address supplied with a call, which points to a function
+        // with this signature.
         let code: unsafe extern "C" fn(*mut c_void) = unsafe { mem::transmute(code) };
         let argument = ptr::with_exposed_provenance_mut(self.argument as usize);
-        // SAFETY: the argument is the one that the program gave for it.
+        // SAFETY: the program supplied this argument for this callback.
         unsafe { code(argument) }
     }
 }

@@ -1,12 +1,14 @@
-//! The functions of `libdlm.h`.
+//! The functions declared in `libdlm.h`.
 //!
-//! They return 0, or -1 with the reason in `errno`. Those that wait return 0 in `libdlm` also where the lock was not granted,
-//! with the reason in the status block; in `libdlm_lt` they return -1.
+//! Unless noted otherwise, they return 0 on success, or -1 with `errno` set. If a blocking call
+//! does not get the lock, `libdlm` returns 0 and reports the reason in the status block, whereas
+//! `libdlm_lt` returns -1.
 
-#![expect(unsafe_code, reason = "C programs call them by these names")]
+#![expect(unsafe_code, reason = "exports unmangled symbols for C programs")]
 #![expect(
     clippy::missing_safety_doc,
-    reason = "all ask the same: pointers are null, where that means none, or point to what libdlm.h says, until the call is over"
+    reason = "all functions share one contract: each pointer is null where that is allowed, or valid \
+     as libdlm.h specifies until the call completes"
 )]
 
 use core::ffi::{CStr, c_char, c_int, c_uint, c_void};
@@ -21,7 +23,7 @@ use crate::handles;
 use crate::packet::{Callback, Leave, Lock, NAME_MAX, Name, Purge, Request, Unlock};
 use crate::space::{self, EINPROG, EUNLOCK, OpenSpace, PendingStatus};
 
-/// The flags that the library looks at itself.
+/// The flags that the library itself interprets.
 const CANCEL: u32 = 0x2;
 const CONVERT: u32 = 0x4;
 const VALBLK: u32 = 0x8;
@@ -30,14 +32,16 @@ const ORPHAN: u32 = 0x4000;
 const FORCEUNLOCK: u32 = 0x2_0000;
 /// Makes a call wait for its outcome. The library implements it, so the agent never sees it.
 const WAIT: u32 = 0x8000_0000;
-/// Of a new lockspace: it must not be there.
+/// Makes creating a lockspace fail if it already exists.
 const NEWEXCL: u32 = 0x8;
-/// The other lockspace flags (`NODIR`, `TIMEWARN` and `FS`), which only tune the kernel's internals.
+/// The other lockspace flags (`NODIR`, `TIMEWARN` and `FS`), which only tune the kernel's
+/// internals.
 const KERNEL_TUNING: u32 = 0x7;
-/// The version of the kernel's interface for which programs take this. At 6.0.1 LVM works around a fault.
+/// The kernel interface version reported to programs. It is not 6.0.1, for which LVM enables a bug
+/// workaround.
 const KERNEL: [u32; 3] = [6, 0, 2];
 
-/// The result of a function that returns a number.
+/// Converts a result to a C return value, setting `errno` on failure.
 fn answer(result: Result<(), Errno>) -> c_int {
     match result {
         Ok(()) => 0,
@@ -48,7 +52,7 @@ fn answer(result: Result<(), Errno>) -> c_int {
     }
 }
 
-/// The result of a function that returns a handle.
+/// Converts a result to a C handle. On failure, sets `errno` and returns null.
 fn handle(opened: Result<usize, Errno>) -> *mut c_void {
     match opened {
         Ok(handle) => ptr::without_provenance_mut(handle),
@@ -68,12 +72,12 @@ fn supervised(space: Arc<OpenSpace>) -> Result<Arc<OpenSpace>, Errno> {
     space.supervise().map(|()| space)
 }
 
-/// The default lockspace, which is opened when it is first needed.
+/// Returns the handle of the default lockspace, opening it on first use.
 fn default_handle() -> Result<*mut c_void, Errno> {
     handles::default().map(ptr::without_provenance_mut)
 }
 
-/// The default lockspace, or a handle that is none.
+/// Returns the handle of the default lockspace, or null if it cannot be opened.
 fn default_or_none() -> *mut c_void {
     default_handle().unwrap_or(ptr::null_mut())
 }
@@ -82,11 +86,12 @@ unsafe fn name_of<'a>(name: *const c_char) -> Result<&'a [u8], Errno> {
     if name.is_null() {
         return Err(Errno::INVAL);
     }
-    // SAFETY: `libdlm.h` wants a text there.
+    // SAFETY: `libdlm.h` requires a NUL-terminated string.
     Ok(unsafe { CStr::from_ptr(name) }.to_bytes())
 }
 
-/// Waits until the status of a call is another than these, and returns as the library does that this is.
+/// Waits while the block's status is in `while_it_is`. In `libdlm_lt`, a failure status is returned
+/// as an error.
 fn wait(space: &OpenSpace, block: StatusBlock, while_it_is: &[c_int]) -> Result<(), Errno> {
     let status = || {
         let _blocks = space.blocks();
@@ -103,7 +108,7 @@ fn wait(space: &OpenSpace, block: StatusBlock, while_it_is: &[c_int]) -> Result<
     Ok(())
 }
 
-/// Asks for a lock whose call is whole but for what the program points to.
+/// Fills in `call` from the program's pointers and sends the lock request.
 unsafe fn lock(
     handle: *mut c_void,
     lksb: *mut c_void,
@@ -122,7 +127,7 @@ unsafe fn lock(
         space.prepare_to_wait()?;
     }
     call.callback.status = address(lksb);
-    // SAFETY: `libdlm.h` wants one there, until the lock is gone.
+    // SAFETY: `libdlm.h` requires a status block that stays valid until the lock is released.
     let block = unsafe { StatusBlock::at(call.callback.status) };
     if call.flags & CONVERT != 0 {
         call.lock = block.lock();
@@ -130,7 +135,7 @@ unsafe fn lock(
         if name.is_null() || len as usize > NAME_MAX {
             return Err(Errno::INVAL);
         }
-        // SAFETY: `libdlm.h` wants so many bytes there.
+        // SAFETY: `libdlm.h` requires `name` to point to `len` bytes.
         let name = unsafe { slice::from_raw_parts(name.cast(), len as usize) };
         call.name = Name::new(name).ok_or(Errno::INVAL)?;
     }
@@ -148,7 +153,7 @@ unsafe fn lock(
         block.set_status(0);
         return Ok(());
     }
-    // The outcome may come now, and the program may free the block then.
+    // After this point, the completion may arrive and the program may free the block.
     drop(blocks);
     if waits {
         wait(&space, block, &[EINPROG])?;
@@ -173,14 +178,16 @@ unsafe fn unlock(
     }
     let is_plain = flags & (CANCEL | FORCEUNLOCK) == 0;
     let mut own = Lksb::of(number);
-    // Who waits needs a block. One that ends another call leaves the outcome to the block of that.
+    // A blocking unlock needs a status block. A cancel or forced unlock uses the block of the call
+    // that it interrupts.
     let lksb = if lksb.is_null() && is_plain && waits {
         (&raw mut own).cast()
     } else {
         lksb
     };
     let status = address(lksb);
-    // SAFETY: `libdlm.h` wants one there, or none, until the call is over. Our own lasts as long, since this waits for that.
+    // SAFETY: `libdlm.h` requires null or a block that stays valid until the call completes. The
+    // local block is used only if this function waits for the completion.
     let block = unsafe { StatusBlock::at(status) };
     let value = if flags & VALBLK != 0 {
         block.value()
@@ -190,7 +197,7 @@ unsafe fn unlock(
     let call = Unlock {
         flags: flags & !WAIT,
         lock: number,
-        // A call that is over may have taken its block with it.
+        // The previous call's block may have been freed when that call completed.
         status: if lksb.is_null() && is_plain {
             NO_BLOCK
         } else {
@@ -220,7 +227,7 @@ unsafe fn unlock(
     }
 }
 
-/// The call of a lock with these arguments.
+/// Builds a lock request from the C arguments.
 fn call(
     mode: u32,
     flags: u32,
@@ -241,7 +248,7 @@ fn call(
     }
 }
 
-/// Asks for a lock.
+/// Requests a lock asynchronously.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_ls_lock(
     ls: *mut c_void,
@@ -257,11 +264,11 @@ pub unsafe extern "C" fn dlm_ls_lock(
     _range: *mut c_void,
 ) -> c_int {
     let call = call(mode, flags, astaddr, astarg, bastaddr);
-    // SAFETY: the caller keeps to `libdlm.h`.
+    // SAFETY: the caller follows the requirements of `libdlm.h`.
     answer(unsafe { lock(ls, lksb, (name, namelen), call) })
 }
 
-/// Asks for a lock, in the name of a transaction and for a time.
+/// Requests a lock asynchronously, with an optional transaction ID and timeout.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_ls_lockx(
     ls: *mut c_void,
@@ -279,7 +286,7 @@ pub unsafe extern "C" fn dlm_ls_lockx(
 ) -> c_int {
     let mut call = call(mode, flags, astaddr, astarg, bastaddr);
     if !timeout.is_null() {
-        // SAFETY: the caller keeps to `libdlm.h`.
+        // SAFETY: the caller follows the requirements of `libdlm.h`.
         call.timeout = unsafe { timeout.read_unaligned() };
     }
     if !xid.is_null() {
@@ -290,7 +297,7 @@ pub unsafe extern "C" fn dlm_ls_lockx(
     answer(unsafe { lock(ls, lksb, (name, namelen), call) })
 }
 
-/// Asks for a lock, and waits for the outcome.
+/// Requests a lock and waits for the outcome.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_ls_lock_wait(
     ls: *mut c_void,
@@ -305,11 +312,11 @@ pub unsafe extern "C" fn dlm_ls_lock_wait(
     _range: *mut c_void,
 ) -> c_int {
     let call = call(mode, flags | WAIT, ptr::null(), bastarg, bastaddr);
-    // SAFETY: the caller keeps to `libdlm.h`.
+    // SAFETY: the caller follows the requirements of `libdlm.h`.
     answer(unsafe { lock(ls, lksb, (name, namelen), call) })
 }
 
-/// Releases a lock, or withdraws what is being asked for.
+/// Releases a lock or cancels its pending request.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_ls_unlock(
     ls: *mut c_void,
@@ -318,11 +325,11 @@ pub unsafe extern "C" fn dlm_ls_unlock(
     lksb: *mut c_void,
     astarg: *mut c_void,
 ) -> c_int {
-    // SAFETY: the caller keeps to `libdlm.h`.
+    // SAFETY: the caller follows the requirements of `libdlm.h`.
     answer(unsafe { unlock(ls, lkid, flags, lksb, astarg) })
 }
 
-/// Releases a lock, and waits for the outcome.
+/// Releases a lock and waits for the outcome.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_ls_unlock_wait(
     ls: *mut c_void,
@@ -330,11 +337,11 @@ pub unsafe extern "C" fn dlm_ls_unlock_wait(
     flags: u32,
     lksb: *mut c_void,
 ) -> c_int {
-    // SAFETY: the caller keeps to `libdlm.h`.
+    // SAFETY: the caller follows the requirements of `libdlm.h`.
     answer(unsafe { unlock(ls, lkid, flags | WAIT, lksb, ptr::null_mut()) })
 }
 
-/// Withdraws a request that the program has found in a deadlock.
+/// Cancels a request that the program has found to be deadlocked.
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_ls_deadlock_cancel(ls: *mut c_void, lkid: u32, flags: u32) -> c_int {
     // A canceled request never writes the value block, so the flags for it change nothing.
@@ -345,7 +352,7 @@ pub extern "C" fn dlm_ls_deadlock_cancel(ls: *mut c_void, lkid: u32, flags: u32)
     answer(cancelled.map(drop))
 }
 
-/// Releases the locks that processes left behind.
+/// Releases orphan locks.
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_ls_purge(ls: *mut c_void, nodeid: c_int, pid: c_int) -> c_int {
     let purge = Purge {
@@ -356,7 +363,7 @@ pub extern "C" fn dlm_ls_purge(ls: *mut c_void, nodeid: c_int, pid: c_int) -> c_
     answer(purged.map(drop))
 }
 
-/// The descriptor that can be read when there are notices.
+/// Returns a file descriptor that becomes readable when notices are pending.
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_ls_get_fd(ls: *mut c_void) -> c_int {
     match find(ls) {
@@ -365,21 +372,21 @@ pub extern "C" fn dlm_ls_get_fd(ls: *mut c_void) -> c_int {
     }
 }
 
-/// Runs the routines for the notices that are there.
+/// Runs the callbacks for all pending notices.
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_dispatch(fd: c_int) -> c_int {
     let space = handles::find_by_notices(fd).and_then(supervised);
     answer(space.and_then(|space| space.dispatch()))
 }
 
-/// Starts a thread that runs the routines.
+/// Starts a thread that runs the lockspace's callbacks.
 #[cfg(not(feature = "lt"))]
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_ls_pthread_init(ls: *mut c_void) -> c_int {
     answer(find(ls).and_then(|space| space.start_thread()))
 }
 
-/// Joins a lockspace, and opens it.
+/// Joins and opens a lockspace with the given flags. Returns its handle, or null on failure.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_new_lockspace(
     name: *const c_char,
@@ -390,38 +397,38 @@ pub unsafe extern "C" fn dlm_new_lockspace(
         return handle(Err(Errno::INVAL));
     }
     let how = if flags & NEWEXCL != 0 { 2 } else { 1 };
-    // SAFETY: the caller keeps to `libdlm.h`.
+    // SAFETY: the caller follows the requirements of `libdlm.h`.
     handle(unsafe { name_of(name) }.and_then(|name| handles::open(name, how)))
 }
 
-/// Joins a lockspace, and opens it.
+/// Joins and opens a lockspace. Returns its handle, or null on failure.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_create_lockspace(name: *const c_char, mode: c_uint) -> *mut c_void {
-    // SAFETY: the caller keeps to `libdlm.h`.
+    // SAFETY: the caller follows the requirements of `libdlm.h`.
     unsafe { dlm_new_lockspace(name, mode, 0) }
 }
 
-/// Opens a lockspace that this host has joined.
+/// Opens a lockspace that this host has joined. Returns its handle, or null on failure.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_open_lockspace(name: *const c_char) -> *mut c_void {
-    // SAFETY: the caller keeps to `libdlm.h`.
+    // SAFETY: the caller follows the requirements of `libdlm.h`.
     handle(unsafe { name_of(name) }.and_then(|name| handles::open(name, 0)))
 }
 
-/// Closes a lockspace. This host stays in it.
+/// Closes a lockspace handle. The host remains a member of the lockspace.
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_close_lockspace(ls: *mut c_void) -> c_int {
     answer(handles::close(ls.addr()))
 }
 
-/// Closes a lockspace, and leaves it.
+/// Closes and leaves a lockspace.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_release_lockspace(
     name: *const c_char,
     ls: *mut c_void,
     force: c_int,
 ) -> c_int {
-    // SAFETY: the caller keeps to `libdlm.h`.
+    // SAFETY: the caller follows the requirements of `libdlm.h`.
     let name = unsafe { name_of(name) };
     let leave = name.and_then(|name| {
         let name = Name::new(name).ok_or(Errno::INVAL)?;
@@ -444,7 +451,7 @@ pub unsafe extern "C" fn dlm_release_lockspace(
     answer(left.map(drop))
 }
 
-/// Tells the version of the kernel's interface that programs can count on.
+/// Reports the version of the emulated kernel interface.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_kernel_version(
     maj: *mut u32,
@@ -452,20 +459,20 @@ pub unsafe extern "C" fn dlm_kernel_version(
     patch: *mut u32,
 ) -> c_int {
     for (number, to) in KERNEL.into_iter().zip([maj, min, patch]) {
-        // SAFETY: `libdlm.h` wants a number there.
+        // SAFETY: `libdlm.h` requires a valid pointer to an integer.
         unsafe { to.write_unaligned(number) }
     }
     0
 }
 
-/// Tells the version of the library's interface.
+/// Reports the version of the library interface.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_library_version(maj: *mut u32, min: *mut u32, patch: *mut u32) {
-    // SAFETY: the caller keeps to `libdlm.h`, which asks the same of both.
+    // SAFETY: the caller follows `libdlm.h`, which has the same requirements for both functions.
     unsafe { dlm_kernel_version(maj, min, patch) };
 }
 
-/// Asks for a lock of the default lockspace.
+/// Requests a lock in the default lockspace asynchronously.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_lock(
     mode: u32,
@@ -480,11 +487,11 @@ pub unsafe extern "C" fn dlm_lock(
     _range: *mut c_void,
 ) -> c_int {
     let call = call(mode, flags, astaddr, astarg, bastaddr);
-    // SAFETY: the caller keeps to `libdlm.h`.
+    // SAFETY: the caller follows the requirements of `libdlm.h`.
     answer(default_handle().and_then(|ls| unsafe { lock(ls, lksb, (name, namelen), call) }))
 }
 
-/// Asks for a lock of the default lockspace, and waits for the outcome.
+/// Requests a lock in the default lockspace and waits for the outcome.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_lock_wait(
     mode: u32,
@@ -498,11 +505,11 @@ pub unsafe extern "C" fn dlm_lock_wait(
     _range: *mut c_void,
 ) -> c_int {
     let call = call(mode, flags | WAIT, ptr::null(), bastarg, bastaddr);
-    // SAFETY: the caller keeps to `libdlm.h`.
+    // SAFETY: the caller follows the requirements of `libdlm.h`.
     answer(default_handle().and_then(|ls| unsafe { lock(ls, lksb, (name, namelen), call) }))
 }
 
-/// Releases a lock of the default lockspace.
+/// Releases a lock in the default lockspace.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_unlock(
     lkid: u32,
@@ -510,18 +517,18 @@ pub unsafe extern "C" fn dlm_unlock(
     lksb: *mut c_void,
     astarg: *mut c_void,
 ) -> c_int {
-    // SAFETY: the caller keeps to `libdlm.h`.
+    // SAFETY: the caller follows the requirements of `libdlm.h`.
     unsafe { dlm_ls_unlock(default_or_none(), lkid, flags, lksb, astarg) }
 }
 
-/// Releases a lock of the default lockspace, and waits for the outcome.
+/// Releases a lock in the default lockspace and waits for the outcome.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_unlock_wait(lkid: u32, flags: u32, lksb: *mut c_void) -> c_int {
-    // SAFETY: the caller keeps to `libdlm.h`.
+    // SAFETY: the caller follows the requirements of `libdlm.h`.
     unsafe { dlm_ls_unlock_wait(default_or_none(), lkid, flags, lksb) }
 }
 
-/// The descriptor for notices of the default lockspace.
+/// Returns the notice file descriptor of the default lockspace.
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_get_fd() -> c_int {
     match default_handle() {
@@ -530,21 +537,22 @@ pub extern "C" fn dlm_get_fd() -> c_int {
     }
 }
 
-/// Starts a thread that runs the routines of the default lockspace.
+/// Starts a thread that runs the default lockspace's callbacks.
 #[cfg(not(feature = "lt"))]
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_pthread_init() -> c_int {
     answer(default_handle().and_then(|ls| find(ls)?.start_thread()))
 }
 
-/// Closes the default lockspace, and ends its thread.
+/// Closes the default lockspace and stops its thread.
 #[cfg(not(feature = "lt"))]
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_pthread_cleanup() -> c_int {
     answer(handles::close_default())
 }
 
-/// Takes a lock of the default lockspace, and waits for it.
+/// Acquires a lock in the default lockspace, blocking until the request completes, and stores its
+/// ID in `lockid`.
 #[cfg(not(feature = "lt"))]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn lock_resource(
@@ -556,7 +564,7 @@ pub unsafe extern "C" fn lock_resource(
     if lockid.is_null() {
         return answer(Err(Errno::INVAL));
     }
-    // SAFETY: the caller keeps to `libdlm.h`.
+    // SAFETY: the caller follows the requirements of `libdlm.h`.
     let name = match unsafe { name_of(resource) } {
         Ok(name) => name,
         Err(error) => return answer(Err(error)),
@@ -573,8 +581,8 @@ pub unsafe extern "C" fn lock_resource(
         ptr::null_mut(),
         ptr::null(),
     );
-    // SAFETY: all that the call points to lasts until it is over. After that the daemon knows the block of a lock only to tell of
-    // calls that name another.
+    // SAFETY: all pointers stay valid until the call completes. The daemon keeps the block's
+    // address afterward, but later completions use the block supplied with their own call.
     let asked = default_handle().and_then(|ls| unsafe { lock(ls, lksb, name, call) });
     answer(asked.and_then(|()| block.result(0)).inspect(|()| {
         // SAFETY: as above.
@@ -582,14 +590,15 @@ pub unsafe extern "C" fn lock_resource(
     }))
 }
 
-/// Releases a lock of the default lockspace, and waits for that.
+/// Releases a lock in the default lockspace, blocking until the release completes.
 #[cfg(not(feature = "lt"))]
 #[unsafe(no_mangle)]
 pub extern "C" fn unlock_resource(lockid: c_int) -> c_int {
     let mut block = Lksb::of(lockid.cast_unsigned());
     let lksb = (&raw mut block).cast();
     let number = lockid.cast_unsigned();
-    // SAFETY: the block lasts until the call is over, and the lock is gone then.
+    // SAFETY: the block stays valid until the call completes, and the lock no longer exists after
+    // that.
     let asked = unsafe { unlock(default_or_none(), number, WAIT, lksb, ptr::null_mut()) };
     answer(asked.and_then(|()| block.result(EUNLOCK)))
 }

@@ -20,7 +20,7 @@ use rustix::process::{Pid, getpid};
 
 use crate::space::OpenSpace;
 
-/// The name of the lockspace that functions without a handle use.
+/// The name of the lockspace used by functions that take no handle.
 const DEFAULT: &[u8] = b"default";
 
 /// Never locked during a call to the agent, because `fork` waits for this mutex.

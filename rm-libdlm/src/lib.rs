@@ -1,27 +1,52 @@
-//! The C library `libdlm`, for programs that were written for the lock manager of the Linux kernel.
+//! A drop-in replacement for `libdlm`, the C library of the Linux kernel's distributed lock
+//! manager.
 //!
-//! They run as they are: the library has the functions, the structs and the habits of `libdlm` 4, and asks the daemon of this
-//! host (`rmd --agent --dlm`) instead of the kernel. `RM_DLM_SOCKET` says where that listens, if not at `/run/rm/dlm.sock`.
+//! Existing programs run unmodified. The library has the same functions, structs and behavior as
+//! `libdlm` 4, but sends requests to the host's agent (`rmd --agent --dlm`) instead of the kernel.
+//! It connects to `/run/rm/dlm.sock` unless `RM_DLM_SOCKET` specifies another path.
 //!
-//! ```text
-//! exports      the functions of libdlm.h
-//! handles      the table of open lockspaces, and fork
-//! space        an open lockspace: its calls, its notices, and who reads them
-//! block        the status block of a lock, in the memory of the program
-//! kill_switch  lets an unprivileged agent kill a process whose locks are lost
-//! packet       the messages to the agent: the file of that name in rm-dlm
+//! # Examples
+//!
+//! Link with `-ldlm`.
+//!
+//! ```c
+//! #include <stdint.h>
+//! #include <sys/types.h>
+//! #include <libdlm.h>
+//!
+//! int main(void) {
+//!     struct dlm_lksb lksb = {0};
+//!     if (dlm_lock_wait(LKM_EXMODE, &lksb, 0, "job", 3, 0, 0, 0, 0) != 0)
+//!         return 1;
+//!     if (lksb.sb_status != 0)
+//!         return 1; /* The lock was not granted. */
+//!     /* The lock is held here. */
+//!     return dlm_unlock_wait(lksb.sb_lkid, 0, &lksb) != 0;
+//! }
 //! ```
 //!
-//! **Unsafe code** in `exports` and `block` reads and writes the program's memory and calls its
-//! routines. It relies on what `libdlm.h` requires of programs, and assumes no alignment. In
-//! `handles` and `kill_switch`, unsafe code calls the C library and takes over descriptors.
+//! # Implementation
 //!
-//! **Threads.** The library has none, unless the program asks for one (`dlm_pthread_init`). Notices are read by whoever waits: a
-//! call that waits reads them itself if nobody else does, and runs the routines of others that come before its own. One thread
-//! reads at a time. No lock is held while a routine of the program runs, so that may call back in.
+//! ```text
+//! exports      the functions declared in libdlm.h
+//! handles      the table of open lockspaces, and fork handling
+//! space        an open lockspace: calls and notice dispatch
+//! block        lock status blocks in the program's memory
+//! kill_switch  lets an unprivileged agent kill a process whose locks are lost
+//! packet       the agent protocol, shared with rm-dlm
+//! ```
 //!
-//! **Two libraries** are made of this source. `libdlm_lt`, for programs without threads, lacks the functions about threads, and
-//! its waiting calls return -1 where the lock was not granted.
+//! **Unsafe code** in `exports` and `block` accesses the program's memory and runs its callbacks.
+//! It relies on the requirements in `libdlm.h` and makes no alignment assumptions. In `handles` and
+//! `kill_switch`, unsafe code calls the C library and takes ownership of descriptors.
+//!
+//! **Threads.** The library starts a thread only if the program requests one with
+//! `dlm_pthread_init`. Otherwise a blocking call reads notices itself, and runs the callbacks for
+//! any that arrive before its own. Only one thread reads at a time. No mutex is held during a
+//! callback, so callbacks may call into the library.
+//!
+//! **Two libraries** are built from this source. `libdlm_lt`, for single-threaded programs, omits
+//! the thread functions, and its blocking calls return -1 if the lock is not granted.
 
 mod block;
 pub mod exports;

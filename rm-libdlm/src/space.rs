@@ -1,4 +1,4 @@
-//! An open lockspace: its two sockets, and who reads its notices.
+//! An open lockspace, with its two sockets and notice dispatch.
 
 use core::ffi::c_int;
 use std::io::IoSlice;
@@ -24,7 +24,7 @@ use crate::packet::{
     SOCKET_VARIABLE, VERSION,
 };
 
-/// The statuses that only `libdlm` has.
+/// Status codes specific to `libdlm`.
 pub(crate) const ECANCEL: c_int = 0x10001;
 pub(crate) const EUNLOCK: c_int = 0x10002;
 pub(crate) const EINPROG: c_int = 0x10003;
@@ -32,12 +32,12 @@ pub(crate) const EINPROG: c_int = 0x10003;
 /// An open lockspace in one process.
 #[derive(Debug)]
 pub(crate) struct OpenSpace {
-    /// The agent's socket.
+    /// The path of the agent's socket.
     path: PathBuf,
     process: Pid,
-    /// Another process opened the lockspace.
+    /// Whether another process opened the lockspace.
     is_inherited: bool,
-    /// The agent accepts [`REGISTER`].
+    /// Whether the agent accepts [`REGISTER`].
     can_register: bool,
     /// Written only while `calls` is locked.
     is_registered: AtomicBool,
@@ -46,10 +46,11 @@ pub(crate) struct OpenSpace {
     /// The descriptor in `calls`, for a forked child, which cannot lock that mutex.
     calls_fd: RawFd,
     notices: OwnedFd,
-    /// Whoever reads or writes status blocks has it, and keeps it through a call: so no outcome comes in between.
+    /// Guards access to status blocks. It is held for a whole call, so that a completion cannot be
+    /// written partway through.
     blocks: Mutex<()>,
     turn: Mutex<ReadTurn>,
-    /// Somebody has read a notice: it may be that of another.
+    /// Signaled after each notice is read, because another thread may be waiting for that notice.
     changed: Condvar,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -62,20 +63,21 @@ struct CallSocket {
     kill_switch: Option<OwnedFd>,
 }
 
-/// The turn to read notices, which one thread has at a time.
+/// The right to read notices, held by one thread at a time.
 #[derive(Debug, Default)]
 struct ReadTurn {
     is_taken: bool,
-    /// The thread that the program wanted for it. Then no other takes the turn, so that routines run one after the other.
+    /// The dispatch thread, if the program started one. Only that thread then reads notices, so
+    /// callbacks run sequentially.
     dispatcher: Option<ThreadId>,
-    /// No more notices come: the daemon is gone, or the lockspace was closed.
+    /// Whether notices have ended, because the daemon disconnected or the lockspace was closed.
     is_over: bool,
     /// An event that wakes the reader when the lockspace is closed. Created by the first wait.
     closed: Option<Arc<OwnedFd>>,
 }
 
 impl ReadTurn {
-    /// Returns whether this thread may read.
+    /// Returns `true` if this thread may read notices now.
     fn is_free(&self) -> bool {
         let own = thread::current().id();
         !self.is_taken && self.dispatcher.is_none_or(|dispatcher| dispatcher == own)
@@ -181,7 +183,7 @@ fn receive(socket: &OwnedFd, room: &mut [u8], flags: RecvFlags) -> Result<usize,
     }
 }
 
-/// The number by which C programs know a status.
+/// Converts a protocol code to the status that C programs expect.
 fn status(code: Option<Code>) -> c_int {
     let known = match code {
         Some(Code::Done) => return 0,
@@ -276,7 +278,7 @@ impl OpenSpace {
         if let Some(thread) = thread
             && thread.thread().id() != thread::current().id()
         {
-            // The thread panics only if a routine does, which has already been reported.
+            // The thread panics only if a callback panics, which has already been reported.
             drop(thread.join());
         }
         *lock(&self.calls) = None;
@@ -308,18 +310,19 @@ impl OpenSpace {
         }
     }
 
-    /// Makes a call, and returns its result.
+    /// Sends a request and returns its result.
     pub(crate) fn call(&self, request: &Request) -> Result<u64, Errno> {
         let calls = lock(&self.calls);
         call(&calls.as_ref().ok_or(Errno::NOTCONN)?.socket, request)
     }
 
-    /// The right to read and write the status blocks of its locks. No routine of the program may run meanwhile.
+    /// Locks access to this lockspace's status blocks. Callbacks must not run while the guard is
+    /// held.
     pub(crate) fn blocks(&self) -> MutexGuard<'_, ()> {
         lock(&self.blocks)
     }
 
-    /// The descriptor by which notices come.
+    /// Returns the descriptor on which notices arrive.
     pub(crate) fn fd(&self) -> RawFd {
         self.notices.as_raw_fd()
     }
@@ -330,7 +333,8 @@ impl OpenSpace {
         lock(&self.turn).closed_event().map(drop)
     }
 
-    /// Waits until notices have made an end to `is_pending`, and takes them if nobody else does.
+    /// Blocks until `is_pending` returns `false`, processing notices unless another thread is doing
+    /// so.
     pub(crate) fn wait_while(&self, is_pending: impl Fn() -> bool) -> Result<(), Errno> {
         let mut turn = lock(&self.turn);
         while is_pending() {
@@ -348,7 +352,7 @@ impl OpenSpace {
         Ok(())
     }
 
-    /// Takes the notices that are there, unless another thread does.
+    /// Processes all pending notices, unless another thread is doing so.
     pub(crate) fn dispatch(&self) -> Result<(), Errno> {
         loop {
             let turn = lock(&self.turn);
@@ -365,7 +369,7 @@ impl OpenSpace {
         }
     }
 
-    /// Starts a thread that takes notices until the lockspace is closed.
+    /// Starts a thread that processes notices until the lockspace is closed.
     #[cfg(not(feature = "lt"))]
     pub(crate) fn start_thread(self: &Arc<Self>) -> Result<(), Errno> {
         let mut thread = lock(&self.thread);
@@ -383,7 +387,7 @@ impl OpenSpace {
         Ok(())
     }
 
-    /// Takes one notice and runs its routine without holding a mutex.
+    /// Reads one notice and runs its callback without holding a mutex.
     ///
     /// Waits for a notice only if `until` is given, and only until that event is signaled.
     fn take_notice(
@@ -394,7 +398,8 @@ impl OpenSpace {
         turn.is_taken = true;
         drop(turn);
         let notice = self.read(until);
-        // Before others look, who may wait for just this.
+        // Update the status block before waking other threads, which may be waiting for this
+        // notice.
         let routine = notice.map(|notice| {
             let _blocks = self.blocks();
             tell(&notice, status(Code::of(notice.code)))
@@ -405,7 +410,7 @@ impl OpenSpace {
         drop(turn);
         self.changed.notify_all();
         routine?.run();
-        // If the routine forked, the child must not continue with the parent's mutexes.
+        // If the callback forked, the child must not continue with the parent's mutexes.
         if getpid() != self.process {
             return Err(Errno::AGAIN);
         }
@@ -437,7 +442,7 @@ impl OpenSpace {
     }
 }
 
-/// The status block of a call that is being made.
+/// The status block of a call that is being submitted.
 #[derive(Debug)]
 pub(crate) struct PendingStatus {
     block: StatusBlock,
@@ -451,7 +456,8 @@ impl PendingStatus {
         Self { block, before }
     }
 
-    /// The call was refused. Another one that is under way with the same block goes on, and its outcome is still to come.
+    /// Records that the call was rejected. If an earlier call is still in flight on the same block,
+    /// the status stays `EINPROG` until that call completes.
     pub(crate) fn refused(&self, error: Errno) {
         let goes_on = self.before == EINPROG && error != Errno::NOTCONN;
         self.block.set_status(if goes_on {

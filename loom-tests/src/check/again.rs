@@ -1,9 +1,9 @@
-//! The command that runs a model again, in whatever workspace it is.
+//! Builds the command that reruns a model, in this workspace or another.
 
 use std::env;
 use std::path::Path;
 
-/// The command for one model, under the engine that runs now.
+/// Returns the command that runs the model `name` under `engine`.
 pub(super) fn command(engine: &str, name: &str) -> String {
     let package = env::var("CARGO_PKG_NAME").unwrap_or_default();
     let program = env::current_exe().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The search by loom: every order of threads, up to a bound of preemptions.
+//! Exhaustive search with loom, which explores all interleavings up to a preemption bound.
 
 use core::time::Duration;
 use std::env;
@@ -10,33 +10,36 @@ use loom::model::Builder;
 
 use super::{Bound, Report, steps};
 
-/// Preemptions per execution where the environment does not say.
+/// The default number of preemptions per execution.
 const PREEMPTIONS: usize = 3;
-/// The longest run of one model with all its cases. Longer ones are too large, and fail as incomplete.
+/// The time limit for one model, including all its cases. A model that takes longer fails as
+/// incomplete.
 const DURATION_MAX: Duration = Duration::from_secs(240);
-/// The most steps of one execution: beyond it, something spins.
+/// The maximum number of steps in one execution. Exceeding it indicates a spin loop.
 const BRANCHES_MAX: usize = 10_000;
-/// Limits are looked at once in so many executions; loom's default would overshoot by minutes.
+/// The number of executions between limit checks. With loom's default, a run would exceed its time
+/// limit by minutes.
 const CHECKPOINT_INTERVAL: usize = 1_000;
 
 /// The limits of one run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Preemptions per execution; `None`: any number.
+    /// The maximum number of preemptions per execution, or `None` for no limit.
     pub preemptions: Option<usize>,
-    /// The most executions; reaching it fails the model.
+    /// The maximum number of executions. The model fails if it reaches this limit.
     pub executions_max: Option<usize>,
-    /// The longest run; reaching it fails the model.
+    /// The maximum duration of the run. The model fails if it reaches this limit.
     pub duration_max: Duration,
-    /// The interval at which the two are looked at.
+    /// The number of executions between checks of the execution and time limits.
     pub checkpoint_interval: usize,
 }
 
 impl Limits {
-    /// The usual limits for that bound.
+    /// Returns the default limits for `bound`.
     ///
     /// # Panics
-    /// If `LOOM_MAX_PREEMPTIONS` is set and no number.
+    ///
+    /// Panics if `LOOM_MAX_PREEMPTIONS` is set but is not a number.
     #[must_use]
     pub fn new(bound: Bound) -> Self {
         let given = || Builder::new().preemption_bound.unwrap_or(PREEMPTIONS);
@@ -53,7 +56,7 @@ impl Limits {
         }
     }
 
-    /// The same, after so much of the time is spent.
+    /// Returns these limits with the time limit reduced by `spent`.
     pub(super) const fn less(self, spent: Duration) -> Self {
         Self {
             duration_max: self.duration_max.saturating_sub(spent),
@@ -65,7 +68,8 @@ impl Limits {
 /// Explores `model` in this process.
 ///
 /// # Panics
-/// If an execution fails, or a limit other than the bound cut the run short.
+///
+/// Panics if an execution fails, or if the run reaches the execution or time limit.
 pub fn explore(name: &str, limits: Limits, model: impl Fn() + Send + Sync + 'static) -> Report {
     let mut builder = Builder::new();
     builder.preemption_bound = limits.preemptions;
@@ -87,8 +91,9 @@ pub fn explore(name: &str, limits: Limits, model: impl Fn() + Send + Sync + 'sta
     let duration = started.elapsed();
     let executions = count.load(Ordering::Relaxed);
 
-    // Loom looks at its limits before every execution whose number the interval divides, and then returns as if it
-    // were done. A run that ended there by itself fails too, which is the safe side.
+    // Loom checks its limits before each execution whose number is a multiple of the interval. If a
+    // limit is reached, loom returns as if the search were complete. To be safe, a run that happens
+    // to finish at that point also fails.
     let next = executions + 1;
     let at_checkpoint = next.is_multiple_of(limits.checkpoint_interval as u64);
     let too_many = limits.executions_max.is_some_and(|max| next >= max as u64);

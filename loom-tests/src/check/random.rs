@@ -1,10 +1,11 @@
-//! The search by shuttle: schedules drawn at random, from one seed.
+//! Randomized search with shuttle. All schedules derive from one seed.
 //!
-//! Half of them choose any thread at each step. The other half are drawn by the PCT algorithm: threads have priorities,
-//! which change at a few random steps, so that a fault that needs few preemptions at the right places is likelier to be
-//! met.
+//! Half of the schedules pick a random thread at each step. The other half use the PCT algorithm,
+//! which gives threads priorities and changes them at a few random steps. PCT is more likely to
+//! find bugs that need a few preemptions at specific points.
 //!
-//! A schedule that fails is printed, and replays: [`again`] makes the command from what the model's process said.
+//! A failing schedule is printed and can be replayed. [`again`] builds the replay command from the
+//! output of the model's process.
 
 use core::time::Duration;
 use std::env;
@@ -17,34 +18,37 @@ use shuttle::{Config, Runner};
 
 use super::{Bound, CASE, Report};
 
-/// The variable with the seed, which is drawn afresh without it.
+/// The environment variable that sets the seed. If it is unset, the seed is random.
 const SEED_VARIABLE: &str = "RM_SEED";
-/// The variable with the number of schedules of each case.
+/// The environment variable that sets the number of schedules per case.
 const SCHEDULES_VARIABLE: &str = "RM_SHUTTLE_SCHEDULES";
-/// The one schedule to run: `MODEL:CASE:SCHEDULE`.
+/// The environment variable that selects a schedule to replay, as `MODEL:CASE:SCHEDULE`.
 const REPLAY_VARIABLE: &str = "RM_SHUTTLE_REPLAY";
 
-/// Schedules of each case where the environment does not say.
+/// The default number of schedules per case.
 const SCHEDULES: usize = 1_000;
-/// Steps at which the priorities of one schedule change, and one more: the depth of the faults that are looked for.
+/// The bug depth that PCT targets, which is one more than the number of priority changes per
+/// schedule.
 const DEPTH: usize = 3;
-/// The stack of each thread of a model: shuttle's default is too small for an owner with its checks.
+/// The stack size of each model thread. Shuttle's default is too small for an owner and its
+/// invariant checks.
 const STACK_BYTES: usize = 1 << 18;
 
 /// The limits of one run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The number of schedules to draw.
+    /// The number of schedules to generate.
     pub schedules: usize,
-    /// The seed from which they are drawn.
+    /// The seed for generating schedules.
     pub seed: u64,
 }
 
 impl Limits {
-    /// Reads the settings from the environment; `bound` says nothing to shuttle.
+    /// Reads the limits from the environment. Shuttle ignores `bound`.
     ///
     /// # Panics
-    /// If `RM_SEED` or `RM_SHUTTLE_SCHEDULES` is set and no number.
+    ///
+    /// Panics if `RM_SEED` or `RM_SHUTTLE_SCHEDULES` is set but is not a number.
     #[must_use]
     pub fn new(bound: Bound) -> Self {
         let _ = bound;
@@ -56,16 +60,18 @@ impl Limits {
         }
     }
 
-    /// The same: what was spent shortens no run, as their number is what bounds them.
+    /// Returns the limits unchanged, because shuttle runs are limited by schedule count instead of
+    /// time.
     pub(super) const fn less(self, _: Duration) -> Self {
         self
     }
 }
 
-/// Runs `model` under as many schedules as `limits` says, in this process.
+/// Runs `model` in this process under the number of schedules given by `limits`.
 ///
 /// # Panics
-/// If a schedule fails, or not all were run.
+///
+/// Panics if a schedule fails or if not all schedules were run.
 pub fn explore(name: &str, limits: Limits, model: impl Fn() + Send + Sync + 'static) -> Report {
     let Limits { schedules, seed } = limits;
     eprintln!("{SEED_VARIABLE}={seed}");
@@ -92,10 +98,11 @@ pub fn explore(name: &str, limits: Limits, model: impl Fn() + Send + Sync + 'sta
     }
 }
 
-/// Runs `model` under one schedule, as it was printed.
+/// Runs `model` under a schedule printed by an earlier failure.
 ///
 /// # Panics
-/// If it fails, or the schedule is not one of this model.
+///
+/// Panics if the model fails or if the schedule belongs to a different model.
 pub fn replay(schedule: &str, model: impl Fn() + Send + Sync + 'static) {
     run(
         ReplayScheduler::new_from_encoded(schedule),
@@ -109,7 +116,8 @@ fn run<M: Fn() + Send + Sync + 'static>(
 ) -> usize {
     let mut config = Config::new();
     config.stack_size = STACK_BYTES;
-    // Its warning, that all orderings count as the strongest, stands in this crate's documentation.
+    // Shuttle warns that it treats all orderings as `SeqCst`. The crate documentation already
+    // covers this.
     config.silence_warnings = true;
     let model = Arc::clone(model);
     Runner::new(scheduler, config).run(move || model())
@@ -122,14 +130,14 @@ pub(super) struct Asked {
     pub(super) text: String,
 }
 
-/// The schedule of this model that is to be replayed, if one is.
+/// Returns the schedule to replay for the model `name`, if one was requested.
 pub(super) fn asked_for(name: &str) -> Option<Asked> {
     let value = env::var(REPLAY_VARIABLE).ok()?;
-    // From the end, as the names of models have colons too.
+    // Split from the end, because model names also contain colons.
     let mut parts = value.rsplitn(3, ':');
     let (text, case, model) = (parts.next(), parts.next(), parts.next());
     let (Some(text), Some(Ok(case)), Some(model)) = (text, case.map(str::parse), model) else {
-        panic!("{REPLAY_VARIABLE} must be MODEL:CASE:SCHEDULE, as a failed model prints it");
+        panic!("{REPLAY_VARIABLE} must be MODEL:CASE:SCHEDULE, as printed by a failed model");
     };
     (model == name).then(|| Asked {
         case,
@@ -137,7 +145,7 @@ pub(super) fn asked_for(name: &str) -> Option<Asked> {
     })
 }
 
-/// The command that replays what failed, from what the model's process said.
+/// Builds the command that replays a failure from the output of the model's process.
 pub(super) fn again(name: &str, said: &str) -> String {
     let mut case = None;
     let mut schedule = None;
@@ -147,7 +155,7 @@ pub(super) fn again(name: &str, said: &str) -> String {
             case = Some(index);
         }
         if line == "failing schedule:" {
-            // Between two quotation marks; a long one has several lines.
+            // The schedule is enclosed in quotation marks and may span several lines.
             let text = lines.by_ref().skip(1).take_while(|&line| line != "\"");
             schedule = Some(text.collect::<String>());
         }
@@ -157,7 +165,7 @@ pub(super) fn again(name: &str, said: &str) -> String {
         (Some(case), Some(schedule)) => {
             format!("replay: {REPLAY_VARIABLE}='{name}:{case}:{schedule}' {command}\n")
         }
-        _ => format!("no schedule was printed; again: {command}\n"),
+        _ => format!("no schedule was printed; to retry, run: {command}\n"),
     }
 }
 

@@ -1,9 +1,10 @@
-//! The steps of the execution that failed: which thread did what, in the order in which it happened.
+//! Step-by-step traces of failing executions.
 //!
-//! Loom tells of each step through `tracing`, and the mutexes of `rm_core::sync` tell where in the code they are locked. To
-//! listen makes a search many times as long. So nobody listens while it goes on. Where it fails, it is begun anew with as few
-//! preemptions as lead to a failure, which gives a short run that is easy to read, and once more up to that very execution,
-//! which is listened to. Loom goes the same way each time.
+//! Loom reports each step through `tracing`, and the mutexes in `rm_core::sync` report the source
+//! location at which they are locked. Tracing slows a search down many times over, so it is
+//! disabled during the search. After a failure, the search is repeated with the fewest preemptions
+//! that still fail, which yields a short, readable execution. A final run traces only that
+//! execution. This works because loom is deterministic.
 
 use core::fmt::{self, Write as _};
 use std::env;
@@ -17,20 +18,20 @@ use tracing::{Event, Metadata, Subscriber};
 
 use super::{CASE, Ended, run};
 
-/// The most preemptions of an execution, whatever the model says.
+/// The environment variable that overrides the model's preemption bound.
 pub(super) const PREEMPTIONS_VARIABLE: &str = "RM_LOOM_PREEMPTIONS";
-/// The execution to listen to: `CASE:EXECUTION`.
+/// The environment variable that selects the execution to trace, as `CASE:EXECUTION`.
 const HEAR_VARIABLE: &str = "RM_LOOM_HEAR";
-/// So many preemptions are tried until one fails.
+/// The highest preemption bound to try when searching for the shortest failure.
 const PREEMPTIONS_MAX: usize = 4;
-/// The start of the line that names the failed execution.
+/// The prefix of the output line that identifies the failed execution.
 const FAILED: &str = "failed in execution ";
-/// The start of a line that tells a step.
+/// The prefix of an output line that describes a step.
 const STEP: &str = "step ";
-/// The last steps are told, if there are more.
+/// The maximum number of steps to print. Earlier steps are omitted.
 const STEPS_MAX: usize = 200;
 
-/// The execution that goes on, from 1.
+/// The number of the current execution, starting at 1.
 static EXECUTION: AtomicU64 = AtomicU64::new(0);
 static IS_HEARD: AtomicBool = AtomicBool::new(false);
 static HEARD: Mutex<Heard> = Mutex::new(Heard {
@@ -38,14 +39,15 @@ static HEARD: Mutex<Heard> = Mutex::new(Heard {
     steps: Vec::new(),
 });
 
-/// The steps that were heard of one execution.
+/// The recorded steps of one execution.
 struct Heard {
-    /// The thread that does the next step; empty: the first one.
+    /// The thread that performs the next step. Empty for the main thread.
     thread: String,
     steps: Vec<String>,
 }
 
-/// The search of a case begins: from here on a panic says in which execution it was, and what led there.
+/// Marks the start of a case. From now on, a panic prints the execution number and any recorded
+/// steps.
 pub(super) fn begin_case(case: usize) {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -56,17 +58,18 @@ pub(super) fn begin_case(case: usize) {
         }));
         if env::var(HEAR_VARIABLE).is_ok() {
             let listening = tracing::subscriber::set_global_default(Ear);
-            listening.expect("this process has one model, and nobody else listens");
+            listening
+                .expect("no other tracing subscriber should be installed in a model's process");
         }
     });
-    // Relaxed, here and below: the engine runs all threads of a model in one thread.
+    // Relaxed, here and below: the engine runs all of a model's threads on one OS thread.
     EXECUTION.store(0, Ordering::Relaxed);
     CASE_NUMBER.store(case as u64, Ordering::Relaxed);
 }
 
 static CASE_NUMBER: AtomicU64 = AtomicU64::new(0);
 
-/// An execution begins.
+/// Marks the start of an execution.
 pub(super) fn begin_execution() {
     let number = EXECUTION.fetch_add(1, Ordering::Relaxed) + 1;
     let case = CASE_NUMBER.load(Ordering::Relaxed);
@@ -76,12 +79,12 @@ pub(super) fn begin_execution() {
     }
 }
 
-/// The search is over: a panic that comes now is no execution's.
+/// Marks the end of a case, so that a later panic is not attributed to an execution.
 pub(super) fn end_case() {
     EXECUTION.store(0, Ordering::Relaxed);
 }
 
-/// Says once which execution fails, and what was heard of it.
+/// Prints the number and recorded steps of the failing execution, at most once.
 fn tell() {
     let number = EXECUTION.swap(0, Ordering::Relaxed);
     if number == 0 {
@@ -89,22 +92,22 @@ fn tell() {
     }
     eprintln!("{FAILED}{number}");
     IS_HEARD.store(false, Ordering::Relaxed);
-    // It is this very thread that has it, if anybody.
+    // If the mutex is locked, this thread holds it, so blocking would deadlock.
     let Ok(heard) = HEARD.try_lock() else {
         return;
     };
     let skipped = heard.steps.len().saturating_sub(STEPS_MAX);
     if skipped > 0 {
-        eprintln!("{STEP}.. {skipped} steps before these");
+        eprintln!("{STEP}.. {skipped} earlier steps omitted");
     }
     for (index, step) in heard.steps.iter().enumerate().skip(skipped) {
         eprintln!("{STEP}{:>4}  {step}", index + 1);
     }
 }
 
-/// The shortest way to the failure of a model, with the case on which it fails: by the fewest preemptions.
+/// Returns the case and the steps of the failing execution with the fewest preemptions.
 pub(super) fn shortest(name: &str, said: &str) -> Option<String> {
-    // What was cut short, or never began, has no execution that failed.
+    // A run that was truncated or never started has no failing execution.
     failed_in(said)?;
     (0..=PREEMPTIONS_MAX).find_map(|preemptions| {
         let bound = (PREEMPTIONS_VARIABLE, preemptions.to_string());
@@ -114,22 +117,22 @@ pub(super) fn shortest(name: &str, said: &str) -> Option<String> {
         let hear = (HEAR_VARIABLE, format!("{number}:{execution}"));
         let Ended { said, .. } = run(name, &[bound, hear]);
         let mut text =
-            format!("the shortest way there (preemptions: {preemptions}), on case {case}\n");
+            format!("shortest failing execution (preemptions: {preemptions}), on case {case}\n");
         for step in said.lines().filter_map(|line| line.strip_prefix(STEP)) {
-            writeln!(text, "  {step}").expect("a string takes all");
+            writeln!(text, "  {step}").expect("writing to a string cannot fail");
         }
         Some(text)
     })
 }
 
-/// The case and the execution in which a search failed.
+/// Returns the case and the execution in which a search failed.
 fn failed_in(said: &str) -> Option<(&str, &str)> {
     let mut cases = said.lines().filter_map(|line| line.strip_prefix(CASE));
     let execution = said.lines().find_map(|line| line.strip_prefix(FAILED))?;
     Some((cases.next_back()?, execution))
 }
 
-/// Hears what loom says, while somebody wants to know.
+/// A `tracing` subscriber that records loom's events during the selected execution.
 struct Ear;
 
 impl Subscriber for Ear {
@@ -171,11 +174,11 @@ impl Subscriber for Ear {
     fn exit(&self, _: &Id) {}
 }
 
-/// The words of one event.
+/// The fields of one event.
 #[derive(Default)]
 struct Said {
     message: String,
-    /// The number of the atomic or the thread.
+    /// The ID of the atomic or thread.
     what: String,
     how: String,
 }
@@ -197,7 +200,7 @@ impl Visit for Said {
 }
 
 impl Said {
-    /// The step, if it is one that explains anything.
+    /// Describes the step, or returns `None` if the event is irrelevant.
     fn in_words(&self) -> Option<String> {
         let Self { what, how, .. } = self;
         Some(match self.message.as_str() {

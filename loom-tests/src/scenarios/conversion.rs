@@ -1,4 +1,4 @@
-//! Models of a hold that changes while it lasts: it never has a gap, and never waits for ever.
+//! Conversion scenarios. A conversion must never release the hold temporarily or wait forever.
 
 use std::sync::Arc;
 
@@ -7,10 +7,12 @@ use crate::engine::{block_on, join, thread};
 use crate::lock::Converts;
 use crate::witness::Witness;
 
-/// Two hold, and the first converts to what the other excludes, while the other lets go: it hears of it.
+/// Races an upgrade against the release of the hold that blocks it. The upgrade must be woken and
+/// granted.
 ///
 /// # Panics
-/// If that is not so, as all panics here.
+///
+/// Panics if the lock does not behave as described.
 pub fn upgrade_races_release<L: Converts>(held: L::Mode, other: L::Mode, to: L::Mode) {
     let lock = L::new();
     let witness = Arc::new(Witness::<L>::default());
@@ -22,17 +24,22 @@ pub fn upgrade_races_release<L: Converts>(held: L::Mode, other: L::Mode, to: L::
             drop(second);
         })
     };
-    assert!(block_on(L::convert(&mut first, to)), "nobody else converts");
+    assert!(
+        block_on(L::convert(&mut first, to)),
+        "the only conversion should succeed"
+    );
     witness.visit(to);
     join(thread);
     drop(first);
     lock.assert_idle();
 }
 
-/// The same, and the conversion is given up: others fit beside the hold as before.
+/// Races the cancellation of an upgrade against its grant. Afterward, modes compatible with the
+/// original hold must still be available.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn upgrade_given_up_races_grant<L: Converts>(held: L::Mode, other: L::Mode, to: L::Mode) {
     let lock = L::new();
     let (mut first, second) = two(&lock, held, other);
@@ -45,10 +52,12 @@ pub fn upgrade_given_up_races_grant<L: Converts>(held: L::Mode, other: L::Mode, 
     lock.assert_idle();
 }
 
-/// Two hold, and both convert to what the other excludes: one of them is refused, lets go, and the other gets it.
+/// Races two holders' upgrades that block each other. If one is refused and releases its hold, the
+/// other must succeed.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn rival_upgrades_end<L: Converts>(held: L::Mode, to: L::Mode) {
     let lock = L::new();
     let witness = Arc::new(Witness::<L>::default());
@@ -69,10 +78,12 @@ pub fn rival_upgrades_end<L: Converts>(held: L::Mode, to: L::Mode) {
     lock.assert_idle();
 }
 
-/// A holder converts to less while another asks for what it gives up: the other gets in beside it.
+/// Races a downgrade against a request that conflicts only with the original mode. The request must
+/// be granted while the downgraded hold remains.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn downgrade_admits<L: Converts>(held: L::Mode, to: L::Mode, waiting: L::Mode) {
     let lock = L::new();
     let witness = Arc::new(Witness::<L>::default());
@@ -87,7 +98,7 @@ pub fn downgrade_admits<L: Converts>(held: L::Mode, to: L::Mode, waiting: L::Mod
     };
     witness.visit(held);
     let is_less = ByHand::new(Box::pin(L::convert(&mut guard, to))).expect_ready();
-    assert!(is_less, "to give something up is not refused");
+    assert!(is_less, "a downgrade should never be refused");
     witness.visit(to);
     join(thread);
     drop(guard);

@@ -1,6 +1,6 @@
-//! Models of many threads at once: too many for loom, and what shuttle is for.
+//! Scenarios with many threads. They are too large for loom and run only under shuttle.
 //!
-//! Nothing in them is drawn at random but the schedule, so a schedule is all that a failure needs to replay.
+//! The schedule is the only source of randomness, so it is enough to replay a failure.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,16 +10,17 @@ use crate::engine::{block_on, join, thread};
 use crate::lock::{ModelLock, ModelPair};
 use crate::witness::Witness;
 
-/// Threads of a crowd.
+/// The number of worker threads.
 const CROWD: usize = 8;
-/// The number of turns that each of them takes.
+/// The number of lock operations per thread.
 const TURNS: usize = 3;
 
-/// Threads take the lock in all modes, try it, and give up on it: nobody meets whom it excludes, and all come to
-/// an end.
+/// Runs threads that acquire, try and cancel requests in all modes. Conflicting holds must never
+/// overlap, and every thread must finish.
 ///
 /// # Panics
-/// If that is not so, as all panics here.
+///
+/// Panics if the lock does not behave as described.
 pub fn on_one_node<L: ModelLock>() {
     let lock = L::new();
     let witness = Arc::new(Witness::<L>::default());
@@ -30,14 +31,16 @@ pub fn on_one_node<L: ModelLock>() {
     lock.assert_idle();
 }
 
-/// The same on both nodes of a pair, whose messages another thread carries.
+/// Runs the workload of [`on_one_node`] on both nodes of a pair while another thread delivers
+/// messages.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn on_two_nodes<P: ModelPair>() {
     let pair = P::new();
     let witness = Arc::new(Witness::<P::Lock>::default());
-    // Std, as it only says when to stop.
+    // A `std` atomic suffices, because it only signals when to stop.
     let left = Arc::new(AtomicUsize::new(CROWD));
     let threads: Vec<_> = (0..CROWD)
         .map(|member| {

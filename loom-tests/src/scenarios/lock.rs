@@ -1,4 +1,4 @@
-//! Models of a lock on one node: exclusion, hand-over, cancellation, order.
+//! Single-node scenarios for exclusion, handover, cancellation and ordering.
 
 use core::task::Poll;
 use std::sync::Arc;
@@ -9,10 +9,12 @@ use crate::engine::{block_on, join, thread};
 use crate::lock::ModelLock;
 use crate::witness::Witness;
 
-/// Each mode is taken and released by a thread of its own: conflicting ones never at once, and all get through.
+/// Acquires and releases each mode on its own thread. Conflicting holds must never overlap, and
+/// every request must be granted.
 ///
 /// # Panics
-/// If that is not so, as all panics here.
+///
+/// Panics if the lock does not behave as described.
 pub fn exclusion<L: ModelLock>(modes: &[L::Mode]) {
     let lock = L::new();
     let witness = Arc::new(Witness::<L>::default());
@@ -32,10 +34,11 @@ pub fn exclusion<L: ModelLock>(modes: &[L::Mode]) {
     lock.assert_idle();
 }
 
-/// A holder lets go while others ask: each of them gets it, and none sleeps for ever.
+/// Races a release against new requests. Every request must be granted, with no lost wake-up.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn hand_over<L: ModelLock>(held: L::Mode, asked: &[L::Mode]) {
     let lock = L::new();
     let witness = Arc::new(Witness::<L>::default());
@@ -55,11 +58,12 @@ pub fn hand_over<L: ModelLock>(held: L::Mode, asked: &[L::Mode]) {
     lock.assert_idle();
 }
 
-/// A request that waits is dropped on another thread while the holder lets go, so that it races the grant; a
-/// later request behind it still gets through.
+/// Drops a pending request on another thread while the holder releases the lock, so that the
+/// cancellation races the grant. The next request in the queue must still be granted.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn cancel_races_grant<L: ModelLock>(held: L::Mode, cancelled: L::Mode, later: L::Mode) {
     let lock = L::new();
     let guard = ByHand::new(lock.acquire(held)).expect_ready();
@@ -72,11 +76,12 @@ pub fn cancel_races_grant<L: ModelLock>(held: L::Mode, cancelled: L::Mode, later
     lock.assert_idle();
 }
 
-/// A request is dropped while it waits behind a holder who stays: those behind it that the holder does not
-/// exclude get through at once.
+/// Drops a pending request while the lock remains held. A later request that is compatible with the
+/// holder must be granted without waiting for the release.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn cancel_lets_others_pass<L: ModelLock>(held: L::Mode, cancelled: L::Mode, passing: L::Mode) {
     let lock = L::new();
     let guard = ByHand::new(lock.acquire(held)).expect_ready();
@@ -91,11 +96,12 @@ pub fn cancel_lets_others_pass<L: ModelLock>(held: L::Mode, cancelled: L::Mode, 
     lock.assert_idle();
 }
 
-/// A request is polled for the first time and dropped again while the holder lets go: whatever it had got is
-/// back.
+/// Polls and drops a new request while the holder releases the lock. Any credit granted to the
+/// request must be returned.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn ask_and_give_up<L: ModelLock>(held: L::Mode, asked: L::Mode) {
     let lock = L::new();
     let guard = ByHand::new(lock.acquire(held)).expect_ready();
@@ -103,7 +109,7 @@ pub fn ask_and_give_up<L: ModelLock>(held: L::Mode, asked: L::Mode) {
         let lock = lock.clone();
         thread::spawn(move || {
             let mut asking = ByHand::new(lock.acquire(asked));
-            // It may wait, or be granted at the first poll, or at the second.
+            // The request may remain pending, or be granted on the first or second poll.
             if asking.poll().is_pending() {
                 let _ = asking.poll();
             }
@@ -114,10 +120,12 @@ pub fn ask_and_give_up<L: ModelLock>(held: L::Mode, asked: L::Mode) {
     lock.assert_idle();
 }
 
-/// A guard is dropped on another thread than took it, while somebody asks.
+/// Drops a guard on a different thread from the one that acquired it, concurrently with a new
+/// request.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn guard_dropped_elsewhere<L: ModelLock>(held: L::Mode, asked: L::Mode) {
     let lock = L::new();
     let guard = ByHand::new(lock.acquire(held)).expect_ready();
@@ -127,10 +135,12 @@ pub fn guard_dropped_elsewhere<L: ModelLock>(held: L::Mode, asked: L::Mode) {
     lock.assert_idle();
 }
 
-/// A `try` has its answer at the first poll, whatever the holder does meanwhile.
+/// Checks that `try_acquire` completes on its first poll, regardless of what the holder does
+/// concurrently.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn try_never_waits<L: ModelLock>(held: L::Mode, tried: L::Mode) {
     let lock = L::new();
     let witness = Arc::new(Witness::<L>::default());
@@ -150,11 +160,12 @@ pub fn try_never_waits<L: ModelLock>(held: L::Mode, tried: L::Mode) {
     lock.assert_idle();
 }
 
-/// A `try` meets a request for a lock that nobody has: where they conflict, they are never both in the critical section, and
-/// the request gets through.
+/// Races `try_acquire` against `acquire` on a free lock. Conflicting holds must never overlap, and
+/// `acquire` must succeed.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn try_races_request<L: ModelLock>(asked: L::Mode, tried: L::Mode) {
     let lock = L::new();
     let witness = Arc::new(Witness::<L>::default());
@@ -174,28 +185,29 @@ pub fn try_races_request<L: ModelLock>(asked: L::Mode, tried: L::Mode) {
     lock.assert_idle();
 }
 
-/// A request that comes after a waiting one with which it conflicts is not served before it.
+/// Checks that a new request does not overtake an earlier, conflicting request.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn late_comer_waits<L: ModelLock>(held: L::Mode, waiting: L::Mode, late: L::Mode) {
     let lock = L::new();
     let guard = ByHand::new(lock.acquire(held)).expect_ready();
     let mut first = ByHand::new(lock.acquire(waiting)).expect_waiting();
-    // Std, as it only checks: relaxed loads do not branch.
+    // A `std` atomic, because it is used only for an assertion and should add no branches.
     let served = Arc::new(AtomicBool::new(false));
     let thread = {
         let (lock, served) = (lock.clone(), Arc::clone(&served));
         thread::spawn(move || {
             let guard = block_on(lock.acquire(late));
             let is_served = served.load(Ordering::Relaxed);
-            assert!(is_served, "a late comer went first");
+            assert!(is_served, "a later request overtook an earlier one");
             drop(guard);
         })
     };
     drop(guard);
     let Poll::Ready(guard) = first.poll() else {
-        panic!("the last conflicting holder is gone, and nobody was asked earlier");
+        panic!("the oldest request is still pending after the last conflicting hold was released");
     };
     served.store(true, Ordering::Relaxed);
     drop(guard);

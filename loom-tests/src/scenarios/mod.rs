@@ -1,8 +1,9 @@
-//! The models that every lock type should pass, written once.
+//! Generic models that every lock type should pass.
 //!
-//! Each function is one execution: it makes a lock, lets threads meet on it, and asserts that everything is back
-//! at the end. Run it under [`check`](crate::check::check); [`suite`](crate::suite) does so for all cases of a type. The
-//! main thread counts as a thread; it holds and releases rather than only waiting, to keep the executions few.
+//! Each function is one execution. It creates a lock, races threads on it, and asserts that the
+//! lock ends up idle. Run a scenario with [`check`](crate::check::check), or use
+//! [`suite`](crate::suite) to run it on every case for a type. To reduce the number of executions,
+//! the main thread takes part in the race instead of only waiting.
 
 pub mod conversion;
 pub mod crowd;

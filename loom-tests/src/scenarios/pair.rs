@@ -1,4 +1,5 @@
-//! Models of a lock on two nodes: credit that is asked back while it is taken, held, granted or no longer wanted.
+//! Two-node scenarios, in which credit moves between nodes while it is being acquired, held or
+//! canceled.
 
 use core::task::Poll;
 use std::sync::Arc;
@@ -8,11 +9,12 @@ use crate::engine::{join, thread};
 use crate::lock::{Guard, Mode, ModelLock as _, ModelPair};
 use crate::witness::Witness;
 
-/// The root asks back what the debtor has cached, while the debtor takes it again, twice: the root gets through, and
-/// neither is inside while the other is.
+/// Races a recall of the debtor's cached credit against two cached acquisitions on the debtor. The
+/// root's request must be granted, and the holds must never overlap.
 ///
 /// # Panics
-/// If that is not so, as all panics here.
+///
+/// Panics if the lock does not behave as described.
 pub fn recall_races_cached_take<P: ModelPair>(cached: Mode<P>, asked: Mode<P>) {
     let (pair, witness) = new::<P>();
     drop(debtor_holds(&pair, cached));
@@ -27,10 +29,11 @@ pub fn recall_races_cached_take<P: ModelPair>(cached: Mode<P>, asked: Mode<P>) {
     });
 }
 
-/// The root asks back what the debtor holds, while the debtor lets go of it.
+/// Races a recall against the debtor's release of the recalled credit.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn recall_races_release<P: ModelPair>(held: Mode<P>, asked: Mode<P>) {
     let (pair, witness) = new::<P>();
     let guard = debtor_holds(&pair, held);
@@ -41,10 +44,12 @@ pub fn recall_races_release<P: ModelPair>(held: Mode<P>, asked: Mode<P>) {
     });
 }
 
-/// The debtor asks for what the root holds, while the root lets go of it: it gets through, and is woken.
+/// Races the debtor's want against a release on the root. The debtor's request must be woken and
+/// granted.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn want_races_release<P: ModelPair>(held: Mode<P>, asked: Mode<P>) {
     let (pair, witness) = new::<P>();
     let guard = ByHand::new(pair.root().acquire(held)).expect_ready();
@@ -64,10 +69,12 @@ pub fn want_races_release<P: ModelPair>(held: Mode<P>, asked: Mode<P>) {
     pair.assert_idle();
 }
 
-/// The debtor gives up a request while its grant is on the way: what came stays cached, and can be used.
+/// Cancels a request on the debtor while its grant is in flight. The granted credit must remain
+/// cached and usable.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn grant_races_cancel<P: ModelPair>(asked: Mode<P>) {
     let (pair, _) = new::<P>();
     let asking = ByHand::new(pair.debtor().acquire(asked)).expect_waiting();
@@ -80,10 +87,11 @@ pub fn grant_races_cancel<P: ModelPair>(asked: Mode<P>) {
     drop(debtor_holds(&pair, asked));
 }
 
-/// The debtor sends home what it does not use, while somebody there takes it.
+/// Races the return of the debtor's unused credit against a cached acquisition on the debtor.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn spare_return_races_cached_take<P: ModelPair>(cached: Mode<P>) {
     let (pair, _) = new::<P>();
     drop(debtor_holds(&pair, cached));
@@ -95,7 +103,7 @@ pub fn spare_return_races_cached_take<P: ModelPair>(cached: Mode<P>) {
     pair.assert_idle();
 }
 
-/// The root gets through, while `debtor` does what it does with its credit on another thread.
+/// Acquires the lock on the root while the `debtor` closure runs on another thread.
 fn root_asks_while<P: ModelPair>(
     pair: &P,
     witness: &Arc<Witness<P::Lock>>,

@@ -1,13 +1,16 @@
-//! Models of a node that stops while its lock is asked for, waited for and held: everybody is told, and nothing is granted after.
+//! Shutdown scenarios. When a node shuts down, all holders and waiters must be notified, and no
+//! further request may be granted.
 
 use crate::by_hand::ByHand;
 use crate::engine::{block_on, join, thread};
 use crate::lock::ShutsDown;
 
-/// A request races the end: it is granted or told, and a later one is told.
+/// Races a request against shutdown. The request must be granted or fail, and any later request
+/// must fail.
 ///
 /// # Panics
-/// If that is not so, as all panics here.
+///
+/// Panics if the lock does not behave as described.
 pub fn shut_down_races_request<L: ShutsDown>(asked: L::Mode) {
     let lock = L::new();
     let thread = {
@@ -17,33 +20,40 @@ pub fn shut_down_races_request<L: ShutsDown>(asked: L::Mode) {
     lock.shut_down();
     join(thread);
     let late = ByHand::new(lock.acquire_if_up(asked)).expect_ready();
-    assert!(late.is_none(), "granted after the end");
+    assert!(late.is_none(), "granted after shutdown");
     lock.assert_unused();
 }
 
-/// A holder loses what it has, and who comes to wait for it is told.
+/// Races a blocked request against shutdown. The holder must lose its hold, and the request must
+/// fail.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn shut_down_races_waiter<L: ShutsDown>(held: L::Mode, asked: L::Mode) {
     let lock = L::new();
     let guard = ByHand::new(lock.acquire_if_up(held)).expect_ready();
-    let guard = guard.expect("it is up");
+    let guard = guard.expect("the node should be running");
     let thread = {
         let lock = lock.clone();
         thread::spawn(move || block_on(lock.acquire_if_up(asked)).is_some())
     };
     lock.shut_down();
-    assert!(!L::is_valid(&guard), "held after the end");
-    assert!(!join(thread), "granted beside a holder, or after the end");
+    assert!(!L::is_valid(&guard), "hold is still valid after shutdown");
+    assert!(
+        !join(thread),
+        "granted despite a conflicting hold, or after shutdown"
+    );
     drop(guard);
     lock.assert_unused();
 }
 
-/// A holder lets go while the node stops: who waits is granted it or told, and woken in either case.
+/// Races a release against shutdown. The pending request must be woken, whether it is granted or
+/// fails.
 ///
 /// # Panics
-/// If not.
+///
+/// Panics if the lock does not behave as described.
 pub fn shut_down_races_release<L: ShutsDown>(held: L::Mode, asked: L::Mode) {
     let lock = L::new();
     let guard = ByHand::new(lock.acquire_if_up(held)).expect_ready();
@@ -54,7 +64,7 @@ pub fn shut_down_races_release<L: ShutsDown>(held: L::Mode, asked: L::Mode) {
     let late = waiting.expect_woken();
     assert!(
         !late.is_some_and(|guard| L::is_valid(&guard)),
-        "granted after the end"
+        "granted after shutdown"
     );
     lock.assert_unused();
 }

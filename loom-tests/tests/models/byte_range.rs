@@ -1,4 +1,5 @@
-//! The suite of the library on a range lock: ranges that overlap, in both modes, and one that is apart.
+//! Runs the standard suite on a byte-range lock, with overlapping and disjoint ranges in both
+//! modes.
 
 use rm_loom::subject::Subject;
 use rm_types::byte_range::{ByteRangeType, RangeCredit};
@@ -9,7 +10,7 @@ rm_loom::models! { mod regions for resource Regions }
 #[derive(Clone, Copy, Debug)]
 struct Regions;
 
-/// The part of a file that the models take, and its mode.
+/// A byte range and lock mode that the models request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Region {
     ReadFront,
@@ -21,7 +22,7 @@ impl Subject for Regions {
     type Type = ByteRangeType;
     type Mode = Region;
 
-    // The back is written while the front is read; all of it excludes both.
+    // `WriteBack` is compatible with `ReadFront`. `WriteAll` conflicts with both.
     const MODES: &'static [Region] = &[Region::ReadFront, Region::WriteAll, Region::WriteBack];
 
     fn resource_type() -> ByteRangeType {
@@ -29,7 +30,10 @@ impl Subject for Regions {
     }
 
     fn level(region: Region, capital: &RangeCredit) -> RangeCredit {
-        let (_, all) = capital.pieces().next().expect("a file has bytes");
+        let (_, all) = capital
+            .pieces()
+            .next()
+            .expect("the capital should not be empty");
         match region {
             Region::ReadFront => RangeCredit::new(0..10, 1),
             Region::WriteAll => RangeCredit::new(0..20, all),

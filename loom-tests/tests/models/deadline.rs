@@ -1,4 +1,4 @@
-//! Models of requests that give up: the deadline against the grant.
+//! Models that race a request's deadline against its grant.
 
 use core::future::IntoFuture;
 use core::time::Duration;
@@ -18,18 +18,18 @@ fn assert_idle(node: &RwNode) {
     node.with_owner(|owner| assert_eq!(owner.cached(), owner.capital()));
 }
 
-/// Asks to read with [`PATIENCE`], and returns whether it was granted.
+/// Requests a read lock with a timeout of [`PATIENCE`], and returns `true` if it was granted.
 fn read_in_time(node: &RwNode) -> bool {
     let lock = node.lock();
     let asked = lock.read().timeout(PATIENCE).into_future();
     match block_on(asked) {
         Ok(_) => true,
         Err(AcquireError::Timeout { .. }) => false,
-        Err(error) => panic!("granted or too late, not: {error}"),
+        Err(error) => panic!("expected a grant or a timeout, got: {error}"),
     }
 }
 
-/// Does what the node's timer does once the patience of a request made at time zero is over.
+/// Fires the node's timer at the deadline of a request made at time zero.
 fn pass_time(node: &RwNode) {
     let now = Time::ZERO.after(PATIENCE);
     node.set_clock(now);
@@ -61,12 +61,12 @@ fn a_deadline_wakes_who_waits_for_a_holder_that_stays() {
             let held = node.ask(Write).expect_ready().expect("free");
             let late = node.clone();
             let asking = thread::spawn(move || read_in_time(&late));
-            // The timer fires when it was told to, and not before.
+            // Do not fire the timer until it has been set.
             while node.domain().next_deadline().is_none() {
                 thread::yield_now();
             }
             pass_time(&node);
-            assert!(!join(asking), "the holder is still there");
+            assert!(!join(asking), "the lock is still held");
             drop(held);
             assert_idle(&node);
         },

@@ -1,8 +1,9 @@
-//! Models of the gate: those who pass by the word beside the lock, against whoever closes it.
+//! Models that race fast-path acquisitions, which use an atomic word instead of the resource mutex,
+//! against operations that close the fast path.
 //!
-//! The suite goes by the gate as well (`gated::` in `rw_lock.rs`). Here are the hand-shakes that need more than two modes that
-//! meet: a gate that is closed and opened again, that has words for several threads, that rests on a lease, whose holds are
-//! shared, and whose fencing tokens are taken without the lock.
+//! The standard suite also covers the fast path (`gated::` in `rw_lock.rs`). These models cover
+//! what a race between two modes cannot: closing and reopening, per-thread shards, lease expiry,
+//! shared holds, and fencing tokens issued without the mutex.
 
 use std::sync::{Arc, Mutex};
 
@@ -19,17 +20,18 @@ use rm_loom::witness::Witness;
 type Gate = Local<Gated>;
 type GateWitness = Arc<Witness<Gate>>;
 
-/// More entries than a gate has in a model before the lock has a look at it.
+/// Enough fast-path acquisitions to make a model take the resource mutex and reevaluate the fast
+/// path.
 const HEATING: usize = 5;
 
-/// A lock whose gate is open, and the witness of it.
+/// Returns a lock whose fast path is open, and its witness.
 fn open() -> (Gate, GateWitness) {
     let gate = Gate::new();
-    drop(gate.take_cached(Read).expect("all is cached"));
+    drop(gate.take_cached(Read).expect("all credit should be cached"));
     (gate, GateWitness::default())
 }
 
-/// A lock whose gate has words for several threads, which this thread and others will enter by.
+/// Returns a lock whose fast path is sharded, so that threads use different atomic words.
 fn sharded() -> (Gate, GateWitness) {
     let (gate, witness) = open();
     heat(&gate);
@@ -40,11 +42,11 @@ fn sharded() -> (Gate, GateWitness) {
 
 fn heat(gate: &Gate) {
     for _ in 0..HEATING {
-        drop(gate.take_cached(Read).expect("nobody writes"));
+        drop(gate.take_cached(Read).expect("there should be no writer"));
     }
 }
 
-/// Reads if that needs no wait.
+/// Takes and releases a read lock if that requires no waiting.
 fn read(gate: &Gate, witness: &GateWitness) {
     if let Some(guard) = gate.take_cached(Read) {
         witness.visit(Read);
@@ -71,7 +73,8 @@ fn a_gate_closes_opens_and_closes_against_a_reader_who_comes_twice() {
                 read(&other, &inside);
             });
             for _ in 0..2 {
-                // By no fast path: it locks the resource to take it, and to give it back.
+                // Bypass the fast path, so that both acquisition and release lock the resource
+                // mutex.
                 let all = *gate.handle().capital();
                 if let Some(held) = Held::try_cached(gate.handle().clone(), &all, None, None) {
                     witness.visit(Write);
@@ -118,7 +121,8 @@ fn the_last_reader_out_wakes_the_writer() {
         Bound::Given,
         || {
             let (gate, witness) = open();
-            let guards = [Read, Read].map(|mode| gate.take_cached(mode).expect("nobody writes"));
+            let guards =
+                [Read, Read].map(|mode| gate.take_cached(mode).expect("there should be no writer"));
             let threads = guards.map(|guard| {
                 let witness = Arc::clone(&witness);
                 thread::spawn(move || {
@@ -140,13 +144,15 @@ fn a_reader_who_turns_back_at_the_gate_wakes_the_writer_too() {
         Bound::Full,
         || {
             let (gate, witness) = open();
-            let guard = gate.take_cached(Read).expect("nobody writes");
+            let guard = gate.take_cached(Read).expect("there should be no writer");
             let (other, inside) = (gate.clone(), Arc::clone(&witness));
             let thread = thread::spawn(move || read(&other, &inside));
             let writing = gate.ask(Write).expect_waiting();
             drop(guard);
             join(thread);
-            let guard = writing.expect_woken().expect("all readers are gone");
+            let guard = writing
+                .expect_woken()
+                .expect("all readers have released the lock");
             witness.visit(Write);
             drop(guard);
             gate.assert_idle();
@@ -161,7 +167,7 @@ fn a_cancelled_writer_opens_the_gate_again() {
         Bound::Full,
         || {
             let (gate, witness) = open();
-            let guard = gate.take_cached(Read).expect("nobody writes");
+            let guard = gate.take_cached(Read).expect("there should be no writer");
             let writing = gate.ask(Write).expect_waiting();
             let (other, inside) = (gate.clone(), Arc::clone(&witness));
             let thread = thread::spawn(move || {
@@ -171,7 +177,10 @@ fn a_cancelled_writer_opens_the_gate_again() {
             });
             drop(writing);
             join(thread);
-            assert!(gate.take_cached(Read).is_some(), "nobody waits any more");
+            assert!(
+                gate.take_cached(Read).is_some(),
+                "there should be no waiter"
+            );
             drop(guard);
             gate.assert_idle();
         },
@@ -219,8 +228,8 @@ fn a_reader_leaves_by_its_own_word_from_another_thread() {
         Bound::Full,
         || {
             let (gate, witness) = sharded();
-            let here = gate.take_cached(Read).expect("nobody writes");
-            let there = gate.take_cached(Read).expect("nobody writes");
+            let here = gate.take_cached(Read).expect("there should be no writer");
+            let there = gate.take_cached(Read).expect("there should be no writer");
             let inside = Arc::clone(&witness);
             let thread = thread::spawn(move || {
                 inside.visit(Read);
@@ -244,12 +253,12 @@ fn the_last_of_one_word_is_not_the_last_of_all() {
             let (gate, witness) = open();
             heat(&gate);
             let other = gate.clone();
-            // Where it heated the gate, it enters by a word of its own.
+            // The thread that triggered sharding uses its own atomic word.
             let there = join(thread::spawn(move || {
                 heat(&other);
-                other.take_cached(Read).expect("nobody writes")
+                other.take_cached(Read).expect("there should be no writer")
             }));
-            let here = gate.take_cached(Read).expect("nobody writes");
+            let here = gate.take_cached(Read).expect("there should be no writer");
             let mut writing = gate.ask(Write).expect_waiting();
             let inside = Arc::clone(&witness);
             let thread = thread::spawn(move || {
@@ -263,7 +272,9 @@ fn the_last_of_one_word_is_not_the_last_of_all() {
             }
             join(thread);
             if early.is_pending() {
-                let held = writing.expect_woken().expect("both are gone");
+                let held = writing
+                    .expect_woken()
+                    .expect("both readers have released the lock");
                 witness.visit(Write);
                 drop(held);
             }
@@ -280,7 +291,7 @@ fn a_hold_that_is_shared_ends_with_its_last_guard() {
         Bound::Full,
         || {
             let (gate, witness) = open();
-            let guard = gate.take_cached(Read).expect("nobody writes");
+            let guard = gate.take_cached(Read).expect("there should be no writer");
             let inside = Arc::clone(&witness);
             let thread = thread::spawn(move || {
                 let other = guard.share();
@@ -309,12 +320,15 @@ fn no_two_writers_have_one_token() {
                     write_if_free(&other, &inside, &listed);
                 }
             });
-            // It locks the resource, and opens the gate again.
+            // This locks the resource mutex and reopens the fast path.
             gate.node().with_owner(|_| ());
             write_if_free(&gate, &witness, &tokens);
             join(thread);
             let tokens = tokens.lock().expect("no panic");
-            assert!(tokens.is_sorted_by(|a, b| a < b), "tokens rise: {tokens:?}");
+            assert!(
+                tokens.is_sorted_by(|a, b| a < b),
+                "tokens should increase: {tokens:?}"
+            );
             drop(tokens);
             gate.assert_idle();
         },
@@ -329,7 +343,7 @@ fn write_if_free(gate: &Gate, witness: &GateWitness, tokens: &Mutex<Vec<u64>>) {
     }
 }
 
-/// A pair whose debtor has all of the lock in its cache, and its gate open.
+/// Returns a pair whose debtor caches all the credit and has an open fast path.
 fn borrowed() -> Pair<Gated> {
     let pair = Pair::default();
     drop(pair.debtor_holds(Write));
@@ -352,8 +366,11 @@ fn nobody_passes_the_gate_after_the_lease() {
             let is_early = early.is_some();
             drop(early);
             join(thread);
-            assert!(gate.take_cached(mode).is_none(), "the lease is over");
-            assert!(is_early || gate.take_cached(Read).is_none(), "for good");
+            assert!(gate.take_cached(mode).is_none(), "the lease has expired");
+            assert!(
+                is_early || gate.take_cached(Read).is_none(),
+                "expiry should be permanent"
+            );
         },
     );
 }
@@ -371,8 +388,11 @@ fn a_hold_by_the_gate_is_lost_with_its_lease() {
             let thread = thread::spawn(move || clock.set_clock(LEASE_END));
             let other = gate.take_cached(Read);
             join(thread);
-            assert!(!guard.is_valid(), "the lease is over");
-            assert!(!other.is_some_and(|guard| guard.is_valid()), "it is lost");
+            assert!(!guard.is_valid(), "the lease has expired");
+            assert!(
+                !other.is_some_and(|guard| guard.is_valid()),
+                "the hold should be lost"
+            );
         },
     );
 }
@@ -395,10 +415,10 @@ fn a_hold_that_was_lost_is_shared_with_nobody() {
             drop(pair.debtor_holds(Read));
             let guard = gate.take_cached(Read).expect("borrowed again");
             assert!(guard.is_valid(), "there is a new session");
-            assert!(!lost.is_valid(), "it was lost");
+            assert!(!lost.is_valid(), "the old hold should remain lost");
             join(thread);
             drop(lost);
-            assert!(guard.is_valid(), "it is another one");
+            assert!(guard.is_valid(), "the new hold should be unaffected");
             drop(guard);
             pair.settle();
             pair.assert_idle();
@@ -417,7 +437,7 @@ fn nobody_passes_the_gate_after_the_session() {
             let ending = pair.clone();
             let thread = thread::spawn(move || ending.creditor_down());
             let early = gate.take_cached(Read);
-            // In this sequence: it may end in between.
+            // The order of these reads matters, because the session may end between them.
             let is_over = pair.trust.deadline().is_none();
             let late = gate.take_cached(Read);
             assert!(!(is_over && late.is_some()), "granted after the session");
@@ -463,7 +483,7 @@ fn a_session_that_is_over_opens_no_gate() {
         || {
             let pair = Pair::<Gated>::apart();
             let gate = Local::on(pair.debtor.clone());
-            // It may end before the debtor hears of it, or while it does.
+            // The session may end before or while the debtor is notified that it is established.
             let trust = Arc::clone(&pair.trust);
             let thread = thread::spawn(move || trust.end());
             pair.join();
@@ -493,10 +513,15 @@ fn a_recall_closes_the_gate_for_good() {
                 thread::spawn(move || read(&gate, &witness))
             });
             pair.carry_down();
-            assert!(gate.take_cached(Read).is_none(), "it is recalled");
+            assert!(
+                gate.take_cached(Read).is_none(),
+                "the credit has been recalled"
+            );
             threads.into_iter().for_each(join);
             pair.settle();
-            let guard = writing.expect_woken().expect("it was asked back");
+            let guard = writing
+                .expect_woken()
+                .expect("the credit has been recalled");
             witness.visit(Write);
             drop(guard);
             pair.settle();

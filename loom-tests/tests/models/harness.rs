@@ -1,4 +1,4 @@
-//! Tests of the harness itself: what is incomplete, what deadlocks and what is misnamed must fail.
+//! Tests for the harness itself. Incomplete, deadlocking and misnamed models must fail.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use rm_loom::engine::{join, thread};
 use rm_loom::rw::{RwLocal, RwMode};
 use rm_loom::witness::Witness;
 
-/// Two threads, three visible steps each: a few dozen executions.
+/// Runs two threads with three modeled steps each, which yields a few dozen executions.
 fn small_model() {
     let number = Arc::new(AtomicU64::new(0));
     let other = Arc::clone(&number);
@@ -33,14 +33,14 @@ mod loom {
     use super::*;
 
     #[test]
-    fn a_complete_run_counts_its_executions() {
+    fn complete_run_counts_executions() {
         let report = explore("small", Limits::new(Bound::Full), small_model);
         assert!(report.executions > 10, "{report}");
         assert!(report.search.contains("no bound"), "{report}");
     }
 
     #[test]
-    fn a_bound_leaves_executions_out() {
+    fn preemption_bound_reduces_executions() {
         let full = explore("small", Limits::new(Bound::Full), small_model);
         let mut limits = Limits::new(Bound::Given);
         limits.preemptions = Some(1);
@@ -50,7 +50,7 @@ mod loom {
 
     #[test]
     #[should_panic(expected = "is incomplete: cut short after 7 executions")]
-    fn a_run_cut_by_its_count_fails() {
+    fn run_truncated_by_execution_limit_fails() {
         let mut limits = Limits::new(Bound::Full);
         limits.executions_max = Some(8);
         limits.checkpoint_interval = 4;
@@ -59,7 +59,7 @@ mod loom {
 
     #[test]
     #[should_panic(expected = "is incomplete: cut short after 3 executions")]
-    fn a_run_cut_by_its_time_fails() {
+    fn run_truncated_by_time_limit_fails() {
         let mut limits = Limits::new(Bound::Full);
         limits.duration_max = Duration::ZERO;
         limits.checkpoint_interval = 4;
@@ -92,7 +92,7 @@ mod loom {
             let (other, inside) = (Arc::clone(&turn), Arc::clone(&witness));
             let thread = thread::spawn(move || {
                 inside.visit(RwMode::Write);
-                // Relaxed: the fault.
+                // Relaxed: this is the deliberate bug.
                 other.store(1, Ordering::Relaxed);
             });
             if turn.load(Ordering::Acquire) == 1 {
@@ -110,7 +110,7 @@ mod shuttle {
     use super::*;
 
     #[test]
-    fn a_run_has_as_many_executions_as_it_was_told() {
+    fn runs_the_requested_number_of_schedules() {
         let mut limits = Limits::new(Bound::Full);
         limits.schedules = 7;
         let report = explore("small", limits, small_model);
@@ -129,11 +129,11 @@ mod shuttle {
 
     #[test]
     #[should_panic(expected = "an update was lost")]
-    fn a_schedule_that_failed_fails_again() {
+    fn replay_reproduces_failure() {
         replay(LOST_UPDATE, racy_model);
     }
 
-    /// What `a_failure_says_how_to_replay_it` printed, with shuttle 0.9.
+    /// The schedule that `a_failure_says_how_to_replay_it` printed with shuttle 0.9.
     const LOST_UPDATE: &str = "91010989efa2d6979094b18701a00800";
 
     fn racy_model() {
@@ -150,7 +150,7 @@ mod shuttle {
     }
 }
 
-// Loom comes first upon a visit that nothing orders after another one, shuttle upon two at once.
+// Loom first detects the unsynchronized visits, whereas shuttle detects the overlapping ones.
 #[test]
 #[cfg_attr(rm_loom, should_panic(expected = "Causality violation"))]
 #[cfg_attr(

@@ -1,4 +1,5 @@
-//! Models of holds that convert, and of holders that are told of others: no word gets lost, and nothing stays with who gave up.
+//! Models of conversions and holder notifications. No notification may be lost, and a canceled
+//! conversion must not retain credit.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ fn a_conversion_hears_of_its_grant() {
             let (mut first, second) = (read(&model), read(&model));
             let thread = thread::spawn(move || drop(second));
             let all = *first.resource().capital();
-            block_on(first.convert(all)).expect("nobody else holds it");
+            block_on(first.convert(all)).expect("there should be no other holder");
             assert_eq!(first.credit(), all);
             join(thread);
             drop(first);
@@ -46,7 +47,11 @@ fn a_conversion_given_up_races_its_grant() {
             let thread = thread::spawn(move || drop(second));
             drop(converting);
             join(thread);
-            assert_eq!(first.credit(), RwCredit::READ, "it is what it was");
+            assert_eq!(
+                first.credit(),
+                RwCredit::READ,
+                "the hold should be unchanged"
+            );
             drop(read(&model));
             drop(first);
             model.assert_idle();
@@ -67,8 +72,15 @@ fn a_conversion_races_the_end_of_its_session() {
             let thread = thread::spawn(move || ending.creditor_down());
             let all = *held.resource().capital();
             let outcome = block_on(held.convert(all));
-            assert!(outcome.is_err(), "a reader at the root is in the way");
-            assert_eq!(held.credit(), RwCredit::default(), "it was lost");
+            assert!(
+                outcome.is_err(),
+                "a reader on the root blocks the conversion"
+            );
+            assert_eq!(
+                held.credit(),
+                RwCredit::default(),
+                "the hold should be lost"
+            );
             join(thread);
             drop((held, other));
         },
@@ -82,7 +94,7 @@ fn a_holder_hears_of_who_waits() {
         let held = read(&model);
         let other = model.clone();
         let thread = thread::spawn(move || drop(block_on(other.acquire(Write))));
-        let waiter = block_on(held.wanted()).expect("it is not lost");
+        let waiter = block_on(held.wanted()).expect("the hold should not be lost");
         assert_eq!(waiter.mode, "write");
         drop(held);
         join(thread);
@@ -102,7 +114,8 @@ fn a_notice_that_another_took_is_waited_for_no_longer_than_the_loss() {
             let thread = thread::spawn(move || drop(block_on(told.wanted())));
             let mut here = ByHand::new(held.wanted());
             let writing = node.ask(Write).expect_waiting();
-            // It may take the one notice there is. The loss is told to both.
+            // This poll may consume the only notification. Both futures are notified when the hold
+            // is lost.
             drop(here.poll());
             node.domain().shut_down();
             join(thread);
@@ -119,7 +132,7 @@ fn a_notice_races_the_release() {
         let watching = held.wanted();
         let mut watching = ByHand::new(watching);
         let is_pending = watching.poll().is_pending();
-        assert!(is_pending, "nobody waits yet");
+        assert!(is_pending, "there should be no waiter yet");
         let other = model.clone();
         let thread = thread::spawn(move || drop(block_on(other.acquire(Write))));
         drop(watching);
@@ -139,14 +152,18 @@ fn a_node_hears_of_credit_that_leaves() {
             drop(pair.debtor_holds(Read));
             let writing = pair.root.ask(Write).expect_waiting();
             let lock = pair.debtor.lock();
-            let resource = lock.resource().expect("x is a name");
+            let resource = lock.resource().expect("x is a valid resource name");
             let leaving = resource.leaving();
             let other = pair.clone();
             let thread = thread::spawn(move || other.carry_down());
             block_on(leaving);
             join(thread);
             pair.settle();
-            drop(writing.expect_woken().expect("it was asked back"));
+            drop(
+                writing
+                    .expect_woken()
+                    .expect("the credit has been recalled"),
+            );
             pair.assert_idle();
         },
     );
@@ -161,7 +178,7 @@ fn a_node_hears_of_credit_that_is_lost() {
             let pair = RwPair::default();
             drop(pair.debtor_holds(Read));
             let lock = pair.debtor.lock();
-            let resource = lock.resource().expect("x is a name");
+            let resource = lock.resource().expect("x is a valid resource name");
             let leaving = resource.leaving();
             let other = pair.clone();
             let thread = thread::spawn(move || other.creditor_down());

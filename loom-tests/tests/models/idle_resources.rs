@@ -1,6 +1,7 @@
-//! Models of resources that rest, and wake: whoever comes meets the one owner there is, with all that it had.
+//! Models of idle resources being compacted and reactivated. Every request must reach the same
+//! owner, with its state intact.
 //!
-//! In each model the debtor has credit of the lock `x`, and nobody uses it at the moment.
+//! In each model, the debtor caches credit for the lock `x`, which is not currently in use.
 
 use core::task::Poll;
 use std::sync::Arc;
@@ -12,25 +13,32 @@ use rm_loom::pair::{DEBTOR, LEASE_END, ROOT};
 use rm_loom::rw::RwMode::Write;
 use rm_loom::rw::{RwNode, RwPair};
 
-/// A pair whose debtor caches everything in a compact cell, whose book the next sweep moves to the shard.
+/// Returns a pair whose debtor caches all the credit in a compact cell. The next sweep moves the
+/// cell's ledger to the shard.
 fn used_once() -> RwPair {
     let pair = RwPair::default();
     drop(pair.debtor_holds(Write));
     pair
 }
 
-/// A pair whose debtor caches everything in a book that is awake, and lets it rest at the next sweep.
+/// Returns a pair whose debtor caches all the credit in an active ledger, which the next sweep
+/// compacts.
 fn drowsy() -> RwPair {
     let pair = used_once();
-    // A second use wakes the book.
-    drop(pair.debtor.lock().try_write_cached().expect("it is cached"));
+    // A second use expands the compact ledger.
+    drop(
+        pair.debtor
+            .lock()
+            .try_write_cached()
+            .expect("the credit should be cached"),
+    );
     for node in [&pair.root, &pair.debtor] {
         node.domain().sweep();
     }
     pair
 }
 
-/// A pair where all of it rests.
+/// Returns a pair whose ledgers are compacted on both nodes.
 fn resting() -> RwPair {
     let pair = drowsy();
     for node in [&pair.root, &pair.debtor] {
@@ -39,7 +47,7 @@ fn resting() -> RwPair {
     pair
 }
 
-/// Runs `change` on another thread, and waits for it after `here`.
+/// Runs `change` on another thread and `here` on this one, then joins the thread.
 fn race<R>(
     pair: &RwPair,
     change: impl FnOnce(&RwPair) + Send + 'static,
@@ -68,9 +76,11 @@ fn a_sweep_lays_down_nothing_that_somebody_has_a_handle_of() {
                 |pair| sweep(&pair.debtor),
                 || {
                     let lock = pair.debtor.lock();
-                    let guard = lock.try_write_cached().expect("it is cached");
+                    let guard = lock
+                        .try_write_cached()
+                        .expect("the credit should be cached");
                     let other = pair.debtor.lock();
-                    assert!(other.try_read_cached().is_none(), "it is held");
+                    assert!(other.try_read_cached().is_none(), "the lock should be held");
                     drop(guard);
                 },
             );
@@ -91,13 +101,18 @@ fn a_lock_whose_handle_is_used_is_not_compacted_under_it() {
                 &pair,
                 |pair| sweep(&pair.debtor),
                 || {
-                    let guard = lock.try_write_cached().expect("it is cached");
-                    assert!(lock.try_read_cached().is_none(), "it is held");
+                    let guard = lock
+                        .try_write_cached()
+                        .expect("the credit should be cached");
+                    assert!(lock.try_read_cached().is_none(), "the lock should be held");
                     assert!(guard.is_valid());
                     drop(guard);
                 },
             );
-            drop(lock.try_write_cached().expect("it is cached still"));
+            drop(
+                lock.try_write_cached()
+                    .expect("the credit should still be cached"),
+            );
             pair.assert_idle();
         },
     );
@@ -117,7 +132,7 @@ fn two_who_wake_a_resource_meet_in_it() {
             let there = join(thread);
             assert!(
                 here.is_ready() != there.is_ready(),
-                "the first who comes has it, and the second waits"
+                "exactly one request should be granted"
             );
         },
     );
@@ -128,7 +143,11 @@ fn recall_beside_a_sweep(pair: &RwPair) {
     let sweeping = |pair: &RwPair| sweep(&pair.debtor);
     race(pair, sweeping, || pair.carry_down());
     pair.settle();
-    drop(writing.expect_woken().expect("it was asked back"));
+    drop(
+        writing
+            .expect_woken()
+            .expect("the credit has been recalled"),
+    );
     pair.assert_idle();
 }
 
@@ -167,7 +186,11 @@ fn a_recall_races_the_release_of_a_compact_hold() {
                 || drop(guard),
             );
             pair.settle();
-            drop(writing.expect_woken().expect("it was asked back"));
+            drop(
+                writing
+                    .expect_woken()
+                    .expect("the credit has been recalled"),
+            );
             pair.assert_idle();
         },
     );
@@ -185,8 +208,10 @@ fn a_compact_book_stays_in_its_cell_under_a_handle() {
                 |pair| sweep(&pair.debtor),
                 || {
                     let (lock, other) = (pair.debtor.lock(), pair.debtor.lock());
-                    let guard = lock.try_write_cached().expect("it is cached");
-                    assert!(other.try_read_cached().is_none(), "it is held");
+                    let guard = lock
+                        .try_write_cached()
+                        .expect("the credit should be cached");
+                    assert!(other.try_read_cached().is_none(), "the lock should be held");
                     drop(guard);
                 },
             );
@@ -201,13 +226,21 @@ fn a_want_races_a_sweep() {
         let pair = drowsy();
         let writing = pair.root.ask(Write).expect_waiting();
         pair.settle();
-        drop(writing.expect_woken().expect("it was asked back"));
+        drop(
+            writing
+                .expect_woken()
+                .expect("the credit has been recalled"),
+        );
         sweep(&pair.root);
         let asking = pair.debtor_asks(Write).expect_waiting();
         let sweeping = |pair: &RwPair| sweep(&pair.root);
         race(&pair, sweeping, || pair.carry_up());
         pair.settle();
-        drop(asking.expect_woken().expect("nobody else wants it"));
+        drop(
+            asking
+                .expect_woken()
+                .expect("there should be no competing request"),
+        );
         pair.assert_idle();
     });
 }
@@ -222,7 +255,7 @@ fn nothing_that_rested_is_valid_after_its_session() {
             race(&pair, RwPair::creditor_down, || {
                 let lock = pair.debtor.lock();
                 let guard = lock.try_write_cached();
-                // In this sequence: it may end in between.
+                // The order of these reads matters, because the session may end between them.
                 let is_over = pair.trust.deadline().is_none();
                 let is_valid = guard.is_some_and(|guard| guard.is_valid());
                 assert!(!(is_over && is_valid), "valid after its session");
@@ -349,7 +382,7 @@ fn a_first_loan_races_a_request_at_the_root() {
                 drop(
                     above
                         .expect_woken()
-                        .expect("its recall came behind the grant"),
+                        .expect("the recall should follow the grant"),
                 );
             }
             pair.assert_idle();

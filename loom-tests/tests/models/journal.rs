@@ -1,4 +1,5 @@
-//! The suite of the library on a journal that many append to, or many read, never both.
+//! Runs the standard suite on a journal that allows concurrent appenders or concurrent readers, but
+//! not both.
 
 use rm_loom::subject::Subject;
 use rm_types::Units;
@@ -10,11 +11,11 @@ use example::{APPEND, Journal, READ};
 
 rm_loom::models! { mod pages for resource Pages }
 
-/// A journal of three users.
+/// A journal with three users.
 #[derive(Clone, Copy, Debug)]
 struct Pages;
 
-/// The ways to use it.
+/// The journal's access modes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Use {
     Append,
@@ -40,7 +41,8 @@ impl Subject for Pages {
         }
     }
 
-    /// Not from one colour to the other: where that is granted as it is given up, the hold stays in the new one.
+    /// Excludes conversions between compatibility classes. If such a conversion is canceled just as
+    /// it is granted, the hold stays in the new class.
     fn has_conversion(from: Use, to: Use) -> bool {
         from != to && (from == Use::Cut || to == Use::Cut)
     }

@@ -1,5 +1,5 @@
-//! Models of a debtor's holds against the end of its lease: each holder is told, once and for good, and letting go of what is
-//! lost does no harm.
+//! Models that race a debtor's holds against lease expiry. Every holder must be notified, the loss
+//! must be permanent, and releasing a lost hold must be harmless.
 
 use rm_loom::check::{Bound, check};
 use rm_loom::engine::{block_on, join, thread};
@@ -8,14 +8,14 @@ use rm_loom::rw::RwMode::{Read, Write};
 use rm_loom::rw::{RwHeld, RwPair};
 use rm_rwlock::{AcquireError, LostReason};
 
-/// A pair whose debtor holds for reading.
+/// Returns a pair and a read hold on its debtor.
 fn holding() -> (RwPair, RwHeld) {
     let pair = RwPair::default();
     let held = pair.debtor_holds(Read);
     (pair, held)
 }
 
-/// Nothing of what was lost is left in the debtor's book.
+/// Asserts that no lost credit remains in the debtor's ledger.
 fn assert_nothing_borrowed(pair: &RwPair) {
     let totals = pair.debtor.domain().totals();
     assert_eq!((totals.holds, totals.waiting), (0, 0));
@@ -37,7 +37,7 @@ fn a_holder_is_told_when_its_lease_ran_out() {
                 assert!(!held.is_valid());
             });
             pair.debtor.set_clock(LEASE_END);
-            // Whoever touches the lock next finds out for all.
+            // The next access to the lock detects the expiry and notifies all holders.
             assert!(pair.debtor.lock().try_read_cached().is_none());
             join(thread);
             assert_nothing_borrowed(&pair);
@@ -95,7 +95,7 @@ fn an_extension_and_the_end_of_a_lease_agree() {
             let thread = thread::spawn(move || trust.extend(longer));
             let first = held.is_valid();
             join(thread);
-            assert_eq!(held.is_valid(), first, "the first answer stands");
+            assert_eq!(held.is_valid(), first, "the validity should not change");
             assert_eq!(pair.trust.deadline().is_some(), first);
         },
     );
@@ -140,7 +140,7 @@ fn a_request_given_up_races_the_end_of_the_lease() {
         || {
             let pair = RwPair::default();
             let waiting = pair.debtor_asks(Write).expect_waiting();
-            // Granted, and not looked at.
+            // The request is granted but not polled again.
             pair.settle();
             let thread = thread::spawn(move || drop(waiting));
             pair.debtor.set_clock(LEASE_END);
@@ -163,7 +163,7 @@ fn a_grant_races_the_end_of_the_session() {
             let thread = thread::spawn(move || match block_on(asking.into_future()) {
                 Ok(held) => drop(held),
                 Err(AcquireError::SessionLost(LostReason::SessionEnded)) => {}
-                Err(error) => panic!("it was granted or lost, not: {error}"),
+                Err(error) => panic!("expected a grant or a lost session, got: {error}"),
             });
             pair.carry_down();
             pair.creditor_down();
@@ -173,7 +173,7 @@ fn a_grant_races_the_end_of_the_session() {
     );
 }
 
-// Shuttle refuses a model without a second thread.
+// Shuttle rejects single-threaded models.
 #[cfg(rm_loom)]
 #[test]
 fn a_grant_seen_after_its_lease_is_none() {
@@ -185,7 +185,7 @@ fn a_grant_seen_after_its_lease_is_none() {
             let asking = pair.debtor_asks(Read).expect_waiting();
             pair.settle();
             pair.debtor.set_clock(LEASE_END);
-            let lost = asking.expect_woken().expect_err("its lease ran out");
+            let lost = asking.expect_woken().expect_err("the lease has expired");
             let reason = LostReason::LeaseExpired;
             assert_eq!(lost, AcquireError::SessionLost(reason));
         },
@@ -206,7 +206,7 @@ fn a_grant_that_comes_after_the_lease_is_no_fault_of_the_creditor() {
                 debtor.set_clock(LEASE_END);
                 assert!(debtor.lock().try_read_cached().is_none());
             });
-            // Fails where the creditor is said to have misbehaved.
+            // Panics if the debtor reports a protocol violation by the creditor.
             pair.carry_down();
             join(thread);
             drop(asking);

@@ -1,4 +1,4 @@
-//! Models of the word that says until when a lease is good: extended by the session, asked by every use.
+//! Models of the atomic lease deadline, which the session extends and every lock operation checks.
 
 use std::sync::Arc;
 
@@ -22,7 +22,11 @@ fn what_was_found_lost_stays_lost() {
             let thread = thread::spawn(move || session.extend(at(100)));
             let was_good = lease.is_good(at(10));
             join(thread);
-            assert_eq!(lease.is_good(at(10)), was_good, "somebody was told");
+            assert_eq!(
+                lease.is_good(at(10)),
+                was_good,
+                "the validity should not change once observed"
+            );
             assert_eq!(lease.deadline().is_some(), was_good);
         },
     );
@@ -42,7 +46,10 @@ fn two_who_ask_are_told_the_same_once_one_is_told_no() {
             let there = join(asking);
             join(extending);
             let now = lease.is_good(at(10));
-            assert!(!now || (here && there), "lost, and good again");
+            assert!(
+                !now || (here && there),
+                "the lease became valid again after expiring"
+            );
         },
     );
 }

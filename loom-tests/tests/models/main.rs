@@ -1,4 +1,5 @@
-//! The models of this project. One program has all of them, as each that is built costs the whole of the core again.
+//! This project's models. They share one test executable, because each executable has to compile
+//! the core's generic code again.
 
 #![cfg(any(rm_loom, rm_shuttle))]
 

@@ -1,4 +1,5 @@
-//! A lock with a fault that only a `try` beside a request shows: it looks whether the lock is free, and then takes it.
+//! A lock with a deliberate check-then-act race, which appears only when `try_acquire` runs
+//! concurrently with `acquire`.
 
 use core::future::{Future, poll_fn};
 use core::task::{Poll, Waker};
@@ -76,7 +77,7 @@ fn requests_alone_do_not_show_it() {
     suite::exclusion_of_two::<Torn>("racy_lock::requests_alone_do_not_show_it");
 }
 
-// Loom comes first upon a visit that nothing orders after another one, shuttle upon two at once.
+// Loom first detects the unsynchronized visits, whereas shuttle detects the overlapping ones.
 #[test]
 #[cfg_attr(rm_loom, should_panic(expected = "Causality violation"))]
 #[cfg_attr(

@@ -1,4 +1,5 @@
-//! Models of a root and a debtor: credit that is asked back while it is taken, held, granted or no longer wanted.
+//! Models of a root and a debtor, in which credit is recalled while it is being acquired, held,
+//! granted or canceled.
 
 use core::task::Poll;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use rm_loom::witness::Witness;
 
 type RwWitness = Arc<Witness<RwLocal>>;
 
-/// The root's writer gets through, while `debtor` does what it does with its credit on another thread.
+/// Acquires a write lock on the root while the `debtor` closure runs on another thread.
 fn root_writes_while(pair: &RwPair, witness: &RwWitness, debtor: impl FnOnce() + Send + 'static) {
     let mut writing = pair.root.ask(Write).expect_waiting();
     let thread = thread::spawn(debtor);
@@ -103,7 +104,9 @@ fn the_way_back_of_spare_credit_races_a_cached_take() {
                 assert!(guard.is_none_or(|guard| guard.is_valid()));
             });
             let lock = pair.debtor.lock();
-            lock.resource().expect("x is a name").return_spare();
+            lock.resource()
+                .expect("x is a valid resource name")
+                .return_spare();
             join(thread);
             pair.settle();
             pair.assert_idle();

@@ -1,4 +1,4 @@
-//! The suite of the library on the handles and guards that programs have of an RW lock.
+//! Runs the standard suite on the read-write lock's public handles and guards.
 
 use core::future::{Future, IntoFuture as _};
 
@@ -8,7 +8,7 @@ use rm_rwlock::{AcquireError, OwnedReadGuard, OwnedUpgradableGuard, OwnedWriteGu
 
 rm_loom::models! { mod handles for lock Handles, converts Handles }
 
-/// The lock as programs have it, at its root.
+/// A public lock handle on the root node.
 #[derive(Clone, Debug)]
 struct Handles {
     node: RwNode,
@@ -22,7 +22,7 @@ enum Guard {
     Read(OwnedReadGuard),
     Upgradable(OwnedUpgradableGuard),
     Write(OwnedWriteGuard),
-    /// It is being converted, or was dropped with its conversion.
+    /// The guard is being converted, or was dropped along with its conversion.
     Gone,
 }
 
@@ -46,7 +46,7 @@ impl ModelLock for Handles {
                 RwMode::Upgradable => lock.upgradable_read_owned().await.map(Guard::Upgradable),
                 RwMode::Write => lock.write_owned().await.map(Guard::Write),
             };
-            guard.expect("a root refuses nobody who waits")
+            guard.expect("a waiting request should not fail at the root")
         }
     }
 
@@ -64,7 +64,7 @@ impl ModelLock for Handles {
             match guard {
                 Ok(guard) => Some(guard),
                 Err(AcquireError::Busy { .. }) => None,
-                Err(error) => panic!("it says yes or busy, not: {error}"),
+                Err(error) => panic!("expected a grant or a busy error, got: {error}"),
             }
         }
     }
@@ -77,7 +77,10 @@ impl ModelLock for Handles {
     fn assert_idle(&self) {
         let totals = self.node.domain().totals();
         assert_eq!((totals.holds, totals.waiting), (0, 0));
-        assert!(self.lock.try_write_cached().is_some(), "it can be taken");
+        assert!(
+            self.lock.try_write_cached().is_some(),
+            "the lock should be available"
+        );
     }
 }
 
@@ -87,7 +90,7 @@ impl Converts for Handles {
         *guard = match (from, to) {
             (Guard::Upgradable(held), RwMode::Write) => {
                 let upgraded = held.upgrade().into_future().await;
-                Guard::Write(upgraded.expect("only one upgrades"))
+                Guard::Write(upgraded.expect("there should be only one upgrade"))
             }
             (Guard::Upgradable(held), RwMode::Read) => Guard::Read(held.downgrade()),
             (Guard::Write(held), RwMode::Read) => Guard::Read(held.downgrade()),

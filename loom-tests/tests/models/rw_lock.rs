@@ -1,4 +1,4 @@
-//! The suite of the library on the RW lock: with holds of their own, and by the gate.
+//! Runs the standard suite on the read-write lock, with and without the fast path.
 
 use rm_loom::rw::{Gated, Rw};
 

@@ -1,6 +1,7 @@
-//! The example of docs/tutorial/loom.md: a resource type of one's own, and a lock of another make, under the suite.
+//! The example from docs/MODELS.md, which runs the standard suite on a custom resource type and a
+//! custom lock.
 //!
-//! The guide shows this file; the last test holds it to that.
+//! The guide quotes this file, and the last test checks that the quotations match.
 
 use core::future::Future;
 
@@ -12,7 +13,7 @@ use rm_loom::lock::ModelLock;
 use rm_loom::node::{HandleOf, HeldOf, Node};
 use rm_loom::subject::Subject;
 
-/// Trains with three seats, one bit for each.
+/// A train with three seats, one bit each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Train;
 
@@ -27,7 +28,7 @@ impl ResourceType for Train {
     }
 }
 
-/// A booking that the models make.
+/// The requests that the models make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Booking {
     Window,
@@ -55,7 +56,7 @@ impl Subject for Train {
 
 rm_loom::models! { mod train for resource Train }
 
-/// A handle to the first two seats of a train: the face of the type that programs see.
+/// A handle to the first two seats of a train.
 #[derive(Clone, Debug)]
 struct Bench {
     node: Node<Train>,
@@ -76,7 +77,11 @@ impl ModelLock for Bench {
     fn acquire(&self, booking: Booking) -> impl Future<Output = Self::Guard> + Send + 'static {
         let seats = Train::level(booking, self.train.capital());
         let request = Acquire::new(self.train.clone(), Ask::new(seats));
-        async move { request.await.expect("a root refuses nobody who waits") }
+        async move {
+            request
+                .await
+                .expect("a waiting request should not fail at the root")
+        }
     }
 
     fn try_acquire(

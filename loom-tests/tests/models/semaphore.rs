@@ -1,4 +1,4 @@
-//! The suite of the library on a semaphore of three units: one, two, or all of them.
+//! Runs the standard suite on a three-unit semaphore, with requests for one, two or three units.
 
 use rm_loom::subject::Subject;
 use rm_types::semaphore::{SemaphoreType, Units};
@@ -11,10 +11,10 @@ struct Slots;
 
 impl Subject for Slots {
     type Type = SemaphoreType;
-    /// The number of units that are taken.
+    /// The number of units to acquire.
     type Mode = u64;
 
-    // Of two units each, two exclude each other; of one unit each, three fit.
+    // Two requests for two units conflict. Three requests for one unit are compatible.
     const MODES: &'static [u64] = &[1, 2, 3];
 
     fn resource_type() -> SemaphoreType {

@@ -1,4 +1,5 @@
-//! Models of a graceful drain against those who ask, rest and let go: when it is complete, nothing is held, and nothing will be.
+//! Models that race graceful shutdown against requests, compaction and releases. Once shutdown
+//! completes, nothing is held and nothing more is granted.
 
 use core::task::Poll;
 use core::time::Duration;
@@ -18,17 +19,18 @@ fn wind_up(node: &RwNode) -> WindUp {
     domain.wind_up(Scope::Everything, Duration::from_secs(1))
 }
 
-/// Winds up `node` while another thread asks for its lock. The witnesses are std's: they only check.
+/// Gracefully shuts down `node` while another thread requests its lock. The flag is a `std` atomic
+/// because only assertions use it.
 fn asks_while_it_winds_up(node: &RwNode) {
     let is_complete = Arc::new(AtomicBool::new(false));
     let (other, is_over) = (node.clone(), Arc::clone(&is_complete));
     let thread = thread::spawn(move || match other.ask(Write).poll() {
         Poll::Ready(Ok(held)) => {
-            assert!(!is_over.load(Ordering::Relaxed), "granted after the end");
+            assert!(!is_over.load(Ordering::Relaxed), "granted after shutdown");
             drop(held);
         }
         Poll::Ready(Err(why)) => assert_eq!(why, AcquireError::ShuttingDown),
-        Poll::Pending => panic!("nobody is in the way"),
+        Poll::Pending => panic!("the request should not be blocked"),
     });
     assert!(block_on(wind_up(node)).is_complete);
     is_complete.store(true, Ordering::Relaxed);
@@ -73,18 +75,27 @@ fn a_wind_up_finds_what_rests() {
     check("shutdown::a_wind_up_finds_what_rests", Bound::Full, || {
         let pair = RwPair::default();
         drop(pair.debtor_holds(Write));
-        // A second use wakes the book, so that the second sweep is the one that compacts it.
-        drop(pair.debtor.lock().try_write_cached().expect("it is cached"));
+        // A second use expands the ledger, so that the second sweep compacts it.
+        drop(
+            pair.debtor
+                .lock()
+                .try_write_cached()
+                .expect("the credit should be cached"),
+        );
         pair.debtor.domain().sweep();
         let sweeping = pair.debtor.clone();
         let thread = thread::spawn(move || sweeping.domain().sweep());
         let end = ByHand::new(wind_up(&pair.debtor));
-        assert!(end.expect_ready().is_complete, "nobody holds anything");
+        assert!(end.expect_ready().is_complete, "there should be no holders");
         join(thread);
         pair.settle();
         pair.assert_idle();
         pair.root.with_owner(|owner| {
-            assert_eq!(owner.cached(), owner.capital(), "all of it is home");
+            assert_eq!(
+                owner.cached(),
+                owner.capital(),
+                "all credit should be back at the root"
+            );
         });
     });
 }
@@ -95,7 +106,10 @@ fn a_wind_up_races_its_time() {
         let node = RwNode::root();
         let held = node.ask(Write).expect_ready().expect("free");
         let end = wind_up(&node);
-        let now = node.domain().next_deadline().expect("it has a time");
+        let now = node
+            .domain()
+            .next_deadline()
+            .expect("the shutdown should have a deadline");
         let timer = node.clone();
         let thread = thread::spawn(move || {
             timer.set_clock(now);

@@ -1,6 +1,8 @@
-//! Models of a table: resources come to be and vanish while the domain's circumstances change, and none of them misses a change.
+//! Models of the resource table. A resource that is created or evicted while the domain's state
+//! changes must not miss the change.
 //!
-//! Each model lets the first use of a lock race one call of the session's driver or of the sweeper.
+//! Each model races the first use of a lock against one call from the session driver or the
+//! sweeper.
 
 use rm_core::runtime::Role;
 use rm_loom::check::{Bound, check};
@@ -9,7 +11,7 @@ use rm_loom::pair::ROOT;
 use rm_loom::rw::RwMode::Write;
 use rm_loom::rw::{RwNode, RwPair};
 
-/// First use of the lock `x` of `node`, racing `change` to it. Returns once both are done.
+/// Races the first use of the lock `x` on `node` against `change`, and waits for both to finish.
 fn first_use_races(node: &RwNode, change: impl FnOnce(&RwNode) + Send + 'static) {
     let other = node.clone();
     let thread = thread::spawn(move || change(&other));
@@ -108,7 +110,10 @@ fn two_first_uses_make_one_resource() {
             let here = node.lock();
             let there = join(thread);
             let (here, there) = (here.resource(), there.resource());
-            let (here, there) = (here.expect("a name"), there.expect("a name"));
+            let (here, there) = (
+                here.expect("the name should be valid"),
+                there.expect("the name should be valid"),
+            );
             assert!(core::ptr::eq(&raw const **here, &raw const **there));
             assert_eq!(node.domain().totals().resources, 1);
         },
@@ -129,9 +134,15 @@ fn a_sweep_takes_nothing_that_is_used_and_forgets_no_number() {
             let thread = thread::spawn(move || sweeping.domain().sweep());
             let second = node.ask(Write).expect_ready().expect("free");
             join(thread);
-            assert!(second.fence() > fence, "tokens rise over a sweep");
+            assert!(
+                second.fence() > fence,
+                "tokens should increase across a sweep"
+            );
             node.domain().sweep();
-            assert!(node.lock().try_read_cached().is_none(), "it is held");
+            assert!(
+                node.lock().try_read_cached().is_none(),
+                "the lock should be held"
+            );
             drop(second);
             assert!(node.lock().try_read_cached().is_some());
         },
@@ -145,7 +156,7 @@ fn a_sweep_loses_no_want_on_its_way_in() {
         Bound::Full,
         || {
             let pair = RwPair::default();
-            // It exists and is idle.
+            // Create the resource and leave it idle.
             drop(pair.root.lock());
             let asking = pair.debtor_asks(Write).expect_waiting();
             let root = pair.root.clone();

@@ -1,6 +1,7 @@
-//! Models of wakers, which are foreign code: whatever one does when it is woken or dropped may use the very lock again.
+//! Models of reentrant wakers. A waker is arbitrary user code, so it may use the same lock when it
+//! is woken or dropped.
 //!
-//! And a future that moves to another task while it waits is woken there.
+//! One model also checks that a pending future that moves to another task wakes the new task.
 
 use core::future::Future;
 use core::task::{Context, Waker};
@@ -14,7 +15,7 @@ use rm_loom::lock::ModelLock;
 use rm_loom::rw::RwMode::{Read, Write};
 use rm_loom::rw::{RwHeld, RwLocal};
 
-/// A task that uses the lock at once when it is woken.
+/// A waker that uses the lock from inside `wake`.
 struct Eager(RwLocal);
 
 impl Wake for Eager {
@@ -23,7 +24,7 @@ impl Wake for Eager {
     }
 }
 
-/// A task that holds a guard as long as it lives.
+/// A waker that holds a guard until it is dropped.
 struct Holder(#[expect(dead_code, reason = "held, not used")] RwHeld);
 
 impl Wake for Holder {
@@ -69,7 +70,7 @@ fn a_waker_may_use_the_lock_when_its_slot_is_freed() {
                 let lost = pin!(first.lost());
                 assert!(lost.poll(&mut cx).is_pending());
             }
-            // The slot has the last one.
+            // The slot now holds the last reference to the waker.
             drop(waker);
             let other = model.clone();
             let thread = thread::spawn(move || drop(read(&other)));
@@ -94,7 +95,7 @@ fn a_waker_may_use_the_lock_when_another_takes_its_place() {
             assert!(writing.as_mut().poll(&mut cx).is_pending());
             drop(waker);
             let thread = thread::spawn(move || drop(first));
-            drop(block_on(writing).expect("both readers are gone"));
+            drop(block_on(writing).expect("both readers have released the lock"));
             join(thread);
             model.assert_idle();
         },

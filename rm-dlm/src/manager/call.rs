@@ -1,4 +1,4 @@
-//! Calls of owners, and the check of their arguments: the first of the two phases.
+//! Lock and unlock calls, and their argument validation, which is the first of a call's two phases.
 
 use core::fmt;
 use core::num::NonZero;
@@ -11,56 +11,59 @@ use thiserror::Error;
 use crate::mode::Mode;
 pub use crate::packet::{Callback, NAME_MAX};
 
-/// The time for which a request waits that only wants its holders told.
+/// How long a `NOQUEUE | NOQUEUEBAST` request waits, so that the holders receive a blocking notice.
 const ASK_POLITELY: Duration = Duration::from_millis(50);
 
 bitflags! {
-    /// The flags of a call, with the bits of `libdlm.h`.
+    /// Flags for a call. The bit values match `libdlm.h`.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
     pub struct Flags: u32 {
-        /// Wait for nobody.
+        /// Fail instead of waiting.
         const NOQUEUE = 0x1;
-        /// Of an unlock: withdraw what is asked for.
+        /// In an unlock call, cancel the pending request.
         const CANCEL = 0x2;
-        /// Change a lock that is held. [`Call::convert`] says it.
+        /// Convert a held lock. Implied by [`Call::convert`].
         const CONVERT = 0x4;
         /// Read or write the value block.
         const VALBLK = 0x8;
-        /// Take a place in the queue of conversions. It is always so.
+        /// Queue behind other conversions. This is always the case, even without the flag.
         const QUECVT = 0x10;
-        /// Make the value doubtful where it would be written.
+        /// Mark the value block as possibly stale instead of writing it.
         const IVVALBLK = 0x20;
-        /// Rather than be denied for a deadlock, go down to NL and ask again.
+        /// If the conversion would deadlock, demote the lock to NL and retry instead of failing.
         const CONVDEADLK = 0x40;
-        /// Stay held when the owner is gone.
+        /// Keep the lock as an orphan lock when its owner exits.
         const PERSISTENT = 0x80;
-        /// The lock is in no deadlock that is searched for.
+        /// Exclude the lock from deadlock detection.
         const NODLCKWT = 0x100;
-        /// As [`NODLCKWT`](Self::NODLCKWT).
+        /// Equivalent to [`NODLCKWT`](Self::NODLCKWT).
         const NODLCKBLK = 0x200;
-        /// Grant NL whoever waits. It is always so.
+        /// Grant NL even if other requests are waiting. This is always the case, even without the
+        /// flag.
         const EXPEDITE = 0x400;
-        /// With [`NOQUEUE`](Self::NOQUEUE): tell those in the way all the same.
+        /// With [`NOQUEUE`](Self::NOQUEUE), still send blocking notices to the conflicting holders.
         const NOQUEUEBAST = 0x800;
-        /// Go before waiting requests that are older by up to the node's `priority_max`. A waiting
-        /// conversion is passed only if it is from NL.
+        /// Overtake waiting requests that are older by at most the node's `priority_max`. A waiting
+        /// conversion is overtaken only if it converts from NL.
         const HEADQUE = 0x1000;
-        /// As [`HEADQUE`](Self::HEADQUE), and also pass waiting requests that have either flag.
+        /// Like [`HEADQUE`](Self::HEADQUE), but also overtake waiting requests that have either
+        /// flag.
         const NOORDER = 0x2000;
-        /// Adopt a lock that an owner left behind.
+        /// Adopt an orphan lock.
         const ORPHAN = 0x4000;
-        /// PR will do if the mode is not to be had at once.
+        /// Fall back to PR if the requested mode is not immediately available.
         const ALTPR = 0x8000;
-        /// CW will do if the mode is not to be had at once.
+        /// Fall back to CW if the requested mode is not immediately available.
         const ALTCW = 0x1_0000;
-        /// Of an unlock: whatever the lock is doing.
+        /// In an unlock call, release the lock even if a request or conversion is pending.
         const FORCEUNLOCK = 0x2_0000;
-        /// Wait no longer than the call says.
+        /// Apply the timeout set by [`Call::timeout`].
         const TIMEOUT = 0x4_0000;
     }
 }
 
-/// The number of a lock, by which its owner names it after the first call. Not used again as long as the manager lasts.
+/// The ID by which an owner refers to a lock after the first call. IDs are unique within a
+/// lockspace on this node, and are reused only after the 32-bit counter wraps around.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "a number")]
 pub struct LockId(pub NonZero<u32>);
@@ -71,7 +74,7 @@ impl fmt::Display for LockId {
     }
 }
 
-/// A call of [`Session::lock`](super::Session::lock).
+/// The arguments to [`Session::lock`](super::Session::lock).
 #[derive(Clone, Debug)]
 pub struct Call {
     pub(super) target: CallTarget,
@@ -83,23 +86,23 @@ pub struct Call {
     pub(super) callback: Callback,
 }
 
-/// The lock that a call is about.
+/// The lock that a call applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum CallTarget {
-    /// A new one, or one that was left behind.
+    /// A new lock, or an orphan lock to adopt.
     Name(Box<[u8]>),
-    /// One that the owner has.
+    /// One of the owner's existing locks.
     Lock(LockId),
 }
 
 impl Call {
-    /// Asks for a new lock.
+    /// Creates a request for a new lock.
     #[must_use]
     pub fn lock(name: impl AsRef<[u8]>, mode: Mode) -> Self {
         Self::new(CallTarget::Name(name.as_ref().into()), mode)
     }
 
-    /// Asks that a lock change its mode.
+    /// Creates a request to convert a lock to another mode.
     #[must_use]
     pub const fn convert(lock: LockId, mode: Mode) -> Self {
         Self::new(CallTarget::Lock(lock), mode)
@@ -124,8 +127,8 @@ impl Call {
         self
     }
 
-    /// Sets the value block that a call with [`Flags::VALBLK`] writes, if it writes. One that reads needs a buffer too, which may
-    /// be empty.
+    /// Sets the value block for a call with [`Flags::VALBLK`]. This is required even if the call
+    /// only reads the value, in which case `bytes` may be empty.
     #[must_use]
     pub fn value(mut self, bytes: impl AsRef<[u8]>) -> Self {
         self.value = Some(bytes.as_ref().into());
@@ -139,50 +142,51 @@ impl Call {
         self
     }
 
-    /// Makes the lock part of a transaction of this host: the same number is the same one, whoever says it. 0: of none.
+    /// Adds the lock to a lock transaction. A number identifies the same transaction for all owners
+    /// on this host. Zero means no transaction.
     #[must_use]
     pub const fn transaction(mut self, number: u64) -> Self {
         self.transaction = number;
         self
     }
 
-    /// Sets what comes back with notices about the lock, from now on.
+    /// Sets the callback data to include in this lock's future notices.
     #[must_use]
     pub const fn callback(mut self, callback: Callback) -> Self {
         self.callback = callback;
         self
     }
 
-    /// The request that it makes, if its arguments go together.
+    /// Validates the arguments and returns the resulting request.
     pub(super) fn check(self) -> Result<ValidCall, CallError> {
         let flags = self.flags;
         let wrong = |why| Err(CallError::Invalid { why });
         let is_conversion = match &self.target {
             CallTarget::Lock(_) => true,
             CallTarget::Name(name) if name.len() > NAME_MAX => {
-                return wrong("a name has 64 bytes at most");
+                return wrong("a lock name must not exceed 64 bytes");
             }
             CallTarget::Name(_) => false,
         };
         let has_timeout = flags.contains(Flags::TIMEOUT) && !self.timeout.is_zero();
         if flags.intersects(Flags::CANCEL | Flags::FORCEUNLOCK) {
-            return wrong("CANCEL and FORCEUNLOCK are for unlock");
+            return wrong("CANCEL and FORCEUNLOCK apply only to unlock");
         }
         if flags.contains(Flags::VALBLK) && self.value.is_none() {
             return wrong("VALBLK needs a buffer for the value");
         }
         if !is_conversion && flags.intersects(Flags::QUECVT | Flags::CONVDEADLK) {
-            return wrong("QUECVT and CONVDEADLK are for conversions");
+            return wrong("QUECVT and CONVDEADLK apply only to conversions");
         }
         if flags.contains(Flags::CONVDEADLK | Flags::NOQUEUE) {
-            return wrong("CONVDEADLK and NOQUEUE exclude each other");
+            return wrong("CONVDEADLK and NOQUEUE are mutually exclusive");
         }
         let is_plain = !is_conversion && !flags.intersects(Flags::QUECVT | Flags::NOQUEUE);
         if flags.contains(Flags::EXPEDITE) && !(is_plain && self.mode == Mode::Nl) {
-            return wrong("EXPEDITE is for new locks in NL that may wait");
+            return wrong("EXPEDITE applies only to new NL locks without NOQUEUE");
         }
         if is_conversion && flags.contains(Flags::ORPHAN) {
-            return wrong("ORPHAN is for locks that the owner has not yet");
+            return wrong("ORPHAN cannot be used with a conversion");
         }
         Ok(ValidCall {
             mode: self.mode,
@@ -211,46 +215,47 @@ impl Call {
     }
 }
 
-/// A call of which the arguments go together, as the driver needs it.
+/// A validated call, in the form that the driver uses.
 #[derive(Clone, Debug)]
 pub(super) struct ValidCall {
     pub(super) mode: Mode,
-    /// The mode that will do where that one is not to be had at once.
+    /// The fallback mode, used if `mode` is not immediately available.
     pub(super) other: Option<Mode>,
     pub(super) patience: Patience,
-    /// The owner's value block, if it uses it.
+    /// The owner's value block, if `VALBLK` is set.
     pub(super) value: Option<Box<[u8]>>,
-    /// The number of the transaction that it is part of, and that one once it is known.
+    /// The lock transaction's number, which is later resolved into `transaction`.
     pub(super) number: u64,
     pub(super) transaction: Option<Transaction>,
     pub(super) flags: Flags,
 }
 
-/// A call of [`Session::unlock`](super::Session::unlock).
+/// The arguments to [`Session::unlock`](super::Session::unlock).
 #[derive(Clone, Debug, Default)]
 pub struct Unlock {
     pub(super) flags: Flags,
     pub(super) value: Option<Box<[u8]>>,
     pub(super) status: u64,
     pub(super) argument: u64,
-    /// The cancelled request was in a deadlock.
+    /// Whether the request is being canceled to break a deadlock.
     pub(super) ends_deadlock: bool,
 }
 
 impl Unlock {
-    /// Releases a lock that is held.
+    /// Releases a held lock.
     #[must_use]
     pub fn release() -> Self {
         Self::default()
     }
 
-    /// Withdraws what is being asked for. A lock that converts keeps the mode that it had.
+    /// Cancels a pending request. If the request is a conversion, the lock keeps its previous mode.
     #[must_use]
     pub fn cancel() -> Self {
         Self::default().flags(Flags::CANCEL)
     }
 
-    /// As [`cancel`](Self::cancel), by somebody who has found a deadlock: the outcome says so.
+    /// Cancels a pending request like [`cancel`](Self::cancel), but reports a deadlock in its
+    /// completion. Intended for external deadlock detectors.
     #[must_use]
     pub fn end_deadlock() -> Self {
         Self {
@@ -259,7 +264,7 @@ impl Unlock {
         }
     }
 
-    /// Releases a lock whatever it is doing.
+    /// Releases a lock even if a request or conversion is pending.
     #[must_use]
     pub fn force() -> Self {
         Self::default().flags(Flags::FORCEUNLOCK)
@@ -272,14 +277,16 @@ impl Unlock {
         self
     }
 
-    /// Writes the value block, with [`Flags::VALBLK`], if the lock is held in PW or EX.
+    /// Sets the value block to write. It is written only with [`Flags::VALBLK`], and only if the
+    /// lock is held in PW or EX.
     #[must_use]
     pub fn value(mut self, bytes: impl AsRef<[u8]>) -> Self {
         self.value = Some(bytes.as_ref().into());
         self
     }
 
-    /// Sets the status block and the argument that come back with the outcome. 0: those of the call before.
+    /// Sets the status block and argument to include in the completion. Zero keeps the value from
+    /// the previous call.
     #[must_use]
     pub const fn callback(mut self, status: u64, argument: u64) -> Self {
         self.status = status;
@@ -291,10 +298,10 @@ impl Unlock {
         let wrong = |why| Err(CallError::Invalid { why });
         let known = Flags::CANCEL | Flags::FORCEUNLOCK | Flags::VALBLK | Flags::IVVALBLK;
         if !known.contains(self.flags) {
-            return wrong("unlock knows CANCEL, FORCEUNLOCK, VALBLK and IVVALBLK");
+            return wrong("unlock accepts only CANCEL, FORCEUNLOCK, VALBLK and IVVALBLK");
         }
         if self.flags.contains(Flags::CANCEL | Flags::FORCEUNLOCK) {
-            return wrong("CANCEL and FORCEUNLOCK exclude each other");
+            return wrong("CANCEL and FORCEUNLOCK are mutually exclusive");
         }
         if self.flags.contains(Flags::VALBLK) && self.value.is_none() {
             return wrong("VALBLK needs a buffer for the value");
@@ -303,28 +310,28 @@ impl Unlock {
     }
 }
 
-/// The reason why a call was refused at once. Nothing was changed, and no notice follows.
+/// An error that rejects a call immediately. The call has no effect, and no notice follows.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// Its arguments do not go together.
-    #[error("not a call: {why}")]
+    /// The arguments are invalid.
+    #[error("invalid call: {why}")]
     Invalid {
-        /// The fault, and what to do.
+        /// A description of the problem.
         why: &'static str,
     },
-    /// The lock is being asked for or converted: wait for the outcome, or cancel it.
-    #[error("the lock is being asked for or converted: wait for that, or cancel it")]
+    /// A request or conversion is pending on the lock. Wait for its completion or cancel it.
+    #[error("a request or conversion is pending on the lock; wait for it or cancel it")]
     Busy,
-    /// The owner has no such lock, or nobody left one behind.
-    #[error("there is no such lock")]
+    /// The owner has no such lock, or there is no such orphan lock to adopt.
+    #[error("no such lock")]
     NoSuchLock,
-    /// A lock was left behind in another mode.
-    #[error("the lock that was left behind has another mode")]
+    /// The orphan lock is held in a different mode.
+    #[error("the orphan lock is held in a different mode")]
     OtherMode,
-    /// The owner has as many locks and unread notices as it may.
+    /// The owner has reached its limit on locks and unread notices.
     #[error(
-        "the owner has as many locks and unread notices as it may: release some, and read the notices"
+        "the owner has too many locks and unread notices; release some locks and read the notices"
     )]
     TooMany,
 }
@@ -338,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_that_do_not_go_together_are_refused() {
+    fn invalid_argument_combinations_are_rejected() {
         let new = |mode| Call::lock("a", mode);
         let convert = |mode| Call::convert(id(), mode);
         let calls = [
@@ -364,14 +371,14 @@ mod tests {
     }
 
     #[test]
-    fn names_have_up_to_64_bytes_and_may_have_none() {
+    fn names_of_0_to_64_bytes_are_accepted() {
         for name in [&[7; 64][..], &[]] {
             assert!(Call::lock(name, Mode::Pr).check().is_ok());
         }
     }
 
     #[test]
-    fn an_unlock_knows_four_flags_of_which_two_exclude_each_other() {
+    fn unlock_validates_its_flags() {
         let wrong = [
             Flags::NOQUEUE,
             Flags::VALBLK,

@@ -18,7 +18,7 @@ use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
 
-/// The label of the hold. Earlier versions set none, and do not keep EX while they are alone.
+/// The label of the hold. Earlier versions set no label and do not keep EX while they are alone.
 const LABEL: &str = "lockspace member";
 /// How long a census waits to replace a hold that was lost.
 const REACQUIRE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,7 +43,8 @@ impl CensusHold {
         self.guard.lock().unpoisoned()
     }
 
-    /// Takes a census. `changes` counts the announcements of nodes that join or leave.
+    /// Checks whether other nodes are in the lockspace. `changes` counts join and leave
+    /// announcements.
     pub(super) async fn take<'a>(&'a self, changes: &'a EventCount) -> Census<'a> {
         let mut census = Census {
             guard: self.guard().take(),

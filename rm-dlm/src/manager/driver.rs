@@ -1,6 +1,8 @@
-//! The driver of one lock: it asks the cluster for what the state machine says, and tells it what came of that.
+//! The driver task for one lock. It sends the state machine's requests to the cluster and reports
+//! the results back.
 //!
-//! It is the only place in which a call waits. Whoever ends a call early has its future dropped, which withdraws the request.
+//! Calls wait only in the driver. To end a call early, the driver drops its future, which cancels
+//! the request.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -17,14 +19,15 @@ use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
 
-/// The priority of a request that goes to the head of the queue. The node's `priority_max` limits it.
+/// The priority of a request that goes to the head of the queue. The node's `priority_max` limits
+/// it.
 const HEAD_START: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// The flags that put a request at the head of the queue.
 const GOES_FIRST: Flags = Flags::HEADQUE.union(Flags::NOORDER);
 
-/// Asks for a lock, and does what its owner wants, until it is gone.
+/// Acquires a lock, then executes its owner's calls until the lock is released or lost.
 ///
-/// `label` tells people whose it is.
+/// `label` identifies the owner in diagnostics.
 pub(super) async fn drive(lock: Arc<Lock>, request: ValidCall, label: String) {
     let asked = lock
         .unless_stopped(ask(lock.resource(), &request, &label))
@@ -52,7 +55,7 @@ pub(super) async fn drive(lock: Arc<Lock>, request: ValidCall, label: String) {
                 }
                 lock.decided(outcome);
                 if guard.is_wanted() {
-                    // Those who waited before wait for the new mode.
+                    // Requests that were already waiting are still blocked by the new mode.
                     lock.wanted(Mode::Ex);
                 }
             }
@@ -85,7 +88,7 @@ impl StepOutcome {
     }
 }
 
-/// The outcome of a grant, with the value if the change of mode reads it.
+/// Builds the outcome of a grant, including the value block if this mode change reads it.
 async fn granted(
     guard: &OwnedGuard,
     request: &ValidCall,
@@ -97,7 +100,7 @@ async fn granted(
     let mut value = None;
     if request.value.is_some() && Transfer::of(from, mode) == Transfer::Read {
         let read = guard.read_value().await;
-        // Where it cannot be read, there may be one.
+        // If the read fails, a value may still exist, so report it as unknown.
         let read = read.unwrap_or_else(|_| Some(Arc::new(Value::unknown())));
         let read = read.unwrap_or_else(|| Arc::new(Value::not_written()));
         flags.set(GrantFlags::VALNOTVALID, read.is_doubtful());
@@ -111,7 +114,7 @@ async fn granted(
     }
 }
 
-/// Asks for a new lock.
+/// Requests a new lock.
 async fn ask(resource: &DlmLock, request: &ValidCall, label: &str) -> Result<OwnedGuard, Status> {
     let ask = |mode, patience| {
         let asked = match patience {
@@ -125,7 +128,7 @@ async fn ask(resource: &DlmLock, request: &ValidCall, label: &str) -> Result<Own
             None => asked,
         };
         if request.flags.contains(Flags::NOORDER) && patience == Patience::Try {
-            // Also pass the requests that went to the head of the queue and wait there.
+            // Also overtake waiting requests that were placed at the head of the queue.
             asked.priority(HEAD_START * 2)
         } else if request.flags.intersects(GOES_FIRST) {
             asked.priority(HEAD_START)
@@ -145,7 +148,8 @@ async fn ask(resource: &DlmLock, request: &ValidCall, label: &str) -> Result<Own
 }
 
 impl ValidCall {
-    /// The status for an error. Who asks politely is not told that it waited.
+    /// Maps an error to a status. A `NOQUEUEBAST` request waits briefly, so its timeout is reported
+    /// as `Busy`.
     fn status(&self, error: &AcquireError) -> Status {
         match error {
             AcquireError::Timeout { .. } if self.flags.contains(Flags::NOQUEUE) => Status::Busy,
@@ -154,7 +158,7 @@ impl ValidCall {
     }
 }
 
-/// Changes the mode of a lock, and sees to its value.
+/// Converts a lock to another mode, and reads or writes its value block.
 async fn convert(
     lock: &Lock,
     guard: &mut OwnedGuard,
@@ -164,7 +168,8 @@ async fn convert(
     let from = guard.mode();
     let mut flags = GrantFlags::empty();
     if Transfer::of(from, request.mode) == Transfer::Write {
-        // Such a change is not denied, and after it others write.
+        // Write first. This conversion is never denied, and other holders may write once it
+        // completes.
         flags = match &request.value {
             _ if request.flags.contains(Flags::IVVALBLK) => doubt(guard),
             Some(value) => write(guard, value),
@@ -188,7 +193,7 @@ async fn convert(
     }
     let status = match asked {
         Some(Ok(())) => return granted(guard, request, from, flags).await,
-        // What was withdrawn may have been granted in that moment.
+        // The conversion may have been granted just as it was canceled.
         None if guard.mode() == request.mode => {
             return granted(guard, request, from, flags).await;
         }
@@ -224,7 +229,7 @@ async fn change(guard: &mut OwnedGuard, request: &ValidCall) -> Result<(), Statu
     changed.map_err(|error| request.status(&error))
 }
 
-/// Gives a lock back, and leaves its value as the owner says.
+/// Releases a lock after updating its value block as specified by `release`.
 fn let_go(guard: OwnedGuard, release: Release) -> GrantFlags {
     match (Transfer::at_release(guard.mode()), release) {
         (Transfer::Write, Release::Write(value)) => write(&guard, &value),
@@ -235,7 +240,8 @@ fn let_go(guard: OwnedGuard, release: Release) -> GrantFlags {
     }
 }
 
-/// Writes the value. One that cannot be written, such as one of too many bytes, is doubtful from then on.
+/// Writes the value block. If the write fails, for example because the value is too large, marks
+/// the block as possibly stale.
 fn write(guard: &OwnedGuard, value: &[u8]) -> GrantFlags {
     match guard.set_value(value) {
         Ok(()) => GrantFlags::empty(),
@@ -244,7 +250,7 @@ fn write(guard: &OwnedGuard, value: &[u8]) -> GrantFlags {
 }
 
 fn doubt(guard: &OwnedGuard) -> GrantFlags {
-    // It fails where the lock was lost, and then the value is doubtful anyway.
+    // This fails if the lock was lost, in which case the value is already possibly stale.
     drop(guard.doubt_value());
     GrantFlags::VALNOTVALID
 }

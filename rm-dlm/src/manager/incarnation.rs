@@ -1,11 +1,14 @@
-//! An incarnation of a lockspace: from the first node that joins it until the last has left.
+//! Lockspace incarnations. An incarnation lasts from the first node's join until the last node
+//! leaves.
 //!
-//! Names of locks hold the incarnation in which they were used, as in `vg0/1c/lv_home`. So a lockspace that everybody has left begins
-//! anew, without the values of before. Who has joined it holds CR on a lock of its name. The first takes EX, leaves its fencing
-//! token there as the value, which is the incarnation, and reduces.
+//! Lock names include the incarnation, as in `vg0/1c/lv_home`. A lockspace that all nodes have left
+//! therefore restarts without its old value blocks. Each member holds CR on a lock named after the
+//! lockspace. The first member acquires EX, stores its fencing token in the value block as the
+//! incarnation number, and downgrades to CR.
 //!
-//! Who comes asks for EX for a moment, also where others are in. So one who is just leaving is not taken for one who stays, and
-//! all others are told. **The value may be lost**, with the root of that lock: then those who are told write it again.
+//! A joining node always requests EX briefly, even if the lockspace has members. This avoids
+//! mistaking a departing node for a member, and sends every member a blocking notice. **The value
+//! block can be lost** if the lock's root fails. The notified members then restore it.
 
 use core::future::{Future, poll_fn};
 use core::pin::pin;
@@ -23,28 +26,28 @@ use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
 
-/// The time for which one who comes asks to be alone.
+/// How long a joining node waits for EX.
 const TELL: Duration = Duration::from_millis(100);
 
-/// The number of an incarnation, which stands in the names of its locks.
+/// An incarnation number, which is part of every lock name in the lockspace.
 pub(super) type Incarnation = u64;
 
-/// The reason why a lockspace was not joined.
+/// An error from joining a lockspace.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum JoinError {
-    /// The name is empty or too long, or has a slash.
-    #[error("a lockspace has a name of 1 to 64 bytes, without a slash")]
+    /// The name is empty, is too long, or contains a slash.
+    #[error("a lockspace name must be 1 to 64 bytes long and must not contain a slash")]
     BadName,
-    /// This node has joined it, and a new one was asked for.
-    #[error("this node has joined the lockspace already")]
+    /// A new lockspace was requested, but this node has already joined it.
+    #[error("this node has already joined the lockspace")]
     Exists,
-    /// The cluster did not let it in.
+    /// The node could not acquire the lockspace's membership locks.
     #[error(transparent)]
     Failed(#[from] AcquireError),
 }
 
-/// The presence of this node in a lockspace, until it is dropped.
+/// This node's membership in a lockspace. Dropping it leaves the lockspace.
 #[derive(Debug)]
 pub(super) struct Presence {
     guard: Arc<OwnedGuard>,
@@ -57,12 +60,12 @@ pub(super) struct Presence {
 #[derive(Debug, Default)]
 struct LeaveSignal {
     has_left: bool,
-    /// The task that writes the incarnation again, while it waits.
+    /// The waker of the task that restores the incarnation number.
     waker: Option<Waker>,
 }
 
 impl Presence {
-    /// Comes in, and learns the incarnation.
+    /// Joins the lockspace and determines its incarnation.
     ///
     /// The caller must run the returned task, which completes when the presence is dropped or lost.
     pub(super) async fn enter(
@@ -92,7 +95,7 @@ impl Presence {
         self.census.take(&self.changes).await
     }
 
-    /// The hold that stands for it.
+    /// Returns the guard that represents the membership.
     pub(super) fn guard(&self) -> &OwnedGuard {
         &self.guard
     }
@@ -142,15 +145,17 @@ async fn enter(lock: &DlmLock) -> Result<(OwnedGuard, Incarnation), AcquireError
     }
 }
 
-/// The incarnation that a lock tells of. It is that one also where the value is doubtful: a later one would have begun with EX, and
-/// nobody was in.
+/// Reads the incarnation number from the value block. The number is correct even if the value is
+/// possibly stale, because starting a later incarnation requires EX, which is granted only when the
+/// lockspace has no members.
 fn incarnation(guard: &OwnedGuard) -> Result<Option<Incarnation>, AcquireError> {
     let value = guard.value()?;
     let bytes = value.and_then(|value| (*value.bytes).try_into().ok());
     Ok(bytes.map(Incarnation::from_be_bytes))
 }
 
-/// Writes the incarnation again where it was lost, until this node leaves or is lost.
+/// Restores the incarnation number whenever it is lost, until this node leaves or loses its
+/// membership.
 async fn restore_value(
     lock: DlmLock,
     incarnation: Incarnation,
@@ -168,7 +173,8 @@ async fn restore_value(
             return;
         }
         changes.record();
-        // Who asked has given up by then. If this fails, it asks again.
+        // The joining node's EX request expires within this timeout. If this attempt fails, that
+        // node retries.
         let request = async { lock.lock_owned(Mode::Pw).timeout(TELL * 10).await };
         let Some(writer) = unless_lost(&guard, request).await else {
             return;

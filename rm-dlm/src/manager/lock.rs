@@ -1,4 +1,4 @@
-//! One lock of an owner: its state machine, between the calls of the owner and the driver.
+//! A lock's shared state, which connects the owner's calls to the driver through the state machine.
 
 use core::future::{Future, poll_fn};
 use core::pin::pin;
@@ -24,7 +24,7 @@ pub(super) struct Lock {
     id: LockId,
     name: Box<[u8]>,
     resource: DlmLock,
-    /// It lasts as long as its locks.
+    /// Keeps the lockspace alive for as long as the lock exists.
     space: Arc<Space>,
     state: Mutex<LockState>,
 }
@@ -33,28 +33,28 @@ pub(super) struct Lock {
 #[derive(Debug)]
 struct LockState {
     machine: LockMachine,
-    /// Gone, where it was left behind.
+    /// The owner. Empty for an orphan lock.
     owner: Weak<LockOwner>,
-    /// The driver, while it waits.
+    /// The driver's waker, while the driver is waiting.
     driver: Option<Waker>,
-    /// The loss of the lock has been counted.
+    /// Whether the loss of the lock has been counted.
     is_loss_recorded: bool,
 }
 
-/// The end of a step of the driver.
+/// The result of one driver step.
 #[derive(Debug)]
 pub(super) struct StepOutcome {
-    /// The mode that is held now; `None`: nothing.
+    /// The mode now held, or `None` if the lock is not held.
     pub(super) mode: Option<Mode>,
     pub(super) status: Status,
     pub(super) flags: GrantFlags,
     pub(super) value: Option<Arc<Value>>,
 }
 
-/// The next event for the driver of a lock that is held.
+/// An event for the driver of a held lock.
 pub(super) enum LockEvent {
     Work(Work),
-    /// Somebody waits for that mode.
+    /// The lock blocks a request for this mode.
     Wanted(Mode),
     Lost,
 }
@@ -128,7 +128,7 @@ impl Lock {
         self.state.lock().unpoisoned()
     }
 
-    /// Changes the machine from outside, and wakes the driver for what it finds.
+    /// Applies `change` to the state machine, then wakes the driver.
     fn tell<T>(&self, change: impl FnOnce(&mut LockMachine) -> T) -> T {
         let mut state = self.state();
         let result = change(&mut state.machine);
@@ -148,35 +148,36 @@ impl Lock {
         self.tell(|machine| machine.unlock(unlock))
     }
 
-    /// The lock's owner is gone.
+    /// Handles the exit of the lock's owner.
     pub(super) fn leave(&self) -> Left {
         self.state().owner = Weak::new();
         self.tell(LockMachine::leave)
     }
 
-    /// Gives it back, whatever it is doing, and tells nobody.
+    /// Releases the lock in any state, without notifying the owner.
     pub(super) fn abandon(&self) {
         self.state().owner = Weak::new();
         self.tell(LockMachine::abandon);
     }
 
-    /// The mode in which it was left behind.
+    /// Returns the held mode, or `None` if the lock is not held or is converting.
     pub(super) fn held(&self) -> Option<Mode> {
         self.state().machine.held()
     }
 
-    /// Returns whether its owner has it, in whichever mode.
+    /// Returns `true` if the lock is held in any mode, including during a conversion.
     pub(super) fn is_held(&self) -> bool {
         self.state().machine.is_held()
     }
 
-    /// Gives it a new owner.
+    /// Assigns the lock to a new owner.
     pub(super) fn adopt(&self, owner: Weak<LockOwner>, callback: Callback, flags: Flags) {
         self.state().owner = owner;
         self.tell(|machine| machine.adopt(callback, flags));
     }
 
-    /// Waits for `asked`. Returns `None` if the owner withdraws it or the lockspace is lost first.
+    /// Waits for `asked`. Returns `None` if the owner cancels the request or the lockspace is lost
+    /// first.
     pub(super) async fn unless_stopped<F: Future>(&self, asked: F) -> Option<F::Output> {
         let mut asked = pin!(asked);
         poll_fn(|cx| {
@@ -192,7 +193,7 @@ impl Lock {
         .await
     }
 
-    /// The next event of a lock that is held.
+    /// Waits for the next event on a held lock.
     pub(super) async fn event(&self, guard: &OwnedGuard) -> LockEvent {
         let mut wanted = pin!(guard.wanted());
         poll_fn(|cx| {
@@ -204,7 +205,7 @@ impl Lock {
                 return Poll::Ready(LockEvent::Lost);
             }
             wanted.as_mut().poll(cx).map(|told| match told {
-                // Where the mode is not known, it may be any.
+                // Assume EX if the waiter's mode is unknown.
                 Ok(waiter) => LockEvent::Wanted(waiter.mode.parse().unwrap_or(Mode::Ex)),
                 Err(_) => LockEvent::Lost,
             })
@@ -212,7 +213,8 @@ impl Lock {
         .await
     }
 
-    /// Returns what `find` finds in the machine, or waits for the next call that may change that.
+    /// Returns the result of `find` if it is `Some`. Otherwise registers the driver to be woken by
+    /// the next call.
     fn poll<T>(
         &self,
         cx: &Context<'_>,
@@ -228,7 +230,7 @@ impl Lock {
         Poll::Pending
     }
 
-    /// The driver has come to an end with what it was at.
+    /// Records the outcome of a driver step and queues a completion for the owner.
     pub(super) fn decided(&self, outcome: StepOutcome) {
         let StepOutcome {
             mode,
@@ -255,7 +257,7 @@ impl Lock {
         }
     }
 
-    /// Tells its owner that somebody waits because of it, if that is wanted.
+    /// Sends the owner a blocking notice, if the owner requested such notices.
     pub(super) fn wanted(&self, mode: Mode) {
         let lock = self.id;
         self.notice(|callback| {
@@ -267,12 +269,13 @@ impl Lock {
         });
     }
 
-    /// Tells its owner that it goes down to NL.
+    /// Notifies the owner that the lock is being demoted to NL.
     pub(super) fn demoted(&self) {
         self.notice(|_| Some(Notice::Demoted { lock: self.id }));
     }
 
-    /// The lock was lost while the driver was at nothing. The outcome of a call that came in that moment says so, too.
+    /// Handles the loss of the lock while the driver is idle. If a call arrived concurrently,
+    /// queues its completion instead of a loss notice.
     pub(super) fn lost(&self) {
         let mut state = self.state();
         let told = state.machine.lost();
@@ -293,7 +296,7 @@ impl Lock {
         });
     }
 
-    /// Forgets a lock that is over: nobody finds it any more.
+    /// Removes a finished lock from its owner or from the orphan list.
     fn forget(&self, owner: Option<&LockOwner>) {
         match owner {
             Some(owner) => owner.forget(self.id),
@@ -301,7 +304,7 @@ impl Lock {
         }
     }
 
-    /// Returns whether this node still is in the lockspace.
+    /// Returns `true` if this node is still in the lockspace.
     pub(super) fn is_in_space(&self) -> bool {
         self.space.is_valid()
     }

@@ -1,4 +1,5 @@
-//! The state machine of one lock: which calls it takes, and what they come to. It waits for nothing and asks nobody.
+//! The state machine for one lock. It decides which calls to accept and what their outcomes are,
+//! and never blocks or performs I/O.
 //!
 //! ```text
 //!          granted            convert
@@ -9,8 +10,8 @@
 //!      withdrawn
 //! ```
 //!
-//! **Invariant.** Each call that was taken has one outcome. A cancel and what it cancels have one together, and so have a forced
-//! unlock and what it ends.
+//! **Invariant.** Every accepted call has exactly one outcome. A cancel or forced unlock shares its
+//! outcome with the call that it interrupts.
 
 use super::call::{CallError, Callback, Flags, Unlock, ValidCall};
 use super::notice::Status;
@@ -22,9 +23,9 @@ pub(super) struct LockMachine {
     phase: LockPhase,
     /// The next step of the driver.
     work: Option<Work>,
-    /// The early end of what the driver is at.
+    /// A request to interrupt the driver's current step.
     stop: Option<Stop>,
-    /// The numbers of the last call.
+    /// The callback data of the last call.
     callback: Callback,
     /// The flags of the last call.
     flags: Flags,
@@ -34,9 +35,9 @@ pub(super) struct LockMachine {
 enum LockPhase {
     Asking,
     Held(Mode),
-    /// From that mode.
+    /// A conversion from this mode is pending.
     Converting(Mode),
-    /// Its owner has it no more. The driver may still have to give it back.
+    /// The owner no longer has the lock. The driver may still need to release it.
     Over,
 }
 
@@ -47,46 +48,47 @@ pub(super) enum Work {
     Release(Release),
 }
 
-/// The early end of a call.
+/// The way in which a pending call is interrupted.
 #[derive(Debug)]
 enum Stop {
-    /// With the status of what is withdrawn.
+    /// Cancel the call and complete it with this status.
     Cancel(Status),
     Release(Release),
 }
 
-/// A release: what becomes of the value, where the mode has a say in it.
+/// The effect of a release on the value block. Applies only in PW and EX.
 #[derive(Debug)]
 pub(super) enum Release {
-    /// It stays as it is.
+    /// Leave the value unchanged.
     Keep,
-    /// It is written.
+    /// Write this value.
     Write(Box<[u8]>),
-    /// It is doubtful.
+    /// Mark the value as possibly stale.
     Doubt,
 }
 
-/// The answer to an unlock that was taken.
+/// The result of an accepted unlock call, which indicates whether a completion follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "one of two")]
+#[expect(clippy::exhaustive_enums, reason = "there are only two possibilities")]
 pub enum Follows {
-    /// A [`Completion`](super::Completion) follows. Of a cancel it is that of the call which it ends.
+    /// A [`Completion`](super::Completion) follows. For a cancel, this is the completion of the
+    /// canceled call.
     Outcome,
-    /// Nothing follows: there was nothing to cancel.
+    /// No completion follows, because there was nothing to cancel.
     Nothing,
 }
 
-/// The state in which an owner that is gone leaves a lock.
+/// The state of a lock after its owner exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Left {
-    /// It stays held, for another owner.
+    /// The lock stays held until another owner adopts it.
     Orphan,
-    /// It is given back.
+    /// The lock is released.
     Released,
 }
 
 impl LockMachine {
-    /// A lock that is being asked for.
+    /// Creates the state machine for a lock whose first request is pending.
     pub(super) const fn new(callback: Callback, flags: Flags) -> Self {
         Self {
             phase: LockPhase::Asking,
@@ -101,7 +103,7 @@ impl LockMachine {
         self.callback
     }
 
-    /// The lock's mode, if it is held and nothing is under way.
+    /// Returns the mode if the lock is held and no conversion is pending.
     pub(super) const fn held(&self) -> Option<Mode> {
         match self.phase {
             LockPhase::Held(mode) => Some(mode),
@@ -109,12 +111,12 @@ impl LockMachine {
         }
     }
 
-    /// Returns whether its owner has it, in whichever mode.
+    /// Returns `true` if the lock is held in any mode, including during a conversion.
     pub(super) const fn is_held(&self) -> bool {
         matches!(self.phase, LockPhase::Held(_) | LockPhase::Converting(_))
     }
 
-    /// The lock's owner wants another mode.
+    /// Handles a conversion call.
     pub(super) fn convert(
         &mut self,
         request: ValidCall,
@@ -126,7 +128,7 @@ impl LockMachine {
             LockPhase::Over => return Err(CallError::NoSuchLock),
         };
         if request.flags.contains(Flags::QUECVT) && from.includes(request.mode) {
-            let why = "QUECVT is for modes that the lock does not include";
+            let why = "QUECVT requires a mode that the current mode does not include";
             return Err(CallError::Invalid { why });
         }
         self.callback = callback;
@@ -136,7 +138,7 @@ impl LockMachine {
         Ok(())
     }
 
-    /// The lock's owner wants to be rid of it, or of what it asks for.
+    /// Handles a call to release the lock or cancel its pending request.
     pub(super) fn unlock(&mut self, unlock: Unlock) -> Result<Follows, CallError> {
         let is_cancel = unlock.flags.contains(Flags::CANCEL);
         let is_forced = unlock.flags.contains(Flags::FORCEUNLOCK);
@@ -171,7 +173,7 @@ impl LockMachine {
         Ok(Follows::Outcome)
     }
 
-    /// The lock's owner is gone. A conversion that it waited for is withdrawn.
+    /// Handles the exit of the owner, and cancels any pending conversion.
     pub(super) fn leave(&mut self) -> Left {
         if !self.is_held() || !self.flags.contains(Flags::PERSISTENT) {
             self.abandon();
@@ -183,7 +185,8 @@ impl LockMachine {
         Left::Orphan
     }
 
-    /// Gives it back, whatever it is doing: nobody can say what the value should be.
+    /// Releases the lock in any state. If the last call used the value block, marks the value as
+    /// possibly stale.
     pub(super) fn abandon(&mut self) {
         self.release(if self.flags.contains(Flags::VALBLK) {
             Release::Doubt
@@ -192,7 +195,7 @@ impl LockMachine {
         });
     }
 
-    /// The lock was left behind, and has an owner again.
+    /// Records the adoption of an orphan lock.
     pub(super) const fn adopt(&mut self, callback: Callback, flags: Flags) {
         self.callback = callback;
         self.flags = flags;
@@ -204,7 +207,7 @@ impl LockMachine {
                 self.phase = LockPhase::Over;
                 self.work = Some(Work::Release(release));
             }
-            // A release goes further than a cancel. Of two releases the first counts.
+            // A release overrides a cancel. If there are two releases, the first one wins.
             LockPhase::Asking | LockPhase::Converting(_) => {
                 if !matches!(self.stop, Some(Stop::Release(_))) {
                     self.stop = Some(Stop::Release(release));
@@ -214,18 +217,20 @@ impl LockMachine {
         }
     }
 
-    /// Returns whether the driver is to withdraw what it asks for.
+    /// Returns `true` if the driver must cancel its pending request.
     pub(super) const fn is_stopped(&self) -> bool {
         self.stop.is_some()
     }
 
-    /// The next step of the driver, if there is one.
+    /// Takes the driver's next step, if there is one.
     pub(super) const fn next(&mut self) -> Option<Work> {
         self.work.take()
     }
 
-    /// The driver has come to an end with what it was at. `mode` is what is held now; `None`: nothing. Returns what its owner is
-    /// told; `None`: a forced release is still to come, and speaks for both.
+    /// Records the end of a driver step. `mode` is the mode now held, if any.
+    ///
+    /// Returns the status to report to the owner. Returns `None` if a forced release is still to
+    /// run, whose completion covers both calls.
     pub(super) fn decided(&mut self, mode: Option<Mode>, status: Status) -> Option<Status> {
         let stop = self.stop.take();
         let status = match stop {
@@ -245,7 +250,8 @@ impl LockMachine {
         Some(status)
     }
 
-    /// The lock was lost while the driver was at nothing. Returns the outcome of a call that was taken in that moment.
+    /// Handles the loss of the lock while the driver is idle. Returns the status of a call that was
+    /// accepted concurrently, if any.
     pub(super) fn lost(&mut self) -> Option<Status> {
         let call = self.work.take();
         let status = match call {
@@ -276,12 +282,12 @@ mod tests {
 
     fn convert(machine: &mut LockMachine, mode: Mode, flags: Flags) -> Result<(), CallError> {
         let call = Call::convert(LockId(NonZero::<u32>::MIN), mode).flags(flags);
-        let request = call.check().expect("it is a call");
+        let request = call.check().expect("the call should be valid");
         machine.convert(request, Callback::default())
     }
 
     #[test]
-    fn while_a_lock_is_asked_for_or_converts_other_calls_are_refused() {
+    fn calls_are_rejected_while_request_is_pending() {
         let mut machine = asking(Flags::empty());
         assert_eq!(
             convert(&mut machine, Mode::Pr, Flags::empty()),
@@ -298,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cancel_that_comes_too_late_leaves_the_grant() {
+    fn late_cancel_keeps_the_grant() {
         let mut machine = asking(Flags::empty());
         assert_eq!(machine.unlock(Unlock::cancel()), Ok(Follows::Outcome));
         assert!(machine.is_stopped());
@@ -307,14 +313,17 @@ mod tests {
             (told, machine.held()),
             (Some(Status::Granted), Some(Mode::Ex))
         );
-        assert!(!machine.is_stopped(), "it is over with what it was to end");
+        assert!(
+            !machine.is_stopped(),
+            "the cancel should end with its request"
+        );
         assert_eq!(machine.unlock(Unlock::cancel()), Ok(Follows::Nothing));
     }
 
     #[test]
-    fn who_is_withdrawn_for_a_deadlock_is_told_so() {
+    fn deadlock_cancel_reports_deadlock() {
         let mut machine = held(Mode::Pr, Flags::empty());
-        convert(&mut machine, Mode::Ex, Flags::empty()).expect("it is held");
+        convert(&mut machine, Mode::Ex, Flags::empty()).expect("the lock is held");
         assert_eq!(machine.unlock(Unlock::end_deadlock()), Ok(Follows::Outcome));
         let told = machine.decided(Some(Mode::Pr), Status::Cancelled);
         assert_eq!(
@@ -324,9 +333,9 @@ mod tests {
     }
 
     #[test]
-    fn a_forced_unlock_ends_a_conversion_and_the_lock_with_one_outcome() {
+    fn forced_unlock_during_conversion_has_one_outcome() {
         let mut machine = held(Mode::Pr, Flags::empty());
-        convert(&mut machine, Mode::Ex, Flags::empty()).expect("it is held");
+        convert(&mut machine, Mode::Ex, Flags::empty()).expect("the lock is held");
         assert!(matches!(machine.next(), Some(Work::Convert(_))));
         assert_eq!(machine.unlock(Unlock::force()), Ok(Follows::Outcome));
         assert_eq!(machine.decided(Some(Mode::Pr), Status::Cancelled), None);
@@ -339,9 +348,9 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_is_taken_as_the_lock_is_lost_has_its_outcome() {
+    fn call_that_races_lock_loss_completes() {
         let mut machine = held(Mode::Pr, Flags::empty());
-        convert(&mut machine, Mode::Ex, Flags::empty()).expect("it is held");
+        convert(&mut machine, Mode::Ex, Flags::empty()).expect("the lock is held");
         assert_eq!(machine.lost(), Some(Status::NotConnected));
         let mut machine = held(Mode::Pr, Flags::empty());
         assert_eq!(machine.unlock(Unlock::release()), Ok(Follows::Outcome));
@@ -351,15 +360,15 @@ mod tests {
     }
 
     #[test]
-    fn a_conversion_that_fails_leaves_the_mode() {
+    fn failed_conversion_keeps_the_mode() {
         let mut machine = held(Mode::Pr, Flags::empty());
-        convert(&mut machine, Mode::Ex, Flags::NOQUEUE).expect("it is held");
+        convert(&mut machine, Mode::Ex, Flags::NOQUEUE).expect("the lock is held");
         let told = machine.decided(Some(Mode::Pr), Status::Busy);
         assert_eq!((told, machine.held()), (Some(Status::Busy), Some(Mode::Pr)));
     }
 
     #[test]
-    fn a_place_in_the_queue_of_conversions_is_for_stronger_modes_and_those_beside() {
+    fn quecvt_requires_stronger_or_incomparable_mode() {
         let legal = [
             (Mode::Nl, "CR CW PR PW EX"),
             (Mode::Cr, "CW PR PW EX"),
@@ -378,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_that_is_gone_leaves_what_is_persistent_and_doubts_a_value_that_it_used() {
+    fn owner_exit_orphans_persistent_locks_and_invalidates_used_values() {
         let mut machine = held(Mode::Ex, Flags::PERSISTENT | Flags::VALBLK);
         assert_eq!(
             (machine.leave(), machine.held()),

@@ -1,27 +1,32 @@
-//! The classic interface of lock managers: calls with flags, lock ids, statuses, and one queue of notices for each owner.
+//! The classic lock manager interface, with flags, lock IDs, statuses and a notice queue for each
+//! owner.
 //!
-//! It is for programs that were written for such a manager, and for those who serve them. New programs take
-//! [`DlmLock`](crate::DlmLock), whose requests are futures and whose guards let go by themselves.
+//! Use this module to port or serve programs written for a classic lock manager. New programs
+//! should use [`DlmLock`](crate::DlmLock), whose requests are futures and whose guards release the
+//! lock when dropped.
 //!
 //! ```text
-//! Manager     the lockspaces of one node
-//!  Lockspace  names that mean something to those who have joined it, and the orphans of owners that are gone
-//!   Session   one owner, such as a process: its locks, and its queue of notices
+//! Manager     all lockspaces on one node
+//!  Lockspace  a lock namespace shared by the nodes that join it, and its orphan locks
+//!   Session   one owner, such as a process, with its locks and notice queue
 //! ```
 //!
-//! **Two phases.** [`Session::lock`] checks its arguments, and answers at once with the id of the lock. Its outcome is a
-//! [`Completion`] in the queue: one for each call. [`Session::unlock`] says that it is done in the same way, since the lock is
-//! free then, whatever the network does.
+//! **Two phases.** [`Session::lock`] validates its arguments and immediately returns the lock ID.
+//! The outcome of each call arrives later in the queue as a [`Completion`]. [`Session::unlock`]
+//! also queues a completion, which does not depend on the network.
 //!
-//! **States.** A lock is *asking*, *held*, *converting* or *over*. While it asks or converts, another call on it is refused
-//! ([`CallError::Busy`]), except for those that cancel or force. They withdraw the request, and what became of it by then is the
-//! outcome: granted or cancelled, never both.
+//! **States.** A lock is *requesting*, *held*, *converting* or *finished*. While it is requesting
+//! or converting, other calls fail with [`CallError::Busy`], except for a cancel or a forced
+//! unlock. These calls withdraw the pending request, which completes as either granted or canceled,
+//! never both.
 //!
-//! **Notices.** A grant is queued before the first blocking notice about it. Of these at most one is queued for a lock, with the
-//! strongest mode that anybody waits for. So an owner that does not read has a queue as long as its calls were many, and beyond
-//! [`LOCKS_MAX`] its calls are refused.
+//! **Notices.** A grant is queued before any blocking notice for that grant. Each lock has at most
+//! one queued blocking notice, which carries the strongest requested mode. The queue of an owner
+//! that never reads it therefore grows only with the number of calls. Calls fail once the owner
+//! reaches [`LOCKS_MAX`].
 //!
-//! **Values** are read and written by the change of mode, with [`Flags::VALBLK`] only:
+//! **Value blocks.** With [`Flags::VALBLK`], the mode change determines whether a call reads or
+//! writes the value block:
 //!
 //! | from \ to | NL | CR | CW | PR | PW | EX | unlock |
 //! |---|---|---|---|---|---|---|---|
@@ -32,12 +37,16 @@
 //! | PW | write | write | write | write | write | read | write |
 //! | EX | write | write | write | write | write | write | write |
 //!
-//! **Deadlocks.** Locks that name a [transaction](Call::transaction) are in no deadlock with each other for long: the youngest in it
-//! is told [`Status::Deadlock`]. [`Flags::NODLCKWT`] and [`Flags::NODLCKBLK`] keep a lock out of that.
+//! **Deadlocks.** Deadlocks among locks that belong to a [transaction](Call::transaction) are
+//! detected, and the request of the youngest transaction fails with [`Status::Deadlock`].
+//! [`Flags::NODLCKWT`] and [`Flags::NODLCKBLK`] exclude a lock from detection.
 //!
-//! **An owner that ends**, by whatever cause, loses its locks at once. What it held with [`Flags::PERSISTENT`] stays as an
-//! *orphan*, which another owner of the same lockspace adopts ([`Flags::ORPHAN`]) or purges. Where it held PW or EX and used the
-//! value, the value is doubtful from then on.
+//! **Owner exit.** When an owner exits for any reason, its locks are released immediately. If it
+//! held PW or EX and used the value block, the value is marked as possibly stale. A lock held with
+//! [`Flags::PERSISTENT`] instead becomes an *orphan lock*, which another owner in the lockspace can
+//! adopt ([`Flags::ORPHAN`]) or purge.
+//!
+//! # Examples
 //!
 //! ```
 //! # use rm_dlm::doc::{block_on, domain};

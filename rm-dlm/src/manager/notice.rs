@@ -1,4 +1,4 @@
-//! Notices to an owner, and their queue.
+//! Notices for lock owners, and the queue that holds them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,23 +14,24 @@ use crate::mode::Mode;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Notice {
-    /// A call is over.
+    /// A call has completed.
     Completed(Completion),
-    /// Others wait because of a lock.
+    /// The lock is blocking other requests.
     Blocking {
         /// The lock.
         lock: LockId,
-        /// The strongest mode that one of them asks for, as far as that is known.
+        /// The strongest mode that a blocked request is known to want.
         mode: Mode,
-        /// The numbers that came with the lock's last call.
+        /// The callback data from the lock's last call.
         callback: Callback,
     },
-    /// A conversion met another one, and each waits for the other: the lock goes down to NL now, and goes on asking.
+    /// The lock's conversion deadlocked with another conversion. The lock is being demoted to NL,
+    /// and its conversion remains pending.
     Demoted {
         /// The lock.
         lock: LockId,
     },
-    /// A lock is held no longer, since the lease of this node is over. It is gone.
+    /// The lock was lost because this node's lease ended. Its ID is no longer valid.
     Lost {
         /// The lock.
         lock: LockId,
@@ -45,11 +46,11 @@ pub struct Completion {
     pub lock: LockId,
     /// The result.
     pub status: Status,
-    /// The particulars of a grant.
+    /// Additional information about a grant.
     pub flags: GrantFlags,
-    /// The value block, where the change of mode reads it; empty where none was written.
+    /// The value block, if the mode change reads it. The value is empty if it was never written.
     pub value: Option<Arc<Value>>,
-    /// The numbers that came with the call.
+    /// The callback data from the call.
     pub callback: Callback,
 }
 
@@ -57,21 +58,22 @@ pub struct Completion {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Status {
-    /// The lock is held in the mode that was asked for, or in the other one that would do.
+    /// The lock is held in the requested mode or in the fallback mode.
     Granted,
-    /// The lock is gone.
+    /// The lock was released.
     Unlocked,
-    /// The request was withdrawn. A lock that was to convert has the mode that it had; a new one is gone.
+    /// The request was canceled. A converting lock keeps its previous mode, and a new lock is
+    /// discarded.
     Cancelled,
-    /// Somebody is in the way, and the call was not to wait.
+    /// The request was blocked, and the call did not allow waiting.
     Busy,
-    /// It waited as long as it was to wait.
+    /// The request timed out.
     TimedOut,
-    /// Another conversion waits for this lock, and this one for that.
+    /// The request would deadlock, for example because two conversions block each other.
     Deadlock,
-    /// A rule of the server forbids it.
+    /// The server's access rules deny the request.
     NotAllowed,
-    /// A limit is reached.
+    /// The request was refused, for example because a limit was reached.
     Refused,
     /// There is no connection to the server, or the lease was lost.
     NotConnected,
@@ -93,19 +95,19 @@ impl From<&AcquireError> for Status {
 }
 
 bitflags! {
-    /// The particulars of a grant, with the bits of `libdlm.h`.
+    /// Additional information about a grant. The bit values match `libdlm.h`.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
     pub struct GrantFlags: u8 {
-        /// The lock was in NL in between: what its owner knew may be out of date.
+        /// The lock was temporarily demoted to NL, so data cached under it may be stale.
         const DEMOTED = 0x1;
-        /// The value block is not to be relied on.
+        /// The value block is possibly stale.
         const VALNOTVALID = 0x2;
-        /// It was granted in the other mode.
+        /// The lock was granted in the fallback mode.
         const ALTMODE = 0x4;
     }
 }
 
-/// The notices that an owner has not read.
+/// An owner's unread notices.
 #[derive(Debug, Default)]
 pub(super) struct NoticeQueue {
     notices: VecDeque<Notice>,
@@ -114,7 +116,7 @@ pub(super) struct NoticeQueue {
 }
 
 impl NoticeQueue {
-    /// Adds a notice. A blocking one of which there is one for that lock makes that one stronger.
+    /// Adds a notice. Blocking notices for the same lock are merged, keeping the strongest mode.
     pub(super) fn push(&mut self, notice: Notice) {
         if let Notice::Blocking { lock, mode, .. } = notice {
             let known = self.blocking.get(&lock).copied();
@@ -135,7 +137,7 @@ impl NoticeQueue {
         Some(notice)
     }
 
-    /// Takes out the next outcome of a call about that lock.
+    /// Removes and returns the next completion for the given lock.
     pub(super) fn take_outcome(&mut self, of: LockId) -> Option<Completion> {
         let is_it = |notice: &Notice| matches!(notice, Notice::Completed(done) if done.lock == of);
         let at = self.notices.iter().position(is_it)?;
@@ -165,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn of_blocking_notices_one_is_queued_for_a_lock_with_the_strongest_mode() {
+    fn blocking_notices_merge_and_keep_strongest_mode() {
         let mut queue = NoticeQueue::default();
         queue.push(blocking(1, Mode::Pr));
         queue.push(blocking(2, Mode::Cr));
@@ -175,6 +177,10 @@ mod tests {
         assert_eq!(queue.pop(), Some(blocking(2, Mode::Cr)));
         assert_eq!(queue.pop(), None);
         queue.push(blocking(1, Mode::Cw));
-        assert_eq!(queue.pop(), Some(blocking(1, Mode::Cw)), "it was read");
+        assert_eq!(
+            queue.pop(),
+            Some(blocking(1, Mode::Cw)),
+            "the earlier notice was already read"
+        );
     }
 }

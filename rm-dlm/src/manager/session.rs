@@ -1,4 +1,4 @@
-//! An owner of locks, such as a process: its calls, and its queue of notices.
+//! Sessions. A session represents a lock owner, such as a process, and holds its notice queue.
 
 use core::future::poll_fn;
 use core::task::{Context, Poll, Waker};
@@ -17,10 +17,11 @@ use super::machine::{Follows, Left};
 use super::notice::{Completion, Notice, NoticeQueue};
 use super::space::Space;
 
-/// The most locks and unread notices of an owner.
+/// The maximum combined number of locks and unread notices per owner.
 pub const LOCKS_MAX: usize = 1 << 20;
 
-/// An owner of locks in one lockspace. Cheap to clone; it ends with its last clone, and with it go its locks.
+/// An owner of locks in one lockspace. Sessions are cheap to clone. Dropping the last clone ends
+/// the session and releases its locks, except persistent ones.
 #[derive(Clone, Debug)]
 pub struct Session {
     owner: Arc<LockOwner>,
@@ -30,7 +31,7 @@ pub struct Session {
 #[derive(Debug)]
 pub(super) struct LockOwner {
     space: Arc<Space>,
-    /// The process that it stands for; 0: that of nobody alone.
+    /// The owner's process ID, or 0 for a group.
     process: u32,
     state: Mutex<LockOwnerState>,
     /// Counts the locks that were lost while this owner held them.
@@ -41,15 +42,15 @@ pub(super) struct LockOwner {
 struct LockOwnerState {
     locks: BTreeMap<LockId, Owned>,
     queue: NoticeQueue,
-    /// Those who wait for a notice.
+    /// The tasks that are waiting for a notice.
     readers: Vec<Waker>,
 }
 
-/// A lock that somebody has, or has left behind.
+/// A lock that belongs to an owner or is an orphan.
 #[derive(Clone, Debug)]
 pub(super) struct Owned {
     pub(super) lock: Arc<Lock>,
-    /// By it the lockspace counts them.
+    /// Keeps this lock in the lockspace's lock count.
     _count: Arc<()>,
 }
 
@@ -78,11 +79,13 @@ impl Session {
         &self.owner
     }
 
-    /// Asks for a lock, or for another mode of one. A [`Completion`] follows, unless a lock was adopted ([`Flags::ORPHAN`]),
-    /// which is done at once.
+    /// Requests a new lock or converts an existing one. A [`Completion`] follows, except when
+    /// adopting an orphan lock ([`Flags::ORPHAN`]), which takes effect immediately.
     ///
     /// # Errors
-    /// [`CallError`]: nothing was asked for, and nothing follows.
+    ///
+    /// Returns a [`CallError`] if the call is rejected. No request is made, and no completion
+    /// follows.
     pub fn lock(&self, call: Call) -> Result<LockId, CallError> {
         let (target, callback) = (call.target.clone(), call.callback);
         let mut request = call.check()?;
@@ -142,23 +145,25 @@ impl Session {
         lock.adopt(owner, callback, request.flags);
         self.owner.state().locks.insert(lock.id(), owned);
         if !lock.is_held() {
-            // It was lost in that moment.
+            // The lock was lost during the adoption.
             self.owner.forget(lock.id());
             return Err(CallError::NoSuchLock);
         }
         Ok(lock.id())
     }
 
-    /// Releases a lock, or withdraws what is being asked for.
+    /// Releases a lock or cancels its pending request.
     ///
     /// # Errors
-    /// [`CallError`]: nothing changed, and nothing follows.
+    ///
+    /// Returns a [`CallError`] if the call is rejected. The lock is unchanged, and no completion
+    /// follows.
     pub fn unlock(&self, lock: LockId, unlock: Unlock) -> Result<Follows, CallError> {
         unlock.check()?;
         self.owner.find(lock)?.unlock(unlock)
     }
 
-    /// Returns whether the session holds a lock.
+    /// Returns `true` if the session holds any lock.
     #[must_use]
     pub fn holds_any(&self) -> bool {
         self.owner.locks().iter().any(|lock| lock.is_held())
@@ -179,7 +184,8 @@ impl Session {
     /// Returns how long the lockspace and all locks of the session stay valid if no lease is
     /// renewed, or `None` if no lease limits them. Returns zero once a lock has been lost.
     ///
-    /// A result above `exact_within` may be a lower bound, which is cheaper than visiting each lock.
+    /// A result above `exact_within` may be a lower bound, which is cheaper than visiting each
+    /// lock.
     #[must_use]
     pub fn valid_for(&self, exact_within: Duration) -> Option<Duration> {
         let owner = &self.owner;
@@ -194,7 +200,8 @@ impl Session {
         valid_for
     }
 
-    /// Releases the orphans of that process; 0: of all. Its own locks too, where it is the owner's process. No notice follows.
+    /// Releases the orphan locks of `process`, or of all processes if `process` is 0. If `process`
+    /// is this session's process, also releases the session's own locks. No notices follow.
     pub fn purge(&self, process: u32) {
         if process == self.owner.process && process != 0 {
             let locks = core::mem::take(&mut self.owner.state().locks);
@@ -203,30 +210,32 @@ impl Session {
         self.owner.space.purge(process);
     }
 
-    /// The next notice. Cancel safe: dropping the future loses none.
+    /// Waits for the next notice. This method is cancel safe: dropping the future does not lose a
+    /// notice.
     pub async fn next(&self) -> Notice {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// The next notice, if there is one.
+    /// Returns the next notice, or `None` if the queue is empty.
     #[must_use]
     pub fn try_next(&self) -> Option<Notice> {
         self.owner.state().queue.pop()
     }
 
-    /// The next notice, for those who write their own futures.
+    /// Polls for the next notice. Use this to implement your own future.
     pub fn poll_next(&self, cx: &Context<'_>) -> Poll<Notice> {
         self.owner.poll(cx, NoticeQueue::pop)
     }
 
-    /// The outcome of the last call about that lock, which is not told by [`next`](Self::next) then. Cancel safe.
+    /// Waits for the completion of a call on the given lock and removes it from the queue, so that
+    /// [`next`](Self::next) does not return it. This method is cancel safe.
     ///
-    /// It never comes where there was no call, or where its outcome was read before.
+    /// The future never completes if no call was made or if the completion has already been read.
     pub async fn outcome(&self, of: LockId) -> Completion {
         poll_fn(|cx| self.owner.poll(cx, |queue| queue.take_outcome(of))).await
     }
 
-    /// As [`outcome`](Self::outcome), and parks this thread until it is there.
+    /// Blocks the current thread until the call completes. See [`outcome`](Self::outcome).
     #[must_use]
     pub fn wait_for(&self, outcome_of: LockId) -> Completion {
         block_on(self.outcome(outcome_of))
@@ -255,7 +264,7 @@ impl LockOwner {
         self.losses.record();
     }
 
-    /// A lock is over.
+    /// Removes a finished lock.
     pub(super) fn forget(&self, id: LockId) {
         let lock = self.state().locks.remove(&id);
         drop(lock);
@@ -305,11 +314,16 @@ mod tests {
     use crate::manager::{Join, Manager, Status};
 
     #[tokio::test]
-    async fn an_owner_that_reads_no_notices_can_only_release() {
+    async fn owner_with_full_notice_queue_can_only_release() {
         let manager = Manager::new(domain(), |task| drop(tokio::spawn(task)));
-        let space = manager.join("vg0", Join::New).await.expect("it is free");
+        let space = manager
+            .join("vg0", Join::New)
+            .await
+            .expect("the lockspace should be new");
         let session = space.session(1);
-        let id = session.lock(Call::lock("a", Mode::Pr)).expect("a call");
+        let id = session
+            .lock(Call::lock("a", Mode::Pr))
+            .expect("the call should be valid");
         assert_eq!(session.outcome(id).await.status, Status::Granted);
         for _ in 0..LOCKS_MAX {
             session.owner.tell(Notice::Demoted { lock: id });

@@ -1,4 +1,4 @@
-//! Lockspaces, and the manager that keeps those of one node.
+//! Lockspaces and the per-node manager that tracks them.
 
 use core::fmt;
 use core::num::NonZero;
@@ -23,20 +23,22 @@ use super::transactions::Transactions;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
 
-/// The byte between the name of a lockspace, its incarnation, and the name of a lock: so people can read and write the whole.
+/// The separator between the lockspace name, the incarnation and the lock name. A slash keeps the
+/// full name human-readable.
 const SLASH: u8 = b'/';
 
-/// A future that the manager wants to have run.
+/// A background task that the manager needs to have spawned.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The lockspaces of one node.
+/// The manager of one node's lockspaces. See the [module documentation](crate::manager) for an
+/// example.
 #[derive(Debug)]
 pub struct Manager {
     node: Arc<ManagerHost>,
     joined: Mutex<BTreeMap<Box<[u8]>, Joined>>,
 }
 
-/// The part of the program that the manager rests on.
+/// The domain, task spawner and other state shared by a manager's lockspaces.
 struct ManagerHost {
     domain: Domain,
     spawn: Box<dyn Fn(Task) + Send + Sync>,
@@ -84,35 +86,35 @@ impl ManagerHost {
 #[derive(Debug)]
 struct Joined {
     space: Arc<Space>,
-    /// Those who have joined it and not left.
+    /// The number of joins without a matching leave.
     times: u32,
 }
 
-/// The way to join a lockspace.
+/// Specifies whether a join may reuse a lockspace that this node has already joined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "one of two")]
+#[expect(clippy::exhaustive_enums, reason = "there are only two possibilities")]
 pub enum Join {
-    /// Whether or not this node has joined it.
+    /// Succeed even if this node has already joined the lockspace.
     Any,
-    /// It must be new to this node.
+    /// Fail if this node has already joined the lockspace.
     New,
 }
 
-/// The reason why a lockspace was not left.
+/// An error from leaving a lockspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum LeaveError {
-    /// There are locks in it.
+    /// The lockspace still contains locks.
     #[error("there are locks in the lockspace")]
     Busy,
-    /// This node has not joined it.
+    /// This node has not joined the lockspace.
     #[error("this node has not joined the lockspace")]
     NotJoined,
 }
 
 impl Manager {
-    /// A manager of locks of `domain`, where [`DlmType`](crate::DlmType) is registered. `spawn` runs its futures: one for each
-    /// lock.
+    /// Creates a manager for `domain`, which must have [`DlmType`](crate::DlmType) registered. The
+    /// manager calls `spawn` to run one task per lock and one per lockspace.
     pub fn new(domain: Domain, spawn: impl Fn(Task) + Send + Sync + 'static) -> Self {
         Self {
             node: Arc::new(ManagerHost {
@@ -130,12 +132,14 @@ impl Manager {
         self.joined.lock().unpoisoned()
     }
 
-    /// Joins a lockspace, which is there from then on until it was left as often.
+    /// Joins a lockspace. The node remains a member until each join has been matched by a leave.
     ///
-    /// Cancel safe: dropping the future leaves this node where it was.
+    /// This method is cancel safe: dropping the future leaves the node's membership unchanged.
     ///
     /// # Errors
-    /// [`JoinError`].
+    ///
+    /// Returns a [`JoinError`] if the name is invalid, `how` requires a new lockspace but the node
+    /// has already joined it, or the cluster rejects the request.
     pub async fn join(&self, name: impl AsRef<[u8]>, how: Join) -> Result<Lockspace, JoinError> {
         let name = name.as_ref();
         if name.is_empty() || name.len() > NAME_MAX || name.contains(&SLASH) {
@@ -159,7 +163,7 @@ impl Manager {
             watched.upgrade().inspect(|space| space.propagate_loss());
         });
         let mut all = self.joined();
-        // Another may have joined it meanwhile.
+        // Another task may have joined the lockspace in the meantime.
         if let Some(space) = join_again(&mut all, name, how)? {
             return Ok(space);
         }
@@ -175,14 +179,14 @@ impl Manager {
         Ok(Lockspace { space })
     }
 
-    /// A lockspace that this node has joined.
+    /// Returns the lockspace `name`, if this node has joined it and has not lost it.
     pub fn find(&self, name: impl AsRef<[u8]>) -> Option<Lockspace> {
         let all = self.joined();
         let space = Arc::clone(&all.get(name.as_ref())?.space);
         space.is_valid().then_some(Lockspace { space })
     }
 
-    /// The lockspaces that this node has joined, by name.
+    /// Returns the lockspaces that this node has joined, sorted by name.
     #[must_use]
     pub fn all(&self) -> Vec<Lockspace> {
         let all = self.joined();
@@ -207,7 +211,9 @@ impl Manager {
     /// sessions that end later.
     ///
     /// # Errors
-    /// [`LeaveError::Busy`] where there are locks in it, unless it is forced.
+    ///
+    /// Returns [`LeaveError::Busy`] if the last leave is not forced and the lockspace still
+    /// contains locks. Returns [`LeaveError::NotJoined`] if this node has not joined the lockspace.
     pub fn leave(&self, name: impl AsRef<[u8]>, is_forced: bool) -> Result<(), LeaveError> {
         let name = name.as_ref();
         let spaces = self.node.live_spaces();
@@ -254,7 +260,8 @@ impl Manager {
     /// Returns how long all held locks stay valid if no lease is renewed, or `None` if no lease
     /// limits them.
     ///
-    /// A result above `exact_within` may be a lower bound, which is cheaper than visiting each lock.
+    /// A result above `exact_within` may be a lower bound, which is cheaper than visiting each
+    /// lock.
     #[must_use]
     pub fn valid_for(&self, exact_within: Duration) -> Option<Duration> {
         let exact = || shortest_validity(self.node.locks());
@@ -288,7 +295,8 @@ fn shortest_validity(locks: impl IntoIterator<Item = Arc<Lock>>) -> Option<Durat
     shortest
 }
 
-/// The lockspace, if this node is in it. One that was lost is begun anew.
+/// Joins the lockspace again if this node is already a member. Returns `None` if the node is not a
+/// member or its membership was lost.
 fn join_again(
     all: &mut BTreeMap<Box<[u8]>, Joined>,
     name: &[u8],
@@ -308,7 +316,7 @@ fn join_again(
 impl Drop for Manager {
     fn drop(&mut self) {
         let all = core::mem::take(&mut *self.joined());
-        // An orphan keeps its lockspace.
+        // Purge the orphan locks, which would otherwise keep their lockspace alive.
         all.values().for_each(|joined| joined.space.purge(0));
     }
 }
@@ -326,13 +334,14 @@ pub struct Lockspace {
 }
 
 impl Lockspace {
-    /// A new owner, which stands for that process.
+    /// Creates a session for the given process.
     #[must_use]
     pub fn session(&self, process: u32) -> Session {
         Session::new(Arc::clone(&self.space), process)
     }
 
-    /// The owner that all have in common who name that number. It ends with the last of them.
+    /// Returns the session shared by all callers that use the group `number`. The session ends when
+    /// its last clone is dropped.
     #[must_use]
     pub fn group(&self, number: u32) -> Session {
         let mut groups = self.space.groups();
@@ -345,27 +354,29 @@ impl Lockspace {
         session
     }
 
-    /// The lockspace's name.
+    /// Returns the lockspace's name.
     #[must_use]
     pub fn name(&self) -> &[u8] {
         &self.space.name
     }
 
-    /// The number of locks that owners of this node have in it, or have left behind.
+    /// Returns the number of this node's locks in the lockspace, including orphan locks.
     #[must_use]
     pub fn locks(&self) -> usize {
         self.space.locks()
     }
 
-    /// The time for which its locks may still be used if the lease of this node is not extended; `None`: no lease bounds them.
+    /// Returns how long this node's membership stays valid if its lease is not renewed, or `None`
+    /// if no lease limits it.
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {
         self.space.valid_for()
     }
 
-    /// Returns whether no other node is in it. Cancel safe.
+    /// Returns `true` if no other node is in the lockspace. This method is cancel safe.
     ///
-    /// It waits for nobody. Where that cannot be found out at the moment, there are others.
+    /// This does not wait for other nodes to leave. Returns `false` if the answer cannot currently
+    /// be determined.
     pub async fn is_alone(&self) -> bool {
         self.census().await.is_alone()
     }
@@ -394,20 +405,20 @@ pub(super) struct Space {
     incarnation: Incarnation,
     presence: Presence,
     ids: Mutex<LockIds>,
-    /// Each lock that has an owner, or was left behind, has a clone.
+    /// Counts locks through its reference count. Each owned or orphan lock holds a clone.
     count: Arc<()>,
     orphans: Mutex<Vec<OrphanLock>>,
     groups: Mutex<BTreeMap<u32, Weak<LockOwner>>>,
 }
 
-/// The numbers of locks.
+/// The lock ID allocator.
 #[derive(Debug, Default)]
 struct LockIds {
     last: u32,
     used: BTreeMap<LockId, Weak<Lock>>,
 }
 
-/// A lock that an owner left behind.
+/// A persistent lock whose owner has exited.
 #[derive(Debug)]
 struct OrphanLock {
     process: u32,
@@ -445,7 +456,7 @@ impl Space {
         self.groups.lock().unpoisoned()
     }
 
-    /// One more lock, until that is dropped.
+    /// Returns a token that counts as one lock until it is dropped.
     pub(super) fn count(&self) -> Arc<()> {
         Arc::clone(&self.count)
     }
@@ -454,7 +465,8 @@ impl Space {
         Arc::strong_count(&self.count) - 1
     }
 
-    /// Returns whether this node is in it: else another incarnation may have begun, and a lock of this one says nothing.
+    /// Returns `true` if this node is still in the lockspace. Otherwise another incarnation may
+    /// have started, and locks in this one provide no exclusion.
     pub(super) fn is_valid(&self) -> bool {
         self.presence.guard().is_valid()
     }
@@ -499,7 +511,7 @@ impl Space {
         self.node.losses.record();
     }
 
-    /// The lock of the cluster that a name stands for in this incarnation.
+    /// Returns the cluster-wide lock for `name` in this incarnation.
     pub(super) fn resource(&self, name: &[u8]) -> DlmLock {
         let incarnation = format!("/{:x}/", self.incarnation);
         DlmLock::new(
@@ -508,7 +520,7 @@ impl Space {
         )
     }
 
-    /// The transaction of this host that has that number.
+    /// Returns this host's lock transaction with the given number.
     pub(super) fn transaction(&self, number: u64) -> Option<Transaction> {
         self.node.transactions.of(&self.node.domain, number)
     }
@@ -517,7 +529,7 @@ impl Space {
         (self.node.spawn)(Box::pin(task));
     }
 
-    /// A number that no lock of it has.
+    /// Allocates an unused lock ID.
     pub(super) fn new_id(&self, lock: &Weak<Lock>) -> LockId {
         let mut ids = self.ids();
         loop {
@@ -539,12 +551,12 @@ impl Space {
         let lock = Arc::clone(&owned.lock);
         self.orphans().push(OrphanLock { process, owned });
         if !lock.is_held() {
-            // It was lost in that moment.
+            // The lock was lost while it was being orphaned.
             self.forget_orphan(lock.id());
         }
     }
 
-    /// Takes out an orphan for its new owner.
+    /// Removes an orphan lock so that a new owner can adopt it.
     pub(super) fn take_orphan(&self, name: &[u8], mode: Mode) -> Result<Owned, CallError> {
         let mut orphans = self.orphans();
         let is_named = |orphan: &OrphanLock| orphan.owned.lock.name() == name;
@@ -561,7 +573,7 @@ impl Space {
         })
     }
 
-    /// An orphan was lost.
+    /// Removes an orphan lock that was lost.
     pub(super) fn forget_orphan(&self, id: LockId) {
         let mut orphans = self.orphans();
         let at = orphans
@@ -572,7 +584,7 @@ impl Space {
         drop(lost);
     }
 
-    /// Releases the orphans of a process; 0: of all.
+    /// Releases the orphan locks of `process`, or of all processes if `process` is 0.
     pub(super) fn purge(&self, process: u32) {
         // A purge that follows the loss of the lockspace must not hide that orphans were lost.
         self.propagate_loss();

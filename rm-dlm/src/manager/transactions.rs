@@ -1,7 +1,7 @@
-//! The transactions of a host, by the numbers that its programs give them.
+//! A host's lock transactions, indexed by application-assigned numbers.
 //!
-//! A number stands for the same transaction in all programs of the host. It is remembered when its locks are gone, so that a
-//! victim of a deadlock that tries again is as old as it was.
+//! A number identifies the same transaction in all programs on the host. The mapping outlives the
+//! transaction's locks, so a deadlock victim keeps its age when it retries.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -9,22 +9,23 @@ use std::sync::Mutex;
 use rm_core::runtime::{Domain, Transaction};
 use rm_process::Unpoisoned as _;
 
-/// So many numbers are remembered: of more, the one that came first is forgotten, and means another transaction from then on.
+/// The maximum number of transaction numbers to retain. Beyond this limit the oldest number is
+/// evicted, and using it again starts a new transaction.
 const NUMBERS_MAX: usize = 1 << 16;
 
-/// The transactions that programs have named.
+/// The lock transactions that programs have referred to by number.
 #[derive(Debug, Default)]
 pub(super) struct Transactions(Mutex<TransactionsByXid>);
 
 #[derive(Debug, Default)]
 struct TransactionsByXid {
     all: BTreeMap<u64, Transaction>,
-    /// In the order in which they came.
+    /// The numbers in insertion order.
     numbers: VecDeque<u64>,
 }
 
 impl Transactions {
-    /// The transaction of that number; `None` for 0, which is none.
+    /// Returns the transaction for `number`, creating it if needed. Returns `None` for 0.
     pub(super) fn of(&self, domain: &Domain, number: u64) -> Option<Transaction> {
         if number == 0 {
             return None;
@@ -52,7 +53,7 @@ mod tests {
     use crate::doc::domain;
 
     #[test]
-    fn a_number_means_one_transaction_and_0_means_none() {
+    fn number_identifies_transaction_and_zero_means_none() {
         let (domain, transactions) = (domain(), Transactions::default());
         let first = transactions.of(&domain, 7);
         assert!(first.is_some() && first == transactions.of(&domain, 7));

@@ -1,20 +1,20 @@
-//! The transfer of the value block: who reads and who writes it, by the change of mode.
+//! The rules that determine whether a mode change reads or writes the value block.
 
 use crate::mode::Mode;
 
-/// The direction in which the value goes when a lock changes its mode.
+/// The direction in which the value block is copied during a mode change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Transfer {
-    /// It stays where it is.
+    /// The value is not copied.
     Nothing,
-    /// The owner gets it.
+    /// The lock's value is copied to the owner.
     Read,
-    /// The owner's becomes the lock's.
+    /// The owner's value is copied to the lock.
     Write,
 }
 
 impl Transfer {
-    /// The transfer of a change from one mode to another. A new lock comes from NL.
+    /// Returns the transfer for a mode change. A new lock counts as a change from NL.
     pub(super) const fn of(from: Mode, to: Mode) -> Self {
         match (from, to) {
             (Mode::Pw, Mode::Ex) => Self::Read,
@@ -27,7 +27,7 @@ impl Transfer {
         }
     }
 
-    /// The transfer of an unlock.
+    /// Returns the transfer for an unlock.
     pub(super) const fn at_release(from: Mode) -> Self {
         match from {
             Mode::Pw | Mode::Ex => Self::Write,
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_value_goes_as_the_classic_table_says() {
+    fn value_transfer_matches_classic_table() {
         let table = [
             (Mode::Nl, "rrrrrr-"),
             (Mode::Cr, "-rrrrr-"),

@@ -22,15 +22,15 @@ fn current(counter: &Counter) -> Result<u128, CounterError> {
     block_on(async { counter.current().await })
 }
 
-/// A counter of that width that has this number.
+/// Returns a counter with the given width and value.
 fn at(domain: &Domain, width: Width, number: u128) -> Counter {
     let counter = Counter::new(domain, "x").width(width);
-    block_on(async { counter.set(number).await }).expect("it fits");
+    block_on(async { counter.set(number).await }).expect("the number should fit");
     counter
 }
 
 #[test]
-fn a_counter_that_nobody_used_has_0_and_keeps_what_is_added_for_all_its_handles() {
+fn new_counter_starts_at_0_and_is_shared_by_its_handles() {
     let domain = domain();
     let counter = Counter::new(&domain, "commits");
     assert_eq!(current(&counter).unwrap(), 0);
@@ -41,9 +41,9 @@ fn a_counter_that_nobody_used_has_0_and_keeps_what_is_added_for_all_its_handles(
 }
 
 #[test]
-fn each_width_goes_on_from_0_beyond_its_largest_number() {
+fn counter_wraps_around_at_each_width() {
     for bits in [32, 64, 96, 128] {
-        let width = Width::from_bits(bits).expect("there is such a width");
+        let width = Width::from_bits(bits).expect("the width should be supported");
         let counter = at(&domain(), width, width.max());
         assert_eq!(current(&counter).unwrap(), width.max());
         assert_eq!(add(&counter, 1).unwrap(), 0, "{width}");
@@ -61,7 +61,7 @@ fn at_least_raises_and_never_lowers() {
 }
 
 #[test]
-fn a_number_that_does_not_fit_is_refused_and_changes_nothing() {
+fn oversized_number_is_rejected_without_effect() {
     let counter = at(&domain(), Width::Bits32, 5);
     let large = 1 << 32;
     block_on(async {
@@ -71,14 +71,14 @@ fn a_number_that_does_not_fit_is_refused_and_changes_nothing() {
             counter.at_least(large).await.map(drop),
         ] {
             let error = refused.expect_err("too large").to_string();
-            assert!(error.contains("counts to 4294967295"), "{error}");
+            assert!(error.contains("the maximum is 4294967295"), "{error}");
         }
     });
     assert_eq!(current(&counter).unwrap(), 5);
 }
 
 #[test]
-fn a_handle_of_another_width_is_told_so_until_it_sets_the_counter_anew() {
+fn width_mismatch_fails_until_counter_is_set() {
     let domain = domain();
     let narrow = at(&domain, Width::Bits32, 5);
     let wide = Counter::new(&domain, "x").width(Width::Bits128);
@@ -102,16 +102,16 @@ fn a_handle_of_another_width_is_told_so_until_it_sets_the_counter_anew() {
 }
 
 #[test]
-fn a_number_that_may_be_lost_is_in_doubt_until_somebody_says_what_it_is() {
+fn possibly_stale_counter_fails_until_it_is_set() {
     let domain = domain();
     let counter = at(&domain, Width::Bits64, 41);
-    // As if who had the pen were lost.
+    // Simulate the loss of the node that holds the credit.
     let doubted = || {
-        let resource = counter.resource().expect("a good name");
+        let resource = counter.resource().expect("the name should be valid");
         let pen = block_on(async { Acquire::new(&**resource, Ask::new(Units(1))).await });
         pen.expect("free")
             .doubt_value()
-            .expect("who has the pen may");
+            .expect("the holder may invalidate the value");
     };
     for (say, then) in [(40, 41), (50, 50)] {
         doubted();
@@ -126,7 +126,7 @@ fn a_number_that_may_be_lost_is_in_doubt_until_somebody_says_what_it_is() {
 }
 
 #[test]
-fn a_bad_name_shows_at_the_first_call() {
+fn invalid_name_fails_on_first_call() {
     let nameless = Counter::new(&domain(), "");
     let refused = current(&nameless);
     assert!(matches!(
@@ -202,7 +202,7 @@ fn read_after_handover(change: impl FnOnce(&mut Report)) -> Result<u128, Counter
 }
 
 #[test]
-fn a_counter_from_a_member_of_the_first_release_is_in_doubt() {
+fn counter_from_first_release_member_is_possibly_stale() {
     let read = read_after_handover(|report| report.keeps_borrowers = false);
     assert!(
         matches!(read, Err(CounterError::Doubtful { last: None })),
@@ -211,7 +211,7 @@ fn a_counter_from_a_member_of_the_first_release_is_in_doubt() {
 }
 
 #[test]
-fn a_handover_doubts_counters_only_if_a_counter_was_lost() {
+fn handover_marks_counters_stale_only_if_a_counter_was_lost() {
     let doubting = |type_id| {
         read_after_handover(|report| {
             report.past[0].remaining = Some(Duration::from_nanos(1));

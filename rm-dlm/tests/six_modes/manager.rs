@@ -1,4 +1,5 @@
-//! The classic interface: calls, outcomes, notices, values, orphans and lockspaces at one node.
+//! Single-node tests of the classic interface, covering calls, notices, value blocks, orphan locks
+//! and lockspaces.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use rm_dlm::manager::{
 };
 use rm_dlm::{DlmLock, Mode};
 
-/// Nothing here takes as long.
+/// A timeout that only a hung test reaches.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn manager() -> Manager {
@@ -24,35 +25,36 @@ fn manager_of(domain: &Domain) -> Manager {
 
 async fn space(manager: &Manager) -> Lockspace {
     let space = tokio::time::timeout(PATIENCE, manager.join("vg0", Join::Any)).await;
-    let space = space.expect("it waits for nobody for long");
-    space.expect("nobody is in the way")
+    let space = space.expect("the join should not time out");
+    space.expect("the request should not be blocked")
 }
 
-/// Lets 200 ms pass for those who wait: no time passes by itself here.
+/// Fires the timers that are due at 200 ms. The test domain's clock does not advance by itself.
 async fn let_time_pass(domain: &Domain) {
     settle().await;
     domain.on_deadline(Time::ZERO.after(Duration::from_millis(200)));
 }
 
-/// Joins the lockspace, also where others are in: it asks for a moment to be alone.
+/// Joins a lockspace that may have other members, advancing time so that the join's EX request
+/// times out.
 async fn space_with_others(domain: &Domain, manager: &Manager) -> Lockspace {
     tokio::join!(space(manager), let_time_pass(domain)).0
 }
 
-/// A session in a lockspace of its own.
+/// Returns a session in a new lockspace.
 async fn session() -> Session {
     space(&manager()).await.session(1)
 }
 
-/// Makes a call, and waits for its outcome.
+/// Makes a call and waits for its completion.
 async fn done(session: &Session, call: Call) -> Completion {
-    let id = session.lock(call).expect("it is a call");
+    let id = session.lock(call).expect("the call should be valid");
     outcome(session, id).await
 }
 
 async fn outcome(session: &Session, id: LockId) -> Completion {
     let outcome = tokio::time::timeout(PATIENCE, session.outcome(id));
-    outcome.await.expect("each call has an outcome")
+    outcome.await.expect("every call should complete")
 }
 
 async fn hold(session: &Session, name: &str, mode: Mode) -> LockId {
@@ -66,7 +68,7 @@ async fn convert(session: &Session, id: LockId, mode: Mode, flags: Flags) -> Sta
     done(session, call).await.status
 }
 
-/// The call that waits is polled by its task, which this lets run.
+/// Yields so that the driver tasks can poll their pending calls.
 async fn settle() {
     for _ in 0..16 {
         tokio::task::yield_now().await;
@@ -74,7 +76,7 @@ async fn settle() {
 }
 
 #[tokio::test]
-async fn a_lock_is_granted_converted_and_unlocked_with_one_outcome_each() {
+async fn lock_convert_and_unlock_each_complete_once() {
     let session = session().await;
     let id = hold(&session, "a", Mode::Nl).await;
     assert_eq!(
@@ -93,7 +95,7 @@ async fn a_lock_is_granted_converted_and_unlocked_with_one_outcome_each() {
 }
 
 #[tokio::test]
-async fn a_call_that_is_not_to_wait_leaves_nothing_where_somebody_is_in_the_way() {
+async fn blocked_noqueue_call_has_no_effect() {
     let session = session().await;
     let held = hold(&session, "a", Mode::Pr).await;
     let other = hold(&session, "a", Mode::Pr).await;
@@ -119,7 +121,7 @@ async fn a_call_that_is_not_to_wait_leaves_nothing_where_somebody_is_in_the_way(
 }
 
 #[tokio::test]
-async fn another_mode_does_where_the_first_is_not_to_be_had() {
+async fn alternate_mode_is_granted_if_requested_mode_is_blocked() {
     let session = session().await;
     for (held, flag, other) in [
         (Mode::Pr, Flags::ALTPR, Mode::Pr),
@@ -132,24 +134,26 @@ async fn another_mode_does_where_the_first_is_not_to_be_had() {
             (Status::Granted, GrantFlags::ALTMODE)
         );
         for id in [id, granted.lock] {
-            session.unlock(id, Unlock::release()).expect("it is held");
+            session
+                .unlock(id, Unlock::release())
+                .expect("the lock is held");
             outcome(&session, id).await;
         }
         let granted = done(&session, Call::lock("a", other).flags(flag)).await;
         assert_eq!(
             granted.flags,
             GrantFlags::empty(),
-            "it is what was asked for"
+            "the requested mode was granted"
         );
         session
             .unlock(granted.lock, Unlock::release())
-            .expect("it is held");
+            .expect("the lock is held");
         outcome(&session, granted.lock).await;
     }
 }
 
 #[tokio::test]
-async fn a_call_gives_up_after_its_time() {
+async fn call_times_out() {
     let domain = domain();
     let session = space(&manager_of(&domain)).await.session(1);
     hold(&session, "a", Mode::Ex).await;
@@ -160,10 +164,12 @@ async fn a_call_gives_up_after_its_time() {
 }
 
 #[tokio::test]
-async fn a_cancel_withdraws_a_request_and_leaves_a_conversion_its_mode() {
+async fn cancel_removes_request_and_keeps_mode_of_conversion() {
     let session = session().await;
     let held = hold(&session, "a", Mode::Pr).await;
-    let waits = session.lock(Call::lock("a", Mode::Ex)).expect("a call");
+    let waits = session
+        .lock(Call::lock("a", Mode::Ex))
+        .expect("the call should be valid");
     settle().await;
     assert_eq!(
         session.unlock(waits, Unlock::cancel()),
@@ -176,7 +182,9 @@ async fn a_cancel_withdraws_a_request_and_leaves_a_conversion_its_mode() {
     );
 
     let other = hold(&session, "a", Mode::Pr).await;
-    session.lock(Call::convert(held, Mode::Ex)).expect("a call");
+    session
+        .lock(Call::convert(held, Mode::Ex))
+        .expect("the call should be valid");
     settle().await;
     assert_eq!(
         session.unlock(held, Unlock::release()),
@@ -192,12 +200,16 @@ async fn a_cancel_withdraws_a_request_and_leaves_a_conversion_its_mode() {
 }
 
 #[tokio::test]
-async fn a_forced_unlock_has_one_outcome_with_the_call_that_it_ends() {
+async fn forced_unlock_shares_completion_with_interrupted_call() {
     let session = session().await;
     let held = hold(&session, "a", Mode::Pr).await;
     hold(&session, "a", Mode::Cr).await;
-    session.lock(Call::convert(held, Mode::Ex)).expect("a call");
-    let waits = session.lock(Call::lock("a", Mode::Ex)).expect("a call");
+    session
+        .lock(Call::convert(held, Mode::Ex))
+        .expect("the call should be valid");
+    let waits = session
+        .lock(Call::lock("a", Mode::Ex))
+        .expect("the call should be valid");
     settle().await;
     for id in [held, waits] {
         assert_eq!(session.unlock(id, Unlock::force()), Ok(Follows::Outcome));
@@ -208,26 +220,30 @@ async fn a_forced_unlock_has_one_outcome_with_the_call_that_it_ends() {
 }
 
 #[tokio::test]
-async fn of_two_conversions_that_wait_for_each_other_one_is_denied_or_goes_down_to_nl() {
+async fn conversion_deadlock_denies_or_demotes_one_lock() {
     let session = session().await;
     let one = hold(&session, "a", Mode::Pr).await;
     let other = hold(&session, "a", Mode::Pr).await;
-    session.lock(Call::convert(one, Mode::Ex)).expect("a call");
+    session
+        .lock(Call::convert(one, Mode::Ex))
+        .expect("the call should be valid");
     settle().await;
     assert_eq!(
         convert(&session, other, Mode::Ex, Flags::empty()).await,
         Status::Deadlock
     );
     let call = Call::convert(other, Mode::Ex).flags(Flags::CONVDEADLK);
-    session.lock(call).expect("a call");
+    session.lock(call).expect("the call should be valid");
     let notice = session.next().await;
     assert_eq!(
         notice,
         Notice::Demoted { lock: other },
-        "before others are let in"
+        "the demotion notice should precede other grants"
     );
     assert_eq!(outcome(&session, one).await.status, Status::Granted);
-    session.unlock(one, Unlock::release()).expect("it is held");
+    session
+        .unlock(one, Unlock::release())
+        .expect("the lock is held");
     let granted = outcome(&session, other).await;
     assert_eq!(
         (granted.status, granted.flags),
@@ -236,7 +252,7 @@ async fn of_two_conversions_that_wait_for_each_other_one_is_denied_or_goes_down_
 }
 
 #[tokio::test]
-async fn who_waits_is_told_of_once_with_the_numbers_of_the_last_call() {
+async fn blocking_notice_is_queued_once_with_latest_callback() {
     let session = session().await;
     let callback = Callback {
         argument: 7,
@@ -246,19 +262,27 @@ async fn who_waits_is_told_of_once_with_the_numbers_of_the_last_call() {
     let held = done(&session, Call::lock("a", Mode::Pr).callback(callback))
         .await
         .lock;
-    session.lock(Call::lock("a", Mode::Cw)).expect("a call");
+    session
+        .lock(Call::lock("a", Mode::Cw))
+        .expect("the call should be valid");
     settle().await;
-    session.lock(Call::lock("a", Mode::Ex)).expect("a call");
+    session
+        .lock(Call::lock("a", Mode::Ex))
+        .expect("the call should be valid");
     settle().await;
     let Some(Notice::Blocking { lock, callback, .. }) = session.try_next() else {
-        panic!("it is in the way");
+        panic!("expected a blocking notice");
     };
     assert_eq!((lock, callback.argument), (held, 7));
-    assert_eq!(session.try_next(), None, "one notice speaks for both");
+    assert_eq!(
+        session.try_next(),
+        None,
+        "one notice should cover both waiters"
+    );
 }
 
 #[tokio::test]
-async fn a_polite_call_that_does_not_wait_has_holders_told() {
+async fn noqueuebast_notifies_holders() {
     let domain = domain();
     let session = space(&manager_of(&domain)).await.session(1);
     let callback = Callback {
@@ -274,7 +298,7 @@ async fn a_polite_call_that_does_not_wait_has_holders_told() {
 }
 
 #[tokio::test]
-async fn a_value_is_written_by_who_steps_down_and_read_by_who_steps_up() {
+async fn downgrade_writes_value_and_upgrade_reads_it() {
     let session = session().await;
     let writer = hold(&session, "a", Mode::Ex).await;
     let reader = hold(&session, "a", Mode::Nl).await;
@@ -283,7 +307,7 @@ async fn a_value_is_written_by_who_steps_down_and_read_by_who_steps_up() {
     for mode in [Mode::Nl, Mode::Cr, Mode::Cw, Mode::Pr, Mode::Pw] {
         let call = Call::convert(reader, mode).flags(Flags::VALBLK);
         let read = done(&session, call.value("")).await;
-        let value = read.value.expect("it goes up");
+        let value = read.value.expect("an upgrade should read the value");
         assert_eq!(
             (&*value.bytes, read.flags),
             (&b"one"[..], GrantFlags::empty()),
@@ -291,16 +315,19 @@ async fn a_value_is_written_by_who_steps_down_and_read_by_who_steps_up() {
         );
     }
     let unlock = Unlock::release().flags(Flags::VALBLK).value("two");
-    session.unlock(reader, unlock).expect("it is held");
+    session.unlock(reader, unlock).expect("the lock is held");
     outcome(&session, reader).await;
     let call = Call::lock("a", Mode::Nl).flags(Flags::VALBLK);
     let read = done(&session, call.value("")).await;
-    assert_eq!(&*read.value.expect("it is new").bytes, b"two");
+    assert_eq!(
+        &*read.value.expect("a new lock should read the value").bytes,
+        b"two"
+    );
 }
 
-/// `r`: the owner gets the value, `w`: the owner's becomes that of the lock.
+/// In the table, `r` means that the conversion reads the value block and `w` that it writes it.
 #[tokio::test]
-async fn each_change_of_mode_reads_or_writes_the_value_as_the_classic_table_says() {
+async fn conversions_transfer_value_according_to_classic_table() {
     let table = [
         (Mode::Nl, "rrrrrr"),
         (Mode::Cr, "-rrrrr"),
@@ -314,17 +341,22 @@ async fn each_change_of_mode_reads_or_writes_the_value_as_the_classic_table_says
             let session = session().await;
             let first = hold(&session, "a", Mode::Ex).await;
             let unlock = Unlock::release().flags(Flags::VALBLK).value("lock's");
-            session.unlock(first, unlock).expect("it is held");
+            session.unlock(first, unlock).expect("the lock is held");
             outcome(&session, first).await;
 
             let id = hold(&session, "a", from).await;
             let call = Call::convert(id, to).flags(Flags::VALBLK);
             let read = done(&session, call.value("owner's")).await.value;
-            session.unlock(id, Unlock::release()).expect("it is held");
+            session
+                .unlock(id, Unlock::release())
+                .expect("the lock is held");
             outcome(&session, id).await;
             let call = Call::lock("a", Mode::Pr).flags(Flags::VALBLK);
             let left = done(&session, call.value("")).await.value;
-            let left = left.expect("it is new").bytes.to_vec();
+            let left = left
+                .expect("a new lock should read the value")
+                .bytes
+                .to_vec();
 
             let read = read.map(|value| value.bytes.to_vec());
             let found = match (read.as_deref(), &*left) {
@@ -339,23 +371,28 @@ async fn each_change_of_mode_reads_or_writes_the_value_as_the_classic_table_says
 }
 
 #[tokio::test]
-async fn a_value_that_nobody_wrote_is_empty_and_valid() {
+async fn unwritten_value_is_empty_and_valid() {
     let session = session().await;
     let call = Call::lock("a", Mode::Pr).flags(Flags::VALBLK);
     let read = done(&session, call.value("")).await;
-    assert!(read.value.expect("it is read").bytes.is_empty());
+    assert!(
+        read.value
+            .expect("the value should be read")
+            .bytes
+            .is_empty()
+    );
     assert_eq!(read.flags, GrantFlags::empty());
 }
 
 #[tokio::test]
-async fn a_value_that_is_doubted_or_too_long_is_not_valid_until_the_next_write() {
+async fn invalidated_or_oversized_value_is_invalid_until_next_write() {
     let session = session().await;
     let is_valid = async || {
         let call = Call::lock("a", Mode::Pr).flags(Flags::VALBLK);
         let read = done(&session, call.value("")).await;
         session
             .unlock(read.lock, Unlock::release())
-            .expect("it is held");
+            .expect("the lock is held");
         outcome(&session, read.lock).await;
         !read.flags.contains(GrantFlags::VALNOTVALID)
     };
@@ -367,14 +404,16 @@ async fn a_value_that_is_doubted_or_too_long_is_not_valid_until_the_next_write()
         (with(Flags::empty(), &[1; 1 << 17]), false),
     ] {
         let id = hold(&session, "a", Mode::Ex).await;
-        session.unlock(id, unlock.clone()).expect("it is held");
+        session
+            .unlock(id, unlock.clone())
+            .expect("the lock is held");
         outcome(&session, id).await;
         assert_eq!(is_valid().await, expected, "{:?}", unlock);
     }
 }
 
 #[tokio::test]
-async fn an_owner_that_ends_leaves_orphans_that_another_adopts_by_name_and_mode() {
+async fn orphan_locks_are_adopted_by_name_and_mode() {
     let space = space(&manager()).await;
     let (gone, other) = (space.session(1), space.session(2));
     done(&gone, Call::lock("a", Mode::Ex).flags(Flags::PERSISTENT)).await;
@@ -382,12 +421,16 @@ async fn an_owner_that_ends_leaves_orphans_that_another_adopts_by_name_and_mode(
     drop(gone);
     hold(&other, "b", Mode::Ex).await;
     let busy = done(&other, Call::lock("a", Mode::Pr).flags(Flags::NOQUEUE)).await;
-    assert_eq!(busy.status, Status::Busy, "an orphan is held");
+    assert_eq!(
+        busy.status,
+        Status::Busy,
+        "the orphan lock should still be held"
+    );
 
     let adopt = |name, mode| other.lock(Call::lock(name, mode).flags(Flags::ORPHAN));
     assert_eq!(adopt("b", Mode::Ex), Err(CallError::NoSuchLock));
     assert_eq!(adopt("a", Mode::Pr), Err(CallError::OtherMode));
-    let id = adopt("a", Mode::Ex).expect("it was left behind");
+    let id = adopt("a", Mode::Ex).expect("the orphan lock should exist");
     assert_eq!(adopt("a", Mode::Ex), Err(CallError::NoSuchLock));
     assert_eq!(
         convert(&other, id, Mode::Pr, Flags::empty()).await,
@@ -413,7 +456,7 @@ async fn orphans_are_purged_by_process() {
 }
 
 #[tokio::test]
-async fn an_owner_that_dies_as_a_writer_leaves_a_doubtful_value_if_it_used_it() {
+async fn writer_exit_invalidates_value_only_if_it_was_used() {
     let space = space(&manager()).await;
     let other = space.session(2);
     for (flags, is_doubtful) in [(Flags::empty(), false), (Flags::VALBLK, true)] {
@@ -425,13 +468,13 @@ async fn an_owner_that_dies_as_a_writer_leaves_a_doubtful_value_if_it_used_it() 
         assert_eq!(read.flags.contains(GrantFlags::VALNOTVALID), is_doubtful);
         other
             .unlock(read.lock, Unlock::release())
-            .expect("it is held");
+            .expect("the lock is held");
         outcome(&other, read.lock).await;
     }
 }
 
 #[tokio::test]
-async fn a_group_keeps_its_locks_until_the_last_member_is_gone() {
+async fn group_keeps_locks_until_last_member_exits() {
     let space = space(&manager()).await;
     let (one, other) = (space.group(7), space.group(7));
     hold(&one, "a", Mode::Ex).await;
@@ -445,7 +488,7 @@ async fn a_group_keeps_its_locks_until_the_last_member_is_gone() {
 }
 
 #[tokio::test]
-async fn a_lockspace_that_all_have_left_begins_anew_without_its_values() {
+async fn lockspace_loses_its_values_after_all_nodes_leave() {
     let domain = domain();
     let (one, other) = (manager_of(&domain), manager_of(&domain));
     let read = async |manager: &Manager| {
@@ -453,30 +496,38 @@ async fn a_lockspace_that_all_have_left_begins_anew_without_its_values() {
         let call = Call::lock("a", Mode::Ex).flags(Flags::VALBLK).value("");
         let read = done(&session, call).await;
         let unlock = Unlock::release().flags(Flags::VALBLK).value("one");
-        session.unlock(read.lock, unlock).expect("it is held");
+        session.unlock(read.lock, unlock).expect("the lock is held");
         outcome(&session, read.lock).await;
-        read.value.expect("it is read").bytes.clone()
+        read.value.expect("the value should be read").bytes.clone()
     };
     assert_eq!(&*read(&one).await, b"");
-    assert_eq!(&*read(&other).await, b"one", "they are in it together");
+    assert_eq!(
+        &*read(&other).await,
+        b"one",
+        "both nodes should share the lockspace"
+    );
     one.leave("vg0", false).expect("nothing is held");
     settle().await;
-    assert_eq!(&*read(&one).await, b"one", "one has stayed");
+    assert_eq!(
+        &*read(&one).await,
+        b"one",
+        "the other node is still a member"
+    );
     for manager in [&one, &other] {
         while manager.leave("vg0", false).is_ok() {}
     }
     settle().await;
-    assert_eq!(&*read(&one).await, b"", "it is a new one");
+    assert_eq!(&*read(&one).await, b"", "this should be a new incarnation");
 }
 
 #[tokio::test]
-async fn one_who_comes_learns_the_life_of_a_lockspace_also_where_it_was_lost() {
+async fn joining_node_recovers_lost_incarnation_number() {
     let domain = domain();
     let (one, other) = (manager_of(&domain), manager_of(&domain));
     let first = space(&one).await.session(1);
     hold(&first, "a", Mode::Ex).await;
     let life = DlmLock::new(&domain, "vg0/");
-    let writer = life.lock(Mode::Pw).await.expect("CR is not in the way");
+    let writer = life.lock(Mode::Pw).await.expect("CR does not block PW");
     writer.set_value("").expect("PW writes");
     drop(writer);
     let there = space_with_others(&domain, &other).await;
@@ -485,15 +536,17 @@ async fn one_who_comes_learns_the_life_of_a_lockspace_also_where_it_was_lost() {
     assert_eq!(
         done(&second, call).await.status,
         Status::Busy,
-        "it is one lockspace"
+        "both nodes should share the lockspace"
     );
 }
 
 #[tokio::test]
-async fn headque_and_noorder_pass_a_waiting_request_also_in_a_conversion_from_nl() {
+async fn headque_and_noorder_overtake_waiting_requests() {
     let session = session().await;
     hold(&session, "a", Mode::Pr).await;
-    session.lock(Call::lock("a", Mode::Ex)).expect("a call");
+    session
+        .lock(Call::lock("a", Mode::Ex))
+        .expect("the call should be valid");
     settle().await;
     for (flag, expected) in [
         (Flags::empty(), Status::Busy),
@@ -541,7 +594,7 @@ async fn a_join_waits_until_a_node_that_was_alone_drops_its_census() {
 }
 
 #[tokio::test]
-async fn a_lockspace_is_left_when_nothing_is_held_there_or_by_force() {
+async fn leaving_lockspace_with_locks_requires_force() {
     let manager = manager();
     let space = space(&manager).await;
     assert_eq!(
@@ -562,12 +615,14 @@ async fn a_lockspace_is_left_when_nothing_is_held_there_or_by_force() {
 }
 
 #[tokio::test]
-async fn ten_thousand_locks_of_one_owner_are_free_when_it_ends() {
+async fn owner_exit_releases_ten_thousand_locks() {
     let space = space(&manager()).await;
     let session = space.session(1);
     for number in 0..10_000_u32 {
         let call = Call::lock(number.to_be_bytes(), Mode::Ex);
-        session.lock(call).expect("there is room");
+        session
+            .lock(call)
+            .expect("the lock limit should not be reached");
     }
     for _ in 0..10_000 {
         assert!(

@@ -1,4 +1,4 @@
-//! All modes and conversions of a lock at one node.
+//! Single-node tests of all modes and conversions.
 
 use rm_dlm::doc::domain;
 use rm_dlm::{AcquireError, DlmLock, GuardRef, Mode, WriteError};
@@ -10,11 +10,11 @@ fn lock() -> DlmLock {
 fn take(lock: &DlmLock, mode: Mode) -> GuardRef<'_> {
     lock.try_lock(mode)
         .blocking()
-        .expect("nobody is in the way")
+        .expect("the request should not be blocked")
 }
 
 #[test]
-fn two_modes_are_held_at_once_where_the_classic_table_says_so() {
+fn mode_compatibility_matches_classic_table() {
     for one in Mode::ALL {
         for other in Mode::ALL {
             let lock = lock();
@@ -28,12 +28,15 @@ fn two_modes_are_held_at_once_where_the_classic_table_says_so() {
 }
 
 #[test]
-fn a_guard_alone_converts_from_any_mode_to_any_other() {
+fn only_holder_converts_between_any_modes() {
     for from in Mode::ALL {
         for to in Mode::ALL {
             let lock = lock();
             let mut guard = take(&lock, from);
-            guard.try_convert(to).blocking().expect("it is alone");
+            guard
+                .try_convert(to)
+                .blocking()
+                .expect("there is no other holder");
             assert_eq!(guard.mode(), to, "from {from}");
             let beside = lock.try_lock(Mode::Pr).blocking();
             assert_eq!(
@@ -46,7 +49,7 @@ fn a_guard_alone_converts_from_any_mode_to_any_other() {
 }
 
 #[test]
-fn a_guard_that_reduces_lets_in_who_fits_beside_its_new_mode() {
+fn reduce_admits_compatible_modes() {
     for from in Mode::ALL {
         for to in Mode::ALL {
             let lock = lock();
@@ -72,13 +75,13 @@ fn a_guard_that_reduces_lets_in_who_fits_beside_its_new_mode() {
 }
 
 #[tokio::test]
-async fn a_guard_that_reduces_while_others_wait_lets_them_in_and_keeps_its_mode() {
+async fn reduce_unblocks_compatible_waiters() {
     let lock = lock();
     let mut guard = take(&lock, Mode::Ex);
     let mut waiting = lock.lock(Mode::Cw);
     assert!(futures_are_pending(&mut waiting));
     guard.reduce(Mode::Pr).expect("PR is weaker");
-    assert!(futures_are_pending(&mut waiting), "PR keeps CW out");
+    assert!(futures_are_pending(&mut waiting), "PR should block CW");
     guard.reduce(Mode::Cr).expect("CR is weaker");
     assert_eq!(waiting.await.expect("granted").mode(), Mode::Cw);
 }
@@ -89,7 +92,7 @@ fn futures_are_pending<F: Future + Unpin>(future: &mut F) -> bool {
 }
 
 #[test]
-fn of_two_that_convert_towards_each_other_one_is_denied_and_keeps_its_mode() {
+fn deadlocked_conversion_fails_and_keeps_its_mode() {
     let lock = lock();
     let (mut one, mut other) = (take(&lock, Mode::Pr), take(&lock, Mode::Pr));
     let mut first = one.convert(Mode::Ex);
@@ -101,12 +104,12 @@ fn of_two_that_convert_towards_each_other_one_is_denied_and_keeps_its_mode() {
     );
     assert_eq!(other.mode(), Mode::Pr);
     drop(other);
-    first.blocking().expect("it is alone now");
+    first.blocking().expect("there is no other holder now");
     assert_eq!(one.mode(), Mode::Ex);
 }
 
 #[test]
-fn a_conversion_that_is_dropped_leaves_the_mode_as_it_was() {
+fn dropped_conversion_keeps_the_mode() {
     let lock = lock();
     let (mut one, other) = (take(&lock, Mode::Cr), take(&lock, Mode::Pr));
     let mut convert = one.convert(Mode::Cw);
@@ -118,12 +121,15 @@ fn a_conversion_that_is_dropped_leaves_the_mode_as_it_was() {
 }
 
 #[test]
-fn a_protected_writer_writes_the_value_and_all_but_nl_and_cr_read_it() {
+fn pw_writes_value_and_modes_above_cr_read_it() {
     let lock = lock();
     let reader = take(&lock, Mode::Cr);
     let writer = take(&lock, Mode::Pw);
     writer.set_value("size=10").expect("PW writes");
-    let seen = writer.value().expect("it holds").expect("it was written");
+    let seen = writer
+        .value()
+        .expect("the guard should be valid")
+        .expect("the value was written");
     assert_eq!(&*seen.bytes, b"size=10");
     assert!(matches!(
         reader.value(),
@@ -131,21 +137,36 @@ fn a_protected_writer_writes_the_value_and_all_but_nl_and_cr_read_it() {
     ));
     let look = || {
         let look = rm_dlm::doc::block_on(reader.read_value());
-        let value = look.expect("no writer is waited for").expect("written");
+        let value = look
+            .expect("the read should not wait for the writer")
+            .expect("written");
         (value.bytes.to_vec(), value.is_doubtful())
     };
-    assert_eq!(look(), (b"size=10".to_vec(), false), "beside the writer");
+    assert_eq!(
+        look(),
+        (b"size=10".to_vec(), false),
+        "while the writer holds the lock"
+    );
     drop(writer);
-    assert_eq!(look(), (b"size=10".to_vec(), false), "after it");
+    assert_eq!(
+        look(),
+        (b"size=10".to_vec(), false),
+        "after the writer released the lock"
+    );
     for mode in [Mode::Cw, Mode::Pr] {
         let guard = take(&lock, mode);
-        assert!(guard.value().expect("it keeps writers out").is_some());
+        assert!(
+            guard
+                .value()
+                .expect("the mode should allow reading the value")
+                .is_some()
+        );
         assert!(guard.set_value("no").is_err(), "{mode} does not write");
     }
 }
 
 #[test]
-fn a_weaker_mode_is_asked_for_where_somebody_is_in_the_way_of_the_first() {
+fn fallback_mode_is_used_if_first_is_blocked() {
     let lock = lock();
     let ask = || {
         let either = lock.try_lock(Mode::Ex).or(lock.try_lock(Mode::Pr));
@@ -160,16 +181,19 @@ fn a_weaker_mode_is_asked_for_where_somebody_is_in_the_way_of_the_first() {
 }
 
 #[test]
-fn a_value_that_its_writer_doubts_is_doubtful_until_the_next_write() {
+fn invalidated_value_is_stale_until_next_write() {
     let lock = lock();
     let is_doubtful = || {
         let reader = take(&lock, Mode::Pr);
-        let value = reader.value().expect("it holds").expect("it was written");
+        let value = reader
+            .value()
+            .expect("the guard should be valid")
+            .expect("the value was written");
         (value.bytes.to_vec(), value.is_doubtful())
     };
     let writer = take(&lock, Mode::Pw);
     writer.set_value("one").expect("PW writes");
-    writer.doubt_value().expect("PW doubts");
+    writer.doubt_value().expect("PW may invalidate the value");
     drop(writer);
     assert_eq!(is_doubtful(), (b"one".to_vec(), true));
     take(&lock, Mode::Ex).set_value("two").expect("EX writes");
@@ -179,7 +203,7 @@ fn a_value_that_its_writer_doubts_is_doubtful_until_the_next_write() {
 }
 
 #[test]
-fn a_writers_token_is_larger_than_that_of_every_writer_before() {
+fn writer_tokens_increase() {
     let lock = lock();
     let mut last = 0;
     for mode in [Mode::Pw, Mode::Ex, Mode::Pw, Mode::Pw] {
@@ -189,9 +213,9 @@ fn a_writers_token_is_larger_than_that_of_every_writer_before() {
     }
 }
 
-/// Others of the new mode may have come in by then.
+/// The guard cannot revert, because other holders may have acquired the new mode by then.
 #[test]
-fn a_change_of_kind_that_is_granted_as_it_is_dropped_stays_and_the_guard_says_so() {
+fn granted_class_change_persists_when_future_is_dropped() {
     let lock = lock();
     let (mut one, other) = (take(&lock, Mode::Pr), take(&lock, Mode::Pr));
     let mut convert = one.convert(Mode::Cw);
@@ -203,14 +227,14 @@ fn a_change_of_kind_that_is_granted_as_it_is_dropped_stays_and_the_guard_says_so
         assert_eq!(
             beside,
             one.mode().is_compatible_with(mode),
-            "{} beside {mode}",
+            "{} with {mode}",
             one.mode()
         );
     }
 }
 
 #[test]
-fn a_stronger_mode_that_is_granted_as_it_is_dropped_goes_back() {
+fn granted_upgrade_reverts_when_future_is_dropped() {
     for (from, to) in [
         (Mode::Cr, Mode::Pw),
         (Mode::Pr, Mode::Ex),

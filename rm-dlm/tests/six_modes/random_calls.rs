@@ -1,5 +1,6 @@
-//! Random calls of the classic interface, in any order: each has one outcome, no two locks are held that exclude each other, and
-//! nothing is left at the end. A run that fails prints its seed, by which it can be run again.
+//! A randomized test of the classic interface. Every call must complete exactly once, conflicting
+//! locks must never overlap, and no locks may remain at the end. A failing run prints its seed for
+//! reproduction.
 
 use std::collections::BTreeMap;
 
@@ -16,15 +17,15 @@ const STEPS: usize = 1_000;
 const NAMES: usize = 4;
 const LOCKS: usize = 16;
 
-/// A lock as its owner knows it.
+/// The owner's view of a lock.
 #[derive(Clone, Copy, Debug)]
 struct Known {
     name: usize,
-    /// What it surely holds.
+    /// The mode that the lock is known to hold at a minimum.
     holds: Mode,
-    /// What is asked for, until the outcome is told.
+    /// The requested mode, until the completion is read.
     asks: Option<Mode>,
-    /// Its owner has released it, and that is not told yet.
+    /// Whether the owner has released the lock and not yet read the completion.
     is_forced: bool,
 }
 
@@ -39,27 +40,33 @@ impl Storm {
         let (name, mode) = (self.random.index(NAMES), self.random.pick(&Mode::ALL));
         let flags = [Flags::empty(), Flags::NOQUEUE][self.random.index(2)];
         let call = Call::lock([name as u8], mode).flags(flags);
-        let id = self.session.lock(call).expect("there is room");
+        let id = self
+            .session
+            .lock(call)
+            .expect("the lock limit should not be reached");
         let known = Known {
             name,
             holds: Mode::Nl,
             asks: Some(mode),
             is_forced: false,
         };
-        assert!(self.locks.insert(id, known).is_none(), "its number is new");
+        assert!(
+            self.locks.insert(id, known).is_none(),
+            "the lock ID should be new"
+        );
     }
 
     fn change(&mut self) {
         let at = self.random.index(self.locks.len());
-        let id = *self.locks.keys().nth(at).expect("there are so many");
+        let id = *self.locks.keys().nth(at).expect("the index is in range");
         let (mode, what) = (self.random.pick(&Mode::ALL), self.random.index(6));
-        let known = self.locks.get_mut(&id).expect("it was found above");
-        // Its outcome may be there and not be read.
+        let known = self.locks.get_mut(&id).expect("the lock should be tracked");
+        // The completion may already be queued but unread.
         let is_busy = known.asks.is_some() || known.is_forced;
         if what < 3 && !is_busy {
             assert_eq!(self.session.lock(Call::convert(id, mode)), Ok(id));
             known.asks = Some(mode);
-            // What it may give up at once it may not rely on.
+            // The conversion may give up rights immediately, so stop relying on the old mode.
             if !mode.includes(known.holds) {
                 known.holds = Mode::Nl;
             }
@@ -78,31 +85,40 @@ impl Storm {
     }
 
     fn hear(&mut self, done: &Completion) {
-        let known = *self.locks.get(&done.lock).expect("its end was not told");
+        let known = *self
+            .locks
+            .get(&done.lock)
+            .expect("completion for a lock that has already ended");
         match done.status {
             Status::Unlocked => {
-                assert!(known.is_forced, "nobody wanted that");
+                assert!(known.is_forced, "unlocked without an unlock call");
                 self.locks.remove(&done.lock);
             }
-            // It goes, and that is still to be told.
+            // The lock is being released, and that completion is still to come.
             _ if known.is_forced => {}
             Status::Granted => {
-                let mode = known.asks.expect("something was asked for");
+                let mode = known.asks.expect("a request should be pending");
                 for (id, other) in &self.locks {
                     let is_beside = *id != done.lock && other.name == known.name;
                     let may_be = !is_beside || mode.is_compatible_with(other.holds);
                     assert!(may_be, "{} in {mode}, {id} in {}", done.lock, other.holds);
                 }
-                let known = self.locks.get_mut(&done.lock).expect("it is there");
+                let known = self
+                    .locks
+                    .get_mut(&done.lock)
+                    .expect("the lock should be tracked");
                 (known.holds, known.asks) = (mode, None);
             }
             Status::Cancelled | Status::Busy | Status::Deadlock => {
-                // A new lock is gone, one that was to convert is not.
+                // A failed new request discards the lock, but a failed conversion keeps it.
                 match self.session.lock(Call::convert(done.lock, Mode::Nl)) {
                     Err(CallError::NoSuchLock) => drop(self.locks.remove(&done.lock)),
                     taken => {
                         assert_eq!(taken, Ok(done.lock));
-                        let known = self.locks.get_mut(&done.lock).expect("it is there");
+                        let known = self
+                            .locks
+                            .get_mut(&done.lock)
+                            .expect("the lock should be tracked");
                         (known.holds, known.asks) = (Mode::Nl, Some(Mode::Nl));
                     }
                 }
@@ -113,11 +129,14 @@ impl Storm {
 }
 
 #[tokio::test]
-async fn in_a_storm_of_calls_each_has_one_outcome_and_nothing_is_left() {
+async fn random_calls_complete_once_and_leave_no_locks() {
     for seed in 0..SEEDS {
         println!("seed {seed}");
         let manager = Manager::new(domain(), |task| drop(tokio::spawn(task)));
-        let space = manager.join("storm", Join::New).await.expect("it is free");
+        let space = manager
+            .join("storm", Join::New)
+            .await
+            .expect("the lockspace should be new");
         let mut storm = Storm {
             session: space.session(1),
             random: Random::new(seed),
@@ -147,8 +166,14 @@ async fn in_a_storm_of_calls_each_has_one_outcome_and_nothing_is_left() {
         let session = space.session(1);
         for name in 0..NAMES {
             let id = session.lock(Call::lock([name as u8], Mode::Ex));
-            let done = session.outcome(id.expect("there is room")).await;
-            assert_eq!(done.status, Status::Granted, "all were given back");
+            let done = session
+                .outcome(id.expect("the lock limit should not be reached"))
+                .await;
+            assert_eq!(
+                done.status,
+                Status::Granted,
+                "all locks should have been released"
+            );
         }
     }
 }

@@ -1,4 +1,25 @@
-//! The C library `libdlm_lt`: `libdlm` for programs without threads, out of the same source. `rm-libdlm` says all about it.
+//! The C library `libdlm_lt`, a variant of `libdlm` for single-threaded programs.
+//!
+//! It is built from the same source as `rm-libdlm`, whose documentation also applies here. It has
+//! no thread functions, and its blocking calls return -1 if the lock is not granted.
+//!
+//! # Examples
+//!
+//! Link with `-ldlm_lt`.
+//!
+//! ```c
+//! #include <stdint.h>
+//! #include <sys/types.h>
+//! #include <libdlm.h>
+//!
+//! int main(void) {
+//!     struct dlm_lksb lksb = {0};
+//!     if (dlm_lock_wait(LKM_EXMODE, &lksb, 0, "job", 3, 0, 0, 0, 0) != 0)
+//!         return 1;
+//!     /* The lock is held here. */
+//!     return dlm_unlock_wait(lksb.sb_lkid, 0, &lksb) != 0;
+//! }
+//! ```
 
 #[path = "../../src/block.rs"]
 mod block;
