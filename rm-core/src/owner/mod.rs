@@ -15,7 +15,7 @@
 //!
 //! **Barrier pins.** A request that has to wait reserves the free credit that it needs, so that
 //! newer requests cannot starve it. This reservation is its barrier pin, set by `Walk::pin_barrier`
-//! in `walk.rs`. Each run of `balance` computes the pins again, so an older request that arrives
+//! in `barrier.rs`. Each run of `balance` computes the pins again, so an older request that arrives
 //! late overtakes, and a cancelled request leaves no pin behind.
 //!
 //! **Invariants.** Each unit of credit is in exactly one place, which [`Owner::check`] asserts. Two
@@ -33,6 +33,7 @@
 
 mod adaptive;
 mod balance;
+mod barrier;
 mod blockers;
 mod check;
 mod claim;
