@@ -41,17 +41,18 @@ use super::history::History;
 use super::lists::Lists;
 use super::pseudo_debtors::PseudoDebtors;
 use super::report::{Report, ReportedBook};
-use super::reporting::{Arrival, Reporting, parts};
+use super::reporting::{Arrival, Reporting};
 use crate::credit::Opaque;
 use crate::id::{Party, PeerId, ResourceKey, TypeId};
-use crate::ledger::{Book, BookLoan, Lessee};
-use crate::runtime::{Domain, GivenUp, WeakDomain};
+use crate::ledger::Book;
+use crate::runtime::{Domain, WeakDomain};
 use crate::session::lease::LeaseTerms;
 use crate::session::packet::Body;
 use crate::time::Time;
 use crate::view::{RootId, View};
 
 mod activation;
+mod handover;
 mod succession;
 
 /// The highest resource type ID that every released version knows.
@@ -253,100 +254,6 @@ impl Lender {
         self.report(now, &domain, view);
         self.activate(now);
         Adopted::Present
-    }
-
-    /// Removes the ledgers of resources that now belong to another root from the domain, and keeps
-    /// them as copies.
-    fn give_up(
-        &mut self,
-        domain: &Domain,
-        is_mine: &dyn Fn(TypeId, &ResourceKey) -> bool,
-        version: u32,
-        frozen: &dyn Fn(PeerId) -> Option<Frozen>,
-    ) {
-        let mut ends = BTreeMap::<Lessee, Time>::new();
-        let pseudo_debtors = &self.pseudo_debtors;
-        let mut lessee = |peer: PeerId| {
-            let (lessee, until) = match (pseudo_debtors.find(peer), frozen(peer)) {
-                (Some(pseudo_debtor), _) => (pseudo_debtor.lessee, pseudo_debtor.until),
-                (None, Some(session)) => (Lessee::Party(session.party), session.until),
-                // The session has ended, so its loans have expired and are being reclaimed.
-                (None, None) => (Lessee::Party(Party::default()), Time::ZERO),
-            };
-            let end = ends.entry(lessee).or_insert(until);
-            *end = until.max(*end);
-            lessee
-        };
-        let books = domain.give_up(is_mine, &mut lessee);
-        let last = ends.values().max().copied().unwrap_or(Time::ZERO);
-        for GivenUp {
-            type_id,
-            key,
-            book,
-            is_collapsed,
-        } in books
-        {
-            // A ledger with too many loans is collapsed, so the holders of its loans are unknown.
-            let until = |loan: &BookLoan<Opaque>| match is_collapsed {
-                true => last,
-                // A missing entry was a pseudo debtor that has expired. Its loans are being
-                // reclaimed.
-                false => ends.get(&loan.lessee).copied().unwrap_or(Time::ZERO),
-            };
-            let until = book.loans.iter().map(until).collect();
-            let copy = Copy {
-                version,
-                given: Vec::new(),
-                is_own: true,
-                book,
-                until,
-            };
-            let copies = self.copies.entry((type_id, key)).or_default();
-            // Keep at most one own copy. This one is the newest.
-            copies.clear();
-            copies.push(copy);
-        }
-    }
-
-    /// Records the root to which `view` assigns each copy.
-    fn give(&mut self, view: &View) {
-        for copies in self.copies.values_mut() {
-            // A copy that was assigned to a member that has since left can never be used again.
-            copies.retain(|copy| copy.given.iter().all(|&id| view.has(id)));
-        }
-        self.copies.retain(|_, copies| !copies.is_empty());
-        for ((type_id, key), copies) in &mut self.copies {
-            let Some(root) = view.root_id(*type_id, key) else {
-                continue;
-            };
-            for copy in copies.iter_mut().filter(|copy| !copy.given.contains(&root)) {
-                copy.given.push(root);
-            }
-        }
-    }
-
-    fn report(&mut self, now: Time, domain: &Domain, view: &View) {
-        let past = self.history.reported(now, &self.doubted_types(domain));
-        let mut books = BTreeMap::<RootId, Vec<ReportedBook>>::new();
-        for ((type_id, key), copies) in &self.copies {
-            let root = view.root_id(*type_id, key).filter(|&root| root != self.me);
-            let (Some(root), Some(copy)) = (root, copies.first()) else {
-                continue;
-            };
-            let reported = copy.reported(now, *type_id, key.clone());
-            books.entry(root).or_default().push(reported);
-        }
-        let kept = self.lists.of_gone(|id| view.has(id));
-        let others = view.members().iter().map(|member| member.id());
-        let reports = others.filter(|&id| id != self.me).map(|id| {
-            let books = books.remove(&id).unwrap_or_default();
-            (
-                id,
-                parts(view.epoch(), self.me.reg, past.clone(), &kept, books),
-            )
-        });
-        let reports = reports.collect();
-        self.reporting.begin(view.epoch(), view.lease(), reports);
     }
 
     /// Returns the types for which a resource lost its value at this member.
