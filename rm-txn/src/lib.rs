@@ -65,22 +65,22 @@
 //! ```
 
 mod doubt;
-mod home;
 mod id;
 mod locks;
 mod message;
 mod refusals;
+mod server;
 mod snapshot;
 mod storage;
 mod sums;
 mod transaction;
 
 pub use self::doubt::InDoubt;
-pub use self::home::{Home, Input, Limits, PendingView, Reminder, Role, Standing};
 pub use self::id::{
     Attempt, BadId, BadKey, HomeId, KEY_BYTES_MAX, Key, PartId, TransactionId, Version,
 };
 pub use self::message::{Effect, Message, Say};
+pub use self::server::{Home, Input, Limits, PendingView, Reminder, Role, Standing};
 pub use self::snapshot::ReadRound;
 pub use self::storage::{
     Applied, Checked, CommitRecord, Known, PartRecord, PartState, Records, Storage,

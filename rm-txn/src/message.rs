@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::home::Reminder;
 use crate::id::{Attempt, HomeId, TransactionId, Version};
+use crate::server::Reminder;
 use crate::transaction::{Outcome, Part, Refusal, Seen};
 
 /// A message between two object servers. It may be lost, duplicated or reordered.

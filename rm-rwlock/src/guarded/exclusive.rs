@@ -9,7 +9,7 @@ use tokio::sync::Mutex;
 use super::error::OpenError;
 use super::opened::{Alone, Opened};
 use super::opening::Opening;
-use super::place::{Open as _, Place, opened};
+use super::storage::{Open as _, Place, opened};
 #[cfg(doc)]
 use crate::AcquireError;
 use crate::credit::RwLockType;

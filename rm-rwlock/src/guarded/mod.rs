@@ -9,15 +9,15 @@
 //! granted to another task in this process. The data therefore tracks its own borrows, and
 //! [`Guarded::open`] rejects a conflicting one.
 
+mod acquire;
 mod borrow;
 #[doc(hidden)]
 pub mod cell;
 mod error;
 mod exclusive;
-mod faces;
 mod opened;
 mod opening;
-mod place;
+mod storage;
 
 use core::fmt;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub use self::opened::{
     OwnedOpenWrite, PartOf, PartOfAlone, PartOfMut,
 };
 pub use self::opening::{OpenUpgrade, Opening};
-use self::place::{Open as _, Place};
+use self::storage::{Open as _, Place};
 use crate::credit::RwLockType;
 use crate::guard::Guard;
 use crate::lock::RwLock;

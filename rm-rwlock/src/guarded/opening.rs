@@ -18,7 +18,7 @@ use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::error::OpenRefused;
 use super::opened::Opened;
-use super::place::{Open, Place};
+use super::storage::{Open, Place};
 use crate::credit::RwLockType;
 use crate::mode::{Opens as _, Write};
 use crate::request::Request;

@@ -41,7 +41,7 @@ const KNOWN_CYCLES: [(&str, &str); 9] = [
     ),
     (
         NODE,
-        "objects::server: driver log owners participants responder submission",
+        "objects::server: database driver owners participants responder submission",
     ),
     (NODE, "transport::tls: recheck stream"),
     (NODE, "upstream: cluster_sessions supervisor"),

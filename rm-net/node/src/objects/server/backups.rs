@@ -20,7 +20,7 @@ use rm_core::id::ResourceKey;
 use rm_process::Unpoisoned as _;
 use rm_txn::KEY_BYTES_MAX;
 
-use super::log::DatabaseSnapshot;
+use super::database::DatabaseSnapshot;
 use super::{ObjectHome, Responder};
 use crate::context::types::OBJECT_TYPE;
 use crate::objects::MARK;

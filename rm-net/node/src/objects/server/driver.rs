@@ -19,7 +19,7 @@ use rm_txn::{
 };
 use tokio::sync::oneshot;
 
-use super::log::{HomeAddress, Log};
+use super::database::{HomeAddress, Log};
 use super::participants::Job;
 use super::submission::WITHIN;
 use super::{ObjectHome, Responder};

@@ -20,9 +20,9 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::backups::{DatabaseReader, DatabaseReaders};
+use self::database::{DatabaseFiles, HomeAddress, Log, OwnerRecord, ServerName};
 use self::driver::maintenance::Upkeep;
 use self::driver::{HomeDriver, HomeEvent, Question};
-use self::log::{DatabaseFiles, HomeAddress, Log, OwnerRecord, ServerName};
 use self::owners::DatabaseOwners;
 use self::peer_addresses::{Places, same_identity};
 use self::requests::ObjectCallers;
@@ -39,8 +39,8 @@ use crate::transport::Transport;
 
 mod backups;
 mod budget;
+mod database;
 mod driver;
-mod log;
 mod owners;
 mod participants;
 mod peer_addresses;
@@ -51,7 +51,7 @@ mod rights;
 mod submission;
 mod submitters;
 
-pub(crate) use self::log::offline;
+pub(crate) use self::database::offline;
 use self::participants::Job;
 pub(crate) use self::participants::Participants;
 pub use self::participants::{Change, Participant, Rejected};
@@ -146,7 +146,7 @@ impl ObjectService for ObjectHome {
 /// Converts an error of the database in `dir` into the reason why the node does not start.
 fn start_error(dir: &FixedPath, error: rusqlite::Error) -> StartError {
     use rusqlite::ErrorCode::{DatabaseCorrupt, NotADatabase};
-    let path = dir.resolved().join(log::FILE);
+    let path = dir.resolved().join(database::FILE);
     match error.sqlite_error_code() {
         Some(DatabaseCorrupt | NotADatabase) => StartError::ObjectsDamaged {
             path,
@@ -164,7 +164,8 @@ fn open_log(dir: &FixedPath, name: &str, settings: &HomeSettings) -> Result<Log,
     let unusable = |error| start_error(dir, error);
     let lock = settings.must_lock.then(|| LockedDir::take(dir.clone()));
     let (lock, participants) = (lock.transpose()?, settings.participants.clone());
-    let mut log = Log::open(dir.resolved(), log::fresh_id()?, participants).map_err(unusable)?;
+    let mut log =
+        Log::open(dir.resolved(), database::fresh_id()?, participants).map_err(unusable)?;
     log.dir_lock = lock;
     let server = ServerName {
         name,

@@ -14,9 +14,9 @@ use rm_txn::{HomeId, Version};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::ObjectHome;
+use super::database::OwnerRecord;
 use super::driver::HomeEvent;
 use super::driver::maintenance::Upkeep;
-use super::log::OwnerRecord;
 use crate::objects::wire::{self, pb};
 
 const LOG_TARGET: &str = "rm_net::objects::home::owners";

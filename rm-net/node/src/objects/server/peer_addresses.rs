@@ -11,7 +11,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::ObjectHome;
-use super::log::HomeAddress;
+use super::database::HomeAddress;
 use crate::objects::send_queue::{OUTLET_MAX, Outlet, outlet};
 use crate::objects::wire::{self, Said, pb};
 use crate::sys::backoff::Backoff;

@@ -10,7 +10,7 @@ use rm_core::access::Identity;
 use rm_txn::{HomeId, Input, Message, Refusal, Say, TransactionId};
 
 use super::{Broken, HomeDriver, HomeEvent, Question};
-use crate::objects::server::log::OwnerRecord;
+use crate::objects::server::database::OwnerRecord;
 use crate::objects::server::owners::PEER_TIMEOUT;
 use crate::objects::server::{ObjectHome, Responder};
 use crate::objects::wire::pb::failure::Code;

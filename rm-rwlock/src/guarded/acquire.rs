@@ -8,7 +8,7 @@ use super::opened::{
     OpenRead, OpenUpgradable, OpenWrite, OwnedOpenRead, OwnedOpenUpgradable, OwnedOpenWrite,
 };
 use super::opening::Opening;
-use super::place::opened;
+use super::storage::opened;
 #[cfg(doc)]
 use crate::{AcquireError, RwLock};
 

@@ -5,6 +5,8 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use self::coordinator::Running;
+use self::participant::{Guest, GuestState};
 use crate::id::{Attempt, HomeId, Key, PartId, TransactionId, Version};
 use crate::locks::{Locks, ObjectMode, Wanted};
 use crate::message::{Effect, Message, Say};
@@ -12,9 +14,6 @@ use crate::refusals::Refusals;
 use crate::storage::{Checked, CommitRecord, PartState as StoredState, Records, Storage};
 use crate::sums;
 use crate::transaction::{Operation, Part, Refusal, Request, Seen};
-
-use self::coordinator::Running;
-use self::participant::{Guest, GuestState};
 
 mod coordinator;
 mod participant;
