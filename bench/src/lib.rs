@@ -1,6 +1,6 @@
 //! Measurement and reporting code shared by the benchmark programs.
 //!
-//! The programs are in `src/bin`. Run them with `cargo xtask bench`; docs/BENCHMARKS.md describes
+//! The programs are in `src/bin`. Run them with `cargo xtask bench`; docs/reference/performance.md describes
 //! each one. The comparison with other lock services is a separate package, in `peers`.
 
 pub mod baseline;

@@ -9,7 +9,7 @@
 //!
 //! To test **your own resource type**, implement `subject::Subject`, which describes the requests
 //! to make, and generate the test suite with `models!`. To test **another lock implementation**, or
-//! the logic in your own handles, implement `lock::ModelLock`. See docs/MODELS.md for a guide.
+//! the logic in your own handles, implement `lock::ModelLock`. See docs/tutorial/loom.md for a guide.
 //!
 //! # Examples
 //!

@@ -66,7 +66,7 @@
 //!
 //! To add a resource type, implement [`ResourceType`] and choose its [`Credit`]. The framework
 //! derives queueing, caching and recalls from the credit's arithmetic.
-//! `docs/DEFINING_A_RESOURCE_TYPE.md` walks through an example.
+//! `docs/tutorial/resource-type.md` walks through an example.
 //!
 //! # Barrier pins
 //!

@@ -1,4 +1,4 @@
-//! Tests of the compatibility promises in docs/SEMVER.md. See README.md in this folder.
+//! Tests of the compatibility promises in docs/reference/compatibility.md. See README.md in this folder.
 
 mod features;
 mod released;

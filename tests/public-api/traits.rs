@@ -1,4 +1,4 @@
-//! Tests of the traits that docs/SEMVER.md promises for handles, owned guards and errors.
+//! Tests of the traits that docs/reference/compatibility.md promises for handles, owned guards and errors.
 
 use std::error::Error;
 use std::fmt::Debug;

@@ -1,4 +1,4 @@
-//! Verifies the resource types that the guide defines (docs/DEFINING_A_RESOURCE_TYPE.md).
+//! Verifies the resource types that the guide defines (docs/tutorial/resource-type.md).
 
 #[path = "../../rm-net/examples/journal/mod.rs"]
 #[expect(

@@ -6,7 +6,7 @@
 //! cargo xtask peers --only redis --seconds 1
 //! ```
 //!
-//! docs/PEERS.md has the results, the recipes and their sources. The `peer` module defines the
+//! docs/reference/performance.md has the results, the recipes and their sources. The `peer` module defines the
 //! client interface, which `ours`, `etcd`, `redis`, `zookeeper` and `postgres` implement with one
 //! or two recipes each. `workload` defines the workloads, and `exclusion` checks mutual exclusion.
 //! `server` starts the servers, `contest` combines these parts, and `results` prints the results.

@@ -4,7 +4,7 @@
 //! cargo xtask scale
 //! ```
 //!
-//! docs/SCALE.md has the tables and explains the columns. Message and hop counts come from a
+//! docs/reference/performance.md has the tables and explains the columns. Message and hop counts come from a
 //! simulation, so they are the same on every machine. The last table uses wall-clock time to show
 //! how one owner's work grows with its debtors.
 

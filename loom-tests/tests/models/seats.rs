@@ -1,4 +1,4 @@
-//! The example from docs/MODELS.md, which runs the standard suite on a custom resource type and a
+//! The example from docs/tutorial/loom.md, which runs the standard suite on a custom resource type and a
 //! custom lock.
 //!
 //! The guide quotes this file, and the last test checks that the quotations match.

@@ -3,7 +3,7 @@
 //! tests can inspect its ledger.
 //!
 //! The tests observe the server's ledger and the output of `rmctl`, and never rely on elapsed time.
-//! `rm-tests` runs the same scenarios and counts every message (`docs/CONFORMANCE.md` lists them).
+//! `rm-tests` runs the same scenarios and counts every message (`docs/internals/conformance.md` lists them).
 
 use std::process::Command;
 use std::thread;

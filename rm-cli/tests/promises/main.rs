@@ -1,7 +1,7 @@
 //! Tests of the manual's promises that no other test target checks from outside.
 //!
 //! Every test uses only the public API or the real programs. The section "Promises" of
-//! `docs/VERIFICATION.md` maps each promise to its test.
+//! `docs/internals/verification.md` maps each promise to its test.
 
 #[cfg(feature = "etcd")]
 mod cluster;

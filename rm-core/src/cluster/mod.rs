@@ -5,7 +5,7 @@
 //! that registration leaves the view. Its **borrower** uses resources, including those of its own
 //! lender, and has sessions with all members. When a lender dies, the borrower keeps its loans and
 //! claims them from the next lender. A client is only a borrower. Recovery is described in
-//! `docs/RECOVERY.md`.
+//! `docs/internals/recovery.md`.
 //!
 //! Both parts are pure state machines. The logic is in this module and in [`owner`](crate::owner),
 //! and the driver provides I/O and clocks.

@@ -1,5 +1,5 @@
 //! Integration with `tracing`: a span for each request that misses the cache, and events for
-//! activity on a resource. docs/OBSERVABILITY.md lists their fields.
+//! activity on a resource. docs/guides/observability.md lists their fields.
 //!
 //! | Target `rm::lock` | Level | Emitted when |
 //! |---|---|---|

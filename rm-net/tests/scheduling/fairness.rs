@@ -1,7 +1,7 @@
 //! Real-time tests of starvation freedom. Separate processes flood a lock with reads or writes,
 //! while one client repeatedly requests the other mode and measures its wait.
 //!
-//! The simulator checks the exact bound (`docs/FAIRNESS.md`). On a busy machine a 50 ms hold may
+//! The simulator checks the exact bound (`docs/concepts/barrier-pins.md`). On a busy machine a 50 ms hold may
 //! take longer, so these tests allow a wait of ten holds. A lock that admits readers as they arrive
 //! would keep a writer waiting far longer.
 

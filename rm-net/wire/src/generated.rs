@@ -372,7 +372,7 @@ pub struct ClaimsSaid {
     pub epoch: u32,
 }
 /// Either side: who is surely in the way of the request at which this is? It is passed on to them, and from them to who is in
-/// their way, until it is back where it came from (docs/DEADLOCKS.md). Nothing is answered, and it may be lost.
+/// their way, until it is back where it came from (docs/guides/deadlocks.md). Nothing is answered, and it may be lost.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Look {
     /// Its number among those of the node that looks.

@@ -1,7 +1,7 @@
 //! The classic scenarios of a credit manager, checked against tables of expected ledgers.
 //!
 //! The scenario numbers refer to the tests and known bugs of Motr's resource manager.
-//! `docs/CONFORMANCE.md` lists them all and explains where this project differs. The scenarios use
+//! `docs/internals/conformance.md` lists them all and explains where this project differs. The scenarios use
 //! the production lock (2^32 shares and the intent) with the `Exact` policy, so that every unit and
 //! message can be counted.
 //!

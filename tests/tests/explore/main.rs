@@ -2,7 +2,7 @@
 //! many request orders and under every policy.
 //!
 //! Each test is a family of scenarios, named after what happens in them. Most scenarios are the
-//! smallest case in which a simpler version of a protocol rule fails (docs/PROTOCOL.md lists them).
+//! smallest case in which a simpler version of a protocol rule fails (docs/internals/protocol.md lists them).
 //!
 //! `RM_EXPLORE=long` tries more orders and larger scenarios. `RM_REDUCTION=none` disables the
 //! partial-order reduction and visits every interleaving. Run with `--nocapture` to see the results

@@ -11,7 +11,7 @@ use super::CRATES;
 /// The version of rustdoc's unstable JSON format that this module reads: that of Rust 1.95.
 const FORMAT_VERSION: u64 = 57;
 
-/// Paths for which docs/SEMVER.md promises no interface, although a release documented them. As
+/// Paths for which docs/reference/compatibility.md promises no interface, although a release documented them. As
 /// with hidden items, only their names are pinned.
 const UNPROMISED: [&str; 14] = [
     "rm_core::book",

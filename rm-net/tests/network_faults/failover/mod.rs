@@ -2,7 +2,7 @@
 //! Each member has its own runtime, which can be stopped abruptly. Clients connect over loopback,
 //! and etcd is real.
 //!
-//! A test that covers a known scenario starts with its number. `docs/CONFORMANCE.md` lists the
+//! A test that covers a known scenario starts with its number. `docs/internals/conformance.md` lists the
 //! scenarios and their sources. If etcd is missing, these tests print a notice and pass, unless
 //! `CI` is set. The tests in `standalone` do not need etcd.
 //!

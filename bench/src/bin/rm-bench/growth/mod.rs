@@ -72,7 +72,7 @@ pub(crate) fn check() -> Result<(), String> {
     match too_fast[..] {
         [] => Ok(()),
         _ => Err(format!(
-            "cost grows faster than allowed for: {}; see docs/BENCHMARKS.md, Growth",
+            "cost grows faster than allowed for: {}; see docs/reference/performance.md, Growth",
             too_fast.join("; ")
         )),
     }
