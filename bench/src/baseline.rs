@@ -35,14 +35,14 @@ pub fn load() -> io::Result<f64> {
 
 /// Cumulative time of all CPUs since boot, in ticks.
 #[derive(Clone, Copy, Debug)]
-pub struct ProcessorTimes {
+pub struct CpuTimes {
     all: u64,
     /// Time during which the hypervisor ran something else although this virtual machine had work.
     /// The load average does not include it.
     stolen: u64,
 }
 
-impl ProcessorTimes {
+impl CpuTimes {
     /// Reads the current times from `/proc/stat`.
     pub fn now() -> io::Result<Self> {
         let stat = std::fs::read_to_string("/proc/stat")?;
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn steal_time_is_relative_to_the_interval_between_readings() {
-        let read = |stat| ProcessorTimes::parse(stat).expect("eight figures");
+        let read = |stat| CpuTimes::parse(stat).expect("eight figures");
         let earlier = read("cpu  100 0 100 700 0 0 0 100 50 0\ncpu0 1 2 3 4 5 6 7 8 9 0\n");
         let later = read("cpu  200 0 120 770 0 0 0 110 90 0\ncpu0 1 2 3 4 5 6 7 8 9 0\n");
         assert_eq!(later.steal_since(earlier).to_string(), "5");

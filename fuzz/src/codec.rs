@@ -84,7 +84,7 @@ fn drain(
 
 /// Checks that a packet survives encoding and decoding. Skips packets with `Unknown` placeholders.
 fn check_round_trip(packet: &Packet) {
-    if !can_be_said(&packet.body) {
+    if !can_be_sent(&packet.body) {
         return;
     }
     let mut codec = PacketCodec::new();
@@ -107,7 +107,7 @@ fn check_round_trip(packet: &Packet) {
 
 /// Returns `false` for queries, commands and responses from a later version. They decode as
 /// `Unknown` and are never encoded.
-const fn can_be_said(body: &Body) -> bool {
+const fn can_be_sent(body: &Body) -> bool {
     use rm_core::command::{Action, Command, Outcome};
     use rm_core::inspect::{Answer, Query};
     !matches!(

@@ -99,7 +99,7 @@ impl World {
         let capital = RwLockType::with_shares(SHARES).write();
         let settings = |node: u64| {
             let settings = Settings::default().with_policy(policy);
-            Arc::new(settings.with_party(hostile::party(node), "honest"))
+            Arc::new(settings.with_incarnation(hostile::incarnation(node), "honest"))
         };
         let debtor = |node| {
             let mut owner = Owner::debtor(settings(node), capital, 0, LoanId::default());
@@ -160,7 +160,7 @@ impl World {
         let order = Order {
             class: Class::New,
             stamp: Stamp(u64::from(self.asked)),
-            party: hostile::party(node as u64 + 1),
+            party: hostile::incarnation(node as u64 + 1),
             seq: u64::from(self.asked),
         };
         let token = Token {
@@ -218,8 +218,8 @@ impl World {
         self.settle_debtor(node);
     }
 
-    fn pass_time(&mut self, span: Duration) {
-        self.now = self.now.after(span);
+    fn pass_time(&mut self, duration: Duration) {
+        self.now = self.now.after(duration);
         self.root.on_deadline(self.now, &mut self.fx);
         self.settle_root();
         for node in 0..self.debtors.len() {
@@ -228,9 +228,10 @@ impl World {
         }
     }
 
-    fn silence(&mut self, node: Node, is_silent: bool) {
-        let peer = [PeerId(node as u64 + 1), self.hostile][usize::from(is_silent)];
-        self.root.on_debtor_silent(self.now, peer, &mut self.fx);
+    fn silence(&mut self, node: Node, is_unresponsive: bool) {
+        let peer = [PeerId(node as u64 + 1), self.hostile][usize::from(is_unresponsive)];
+        self.root
+            .on_debtor_unresponsive(self.now, peer, &mut self.fx);
         self.settle_root();
         self.check();
         self.root.on_debtor_heard(self.now, peer, &mut self.fx);
@@ -323,8 +324,8 @@ impl World {
             debtor.owner.check();
             let mut all = *debtor.owner.borrowed();
             let mail = debtor.up.iter().chain(&debtor.down);
-            for under_way in mail.filter_map(RwMessage::credit) {
-                all = all.join(under_way).expect("no more than the capital");
+            for in_flight in mail.filter_map(RwMessage::credit) {
+                all = all.join(in_flight).expect("no more than the capital");
             }
             let loan = self.root.loan(PeerId(index as u64 + 1));
             assert_eq!(
@@ -397,7 +398,7 @@ impl World {
 #[expect(clippy::too_many_lines, reason = "one scenario")]
 fn below_a_hostile_creditor(bytes: &mut Unstructured<'_>) -> Result<()> {
     let capital = RwLockType::with_shares(SHARES).write();
-    let settings = Settings::default().with_party(hostile::party(1), "honest");
+    let settings = Settings::default().with_incarnation(hostile::incarnation(1), "honest");
     let mut owner = Owner::<RwLockType>::debtor(Arc::new(settings), capital, 0, LoanId::default());
     let mut fx = Effects::new();
     let mut now = Time::ZERO;
@@ -420,7 +421,7 @@ fn below_a_hostile_creditor(bytes: &mut Unstructured<'_>) -> Result<()> {
                 let order = Order {
                     class: Class::New,
                     stamp: Stamp(hostile::number(bytes)?),
-                    party: hostile::party(1),
+                    party: hostile::incarnation(1),
                     seq: u64::from(step),
                 };
                 owner.acquire(now, Request::new(token, order, ask), &mut fx);

@@ -5,8 +5,8 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use arbitrary::{Result, Unstructured};
-use rm_core::credit::Colour;
-use rm_core::id::{Boot, Class, LoanId, NodeId, Note, Order, Party, Stamp, Version};
+use rm_core::credit::CompatibilityClass;
+use rm_core::id::{Boot, Class, Incarnation, LoanId, NodeId, Note, Order, Stamp, Version};
 use rm_core::message::{
     Blocker, BlockerKind, Blockers, Claim, Claimed, Grant, Message, Refusal, Step, Steps,
     Unclaimed, Want,
@@ -31,14 +31,14 @@ pub(crate) fn upward(bytes: &mut Unstructured<'_>) -> Result<RwMessage> {
             amount: credit(bytes)?,
             fence: number(bytes)?,
             value: value(bytes)?,
-            colour: colour(bytes)?,
+            colour: class(bytes)?,
         }),
         3 => Message::Return {
             loan: loan(bytes)?,
             delta: credit(bytes)?,
             fence: number(bytes)?,
             value: value(bytes)?,
-            colour: colour(bytes)?,
+            colour: class(bytes)?,
         },
         4 => Message::Unwant {
             order: order(bytes)?,
@@ -48,7 +48,7 @@ pub(crate) fn upward(bytes: &mut Unstructured<'_>) -> Result<RwMessage> {
             version: Version(number(bytes)?),
             level: credit(bytes)?,
             try_only: bytes.arbitrary()?,
-            deadline: span(bytes)?,
+            deadline: duration(bytes)?,
             note: note(bytes)?,
         }),
     })
@@ -103,7 +103,7 @@ pub(crate) fn downward(bytes: &mut Unstructured<'_>) -> Result<RwMessage> {
             fence: number(bytes)?,
             limit: number(bytes)?,
             value: value(bytes)?,
-            colour: colour(bytes)?,
+            colour: class(bytes)?,
         }),
     })
 }
@@ -129,14 +129,14 @@ pub(crate) fn order(bytes: &mut Unstructured<'_>) -> Result<Order> {
             Class::New
         },
         stamp: Stamp(number(bytes)?),
-        party: party(bytes.int_in_range(0..=3)?),
+        party: incarnation(bytes.int_in_range(0..=3)?),
         seq: number(bytes)?,
     })
 }
 
 /// Returns the process incarnation of node number `node`.
-pub(crate) fn party(node: u64) -> Party {
-    Party {
+pub(crate) fn incarnation(node: u64) -> Incarnation {
+    Incarnation {
         node: NodeId(node),
         boot: Boot(node),
     }
@@ -156,13 +156,15 @@ fn credit(bytes: &mut Unstructured<'_>) -> Result<RwCredit> {
     })
 }
 
-fn colour(bytes: &mut Unstructured<'_>) -> Result<Option<Colour>> {
-    Ok(bytes.ratio(1, 8)?.then_some(Colour(bytes.arbitrary()?)))
+fn class(bytes: &mut Unstructured<'_>) -> Result<Option<CompatibilityClass>> {
+    Ok(bytes
+        .ratio(1, 8)?
+        .then_some(CompatibilityClass(bytes.arbitrary()?)))
 }
 
-fn span(bytes: &mut Unstructured<'_>) -> Result<Option<Duration>> {
-    let span = Duration::from_millis(number(bytes)?);
-    Ok(bytes.arbitrary::<bool>()?.then_some(span))
+fn duration(bytes: &mut Unstructured<'_>) -> Result<Option<Duration>> {
+    let duration = Duration::from_millis(number(bytes)?);
+    Ok(bytes.arbitrary::<bool>()?.then_some(duration))
 }
 
 fn value(bytes: &mut Unstructured<'_>) -> Result<Option<Arc<Value>>> {
@@ -188,7 +190,7 @@ fn blockers(bytes: &mut Unstructured<'_>) -> Result<Blockers> {
     (0..count)
         .map(|_| {
             Ok(Blocker {
-                party: party(bytes.int_in_range(0..=3)?),
+                party: incarnation(bytes.int_in_range(0..=3)?),
                 kind: *bytes.choose(&[
                     BlockerKind::Holder,
                     BlockerKind::Older,

@@ -17,7 +17,7 @@ use rm_core::session::lease::LEASE_MAX;
 use rm_core::session::packet::{Body, Hello, Item, RefuseCode, WIRE_VERSION, Welcome};
 use rm_core::session::{
     Admission, CreditorConfig, CreditorSession, CreditorSessions, DebtorConfig, DebtorSession,
-    LeaseTerms, Membership, SessionEffect, SessionEffects, TICKET_BYTES, Ticket, VoidReason,
+    LeaseTerms, Membership, SessionEffect, SessionEffects, TICKET_BYTES, TerminationReason, Ticket,
     Window,
 };
 use rm_core::time::Time;
@@ -52,7 +52,7 @@ pub fn run(bytes: &[u8]) {
 #[derive(Default)]
 struct Delivered {
     count: u64,
-    is_void: bool,
+    is_terminated: bool,
 }
 
 impl Delivered {
@@ -60,7 +60,10 @@ impl Delivered {
         for effect in fx.drain() {
             match effect {
                 SessionEffect::Deliver(item) => {
-                    assert!(!self.is_void, "an item was delivered after termination");
+                    assert!(
+                        !self.is_terminated,
+                        "an item was delivered after termination"
+                    );
                     self.count += 1;
                     // Each item's key is its sequence number.
                     assert_eq!(
@@ -70,8 +73,8 @@ impl Delivered {
                     );
                 }
                 SessionEffect::Void(_) => {
-                    assert!(!self.is_void, "the session terminated twice");
-                    self.is_void = true;
+                    assert!(!self.is_terminated, "the session terminated twice");
+                    self.is_terminated = true;
                 }
                 _ => {}
             }
@@ -220,7 +223,10 @@ fn creditor(bytes: &mut Unstructured<'_>) -> Result<()> {
             0 => {
                 now = now.after(Duration::from_millis(hostile::number(bytes)? % 3_000));
                 session.on_tick(now, &mut fx);
-                if matches!(session.void_reason(), Some(VoidReason::TakenBack)) {
+                if matches!(
+                    session.termination_reason(),
+                    Some(TerminationReason::TakenBack)
+                ) {
                     assert!(
                         now >= promised,
                         "credit was reclaimed before the promised lease expired"
@@ -264,7 +270,7 @@ fn creditor(bytes: &mut Unstructured<'_>) -> Result<()> {
             }
         }
         delivered.take(&mut fx);
-        assert!(!(delivered.is_void && session.may_lend(now)));
+        assert!(!(delivered.is_terminated && session.may_lend(now)));
         let _ = session.next_tick();
     }
     Ok(())
@@ -329,9 +335,9 @@ fn debtor(bytes: &mut Unstructured<'_>) -> Result<()> {
             }
         }
         delivered.take(&mut fx);
-        let is_void = session.void_reason().is_some();
+        let is_terminated = session.termination_reason().is_some();
         assert!(
-            !(is_void && session.is_trusted(now)),
+            !(is_terminated && session.is_valid(now)),
             "a terminated session is still valid"
         );
         if let Some(deadline) = session.deadline() {

@@ -118,7 +118,7 @@ pub fn check_each<C>(
         let report = explore_each(name, bound, &mut cases.iter().map(erased));
         eprintln!("{report}");
     } else {
-        run_apart(name);
+        run_in_child_process(name);
     }
 }
 
@@ -190,7 +190,7 @@ fn run(name: &str, variables: &[(&str, String)]) -> Ended {
     }
 }
 
-fn run_apart(name: &str) {
+fn run_in_child_process(name: &str) {
     let Ended { status, said } = run(name, &[]);
     let report = said
         .lines()

@@ -5,7 +5,7 @@ use core::future::Future;
 use rm_core::credit::{Credit as _, Level as _};
 use rm_core::id::ResourceKey;
 use rm_core::resource::ResourceType;
-use rm_core::runtime::{Acquire, AcquireError, Held, Patience};
+use rm_core::runtime::{Acquire, AcquireError, Held, WaitMode};
 
 use crate::by_hand::ByHand;
 use crate::lock::{Converts, ModelLock, ShutsDown};
@@ -42,7 +42,7 @@ impl<S: Subject> Local<S> {
     /// Creates a request for `mode` that waits indefinitely.
     #[must_use]
     pub fn ask(&self, mode: S::Mode) -> ByHand<AcquireOf<S>> {
-        ByHand::new(self.request(mode, Patience::Forever))
+        ByHand::new(self.request(mode, WaitMode::Forever))
     }
 
     /// Acquires the resource from cached credit, or returns `None` if that requires a message or
@@ -53,9 +53,9 @@ impl<S: Subject> Local<S> {
         Held::try_cached(self.handle.clone(), &level, S::fast_path(mode), None)
     }
 
-    fn request(&self, mode: S::Mode, patience: Patience) -> AcquireOf<S> {
+    fn request(&self, mode: S::Mode, wait_mode: WaitMode) -> AcquireOf<S> {
         let ask = ask::<S>(mode, self.handle.capital());
-        Acquire::new(self.handle.clone(), ask.patience(patience))
+        Acquire::new(self.handle.clone(), ask.wait_mode(wait_mode))
     }
 }
 
@@ -70,7 +70,7 @@ impl<S: Subject> ModelLock for Local<S> {
     }
 
     fn acquire(&self, mode: S::Mode) -> impl Future<Output = HeldOf<S>> + Send + 'static {
-        let asking = self.request(mode, Patience::Forever);
+        let asking = self.request(mode, WaitMode::Forever);
         async move { asking.await.expect("a waiting request should not fail") }
     }
 
@@ -78,7 +78,7 @@ impl<S: Subject> ModelLock for Local<S> {
         &self,
         mode: S::Mode,
     ) -> impl Future<Output = Option<HeldOf<S>>> + Send + 'static {
-        let asking = self.request(mode, Patience::Try);
+        let asking = self.request(mode, WaitMode::Try);
         async move {
             match asking.await {
                 Ok(held) => Some(held),
@@ -100,21 +100,21 @@ impl<S: Subject> ModelLock for Local<S> {
         let capital = S::resource_type().capital(&key);
         let mut left = capital.clone();
         let mut drawn: Vec<CreditOf<S>> = Vec::new();
-        let mut colours = Vec::new();
+        let mut classes = Vec::new();
         for &mode in together {
             let level = S::level(mode, &capital);
             let Some(part) = level.draw_all(&left) else {
                 return false;
             };
             left = left.less(&part);
-            colours.extend(S::Type::colour_of(&level));
+            classes.extend(S::Type::colour_of(&level));
             drawn.push(part);
         }
         let is_alone = |(index, a): (usize, &CreditOf<S>)| {
             let mut others = drawn[index + 1..].iter();
             !others.any(|b| a.conflicts(b, &capital))
         };
-        colours.windows(2).all(|two| two[0] == two[1]) && drawn.iter().enumerate().all(is_alone)
+        classes.windows(2).all(|two| two[0] == two[1]) && drawn.iter().enumerate().all(is_alone)
     }
 
     fn assert_idle(&self) {
@@ -155,7 +155,7 @@ impl<S: Subject> ShutsDown for Local<S> {
         &self,
         mode: S::Mode,
     ) -> impl Future<Output = Option<HeldOf<S>>> + Send + 'static {
-        let asking = self.request(mode, Patience::Forever);
+        let asking = self.request(mode, WaitMode::Forever);
         async move {
             match asking.await {
                 Ok(held) => Some(held),

@@ -7,7 +7,7 @@ use core::marker::PhantomData;
 use std::sync::Arc;
 
 use rm_core::fake::FakeHost;
-use rm_core::id::{Boot, NodeId, Party, PeerId, ResourceKey};
+use rm_core::id::{Boot, Incarnation, NodeId, PeerId, ResourceKey};
 use rm_core::owner::{Owner, Settings};
 use rm_core::policy::Policy;
 use rm_core::runtime::{Acquire, Ask, Domain, DomainSettings, Handle, Held, Host, Role};
@@ -39,13 +39,13 @@ impl<S: Subject> Node<S> {
     #[must_use]
     pub fn new(name: &str, role: Role) -> Self {
         let host = Arc::new(FakeHost::default());
-        let party = Party {
+        let incarnation = Incarnation {
             node: NodeId::of_name(name.as_bytes()),
             boot: Boot(1),
         };
         let owner = Settings::default()
             .with_policy(Policy::Exact)
-            .with_party(party, name);
+            .with_incarnation(incarnation, name);
         let settings = DomainSettings::new(name, owner);
         let as_host: Arc<dyn Host> = Arc::<FakeHost>::clone(&host);
         Self {

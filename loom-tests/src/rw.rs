@@ -51,9 +51,12 @@ impl Subject for Rw {
 /// applications.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "a marker type")]
-pub struct Gated;
+pub struct FastPathRw;
 
-impl Subject for Gated {
+#[doc(hidden)]
+pub use self::FastPathRw as Gated;
+
+impl Subject for FastPathRw {
     type Type = RwLockType;
     type Mode = RwMode;
 

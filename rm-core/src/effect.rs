@@ -197,10 +197,10 @@ impl<T: ResourceType> Effects<T> {
         self.counts.get_or_insert_default().decided[decision as usize] += 1;
     }
 
-    /// Records that a debtor's request was granted after waiting for `span`.
-    pub(crate) fn waited(&mut self, span: Duration) {
-        if !span.is_zero() {
-            self.counts.get_or_insert_default().waits.add(span);
+    /// Records that a debtor's request was granted after waiting for `duration`.
+    pub(crate) fn waited(&mut self, duration: Duration) {
+        if !duration.is_zero() {
+            self.counts.get_or_insert_default().waits.add(duration);
         }
     }
 

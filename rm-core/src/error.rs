@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::deadlock::Circle;
+use crate::deadlock::Cycle;
 use crate::message::Blockers;
 
 /// The reason why a request failed. Every request is eventually granted, denied or canceled.
@@ -36,7 +36,7 @@ pub enum Denied {
     #[error("in a deadlock of transactions")]
     InCircle {
         /// The other transactions in the cycle.
-        circle: Arc<Circle>,
+        circle: Arc<Cycle>,
     },
     /// The request was granted, but the hold was lost before the caller observed the grant.
     #[error("granted but lost before it could be used: {0}")]

@@ -9,8 +9,8 @@ use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicUsize;
 
-use crate::deadlock::Look;
-use crate::id::{Party, PeerId};
+use crate::deadlock::Probe;
+use crate::id::{Incarnation, PeerId};
 use crate::message::Message;
 use crate::runtime::Host;
 use crate::session::packet::Item;
@@ -28,9 +28,9 @@ impl FakeClock {
         self.0.store(now.as_nanos(), Ordering::Relaxed);
     }
 
-    /// Advances the time by `span`.
-    pub fn advance(&self, span: Duration) {
-        let nanos = Time::ZERO.after(span).as_nanos();
+    /// Advances the time by `duration`.
+    pub fn advance(&self, duration: Duration) {
+        let nanos = Time::ZERO.after(duration).as_nanos();
         self.0.fetch_add(nanos, Ordering::Relaxed);
     }
 
@@ -133,10 +133,10 @@ struct Mail<N> {
     sessions: u64,
     /// Maps each peer ID to the destination node and to that node's ID for the sender.
     addresses: BTreeMap<PeerId, (N, PeerId)>,
-    parties: BTreeMap<PeerId, Party>,
+    parties: BTreeMap<PeerId, Incarnation>,
     /// The messages in flight. Empty queues are removed.
-    under_way: BTreeMap<PeerId, VecDeque<Item>>,
-    looks: VecDeque<(PeerId, Look)>,
+    in_flight: BTreeMap<PeerId, VecDeque<Item>>,
+    looks: VecDeque<(PeerId, Probe)>,
     sent: MailCounts,
 }
 
@@ -164,8 +164,8 @@ impl<N: Copy> FakeNetwork<N> {
     }
 
     /// Sets the value that [`Host::party`] returns for `peer` until its session is cut.
-    pub fn introduce(&self, peer: PeerId, party: Party) {
-        self.mail.lock().parties.insert(peer, party);
+    pub fn introduce(&self, peer: PeerId, incarnation: Incarnation) {
+        self.mail.lock().parties.insert(peer, incarnation);
     }
 
     /// Cuts a session, which discards its queued messages and all later ones.
@@ -174,7 +174,7 @@ impl<N: Copy> FakeNetwork<N> {
         for peer in [up, down] {
             mail.addresses.remove(&peer);
             mail.parties.remove(&peer);
-            mail.under_way.remove(&peer);
+            mail.in_flight.remove(&peer);
         }
     }
 
@@ -186,16 +186,16 @@ impl<N: Copy> FakeNetwork<N> {
 
     /// Returns the peers that have messages in flight to them, ordered by ID.
     pub fn busy(&self) -> Vec<PeerId> {
-        self.mail.lock().under_way.keys().copied().collect()
+        self.mail.lock().in_flight.keys().copied().collect()
     }
 
     /// Takes the oldest message to a peer, with its [address](Self::address).
     pub fn next_message(&self, peer: PeerId) -> Option<(N, PeerId, Item)> {
         let mut mail = self.mail.lock();
-        let queue = mail.under_way.get_mut(&peer)?;
+        let queue = mail.in_flight.get_mut(&peer)?;
         let item = queue.pop_front()?;
         if queue.is_empty() {
-            mail.under_way.remove(&peer);
+            mail.in_flight.remove(&peer);
         }
         let (to, from) = mail.addresses[&peer];
         Some((to, from, item))
@@ -203,16 +203,16 @@ impl<N: Copy> FakeNetwork<N> {
 
     /// Takes all messages to a peer.
     pub fn take_for(&self, peer: PeerId) -> VecDeque<Item> {
-        self.mail.lock().under_way.remove(&peer).unwrap_or_default()
+        self.mail.lock().in_flight.remove(&peer).unwrap_or_default()
     }
 
     /// Takes the oldest deadlock probe.
-    pub fn next_look(&self) -> Option<(PeerId, Look)> {
+    pub fn next_probe(&self) -> Option<(PeerId, Probe)> {
         self.mail.lock().looks.pop_front()
     }
 
     /// Discards all deadlock probes in flight.
-    pub fn lose_looks(&self) {
+    pub fn drop_probes(&self) {
         self.mail.lock().looks.clear();
     }
 
@@ -236,17 +236,17 @@ impl<N: Send + 'static> Host for FakeNetwork<N> {
         if mail.addresses.contains_key(&to) {
             mail.sent.messages += 1;
             mail.sent.returns += u64::from(matches!(item.message, Message::Return { .. }));
-            mail.under_way.entry(to).or_default().push_back(item);
+            mail.in_flight.entry(to).or_default().push_back(item);
         }
     }
 
-    fn look(&self, to: PeerId, look: Look) {
+    fn look(&self, to: PeerId, probe: Probe) {
         let mut mail = self.mail.lock();
         mail.sent.looks += 1;
-        mail.looks.push_back((to, look));
+        mail.looks.push_back((to, probe));
     }
 
-    fn party(&self, peer: PeerId) -> Option<Party> {
+    fn party(&self, peer: PeerId) -> Option<Incarnation> {
         self.mail.lock().parties.get(&peer).copied()
     }
 

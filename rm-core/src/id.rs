@@ -35,12 +35,15 @@ pub struct Boot(pub u64);
 
 /// A process incarnation, which is one run of one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Party {
+pub struct Incarnation {
     /// The node.
     pub node: NodeId,
     /// The random number that identifies this incarnation of the node.
     pub boot: Boot,
 }
+
+#[doc(hidden)]
+pub use self::Incarnation as Party;
 
 /// A hybrid logical timestamp. It is later than every timestamp that its creator had seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -76,7 +79,7 @@ pub struct Order {
     /// The time at which the request was created.
     pub stamp: Stamp,
     /// The process incarnation that created the request.
-    pub party: Party,
+    pub party: Incarnation,
     /// The sequence number of the request within that incarnation.
     pub seq: u64,
 }
@@ -358,7 +361,7 @@ mod tests {
         let order = |class, stamp| Order {
             class,
             stamp: Stamp(stamp),
-            party: Party::default(),
+            party: Incarnation::default(),
             seq: 0,
         };
         assert!(order(Class::Convert, 9) < order(Class::New, 1));

@@ -311,7 +311,7 @@ pub struct StatusView {
     /// The node's role.
     pub role: NodeRole,
     /// The node's state, which determines whether it may lend.
-    pub standing: Standing,
+    pub standing: NodeState,
     /// The epoch of the view that the node has adopted.
     pub view_epoch: u32,
     /// The number of members in that view.
@@ -336,7 +336,7 @@ pub enum NodeRole {
 /// The state of a node, which determines whether it may lend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
-pub enum Standing {
+pub enum NodeState {
     /// The node lends normally.
     #[default]
     Active,
@@ -351,6 +351,9 @@ pub enum Standing {
     /// The node has not joined the cluster yet, or is no longer a member.
     Outside,
 }
+
+#[doc(hidden)]
+pub use self::NodeState as Standing;
 
 /// One node's view of the cluster and its own membership state.
 ///
@@ -368,7 +371,7 @@ pub struct MembersView {
     /// The node's role.
     pub role: NodeRole,
     /// The node's state, which determines whether it may lend.
-    pub standing: Standing,
+    pub standing: NodeState,
     /// The node's current view, if any. The view includes the cluster's lease duration.
     pub view: Option<Arc<View>>,
     /// The members whose reports the node is still waiting for.

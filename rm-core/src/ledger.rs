@@ -1,7 +1,7 @@
 //! A root's ledger, which is its complete state for one resource as plain data.
 //!
 //! When a view assigns a resource to another root, the previous root exports its ledger
-//! ([`Owner::book`]) and the new root starts from it ([`Owner::activate`]). A ledger contains no
+//! ([`Owner::ledger`]) and the new root starts from it ([`Owner::activate`]). A ledger contains no
 //! sessions and no times. The component that manages leases adds the remaining validity of each
 //! loan, and assigns a [pseudo peer](Inherited::peer) to each debtor that has not connected yet.
 //!
@@ -9,17 +9,20 @@
 //! capital, and all remaining credit is free.
 //!
 //! [`Owner::activate`]: crate::owner::Owner::activate
-//! [`Owner::book`]: crate::owner::Owner::book
+//! [`Owner::ledger`]: crate::owner::Owner::ledger
 
 use std::sync::Arc;
 
-use crate::credit::{Colour, Credit};
-use crate::id::{LoanId, Order, Party, PeerId};
+use crate::credit::{CompatibilityClass, Credit};
+use crate::id::{Incarnation, LoanId, Order, PeerId};
 use crate::value::Value;
 
 /// Maximum number of waiting requests in a ledger. The oldest are kept, because newer requests wait
 /// behind them anyway.
-pub const BOOK_WAITING_MAX: usize = 64;
+pub const LEDGER_WAITING_MAX: usize = 64;
+
+#[doc(hidden)]
+pub use self::LEDGER_WAITING_MAX as BOOK_WAITING_MAX;
 
 /// The ledger of a resource at the moment when its root gave it up.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -27,9 +30,9 @@ pub const BOOK_WAITING_MAX: usize = 64;
     clippy::exhaustive_structs,
     reason = "the wire format encodes every field"
 )]
-pub struct Book<C> {
+pub struct Ledger<C> {
     /// The loans. All other credit is free.
-    pub loans: Vec<BookLoan<C>>,
+    pub loans: Vec<LedgerLoan<C>>,
     /// The highest fencing token that the root had seen.
     pub fence: u64,
     /// The ID of the last loan that the root opened.
@@ -37,27 +40,30 @@ pub struct Book<C> {
     /// The value, if there is one.
     pub value: Option<Arc<Value>>,
     /// The current compatibility class of the resource, if the root knew it.
-    pub colour: Option<Colour>,
-    /// Up to [`BOOK_WAITING_MAX`] waiting requests of debtors, oldest first.
+    pub colour: Option<CompatibilityClass>,
+    /// Up to [`LEDGER_WAITING_MAX`] waiting requests of debtors, oldest first.
     pub waiting: Vec<Order>,
 }
 
-impl<C> Book<C> {
+#[doc(hidden)]
+pub use self::Ledger as Book;
+
+impl<C> Ledger<C> {
     /// Converts each credit in the ledger with `f`.
     ///
     /// # Errors
     ///
     /// Returns the first error from `f`.
-    pub fn try_map<D, E>(self, mut f: impl FnMut(C) -> Result<D, E>) -> Result<Book<D>, E> {
-        let loan = |loan: BookLoan<C>| {
-            Ok(BookLoan {
+    pub fn try_map<D, E>(self, mut f: impl FnMut(C) -> Result<D, E>) -> Result<Ledger<D>, E> {
+        let loan = |loan: LedgerLoan<C>| {
+            Ok(LedgerLoan {
                 lessee: loan.lessee,
                 credit: f(loan.credit)?,
                 id: loan.id,
                 limit: loan.limit,
             })
         };
-        Ok(Book {
+        Ok(Ledger {
             loans: self.loans.into_iter().map(loan).collect::<Result<_, _>>()?,
             fence: self.fence,
             last_loan: self.last_loan,
@@ -68,15 +74,15 @@ impl<C> Book<C> {
     }
 }
 
-/// One loan in a [`Book`].
+/// One loan in a [`Ledger`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_structs,
     reason = "the wire format encodes every field"
 )]
-pub struct BookLoan<C> {
+pub struct LedgerLoan<C> {
     /// The holder of the loan.
-    pub lessee: Lessee,
+    pub lessee: LoanHolder,
     /// The lent credit, which is never empty.
     pub credit: C,
     /// The ID of the loan.
@@ -85,15 +91,21 @@ pub struct BookLoan<C> {
     pub limit: u64,
 }
 
+#[doc(hidden)]
+pub use self::LedgerLoan as BookLoan;
+
 /// The holder of a loan that is not associated with a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
-pub enum Lessee {
+pub enum LoanHolder {
     /// A known process incarnation.
-    Party(Party),
+    Party(Incarnation),
     /// The holder is unknown.
     Unknown,
 }
+
+#[doc(hidden)]
+pub use self::LoanHolder as Lessee;
 
 /// The starting state of a root that takes over a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -111,7 +123,7 @@ pub struct Opening<C> {
     /// The value, if there is one and it is known.
     pub value: Option<Arc<Value>>,
     /// The current compatibility class of the resource, if known.
-    pub colour: Option<Colour>,
+    pub colour: Option<CompatibilityClass>,
     /// The requests that were waiting at the previous root. Newer requests wait behind each of them
     /// until its node sends a message, for at most one second.
     pub waiting: Vec<Order>,
@@ -125,7 +137,7 @@ pub struct Inherited<C> {
     /// opening may use this ID. No messages are sent to it.
     pub peer: PeerId,
     /// The holder of the loan.
-    pub lessee: Lessee,
+    pub lessee: LoanHolder,
     /// The lent credit.
     pub credit: C,
     /// The ID of the loan in the previous root's ledger.
@@ -156,7 +168,7 @@ impl<C: Credit> Opening<C> {
         let id = LoanId::default();
         let unknown = Inherited {
             peer,
-            lessee: Lessee::Unknown,
+            lessee: LoanHolder::Unknown,
             credit: capital,
             id,
             limit: 0,
@@ -170,8 +182,8 @@ impl<C: Credit> Opening<C> {
     /// Creates an opening from a previous root's ledger. `peer` returns a pseudo peer ID for each
     /// loan.
     #[must_use]
-    pub fn of_book(book: Book<C>, mut peer: impl FnMut(&BookLoan<C>) -> PeerId) -> Self {
-        let loan = |loan: BookLoan<C>| Inherited {
+    pub fn from_ledger(ledger: Ledger<C>, mut peer: impl FnMut(&LedgerLoan<C>) -> PeerId) -> Self {
+        let loan = |loan: LedgerLoan<C>| Inherited {
             peer: peer(&loan),
             lessee: loan.lessee,
             credit: loan.credit,
@@ -179,12 +191,12 @@ impl<C: Credit> Opening<C> {
             limit: loan.limit,
         };
         Self {
-            loans: book.loans.into_iter().map(loan).collect(),
-            fence: book.fence,
-            last_loan: book.last_loan,
-            value: book.value,
-            colour: book.colour,
-            waiting: book.waiting,
+            loans: ledger.loans.into_iter().map(loan).collect(),
+            fence: ledger.fence,
+            last_loan: ledger.last_loan,
+            value: ledger.value,
+            colour: ledger.colour,
+            waiting: ledger.waiting,
         }
     }
 
@@ -204,6 +216,6 @@ impl<C: Credit> Opening<C> {
         total.is_some_and(|total| capital.covers(&total))
             && credits.into_iter().all(|credit| !credit.is_empty())
             && peers.len() == self.loans.len()
-            && self.waiting.len() <= BOOK_WAITING_MAX
+            && self.waiting.len() <= LEDGER_WAITING_MAX
     }
 }

@@ -20,7 +20,7 @@
 //! use rm_core::credit::Units;
 //! use rm_core::id::{ResourceKey, TypeId};
 //! use rm_core::resource::ResourceType;
-//! use rm_core::runtime::{Acquire, AcquireError, Ask, Patience};
+//! use rm_core::runtime::{Acquire, AcquireError, Ask, WaitMode};
 //!
 //! #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 //! struct Licenses;
@@ -43,7 +43,7 @@
 //! let first = Acquire::new(&*pool, Ask::new(Units(2))).await?;
 //!
 //! // Only one license is left, so a request for two that does not wait fails.
-//! let try_two = Ask::new(Units(2)).patience(Patience::Try);
+//! let try_two = Ask::new(Units(2)).wait_mode(WaitMode::Try);
 //! let denied = Acquire::new(&*pool, try_two).await;
 //! assert!(matches!(denied, Err(AcquireError::Busy { .. })));
 //!

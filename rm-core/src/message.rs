@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::credit::Colour;
-use crate::id::{LoanId, Note, Order, Party, Version};
+use crate::credit::CompatibilityClass;
+use crate::id::{Incarnation, LoanId, Note, Order, Version};
 use crate::value::Value;
 
 /// Maximum number of blockers listed in a denial.
@@ -91,7 +91,7 @@ pub enum Message<C, L = C> {
         /// The value, if the creditor does not know it yet.
         value: Option<Arc<Value>>,
         /// The compatibility class of the returned credit, if it has one.
-        colour: Option<Colour>,
+        colour: Option<CompatibilityClass>,
     },
     /// Creditor to debtor: demands the entire loan back, even if it is in use. Unlike a recall,
     /// this does not wait for holders.
@@ -167,7 +167,7 @@ pub struct Grant<C> {
     /// The value, if there is one.
     pub value: Option<Arc<Value>>,
     /// The compatibility class of `delta`, if it has one.
-    pub colour: Option<Colour>,
+    pub colour: Option<CompatibilityClass>,
 }
 
 /// A debtor's request that the root of a new view take over a loan from the previous root.
@@ -193,7 +193,7 @@ pub struct Claim<C> {
     /// The value as the debtor knows it.
     pub value: Option<Arc<Value>>,
     /// The compatibility class of `amount`, if it has one.
-    pub colour: Option<Colour>,
+    pub colour: Option<CompatibilityClass>,
 }
 
 /// A root's confirmation of a claim.
@@ -264,7 +264,7 @@ pub type Blockers = SmallVec<[Blocker; 1]>;
 )]
 pub struct Blocker {
     /// The process incarnation of the blocker, if known.
-    pub party: Party,
+    pub party: Incarnation,
     /// The kind of blocker.
     pub kind: BlockerKind,
     /// The blocker's human-readable description.
@@ -424,13 +424,13 @@ impl<C, L> Message<C, L> {
                 delta,
                 fence,
                 value,
-                colour,
+                colour: class,
             } => Message::Return {
                 loan,
                 delta: f(delta)?,
                 fence,
                 value,
-                colour,
+                colour: class,
             },
             Self::Revoke { loan, reason } => Message::Revoke { loan, reason },
             Self::Unclaimed { epoch, old, why } => Message::Unclaimed { epoch, old, why },

@@ -4,7 +4,7 @@ use core::fmt::Debug;
 use core::hash::Hash;
 
 use crate::access::Access;
-use crate::credit::{Colour, Credit, Level};
+use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::id::{ResourceKey, TypeId};
 use crate::policy::Policy;
 
@@ -27,7 +27,7 @@ use crate::policy::Policy;
 /// use rm_core::credit::Units;
 /// use rm_core::id::{ResourceKey, TypeId};
 /// use rm_core::resource::ResourceType;
-/// use rm_core::runtime::{Acquire, Ask, Patience};
+/// use rm_core::runtime::{Acquire, Ask, WaitMode};
 ///
 /// const READ: Units = Units(1);
 /// const WRITE: Units = Units(1_000);
@@ -59,7 +59,7 @@ use crate::policy::Policy;
 /// // Readers share the document and exclude a writer.
 /// let first = Acquire::new(&*report, Ask::new(READ)).await?;
 /// let second = Acquire::new(&*report, Ask::new(READ)).await?;
-/// let try_write = Ask::new(WRITE).patience(Patience::Try);
+/// let try_write = Ask::new(WRITE).wait_mode(WaitMode::Try);
 /// assert!(Acquire::new(&*report, try_write).await.is_err());
 ///
 /// drop((first, second));
@@ -191,7 +191,7 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// classes exclude each other, however little they need. All of this credit is in one class at
     /// a time, and only an owner that has all of it free can change the class. Use classes for two
     /// modes that conflict with each other but not with themselves, when neither mode is stronger
-    /// than the other. [`InColour`](crate::credit::InColour) is a level type for such modes.
+    /// than the other. [`InClass`](crate::credit::InClass) is a level type for such modes.
     ///
     /// The returned part must consist of whole components. The portion of any credit that is
     /// subject to classes is [`restrict`](Credit::restrict)`(credit, coloured)`.
@@ -204,15 +204,15 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     ///
     /// The class does not take part in the ordering of levels. The laws of [`Level`] apply to the
     /// rest of the level, and the methods of that trait must preserve the class of `self`.
-    fn colour_of(ask: &Self::Level) -> Option<Colour> {
+    fn colour_of(ask: &Self::Level) -> Option<CompatibilityClass> {
         let _ = ask;
         None
     }
 
     /// Returns `level` with the given compatibility class. If no request ever uses that class, the
     /// result may be any level.
-    fn in_colour(level: Self::Level, colour: Colour) -> Self::Level {
-        let _ = colour;
+    fn in_colour(level: Self::Level, class: CompatibilityClass) -> Self::Level {
+        let _ = class;
         level
     }
 

@@ -33,10 +33,10 @@ impl Time {
         self.0
     }
 
-    /// Returns this time plus `span`, saturating at [`Time::MAX`].
+    /// Returns this time plus `duration`, saturating at [`Time::MAX`].
     #[must_use]
-    pub const fn after(self, span: Duration) -> Self {
-        Self(self.0.saturating_add(saturating_nanos(span)))
+    pub const fn after(self, duration: Duration) -> Self {
+        Self(self.0.saturating_add(saturating_nanos(duration)))
     }
 
     /// Returns the time elapsed since `earlier`, or zero if `earlier` is later than this time.
@@ -57,9 +57,9 @@ impl fmt::Display for Time {
     }
 }
 
-/// Returns `span` in nanoseconds, saturating at `u64::MAX` (584 years).
-pub(crate) const fn saturating_nanos(span: Duration) -> u64 {
-    let nanos = span.as_nanos();
+/// Returns `duration` in nanoseconds, saturating at `u64::MAX` (584 years).
+pub(crate) const fn saturating_nanos(duration: Duration) -> u64 {
+    let nanos = duration.as_nanos();
     if nanos > u64::MAX as u128 {
         u64::MAX
     } else {

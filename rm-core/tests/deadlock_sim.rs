@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use net::Net;
 use rm_core::id::{Note, Order};
-use rm_core::runtime::{Acquire, AcquireError, Ask, Handle, Held, Patience, Transaction};
+use rm_core::runtime::{Acquire, AcquireError, Ask, Handle, Held, Transaction, WaitMode};
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLockType};
 
@@ -27,7 +27,7 @@ const LOCKS: usize = 4;
 const TICK: Duration = Duration::from_millis(100);
 /// The maximum lifetime of a deadlock if no probe is lost. The next probe of the youngest
 /// transaction finds the cycle within 30 seconds.
-const CIRCLE_MAX: Duration = Duration::from_secs(35);
+const CYCLE_MAX: Duration = Duration::from_secs(35);
 
 type Lock = Handle<RwLockType>;
 
@@ -42,25 +42,25 @@ struct Task {
     waiting: Option<Pin<Box<Acquire<RwLockType, Lock>>>>,
     works_until: Time,
     /// The last time at which the task was part of a cycle.
-    in_circle: Option<Time>,
+    in_cycle: Option<Time>,
     /// A number that is unique among all tasks of the run.
     number: u64,
 }
 
 /// A wait-for edge, consisting of the waiting request and the number of the blocking task.
-type Obstacle = (Order, u64);
+type WaitEdge = (Order, u64);
 
 struct Simulation {
     net: Net,
     random: fastrand::Rng,
     tasks: Vec<Task>,
     is_ordered: bool,
-    loses_looks: bool,
+    drops_probes: bool,
     victims: usize,
     done: usize,
     numbers: u64,
     /// The time at which each wait-for edge appeared.
-    obstacles: BTreeMap<Obstacle, Time>,
+    blockers: BTreeMap<WaitEdge, Time>,
 }
 
 fn name(lock: usize) -> String {
@@ -68,17 +68,17 @@ fn name(lock: usize) -> String {
 }
 
 impl Simulation {
-    fn new(seed: u64, is_ordered: bool, loses_looks: bool) -> Self {
+    fn new(seed: u64, is_ordered: bool, drops_probes: bool) -> Self {
         let mut simulation = Self {
             net: Net::new(&[0; NODES], seed, |_, _| {}),
             random: fastrand::Rng::with_seed(seed),
             tasks: Vec::new(),
             is_ordered,
-            loses_looks,
+            drops_probes,
             victims: 0,
             done: 0,
             numbers: 0,
-            obstacles: BTreeMap::new(),
+            blockers: BTreeMap::new(),
         };
         for node in 0..2 * NODES {
             let task = simulation.fresh(1 + node % NODES);
@@ -105,7 +105,7 @@ impl Simulation {
             held: Vec::new(),
             waiting: None,
             works_until: self.net.now(),
-            in_circle: None,
+            in_cycle: None,
         }
     }
 
@@ -118,10 +118,10 @@ impl Simulation {
         }
         self.observe()?;
         for _ in 0..self.random.usize(..40) {
-            self.net.look_once();
+            self.net.deliver_probe();
         }
-        if self.loses_looks && self.random.u8(..4) == 0 {
-            self.net.lose_looks();
+        if self.drops_probes && self.random.u8(..4) == 0 {
+            self.net.drop_probes();
         }
         for index in 0..self.tasks.len() {
             self.go_on(index)?;
@@ -154,7 +154,7 @@ impl Simulation {
             if !task.is_named {
                 // Deadlock detection ignores a request without a transaction, so it needs a
                 // timeout.
-                ask.patience = Patience::AtMost(200 * TICK);
+                ask.patience = WaitMode::AtMost(200 * TICK);
             }
             let request = Acquire::new(handle, ask);
             let request = if task.is_named {
@@ -180,10 +180,7 @@ impl Simulation {
             }
             Poll::Ready(Err(AcquireError::WouldDeadlock { holders })) => {
                 // A probe takes several ticks to complete.
-                if task
-                    .in_circle
-                    .is_none_or(|last| now.since(last) > 20 * TICK)
-                {
+                if task.in_cycle.is_none_or(|last| now.since(last) > 20 * TICK) {
                     return Err(format!(
                         "task {index} was denied but was not in a deadlock: {holders:?}"
                     ));
@@ -215,24 +212,24 @@ impl Simulation {
         let waits: Vec<_> = (0..self.tasks.len())
             .map(|index| self.wait(index))
             .collect();
-        let mut obstacles = BTreeMap::new();
+        let mut blockers = BTreeMap::new();
         for (index, wait) in waits.iter().enumerate() {
-            for other in self.in_the_way_of(index, &waits, true) {
+            for other in self.blockers_of(index, &waits, true) {
                 let order = wait.expect("a blocked task has a waiting request").2;
-                let obstacle = (order, self.tasks[other].number);
-                let since = self.obstacles.get(&obstacle).copied();
-                obstacles.insert(obstacle, since.unwrap_or(now));
+                let blocker = (order, self.tasks[other].number);
+                let since = self.blockers.get(&blocker).copied();
+                blockers.insert(blocker, since.unwrap_or(now));
             }
         }
-        self.obstacles = obstacles;
+        self.blockers = blockers;
         for index in 0..self.tasks.len() {
             if !self.tasks[index].is_named {
                 continue;
             }
-            if self.is_in_circle(index, &waits, None) {
-                self.tasks[index].in_circle = Some(now);
+            if self.is_in_cycle(index, &waits, None) {
+                self.tasks[index].in_cycle = Some(now);
             }
-            if !self.loses_looks && self.is_in_circle(index, &waits, Some(CIRCLE_MAX)) {
+            if !self.drops_probes && self.is_in_cycle(index, &waits, Some(CYCLE_MAX)) {
                 let tasks = self.tasks.iter().zip(&waits).enumerate();
                 let tasks = tasks.map(|(index, (task, wait))| {
                     let (node, named, held) = (task.node, task.is_named, task.held.len());
@@ -243,7 +240,7 @@ impl Simulation {
                 });
                 let tasks = tasks.collect::<Vec<_>>().join("\n");
                 return Err(format!(
-                    "task {index} is in a deadlock that has lasted for {CIRCLE_MAX:?}\n{tasks}"
+                    "task {index} is in a deadlock that has lasted for {CYCLE_MAX:?}\n{tasks}"
                 ));
             }
         }
@@ -266,26 +263,26 @@ impl Simulation {
         order.map(|order| (lock, writes, order))
     }
 
-    /// Returns `true` if the task transitively waits for itself. If `span` is given, only edges
-    /// count that are older than `span` and are visible at the nodes that a probe visits.
-    fn is_in_circle(
+    /// Returns `true` if the task transitively waits for itself. If `duration` is given, only edges
+    /// count that are older than `duration` and are visible at the nodes that a probe visits.
+    fn is_in_cycle(
         &self,
         start: usize,
         waits: &[Option<(usize, bool, Order)>],
-        span: Option<Duration>,
+        duration: Option<Duration>,
     ) -> bool {
         let now = self.net.now();
-        let has_lasted = |index: usize, other: usize, span: Duration| {
+        let has_lasted = |index: usize, other: usize, duration: Duration| {
             let request = waits[index].map(|(.., order)| order);
-            let obstacle = request.map(|order| (order, self.tasks[other].number));
-            let since = obstacle.and_then(|obstacle| self.obstacles.get(&obstacle));
-            since.is_some_and(|since| now.since(*since) > span)
+            let blocker = request.map(|order| (order, self.tasks[other].number));
+            let since = blocker.and_then(|blocker| self.blockers.get(&blocker));
+            since.is_some_and(|since| now.since(*since) > duration)
         };
         let mut seen = vec![false; self.tasks.len()];
         let mut open = vec![start];
         while let Some(index) = open.pop() {
-            for other in self.in_the_way_of(index, waits, span.is_some()) {
-                if span.is_some_and(|span| !has_lasted(index, other, span)) {
+            for other in self.blockers_of(index, waits, duration.is_some()) {
+                if duration.is_some_and(|duration| !has_lasted(index, other, duration)) {
                     continue;
                 }
                 if other == start {
@@ -305,7 +302,7 @@ impl Simulation {
     /// To other nodes, a request has the queue position of the oldest request on its node that asks
     /// for at least as much. If `by_node` is set, requests on other nodes block the task only if
     /// they are older than that one.
-    fn in_the_way_of(
+    fn blockers_of(
         &self,
         index: usize,
         waits: &[Option<(usize, bool, Order)>],
@@ -338,14 +335,14 @@ impl Simulation {
 
 /// Runs five simulated minutes per seed, and returns the numbers of denied and completed
 /// transactions.
-fn simulate(seeds: u64, is_ordered: bool, loses_looks: bool) -> (usize, usize) {
+fn simulate(seeds: u64, is_ordered: bool, drops_probes: bool) -> (usize, usize) {
     let first = match std::env::var("RM_SEED") {
         Ok(seed) => seed.parse().expect("a number"),
         Err(_) => fastrand::u64(..1 << 32),
     };
     let (mut victims, mut done) = (0, 0);
     for seed in first..first + seeds {
-        let mut simulation = Simulation::new(seed, is_ordered, loses_looks);
+        let mut simulation = Simulation::new(seed, is_ordered, drops_probes);
         for _ in 0..3_000 {
             if let Err(fault) = simulation.tick() {
                 panic!("{fault}\nRM_SEED={seed}");

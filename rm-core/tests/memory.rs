@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use cap::Cap;
 use rm_core::credit::Opaque;
 use rm_core::fake::FakeHost;
-use rm_core::id::{Class, LoanId, Order, Party, PeerId, ResourceKey, Stamp, Version};
+use rm_core::id::{Class, Incarnation, LoanId, Order, PeerId, ResourceKey, Stamp, Version};
 use rm_core::message::{Grant, Message, Steps, Want};
 use rm_core::owner::Settings;
 use rm_core::resource::ResourceType;
@@ -42,7 +42,7 @@ fn order(seq: u64) -> Order {
     Order {
         class: Class::New,
         stamp: Stamp(seq),
-        party: Party::default(),
+        party: Incarnation::default(),
         seq,
     }
 }

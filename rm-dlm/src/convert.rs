@@ -7,7 +7,7 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 use std::time::Instant;
 
-use rm_core::runtime::{self, AcquireError, Held, Patience, ResourceRef, Transaction, block_on};
+use rm_core::runtime::{self, AcquireError, Held, ResourceRef, Transaction, WaitMode, block_on};
 
 use crate::credit::DlmType;
 use crate::mode::Mode;
@@ -40,7 +40,7 @@ impl<'a, R: ResourceRef<DlmType>> Convert<'a, R> {
 
     /// Sets a timeout, measured from the first poll.
     pub const fn timeout(self, timeout: Duration) -> Self {
-        self.with(Patience::AtMost(timeout))
+        self.with(WaitMode::AtMost(timeout))
     }
 
     /// Makes the conversion time out at `deadline`.
@@ -56,11 +56,11 @@ impl<'a, R: ResourceRef<DlmType>> Convert<'a, R> {
     }
 
     pub(crate) const fn at_once(self) -> Self {
-        self.with(Patience::Try)
+        self.with(WaitMode::Try)
     }
 
-    const fn with(mut self, patience: Patience) -> Self {
-        self.change.set_patience(patience);
+    const fn with(mut self, wait_mode: WaitMode) -> Self {
+        self.change.set_wait_mode(wait_mode);
         self
     }
 

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use rm_core::credit::{Credit as _, Units};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
-use rm_core::runtime::{Acquire, AcquireError, Ask, Domain, Handle, Held, Patience, Resource};
+use rm_core::runtime::{Acquire, AcquireError, Ask, Domain, Handle, Held, Resource, WaitMode};
 use rm_core::value::{READ_ONLY_LABEL, Value, WriteError};
 use thiserror::Error;
 
@@ -207,7 +207,7 @@ pub struct Counter {
     // Creating a handle cannot fail, so an invalid name is reported by the first call.
     resource: Result<Handle<CounterType>, AcquireError>,
     width: Width,
-    patience: Patience,
+    wait_mode: WaitMode,
 }
 
 impl Counter {
@@ -225,7 +225,7 @@ impl Counter {
         Self {
             resource: key.and_then(|key| domain.resource(&key)),
             width: Width::default(),
-            patience: Patience::Forever,
+            wait_mode: WaitMode::Forever,
         }
     }
 
@@ -243,7 +243,7 @@ impl Counter {
     /// [`AcquireError::Unavailable`] if there is no connection. By default there is no limit.
     #[must_use]
     pub const fn timeout(mut self, timeout: Duration) -> Self {
-        self.patience = Patience::AtMost(timeout);
+        self.wait_mode = WaitMode::AtMost(timeout);
         self
     }
 
@@ -386,12 +386,16 @@ impl Counter {
     }
 
     async fn pen(&self) -> Result<Pen<'_>, AcquireError> {
-        Acquire::new(self.checked()?, Ask::new(Units(1)).patience(self.patience)).await
+        Acquire::new(
+            self.checked()?,
+            Ask::new(Units(1)).wait_mode(self.wait_mode),
+        )
+        .await
     }
 
     /// Reads the value from the node that has the credit, without borrowing it.
     async fn read(&self) -> Result<Option<Arc<Value>>, AcquireError> {
-        let mut ask = Ask::new(Units(1)).patience(self.patience);
+        let mut ask = Ask::new(Units(1)).wait_mode(self.wait_mode);
         ask.options().label = Some(READ_ONLY_LABEL.into());
         match Acquire::new(self.checked()?, ask).await {
             Ok(pen) => pen.value().map_err(AcquireError::SessionLost),

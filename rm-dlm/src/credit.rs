@@ -10,7 +10,7 @@
 use core::fmt;
 
 use rm_core::access::Access;
-use rm_core::credit::{self, Colour, Credit, Malformed};
+use rm_core::credit::{self, CompatibilityClass, Credit, Malformed};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::number;
 use rm_core::resource::ResourceType;
@@ -131,12 +131,15 @@ fn read(bytes: &[u8]) -> Result<(Shares, &[u8]), Malformed> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Level {
     shares: Shares,
-    colour: Option<Colour>,
+    colour: Option<CompatibilityClass>,
 }
 
 impl Level {
-    pub(crate) const fn new(shares: Shares, colour: Option<Colour>) -> Self {
-        Self { shares, colour }
+    pub(crate) const fn new(shares: Shares, class: Option<CompatibilityClass>) -> Self {
+        Self {
+            shares,
+            colour: class,
+        }
     }
 
     const fn with(self, shares: Shares) -> Self {
@@ -180,17 +183,20 @@ impl credit::Level<Shares> for Level {
     /// Encodes the shares, followed by the compatibility class if there is one.
     fn write(&self, out: &mut Vec<u8>) {
         self.shares.encode(out);
-        out.extend(self.colour.map(|colour| colour.0));
+        out.extend(self.colour.map(|class| class.0));
     }
 
     fn read(bytes: &[u8]) -> Result<Self, Malformed> {
         let (shares, rest) = read(bytes)?;
-        let colour = match *rest {
+        let class = match *rest {
             [] => None,
-            [colour] => Some(Colour(colour)),
+            [class] => Some(CompatibilityClass(class)),
             _ => return Err(Malformed),
         };
-        Ok(Self { shares, colour })
+        Ok(Self {
+            shares,
+            colour: class,
+        })
     }
 }
 
@@ -268,12 +274,12 @@ impl ResourceType for DlmType {
         Shares { a: 0, b: capital.b }
     }
 
-    fn colour_of(ask: &Level) -> Option<Colour> {
+    fn colour_of(ask: &Level) -> Option<CompatibilityClass> {
         ask.colour
     }
 
-    fn in_colour(level: Level, colour: Colour) -> Level {
-        Level::new(level.shares, Some(colour))
+    fn in_colour(level: Level, class: CompatibilityClass) -> Level {
+        Level::new(level.shares, Some(class))
     }
 
     /// Classifies NL, CR and PR as shared access, and the other modes as exclusive access.
@@ -296,7 +302,7 @@ impl ResourceType for DlmType {
             Mode::Ex
         } else if b >= capital.b {
             Mode::Pw
-        } else if b > 0 && ask.colour == Mode::Cw.colour() {
+        } else if b > 0 && ask.colour == Mode::Cw.compatibility_class() {
             Mode::Cw
         } else if b > 0 {
             Mode::Pr

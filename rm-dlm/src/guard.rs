@@ -9,7 +9,7 @@ use std::sync::Arc;
 use rm_core::error::LostReason;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::runtime::{
-    Acquire, AcquireError, Ask, Fenced, Handle, Held, Patience, Resource, ResourceRef, Waiter,
+    Acquire, AcquireError, Ask, Fenced, Handle, Held, Resource, ResourceRef, WaitMode, Waiter,
 };
 use rm_core::value::{Value, WriteError};
 use rm_types::request::{Outcome, sealed::Sealed};
@@ -134,7 +134,7 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         if !from.includes(to) {
             return Err(ReduceError::NotWeaker { from, to });
         }
-        if to.colour().is_none() || from == to {
+        if to.compatibility_class().is_none() || from == to {
             let keep = to.shares(self.held.resource().capital());
             self.held.reduce(&keep);
             self.mode = to;
@@ -193,7 +193,7 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         // Try PR, then CW, to be compatible with holders of either mode. Neither mode writes the
         // value.
         for mode in [Mode::Pr, Mode::Cw] {
-            let holders = match self.look(mode).await {
+            let holders = match self.peek_value(mode).await {
                 Err(AcquireError::Busy { holders }) => holders,
                 // A caller with read-only permission cannot request CW.
                 Err(AcquireError::NotAllowed { .. }) if mode == Mode::Cw => break,
@@ -210,10 +210,10 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
     }
 
     /// Reads the value by briefly acquiring one share of B in the compatibility class of `mode`.
-    async fn look(&self, mode: Mode) -> Result<Option<Arc<Value>>, AcquireError> {
-        let any = Level::new(Shares { a: 0, b: 1 }, mode.colour());
+    async fn peek_value(&self, mode: Mode) -> Result<Option<Arc<Value>>, AcquireError> {
+        let any = Level::new(Shares { a: 0, b: 1 }, mode.compatibility_class());
         let resource: &Resource<DlmType> = self.held.resource();
-        let look = Acquire::new(resource, Ask::new(any).patience(Patience::Try)).await?;
+        let look = Acquire::new(resource, Ask::new(any).wait_mode(WaitMode::Try)).await?;
         look.value().map_err(AcquireError::SessionLost)
     }
 

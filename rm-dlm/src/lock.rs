@@ -1,7 +1,7 @@
 //! The handle through which a six-mode lock is acquired.
 
 use rm_core::id::ResourceKey;
-use rm_core::runtime::{AcquireError, Domain, Handle, Held, Patience, Resource};
+use rm_core::runtime::{AcquireError, Domain, Handle, Held, Resource, WaitMode};
 use rm_types::Request;
 
 use crate::credit::{DlmType, Level};
@@ -61,7 +61,7 @@ impl DlmLock {
     ///
     /// Awaiting the request returns an [`AcquireError`] if the lock cannot be acquired.
     pub fn lock(&self, mode: Mode) -> Request<DlmType, &Resource<DlmType>, GuardRef<'_>> {
-        Request::new(self.ask(mode), Patience::Forever)
+        Request::new(self.ask(mode), WaitMode::Forever)
     }
 
     /// Acquires the lock if no holder or older request blocks it.
@@ -74,7 +74,7 @@ impl DlmLock {
     /// Awaiting the request returns [`AcquireError::Busy`] if it is blocked, or another
     /// [`AcquireError`] if it fails.
     pub fn try_lock(&self, mode: Mode) -> Request<DlmType, &Resource<DlmType>, GuardRef<'_>> {
-        Request::new(self.ask(mode), Patience::Try)
+        Request::new(self.ask(mode), WaitMode::Try)
     }
 
     /// Acquires the lock from cached credit, or returns `None` if that requires a message or
@@ -93,7 +93,7 @@ impl DlmLock {
     ///
     /// Awaiting the request returns an [`AcquireError`] if the lock cannot be acquired.
     pub fn lock_owned(&self, mode: Mode) -> Request<DlmType, Handle<DlmType>, OwnedGuard> {
-        Request::new(self.ask_owned(mode), Patience::Forever)
+        Request::new(self.ask_owned(mode), WaitMode::Forever)
     }
 
     /// Acquires the lock like [`try_lock`](Self::try_lock), but returns a guard that owns a handle
@@ -104,7 +104,7 @@ impl DlmLock {
     /// Awaiting the request returns [`AcquireError::Busy`] if it is blocked, or another
     /// [`AcquireError`] if it fails.
     pub fn try_lock_owned(&self, mode: Mode) -> Request<DlmType, Handle<DlmType>, OwnedGuard> {
-        Request::new(self.ask_owned(mode), Patience::Try)
+        Request::new(self.ask_owned(mode), WaitMode::Try)
     }
 
     /// Returns the lock's name, or `None` if the name is invalid or the resource could not be

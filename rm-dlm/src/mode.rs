@@ -3,15 +3,15 @@
 use core::fmt;
 use core::str::FromStr;
 
-use rm_core::credit::Colour;
+use rm_core::credit::CompatibilityClass;
 use thiserror::Error;
 
 use crate::credit::{Level, Shares};
 
 /// The compatibility class of protected reads.
-pub(crate) const PROTECTED_READ: Colour = Colour(0);
+pub(crate) const PROTECTED_READ: CompatibilityClass = CompatibilityClass(0);
 /// The compatibility class of concurrent writes.
-pub(crate) const CONCURRENT_WRITE: Colour = Colour(1);
+pub(crate) const CONCURRENT_WRITE: CompatibilityClass = CompatibilityClass(1);
 
 /// A lock mode. See the [crate documentation](crate) for the compatibility table.
 ///
@@ -105,12 +105,18 @@ impl Mode {
 
     /// Returns the compatibility class that this mode requires for pool B, if any.
     #[must_use]
-    pub const fn colour(self) -> Option<Colour> {
+    pub const fn compatibility_class(self) -> Option<CompatibilityClass> {
         match self {
             Self::Cw => Some(CONCURRENT_WRITE),
             Self::Pr => Some(PROTECTED_READ),
             Self::Nl | Self::Cr | Self::Pw | Self::Ex => None,
         }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn colour(self) -> Option<CompatibilityClass> {
+        self.compatibility_class()
     }
 
     /// Returns the mode that requests exactly `level`, if there is one.
@@ -122,7 +128,7 @@ impl Mode {
     /// Returns the request level for this mode, given the lock's capital.
     #[must_use]
     pub const fn level(self, capital: &Shares) -> Level {
-        Level::new(self.shares(capital), self.colour())
+        Level::new(self.shares(capital), self.compatibility_class())
     }
 }
 
@@ -164,7 +170,7 @@ mod tests {
             for other in Mode::ALL {
                 let both = one.shares(&capital).join(&other.shares(&capital));
                 let fits = both.is_some_and(|both| capital.covers(&both));
-                let same = match (one.colour(), other.colour()) {
+                let same = match (one.compatibility_class(), other.compatibility_class()) {
                     (Some(one), Some(other)) => one == other,
                     _ => true,
                 };

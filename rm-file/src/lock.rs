@@ -177,9 +177,9 @@ impl FileRequest {
     /// Makes one attempt to lock the file.
     fn begin(&self) -> Result<FirstAttempt, FileLockError> {
         if self.timeout == Some(Duration::ZERO) {
-            waiters::let_leave(self.lock.path.resolved());
+            waiters::wait_for_helper_exit(self.lock.path.resolved());
         }
-        if !queue::is_waited_for(self.lock.path.resolved())
+        if !queue::has_waiters(self.lock.path.resolved())
             && let Some(guard) = self.lock.try_take(self.mode)?
         {
             return Ok(FirstAttempt::Done(Ok(guard)));

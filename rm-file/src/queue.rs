@@ -26,11 +26,11 @@ pub(crate) struct Head {
 impl Head {
     /// Blocks until the caller is at the head of the queue for the file `of`.
     pub(crate) fn wait(of: &Path) -> Self {
-        Self::wait_telling(of, || {})
+        Self::wait_with_callback(of, || {})
     }
 
     /// Blocks like `wait`, but calls `on_behind` before waiting behind another waiter.
-    pub(crate) fn wait_telling(of: &Path, on_behind: impl Fn()) -> Self {
+    pub(crate) fn wait_with_callback(of: &Path, on_behind: impl Fn()) -> Self {
         let path = beside(of);
         let file = loop {
             let Some(file) = stand(&path, &on_behind) else {
@@ -58,7 +58,7 @@ impl Drop for Head {
 }
 
 /// Returns `true` if the file `of` has waiters, so that a new request must queue behind them.
-pub(crate) fn is_waited_for(of: &Path) -> bool {
+pub(crate) fn has_waiters(of: &Path) -> bool {
     let path = beside(of);
     let Ok(file) = File::open(&path) else {
         return false;

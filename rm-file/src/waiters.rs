@@ -160,7 +160,7 @@ impl FileWaiter {
         if deadlines.has_thread {
             EARLIER.notify_one();
         } else {
-            start("rm-file-timer", keep_time).map_err(|error| self.slot.failed(error))?;
+            start("rm-file-timer", run_timer).map_err(|error| self.slot.failed(error))?;
             deadlines.has_thread = true;
         }
         Ok(())
@@ -232,7 +232,7 @@ fn serve(path: &Path) {
         SETTLED.notify_all();
     };
     while !ends(path) {
-        let head = Head::wait_telling(path, || set_behind(true));
+        let head = Head::wait_with_callback(path, || set_behind(true));
         set_behind(false);
         let begun = Instant::now();
         while let Some(slot) = first(path) {
@@ -282,7 +282,7 @@ fn ends(path: &Path) -> bool {
 
 /// Waits for the file's helper thread to leave the queue if it has no requests left. Otherwise a
 /// new request would mistake the thread for a waiter.
-pub(crate) fn let_leave(path: &Path) {
+pub(crate) fn wait_for_helper_exit(path: &Path) {
     let leaves = |waiting: &FileQueue| !waiting.is_behind && waiting.is_over();
     drop(
         SETTLED.wait_timeout_while(lock(&FILES), LEAVING_MAX, |files| {
@@ -306,7 +306,7 @@ struct Deadlines {
 }
 
 /// Expires overdue requests until no deadlines remain.
-fn keep_time() {
+fn run_timer() {
     let mut deadlines = lock(&DEADLINES);
     while let Some(next) = deadlines.all.first_entry() {
         let left = next.key().0.saturating_duration_since(Instant::now());

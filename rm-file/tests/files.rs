@@ -17,7 +17,7 @@ use rm_file::{FileLock, FileLockError, Mode};
 use tempfile::TempDir;
 
 /// A timeout that only a hung test reaches.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const MS: Duration = Duration::from_millis(1);
 
 fn file() -> (TempDir, PathBuf) {
@@ -147,11 +147,11 @@ fn opposite_lock_order_does_not_deadlock() {
     let waits = |line: &str| line.contains("->") && line.contains(&inode);
     let begun = Instant::now();
     while !fs::read_to_string("/proc/locks").is_ok_and(|locks| locks.lines().any(waits)) {
-        assert!(begun.elapsed() < PATIENCE, "the request never blocked");
+        assert!(begun.elapsed() < TIMEOUT, "the request never blocked");
         thread::yield_now();
     }
     drop(other.0.stdin.take());
-    let granted = is_done.recv_timeout(PATIENCE).expect("in time");
+    let granted = is_done.recv_timeout(TIMEOUT).expect("in time");
     granted.expect("granted");
 }
 
@@ -161,7 +161,7 @@ fn killing_the_holder_releases_the_lock() {
     let mut other = Other::flock("-x", &path);
     let waiting = thread::spawn({
         let lock = FileLock::new(&path);
-        move || lock.write().timeout(PATIENCE).blocking().map(drop)
+        move || lock.write().timeout(TIMEOUT).blocking().map(drop)
     });
     // The shell that `flock` started also has the file open, and exits when its input is closed.
     other.0.kill().expect("killed");
@@ -190,11 +190,11 @@ fn overlapping_readers_do_not_starve_a_writer() {
         let begun = Instant::now();
         for _ in 0..5 {
             drop(lock.write().blocking().expect("granted"));
-            let timed = lock.write().timeout(PATIENCE).blocking();
+            let timed = lock.write().timeout(TIMEOUT).blocking();
             drop(timed.expect("granted in time"));
         }
         is_over.store(true, Ordering::Relaxed);
-        assert!(begun.elapsed() < PATIENCE, "{:?}", begun.elapsed());
+        assert!(begun.elapsed() < TIMEOUT, "{:?}", begun.elapsed());
     });
 }
 
@@ -208,9 +208,9 @@ fn dropped_request_does_not_block_others() {
         let mut cx = Context::from_waker(Waker::noop());
         assert!(writer.as_mut().poll(&mut cx).is_pending());
     }
-    let other = lock.read().timeout(PATIENCE).blocking();
+    let other = lock.read().timeout(TIMEOUT).blocking();
     drop((reader, other.expect("shared")));
-    assert!(lock.write().timeout(PATIENCE).blocking().is_ok());
+    assert!(lock.write().timeout(TIMEOUT).blocking().is_ok());
 }
 
 #[tokio::test]
@@ -225,7 +225,7 @@ async fn async_wait_does_not_block_the_thread() {
     let late = lock.write().timeout(10 * MS).await;
     assert!(matches!(late, Err(FileLockError::Timeout { .. })));
     drop(guard);
-    let granted = tokio::time::timeout(PATIENCE, waiting).await;
+    let granted = tokio::time::timeout(TIMEOUT, waiting).await;
     assert_eq!(
         granted.expect("in time").expect("no panic").unwrap(),
         Mode::Read
@@ -312,7 +312,7 @@ fn last_waiter_can_relock_immediately() {
         let waiting = thread::spawn({
             let lock = lock.clone();
             move || {
-                drop(lock.write().timeout(PATIENCE).blocking().expect("granted"));
+                drop(lock.write().timeout(TIMEOUT).blocking().expect("granted"));
                 assert!(
                     !is_busy(&lock, Mode::Write),
                     "there should be no competing request"

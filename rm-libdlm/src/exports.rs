@@ -78,7 +78,7 @@ fn default_handle() -> Result<*mut c_void, Errno> {
 }
 
 /// Returns the handle of the default lockspace, or null if it cannot be opened.
-fn default_or_none() -> *mut c_void {
+fn default_or_null() -> *mut c_void {
     default_handle().unwrap_or(ptr::null_mut())
 }
 
@@ -90,14 +90,14 @@ unsafe fn name_of<'a>(name: *const c_char) -> Result<&'a [u8], Errno> {
     Ok(unsafe { CStr::from_ptr(name) }.to_bytes())
 }
 
-/// Waits while the block's status is in `while_it_is`. In `libdlm_lt`, a failure status is returned
-/// as an error.
-fn wait(space: &OpenSpace, block: StatusBlock, while_it_is: &[c_int]) -> Result<(), Errno> {
+/// Waits while the block's status is in `pending_statuses`. In `libdlm_lt`, a failure status is
+/// returned as an error.
+fn wait(space: &OpenSpace, block: StatusBlock, pending_statuses: &[c_int]) -> Result<(), Errno> {
     let status = || {
         let _blocks = space.blocks();
         block.status()
     };
-    space.wait_while(|| while_it_is.contains(&status()))?;
+    space.wait_while(|| pending_statuses.contains(&status()))?;
     let status = status();
     if cfg!(feature = "lt") {
         errno::set_errno(errno::Errno(status));
@@ -518,14 +518,14 @@ pub unsafe extern "C" fn dlm_unlock(
     astarg: *mut c_void,
 ) -> c_int {
     // SAFETY: the caller follows the requirements of `libdlm.h`.
-    unsafe { dlm_ls_unlock(default_or_none(), lkid, flags, lksb, astarg) }
+    unsafe { dlm_ls_unlock(default_or_null(), lkid, flags, lksb, astarg) }
 }
 
 /// Releases a lock in the default lockspace and waits for the outcome.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_unlock_wait(lkid: u32, flags: u32, lksb: *mut c_void) -> c_int {
     // SAFETY: the caller follows the requirements of `libdlm.h`.
-    unsafe { dlm_ls_unlock_wait(default_or_none(), lkid, flags, lksb) }
+    unsafe { dlm_ls_unlock_wait(default_or_null(), lkid, flags, lksb) }
 }
 
 /// Returns the notice file descriptor of the default lockspace.
@@ -599,6 +599,6 @@ pub extern "C" fn unlock_resource(lockid: c_int) -> c_int {
     let number = lockid.cast_unsigned();
     // SAFETY: the block stays valid until the call completes, and the lock no longer exists after
     // that.
-    let asked = unsafe { unlock(default_or_none(), number, WAIT, lksb, ptr::null_mut()) };
+    let asked = unsafe { unlock(default_or_null(), number, WAIT, lksb, ptr::null_mut()) };
     answer(asked.and_then(|()| block.result(EUNLOCK)))
 }

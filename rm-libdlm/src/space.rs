@@ -459,8 +459,8 @@ impl PendingStatus {
     /// Records that the call was rejected. If an earlier call is still in flight on the same block,
     /// the status stays `EINPROG` until that call completes.
     pub(crate) fn refused(&self, error: Errno) {
-        let goes_on = self.before == EINPROG && error != Errno::NOTCONN;
-        self.block.set_status(if goes_on {
+        let is_resumed = self.before == EINPROG && error != Errno::NOTCONN;
+        self.block.set_status(if is_resumed {
             EINPROG
         } else {
             error.raw_os_error()

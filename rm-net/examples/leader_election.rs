@@ -22,7 +22,7 @@ mod children;
 use std::error::Error;
 use std::time::Duration;
 
-use children::{Children, is_asked_to_end};
+use children::{Children, wait_for_exit_request};
 use rm_net::{Client, Node};
 use rustix::process::Signal;
 
@@ -37,7 +37,7 @@ async fn candidate(name: &str, address: &str) -> Result<(), Failure> {
     let client = Client::builder().name(name).endpoint(address);
     let client = client.connect().await?;
     let office = client.rw_lock("scheduler/leader");
-    let end = is_asked_to_end();
+    let end = wait_for_exit_request();
     tokio::pin!(end);
     loop {
         let leader = tokio::select! {
@@ -107,7 +107,7 @@ fn play(address: &str) -> Result<(), Failure> {
     candidates.next(&format!("{second} is no longer the leader"))?;
 
     println!("-- {third} is asked to exit");
-    candidates.ask_to_end(&third);
+    candidates.request_exit(&third);
     let (last, last_term) = elected(&candidates)?;
     candidates.join()?;
     let terms = [first_term, second_term, third_term, last_term];

@@ -28,7 +28,7 @@ use tokio::task::JoinSet;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-const AT_ONCE: u64 = 4;
+const CONCURRENCY: u64 = 4;
 const IN_WINDOW: u64 = 30;
 const WINDOW: Duration = Duration::from_millis(250);
 
@@ -43,16 +43,16 @@ impl Limits {
     fn new(client: &Client) -> Self {
         // All instances must use the same number of units, because it is part of the name.
         Self {
-            at_once: client.semaphore("payments/calls", AT_ONCE),
+            at_once: client.semaphore("payments/calls", CONCURRENCY),
             in_window: client.semaphore("payments/rate", IN_WINDOW),
         }
     }
 
     /// Runs `call` as soon as both limits allow it.
     async fn call<R>(&self, call: impl Future<Output = R>) -> Result<R, AcquireError> {
-        let patience = Duration::from_secs(30);
-        let permit = self.at_once.acquire(1).timeout(patience).await?;
-        self.in_window.consume(1).timeout(patience).await?;
+        let timeout = Duration::from_secs(30);
+        let permit = self.at_once.acquire(1).timeout(timeout).await?;
+        self.in_window.consume(1).timeout(timeout).await?;
         let result = call.await;
         drop(permit);
         let in_window = self.in_window.clone();
@@ -137,7 +137,7 @@ pub(crate) async fn main() -> Result<(), Failure> {
         "and any {} of them took at least {shortest:.1?}",
         IN_WINDOW + 1
     );
-    if calls.len() == 120 && most <= AT_ONCE as usize && shortest >= WINDOW {
+    if calls.len() == 120 && most <= CONCURRENCY as usize && shortest >= WINDOW {
         Ok(())
     } else {
         Err("a limit was exceeded".into())

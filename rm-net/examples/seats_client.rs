@@ -6,7 +6,7 @@ mod seats;
 use std::error::Error;
 
 use rm_core::id::ResourceKey;
-use rm_core::runtime::{Acquire, AcquireError, Ask, Handle, Patience};
+use rm_core::runtime::{Acquire, AcquireError, Ask, Handle, WaitMode};
 use rm_net::Client;
 use seats::{Seats, Train};
 
@@ -24,7 +24,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("seats 1 and 2, token {}", window_and_aisle.fence());
 
     let try_only = Ask {
-        patience: Patience::Try,
+        patience: WaitMode::Try,
         ..Ask::new(Seats(0b110))
     };
     match Acquire::new(&*train, try_only).await {

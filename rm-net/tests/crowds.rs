@@ -73,7 +73,7 @@ async fn releasing_many_locks_together_does_not_delay_other_clients() {
     good.end().await;
     let is_empty = async {
         while cluster.server.totals().loans > 0 {
-            tokio::time::sleep(rm_test_support::net::LOOK).await;
+            tokio::time::sleep(rm_test_support::net::POLL_INTERVAL).await;
         }
     };
     let emptied = tokio::time::timeout(MANY, is_empty).await;

@@ -14,7 +14,7 @@ use std::error::Error;
 use std::rc::Rc;
 
 use rm_core::testing::trial::{Failure, Node, Passed, Trial};
-use rm_rwlock::fencing::{Mark, Refused};
+use rm_rwlock::fencing::{HighWaterMark, Refused};
 use rm_rwlock::{RwLock, RwLockType};
 
 /// A number in a store that checks fencing tokens.
@@ -50,7 +50,7 @@ async fn add_one_wrongly(lock: &RwLock, number: &FakeAt) -> Result<(), Box<dyn E
 #[derive(Default)]
 struct Fake {
     number: Cell<u64>,
-    mark: Cell<Mark>,
+    mark: Cell<HighWaterMark>,
 }
 
 /// One node's connection to the fake store.

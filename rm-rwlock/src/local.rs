@@ -11,7 +11,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::Instant;
 
-use rm_core::id::{Party, PeerId};
+use rm_core::id::{Incarnation, PeerId};
 use rm_core::owner::Settings;
 use rm_core::runtime::{AcquireError, Domain, DomainSettings, Host, Role};
 use rm_core::session::packet::Item;
@@ -67,7 +67,7 @@ fn start() -> std::io::Result<Domain> {
         rearmed: Condvar::new(),
     });
     let name = "this process";
-    let owner = Settings::default().with_party(Party::default(), name);
+    let owner = Settings::default().with_incarnation(Incarnation::default(), name);
     let settings = DomainSettings::new(name, owner);
     let role = Role::Root {
         epoch: 1,

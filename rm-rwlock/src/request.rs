@@ -313,7 +313,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
             }
             StartedRequest::Refused(error) => return Poll::Ready(Err(*error)),
         };
-        match acquire.poll_past_gate(cx) {
+        match acquire.poll_slow_path(cx) {
             Poll::Ready(outcome) => Poll::Ready(outcome.map(|held| self.site.granted(held, cx))),
             Poll::Pending => {
                 self.site
@@ -353,7 +353,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> NewLockRequest<M, R> {
         }
         let ask = Ask {
             level: M::ask(resource.capital()),
-            patience: self.wait.patience(Instant::now),
+            patience: self.wait.wait_mode(Instant::now),
             options: self.options,
             door: M::FAST_PATH,
         };
@@ -373,8 +373,8 @@ impl<M: Mode, R: ResourceRef<RwLockType>> NewLockRequest<M, R> {
     fn ask_in(self, transaction: &Transaction) -> StartedRequest<R> {
         match self.resource {
             Ok(resource) => {
-                let ask =
-                    Ask::new(M::ask(resource.capital())).patience(self.wait.patience(Instant::now));
+                let ask = Ask::new(M::ask(resource.capital()))
+                    .wait_mode(self.wait.wait_mode(Instant::now));
                 let options = self.options;
                 let acquire = Acquire::new(resource, Ask { options, ..ask });
                 StartedRequest::Lock(acquire.transaction(transaction))

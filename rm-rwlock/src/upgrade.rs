@@ -199,7 +199,8 @@ impl<R: ResourceRef<RwLockType>> Future for Upgrade<R> {
                 let held = guard.into_held();
                 let to = LockMode::Write.ask(held.resource().capital());
                 // The timeout starts now.
-                held.into_convert(to).patience(wait.patience(Instant::now))
+                held.into_convert(to)
+                    .wait_mode(wait.wait_mode(Instant::now))
             }
         };
         let Poll::Ready(outcome) = Pin::new(&mut convert).poll(cx) else {

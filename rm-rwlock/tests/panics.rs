@@ -33,7 +33,7 @@ impl Wake for Task {
 
 /// Drops a write guard with `drop_it` while three readers wait. The first reader's waker panics,
 /// and the other two must still be woken.
-fn the_others_are_woken(drop_it: impl FnOnce(rm_rwlock::OwnedWriteGuard)) {
+fn assert_other_waiters_are_woken(drop_it: impl FnOnce(rm_rwlock::OwnedWriteGuard)) {
     let lock = World::root().lock("x");
     let writer = lock.try_write_cached_owned().expect("free");
     let tasks = [true, false, false].map(|panics| {
@@ -56,12 +56,12 @@ fn the_others_are_woken(drop_it: impl FnOnce(rm_rwlock::OwnedWriteGuard)) {
 
 #[test]
 fn panicking_waker_does_not_block_other_waiters() {
-    the_others_are_woken(drop);
+    assert_other_waiters_are_woken(drop);
 }
 
 #[test]
 fn dropping_a_guard_during_unwinding_does_not_abort() {
-    the_others_are_woken(|guard| {
+    assert_other_waiters_are_woken(|guard| {
         let fault = catch_unwind(AssertUnwindSafe(move || {
             let _guard = guard;
             panic!("deliberate panic in a holder");

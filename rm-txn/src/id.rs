@@ -19,7 +19,7 @@ pub type Version = u64;
 /// is created, so a node that restarts with an empty disk has a new identity.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[expect(clippy::exhaustive_structs, reason = "it is a plain number")]
-pub struct HomeId(pub u128);
+pub struct ServerId(pub u128);
 
 /// The ID of an object transaction. The client chooses the ID, so that it can query the outcome
 /// later.
@@ -54,7 +54,7 @@ pub struct Attempt {
 #[expect(clippy::exhaustive_structs, reason = "it is a plain identifier")]
 pub struct PartId {
     /// The transaction coordinator.
-    pub coordinator: HomeId,
+    pub coordinator: ServerId,
     /// The ID of the transaction.
     pub transaction: TransactionId,
 }
@@ -112,13 +112,13 @@ impl fmt::Debug for Key {
     }
 }
 
-impl fmt::Display for HomeId {
+impl fmt::Display for ServerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", self.0)
     }
 }
 
-impl fmt::Debug for HomeId {
+impl fmt::Debug for ServerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "H{:x}", self.0)
     }

@@ -1,9 +1,9 @@
 //! Atomic transactions over objects at several object servers. Either all changes of a transaction
 //! are applied or none, regardless of which servers crash and when.
 //!
-//! The protocol is two-phase commit with presumed abort. A [`Home`] is the state machine of one
-//! node that stores objects. It is the *coordinator* of the transactions that clients submit to it,
-//! and a *participant* in the transactions of other servers.
+//! The protocol is two-phase commit with presumed abort. An [`ObjectServer`] is the state machine
+//! of one node that stores objects. It is the *coordinator* of the transactions that clients submit
+//! to it, and a *participant* in the transactions of other servers.
 //!
 //! The state machine has no clock or sockets, and accesses the disk only through its [`Storage`].
 //! The code that drives it must guarantee two things:
@@ -41,10 +41,10 @@
 //! use std::sync::Arc;
 //!
 //! use rm_txn::{
-//!     BadKey, Effect, Home, Input, Key, Operation, Part, Request, Step, Storage, TransactionId,
+//!     BadKey, Effect, ObjectServer, Input, Key, Operation, Part, Request, Step, Storage, TransactionId,
 //! };
 //!
-//! fn submit(home: &mut Home, storage: &mut impl Storage) -> Result<Vec<Effect>, BadKey> {
+//! fn submit(server: &mut ObjectServer, storage: &mut impl Storage) -> Result<Vec<Effect>, BadKey> {
 //!     let step = Step {
 //!         key: Key::new(b"accounts/ann")?,
 //!         operation: Operation::Put(b"70"[..].into()),
@@ -52,13 +52,13 @@
 //!     let part = Part { steps: vec![step], label: "deposit".into() };
 //!     let request = Request {
 //!         id: TransactionId { stamp: 1, client: 7 },
-//!         parts: BTreeMap::from([(home.id(), Arc::new(part))]),
+//!         parts: BTreeMap::from([(server.id(), Arc::new(part))]),
 //!         is_impatient: false,
 //!         needs_confirmation: false,
 //!     };
 //!
 //!     let mut effects = Vec::new();
-//!     home.input(Input::Run(request), storage, &mut effects);
+//!     server.input(Input::Run(request), storage, &mut effects);
 //!     // The caller must sync `storage` before it executes the effects.
 //!     Ok(effects)
 //! }
@@ -75,12 +75,18 @@ mod storage;
 mod sums;
 mod transaction;
 
+#[doc(hidden)]
+pub use self::CommitState as Standing;
+#[doc(hidden)]
+pub use self::ObjectServer as Home;
+#[doc(hidden)]
+pub use self::ServerId as HomeId;
 pub use self::doubt::InDoubt;
 pub use self::id::{
-    Attempt, BadId, BadKey, HomeId, KEY_BYTES_MAX, Key, PartId, TransactionId, Version,
+    Attempt, BadId, BadKey, KEY_BYTES_MAX, Key, PartId, ServerId, TransactionId, Version,
 };
 pub use self::message::{Effect, Message, Say};
-pub use self::server::{Home, Input, Limits, PendingView, Reminder, Role, Standing};
+pub use self::server::{CommitState, Input, Limits, ObjectServer, PendingView, Reminder, Role};
 pub use self::snapshot::ReadRound;
 pub use self::storage::{
     Applied, Checked, CommitRecord, Known, PartRecord, PartState, Records, Storage,

@@ -84,7 +84,7 @@ impl<O: Copy + Ord> ObjectLock<O> {
 
     /// Grants the lock to the compatible requests at the head of the queue, and appends their
     /// owners to `given`.
-    fn give_next(&mut self, given: &mut Vec<O>) {
+    fn grant_next(&mut self, given: &mut Vec<O>) {
         while let Some(next) = self.queue.first_entry() {
             let (owner, mode) = *next.get();
             if !(self.holders.is_empty()
@@ -150,7 +150,7 @@ impl<O: Copy + Ord> Locks<O> {
             if !object.holders.remove(&owner) {
                 object.queue.remove(&request.place);
             }
-            object.give_next(&mut given);
+            object.grant_next(&mut given);
             if object.holders.is_empty() {
                 self.objects.remove(key);
             }
@@ -165,8 +165,8 @@ impl<O: Copy + Ord> Locks<O> {
     }
 
     /// Returns the holders and waiters that would block a new request for `wanted`.
-    pub(crate) fn obstacles(&self, wanted: &Wanted) -> ObjectBlockers<O> {
-        let mut obstacles = ObjectBlockers {
+    pub(crate) fn blockers(&self, wanted: &Wanted) -> ObjectBlockers<O> {
+        let mut blockers = ObjectBlockers {
             holders: BTreeSet::new(),
             is_queued: false,
             first: None,
@@ -176,15 +176,15 @@ impl<O: Copy + Ord> Locks<O> {
                 continue;
             };
             if !object.admits(*mode) {
-                obstacles.holders.extend(&object.holders);
+                blockers.holders.extend(&object.holders);
             }
             if let Some((waiter, _)) = object.queue.values().next() {
-                obstacles.is_queued = true;
-                obstacles.first.get_or_insert(*waiter);
+                blockers.is_queued = true;
+                blockers.first.get_or_insert(*waiter);
             }
         }
-        obstacles.first = obstacles.holders.first().copied().or(obstacles.first);
-        obstacles
+        blockers.first = blockers.holders.first().copied().or(blockers.first);
+        blockers
     }
 
     /// Returns the locks that `owner` holds or is waiting for.
@@ -266,12 +266,12 @@ mod tests {
         let mut locks = Locks::default();
         let write = wanted(&[("a", ObjectMode::Exclusive)]);
         assert!(locks.ask(1, wanted(&[("a", ObjectMode::Shared)])));
-        let found = locks.obstacles(&write);
+        let found = locks.blockers(&write);
         assert_eq!(
             (found.holders, found.is_queued),
             (BTreeSet::from([1]), false)
         );
         assert!(!locks.ask(2, write.clone()));
-        assert!(locks.obstacles(&write).is_queued);
+        assert!(locks.blockers(&write).is_queued);
     }
 }

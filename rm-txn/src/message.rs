@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::id::{Attempt, HomeId, TransactionId, Version};
+use crate::id::{Attempt, ServerId, TransactionId, Version};
 use crate::server::Reminder;
 use crate::transaction::{Outcome, Part, Refusal, Seen};
 
@@ -84,7 +84,7 @@ pub enum Effect {
     /// Send a message to another object server.
     Send {
         /// The recipient.
-        to: HomeId,
+        to: ServerId,
         /// The message.
         message: Message,
     },
@@ -111,7 +111,7 @@ pub enum Effect {
         /// The attempt.
         attempt: Attempt,
     },
-    /// Call [`Home::remind`](crate::Home::remind) after a delay, and repeat for as long as it
-    /// returns `true`.
+    /// Call [`ObjectServer::remind`](crate::ObjectServer::remind) after a delay, and repeat for as
+    /// long as it returns `true`.
     Remind(Reminder),
 }

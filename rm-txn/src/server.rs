@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use self::coordinator::Running;
 use self::participant::{Guest, GuestState};
-use crate::id::{Attempt, HomeId, Key, PartId, TransactionId, Version};
+use crate::id::{Attempt, Key, PartId, ServerId, TransactionId, Version};
 use crate::locks::{Locks, ObjectMode, Wanted};
 use crate::message::{Effect, Message, Say};
 use crate::refusals::Refusals;
@@ -19,7 +19,7 @@ mod coordinator;
 mod participant;
 mod view;
 
-pub use self::coordinator::Standing;
+pub use self::coordinator::CommitState;
 pub use self::view::{PendingView, Role};
 
 /// The state machine of a node that stores objects.
@@ -28,8 +28,8 @@ pub use self::view::{PendingView, Role};
 /// returned [`Effect`]s. See the [crate documentation](crate) for the driver's obligations and an
 /// example.
 #[derive(Clone, Debug, Hash)]
-pub struct Home {
-    id: HomeId,
+pub struct ObjectServer {
+    id: ServerId,
     limits: Limits,
     /// The number of this server's next attempt as a coordinator.
     next: Attempt,
@@ -42,14 +42,14 @@ pub struct Home {
     commits: BTreeMap<Attempt, CommitRecord>,
     /// The attempts in `running` and `commits`, each paired with every server at which it has not
     /// ended yet.
-    open: BTreeSet<(HomeId, Attempt)>,
+    open: BTreeSet<(ServerId, Attempt)>,
     /// The parts of transactions that other servers coordinate, and this server's own parts that
     /// are committed but not applied yet.
     guests: BTreeMap<PartId, Guest>,
     /// An index of the completed parts in `guests`, by coordinator and attempt.
-    done: BTreeSet<(HomeId, Attempt, TransactionId)>,
+    done: BTreeSet<(ServerId, Attempt, TransactionId)>,
     /// For each coordinator, the attempt below which all attempts have ended at this server.
-    over: BTreeMap<HomeId, Attempt>,
+    over: BTreeMap<ServerId, Attempt>,
     refusals: Refusals,
     /// The owners that have all of their locks and have not used them yet.
     granted: Vec<Locker>,
@@ -108,7 +108,7 @@ pub enum Input {
     /// The client did not confirm an attempt in time. The objects are unlocked, and the client may
     /// submit the transaction again.
     Unconfirmed(TransactionId, Attempt),
-    /// Continues after [`Home::has_backlog`] returned `true`.
+    /// Continues after [`ObjectServer::has_backlog`] returned `true`.
     Resume,
     /// A client reads several objects atomically. The response is [`Effect::Values`].
     Read {
@@ -122,7 +122,7 @@ pub enum Input {
     /// A message from another object server.
     Message {
         /// The sender.
-        from: HomeId,
+        from: ServerId,
         /// The message.
         message: Message,
     },
@@ -171,27 +171,27 @@ impl Locker {
 
 /// The context for processing one input, with the storage that it writes to and the effects that it
 /// produces.
-struct HomeTransition<'a, S> {
-    home: &'a mut Home,
+struct ServerTransition<'a, S> {
+    server: &'a mut ObjectServer,
     storage: &'a mut S,
     effects: &'a mut Vec<Effect>,
     /// The total size of the values that this input has loaded.
     loaded: Cell<usize>,
 }
 
-impl Home {
+impl ObjectServer {
     /// Creates the state machine from the records on disk. `run` must be higher than at every
     /// earlier start, and must already be on disk.
     ///
     /// The state machine immediately queries the coordinator of each part whose outcome is unknown.
     pub fn new(
-        id: HomeId,
+        id: ServerId,
         run: u64,
         (limits, records): (Limits, Records),
         storage: &impl Storage,
         effects: &mut Vec<Effect>,
     ) -> Self {
-        let mut home = Self {
+        let mut server = Self {
             id,
             limits,
             next: Attempt { run, number: 0 },
@@ -216,27 +216,29 @@ impl Home {
             };
             if let Some(part) = part {
                 let wanted = part.wanted(|key| storage.version(key));
-                let is_free = home.locks.ask(Locker::Part(id), wanted);
+                let is_free = server.locks.ask(Locker::Part(id), wanted);
                 debug_assert!(is_free, "all stored parts held their locks concurrently");
             }
             if state == GuestState::Done {
-                home.done.insert((id.coordinator, attempt, id.transaction));
+                server
+                    .done
+                    .insert((id.coordinator, attempt, id.transaction));
             } else if state == GuestState::Prepared {
                 reminders.push(Reminder::Ask(id, attempt));
             }
-            home.guests.insert(id, Guest { attempt, state });
+            server.guests.insert(id, Guest { attempt, state });
         }
         for record in records.commits {
             reminders.push(Reminder::Commit(record.attempt));
             let owed = record.owed.iter();
-            home.open.extend(owed.map(|to| (*to, record.attempt)));
-            home.commits.insert(record.attempt, record);
+            server.open.extend(owed.map(|to| (*to, record.attempt)));
+            server.commits.insert(record.attempt, record);
         }
         for reminder in reminders {
             effects.push(Effect::Remind(reminder));
-            home.remind(reminder, effects);
+            server.remind(reminder, effects);
         }
-        home
+        server
     }
 
     /// Rebuilds the state machine from the current records after a disk failure, like
@@ -269,7 +271,7 @@ impl Home {
 
     /// Returns the identity of this object server.
     #[must_use]
-    pub const fn id(&self) -> HomeId {
+    pub const fn id(&self) -> ServerId {
         self.id
     }
 
@@ -282,8 +284,8 @@ impl Home {
     /// Processes one input. Writes go to `storage`, and the actions to execute once they are on
     /// disk are appended to `effects`.
     pub fn input<S: Storage>(&mut self, input: Input, storage: &mut S, effects: &mut Vec<Effect>) {
-        let mut turn = HomeTransition {
-            home: self,
+        let mut turn = ServerTransition {
+            server: self,
             storage,
             effects,
             loaded: Cell::new(0),
@@ -314,12 +316,12 @@ impl Home {
                 let running = self.running.get(&transaction);
                 let running = running.filter(|running| running.attempt == attempt);
                 running.is_some_and(|running| {
-                    running.say_locks(self, running.unanswered(), effects);
+                    running.send_lock_requests(self, running.unanswered(), effects);
                     true
                 })
             }
             Reminder::Commit(attempt) => self.commits.get(&attempt).is_some_and(|record| {
-                self.say_commit(record, effects);
+                self.send_commit(record, effects);
                 true
             }),
             Reminder::Ask(id, attempt) => {
@@ -335,7 +337,7 @@ impl Home {
         }
     }
 
-    fn send(&self, to: HomeId, transaction: TransactionId, attempt: Attempt, say: Say) -> Effect {
+    fn send(&self, to: ServerId, transaction: TransactionId, attempt: Attempt, say: Say) -> Effect {
         let message = Message {
             transaction,
             attempt,
@@ -345,42 +347,42 @@ impl Home {
         Effect::Send { to, message }
     }
 
-    /// Returns the attempt below which all of this server's attempts have ended at `home`. It is
+    /// Returns the attempt below which all of this server's attempts have ended at `server`. It is
     /// tracked per server, so that one unresponsive server does not keep the others from discarding
     /// their records.
-    fn over_at(&self, home: HomeId) -> Attempt {
-        let mut open = self.open.range((home, Attempt::default())..);
-        let first = open.next().filter(|(to, _)| *to == home);
+    fn over_at(&self, server: ServerId) -> Attempt {
+        let mut open = self.open.range((server, Attempt::default())..);
+        let first = open.next().filter(|(to, _)| *to == server);
         first.map_or(self.next, |(_, attempt)| *attempt)
     }
 }
 
-impl<S: Storage> HomeTransition<'_, S> {
-    fn send(&mut self, to: HomeId, transaction: TransactionId, attempt: Attempt, say: Say) {
-        let effect = self.home.send(to, transaction, attempt, say);
+impl<S: Storage> ServerTransition<'_, S> {
+    fn send(&mut self, to: ServerId, transaction: TransactionId, attempt: Attempt, say: Say) {
+        let effect = self.server.send(to, transaction, attempt, say);
         self.effects.push(effect);
     }
 
     fn ask(&mut self, owner: Locker, wanted: Wanted) {
-        if self.home.locks.ask(owner, wanted) {
-            self.home.granted.push(owner);
+        if self.server.locks.ask(owner, wanted) {
+            self.server.granted.push(owner);
         }
     }
 
     fn release(&mut self, owner: Locker) {
-        self.home.granted.retain(|other| *other != owner);
-        let granted = self.home.locks.release(owner);
-        self.home.granted.extend(granted);
+        self.server.granted.retain(|other| *other != owner);
+        let granted = self.server.locks.release(owner);
+        self.server.granted.extend(granted);
     }
 
     /// Continues the owners that have all of their locks, until the values loaded exceed the limit.
     fn use_locks(&mut self) {
-        while self.loaded.get() <= self.home.limits.read_bytes_max
-            && let Some(owner) = self.home.granted.pop()
+        while self.loaded.get() <= self.server.limits.read_bytes_max
+            && let Some(owner) = self.server.granted.pop()
         {
             match owner {
                 Locker::Read(token) => {
-                    let wanted = self.home.locks.wanted_by(owner).cloned();
+                    let wanted = self.server.locks.wanted_by(owner).cloned();
                     let keys = wanted.iter().flat_map(|wanted| wanted.iter());
                     self.effects.push(Effect::Values {
                         token,
@@ -389,7 +391,7 @@ impl<S: Storage> HomeTransition<'_, S> {
                     });
                     self.release(owner);
                 }
-                Locker::Part(id) if id.coordinator == self.home.id => self.on_own_locks(id),
+                Locker::Part(id) if id.coordinator == self.server.id => self.on_own_locks(id),
                 Locker::Part(id) => self.on_guest_locks(id),
             }
         }
@@ -409,14 +411,14 @@ impl<S: Storage> HomeTransition<'_, S> {
         let mut bytes = 0;
         keys.map(|key| {
             let seen = Seen {
-                home: self.home.id,
+                home: self.server.id,
                 key: key.clone(),
                 version: self.storage.version(key),
                 value: self.storage.value(key),
             };
             bytes += seen.bytes();
             self.loaded.set(self.loaded.get() + seen.bytes());
-            self.home.limits.check_read(bytes).map(|()| seen)
+            self.server.limits.check_read(bytes).map(|()| seen)
         })
         .collect()
     }
@@ -430,7 +432,7 @@ impl<S: Storage> HomeTransition<'_, S> {
         let resolved = sums::resolve(part, |key| self.storage.value(key))?;
         let sums = sums::results(part, &resolved).into_iter();
         seen.extend(sums.map(|(key, sum)| Seen {
-            home: self.home.id,
+            home: self.server.id,
             key: key.clone(),
             version: 0,
             value: Some(Arc::clone(sum)),
@@ -445,10 +447,10 @@ impl<S: Storage> HomeTransition<'_, S> {
         (id, attempt): (PartId, Attempt),
         part: &Arc<Part>,
     ) -> Option<Result<(), Refusal>> {
-        let locks = self.home.locks.wanted_by(Locker::Part(id));
+        let locks = self.server.locks.wanted_by(Locker::Part(id));
         let locks = locks.expect("a part holds its locks when it is checked");
-        let home = self.home.id;
-        if let Err(refusal) = part.check(home, locks, |key| self.storage.version(key)) {
+        let server = self.server.id;
+        if let Err(refusal) = part.check(server, locks, |key| self.storage.version(key)) {
             return Some(Err(refusal));
         }
         let resolved = match sums::resolve(part, |key| self.storage.value(key)) {
@@ -462,7 +464,7 @@ impl<S: Storage> HomeTransition<'_, S> {
         }
     }
 
-    fn on_message(&mut self, from: HomeId, message: Message) {
+    fn on_message(&mut self, from: ServerId, message: Message) {
         let Message {
             transaction,
             attempt,
@@ -492,7 +494,7 @@ impl<S: Storage> HomeTransition<'_, S> {
     }
 
     fn on_checked(&mut self, (id, attempt): (PartId, Attempt), verdict: Result<(), Refusal>) {
-        if id.coordinator == self.home.id {
+        if id.coordinator == self.server.id {
             self.on_own_checked((id.transaction, attempt), verdict);
         } else {
             self.on_guest_checked((id, attempt), verdict);

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::id::{Attempt, HomeId, Key, PartId, TransactionId, Version};
+use crate::id::{Attempt, Key, PartId, ServerId, TransactionId, Version};
 use crate::transaction::{Part, Seen, Value};
 
 /// The durable storage of an object server, which holds its objects and transaction records. All
 /// writes that result from one input must be atomic.
 ///
 /// The methods do not return errors. If the disk fails, the driver must discard the whole write and
-/// the [`Home`](crate::Home), and rebuild the state machine from the [`Records`], as after a crash.
+/// the [`ObjectServer`](crate::ObjectServer), and rebuild the state machine from the [`Records`],
+/// as after a crash.
 pub trait Storage {
     /// Returns the recorded outcome of a transaction that this server coordinated or applied.
     fn outcome(&self, transaction: TransactionId) -> Known;
@@ -47,11 +48,11 @@ pub trait Storage {
 
     /// Records which participants have not acknowledged a commit yet. If `owed` is empty, the
     /// commit record can be deleted.
-    fn strike(&mut self, attempt: Attempt, owed: &BTreeSet<HomeId>);
+    fn strike(&mut self, attempt: Attempt, owed: &BTreeSet<ServerId>);
 
     /// Deletes the completed parts of `coordinator` with attempts below `over`, and records that
     /// those attempts have ended.
-    fn pass(&mut self, coordinator: HomeId, over: Attempt);
+    fn pass(&mut self, coordinator: ServerId, over: Attempt);
 }
 
 /// The result of [`Storage::outcome`].
@@ -102,7 +103,7 @@ pub struct CommitRecord {
     /// The new version of all objects that the transaction changes.
     pub version: Version,
     /// The participants that have not acknowledged the commit.
-    pub owed: BTreeSet<HomeId>,
+    pub owed: BTreeSet<ServerId>,
 }
 
 /// The stored record of a transaction's part.
@@ -140,5 +141,5 @@ pub struct Records {
     /// The stored parts of transactions.
     pub parts: Vec<PartRecord>,
     /// For each coordinator, the attempt below which all attempts have ended at this server.
-    pub over: Vec<(HomeId, Attempt)>,
+    pub over: Vec<(ServerId, Attempt)>,
 }

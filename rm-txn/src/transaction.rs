@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::id::{HomeId, Key, TransactionId, Version};
+use crate::id::{Key, ServerId, TransactionId, Version};
 use crate::locks::{ObjectMode, Wanted};
 
 /// The value of an object, which is an arbitrary byte string.
@@ -120,7 +120,7 @@ impl Part {
     /// part holds.
     pub(crate) fn check(
         &self,
-        home: HomeId,
+        server: ServerId,
         locks: &Wanted,
         version: impl Fn(&Key) -> Version,
     ) -> Result<(), Refusal> {
@@ -130,14 +130,14 @@ impl Part {
             match operation {
                 Operation::Expect(expected) if *expected != now => {
                     return Err(Refusal::Changed {
-                        home,
+                        home: server,
                         key,
                         version: now,
                     });
                 }
                 Operation::Fence(token) if *token < now => {
                     return Err(Refusal::Fenced {
-                        home,
+                        home: server,
                         key,
                         mark: now,
                     });
@@ -148,7 +148,11 @@ impl Part {
                     let lock = (key, ObjectMode::Exclusive);
                     if locks.binary_search(&lock).is_err() {
                         let (key, version) = (lock.0, now);
-                        return Err(Refusal::Changed { home, key, version });
+                        return Err(Refusal::Changed {
+                            home: server,
+                            key,
+                            version,
+                        });
                     }
                 }
                 _ => {}
@@ -168,7 +172,7 @@ pub struct Request {
     /// The ID of the transaction.
     pub id: TransactionId,
     /// The transaction's changes, grouped by object server.
-    pub parts: BTreeMap<HomeId, Arc<Part>>,
+    pub parts: BTreeMap<ServerId, Arc<Part>>,
     /// Whether the transaction is refused instead of waiting if one of its objects is locked.
     pub is_impatient: bool,
     /// Whether it commits only after [`Input::Confirm`](crate::Input::Confirm).
@@ -183,7 +187,7 @@ pub struct Request {
 )]
 pub struct Seen {
     /// The object server that stores the object.
-    pub home: HomeId,
+    pub home: ServerId,
     /// The object's key.
     pub key: Key,
     /// The object's version, or 0 if it does not exist.
@@ -229,7 +233,7 @@ pub enum Refusal {
     #[error("{key} was changed: it has version {version} now")]
     Changed {
         /// The object server that stores the object.
-        home: HomeId,
+        home: ServerId,
         /// The object's key.
         key: Key,
         /// The object's current version.
@@ -239,14 +243,14 @@ pub enum Refusal {
     #[error("the lock of {key} has been taken since, with token {mark}")]
     Fenced {
         /// The object server that refused the transaction.
-        home: HomeId,
+        home: ServerId,
         /// The key of the lock's high-water mark.
         key: Key,
         /// The highest token that the server has seen.
         mark: u64,
     },
     /// An object is locked, and the transaction was configured not to wait.
-    #[error("{} is blocking one of the objects", whoever(.by))]
+    #[error("{} is blocking one of the objects", describe_transaction(.by))]
     Busy {
         /// The blocking transaction, or `None` if the blocker is a reader.
         by: Option<TransactionId>,
@@ -280,6 +284,6 @@ fn behind(by: &Option<TransactionId>) -> String {
     })
 }
 
-fn whoever(by: &Option<TransactionId>) -> String {
+fn describe_transaction(by: &Option<TransactionId>) -> String {
     by.map_or_else(|| "a reader".into(), |by| format!("transaction {by}"))
 }

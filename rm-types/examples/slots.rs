@@ -64,10 +64,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let all = slots.acquire(SLOTS).label("maintenance").await?;
     let busy = slots.try_acquire(1).await.unwrap_err();
     println!("try_acquire: {busy}");
-    let patience = Duration::from_millis(20);
+    let timeout = Duration::from_millis(20);
     tokio::select! {
         permit = slots.acquire(1) => drop(permit?),
-        () = tokio::time::sleep(patience) => println!("acquire: gave up after {patience:?}"),
+        () = tokio::time::sleep(timeout) => println!("acquire: gave up after {timeout:?}"),
     }
     drop(all);
     Ok(())

@@ -13,8 +13,8 @@ use std::time::Instant;
 
 use rm_core::resource::ResourceType;
 use rm_core::runtime::{
-    Acquire, AcquireError, Ask, FastPath, Held, Options, Patience, Resource, ResourceRef,
-    Transaction, WaitLimit, block_on,
+    Acquire, AcquireError, Ask, FastPath, Held, Options, Resource, ResourceRef, Transaction,
+    WaitLimit, WaitMode, block_on,
 };
 
 /// The common interface of the resource types in this crate and in `rm-dlm`.
@@ -89,11 +89,11 @@ struct NewRequest<T: Kind, R> {
 impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Request<T, R, O> {
     /// Creates a request. If `wanted` is an error, the request fails with it at the first poll.
     #[doc(hidden)]
-    pub fn new(wanted: Result<(R, T::Level), AcquireError>, patience: Patience) -> Self {
+    pub fn new(wanted: Result<(R, T::Level), AcquireError>, wait_mode: WaitMode) -> Self {
         Self {
             progress: RequestState::New(NewRequest {
                 wanted,
-                wait: patience.into(),
+                wait: wait_mode.into(),
                 options: None,
                 transaction: None,
             }),
@@ -211,7 +211,7 @@ impl<T: Kind, R: ResourceRef<T>> NewRequest<T, R> {
         T::admit(&resource)?;
         let ask = Ask {
             level: level.clone(),
-            patience: self.wait.patience(Instant::now),
+            patience: self.wait.wait_mode(Instant::now),
             options: self.options,
             door: T::fast_path(&level, resource.capital()),
         };

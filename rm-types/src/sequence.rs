@@ -14,7 +14,7 @@
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
 use rm_core::runtime::{Acquire, Resource};
-use rm_core::runtime::{AcquireError, Ask, Domain, Handle, Held, Patience};
+use rm_core::runtime::{AcquireError, Ask, Domain, Handle, Held, WaitMode};
 
 use crate::semaphore::Units;
 
@@ -97,7 +97,7 @@ impl Sequence {
     ///
     /// Returns an [`AcquireError`] if the sequence cannot be acquired.
     pub async fn next(&self) -> Result<u64, AcquireError> {
-        self.number(Patience::Forever).await
+        self.number(WaitMode::Forever).await
     }
 
     /// Returns the next number, but fails instead of waiting for another node that is currently
@@ -108,7 +108,7 @@ impl Sequence {
     /// Returns [`AcquireError::Busy`] if another request is using the sequence. Other
     /// [`AcquireError`]s are also possible.
     pub async fn try_next(&self) -> Result<u64, AcquireError> {
-        self.number(Patience::Try).await
+        self.number(WaitMode::Try).await
     }
 
     /// Returns the next number if the sequence is cached on this node. It never sends a message or
@@ -134,10 +134,10 @@ impl Sequence {
         self.resource.as_ref().ok()
     }
 
-    async fn number(&self, patience: Patience) -> Result<u64, AcquireError> {
+    async fn number(&self, wait_mode: WaitMode) -> Result<u64, AcquireError> {
         let resource: &Resource<SequenceType> = self.resource.as_deref().map_err(Clone::clone)?;
         let ask = Ask {
-            patience,
+            patience: wait_mode,
             ..Ask::new(Units(1))
         };
         Ok(Acquire::new(resource, ask).await?.fence())

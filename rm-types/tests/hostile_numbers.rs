@@ -16,7 +16,7 @@ use rm_core::credit::{Credit, Level};
 use rm_core::effect::{Effect, Effects};
 use rm_core::event::Event;
 use rm_core::id::{
-    Class, GroupId, LoanId, NodeId, Order, Party, PeerId, ResourceKey, Stamp, Token, Version,
+    Class, GroupId, Incarnation, LoanId, NodeId, Order, PeerId, ResourceKey, Stamp, Token, Version,
 };
 use rm_core::message::{Grant, Message, Step, Want};
 use rm_core::owner::{Conversion, Owner, Request, Settings};
@@ -124,9 +124,9 @@ impl World {
         Order {
             class,
             stamp: Stamp(self.random.below(9)),
-            party: Party {
+            party: Incarnation {
                 node: NodeId(node),
-                ..Party::default()
+                ..Incarnation::default()
             },
             // Peers deliberately reuse each other's request orders.
             seq: if node == 0 {

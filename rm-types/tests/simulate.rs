@@ -12,7 +12,7 @@ use rm_core::policy::Policy;
 use rm_core::resource::ResourceType;
 use rm_core::testing::history::{Record, What};
 use rm_core::testing::random::Random;
-use rm_core::testing::simulate::{Clients, Report, Simulation, Span, Tree, seeds};
+use rm_core::testing::simulate::{Clients, DurationRange, Report, Simulation, Tree, seeds};
 use rm_types::id_range::Count;
 use rm_types::{ByteRangeType, IdRangeType, Ids, SemaphoreType, SequenceType, Units};
 
@@ -38,14 +38,14 @@ fn trees() -> [Tree; 4] {
 
 /// Returns clients that make requests at random intervals and use every option common to all types:
 /// tries, deadlines, cancellation and returning unused credit.
-fn restless<T: ResourceType>() -> Clients<T> {
+fn busy_clients<T: ResourceType>() -> Clients<T> {
     Clients::everywhere()
         .rounds(12)
-        .thinking(Span::between(MS, 20 * MS))
-        .holding(Span::between(MS / 10, 4 * MS))
+        .thinking(DurationRange::between(MS, 20 * MS))
+        .holding(DurationRange::between(MS / 10, 4 * MS))
         .trying(10)
-        .with_deadline(10, Span::between(MS, 30 * MS))
-        .cancelling(10, Span::between(MS / 10, 20 * MS))
+        .with_deadline(10, DurationRange::between(MS, 30 * MS))
+        .cancelling(10, DurationRange::between(MS / 10, 20 * MS))
         .returning_spare(10)
 }
 
@@ -60,7 +60,7 @@ fn run_everywhere<T: ResourceType>(
         for (tree, policy) in trees().iter().flat_map(|tree| POLICIES.map(|p| (tree, p))) {
             let simulation = Simulation::new(resource_type, tree.clone())
                 .policy(policy)
-                .delay(Span::heavy_tail(MS / 10, 100 * MS))
+                .delay(DurationRange::heavy_tail(MS / 10, 100 * MS))
                 .skew(20 * MS)
                 .stalling(200, 50 * MS)
                 .clients(clients.clone())
@@ -92,7 +92,7 @@ fn grants<C>(history: &[Record<C>]) -> impl Iterator<Item = (&C, u64)> {
 
 #[test]
 fn semaphore_invariants_hold_while_permits_grow_and_shrink() {
-    let clients = restless()
+    let clients = busy_clients()
         .asking(|random| Units(1 + random.below(8)))
         .converting(30, |random, _| Units(1 + random.below(8)));
     run_everywhere(&SemaphoreType::with_units(8), &clients, |_| ());
@@ -111,7 +111,7 @@ fn range_lock_invariants_hold_while_parts_change_mode() {
             ByteRangeType::read(range)
         }
     };
-    let clients = restless()
+    let clients = busy_clients()
         .asking(any)
         .converting(30, move |random, _| any(random));
     run_everywhere(&FILE, &clients, |_| ());
@@ -120,7 +120,7 @@ fn range_lock_invariants_hold_while_parts_change_mode() {
 /// A root has 2^32 identifiers per epoch, so each run spans several epochs.
 #[test]
 fn no_identifier_is_given_twice_in_any_epoch() {
-    let clients = restless().asking(|random| Count(1 + random.below(1 << 28)));
+    let clients = busy_clients().asking(|random| Count(1 + random.below(1 << 28)));
     run_everywhere(&IdRangeType::default(), &clients, |report| {
         let mut given = Ids::empty();
         for (ids, _) in grants(&report.history) {
@@ -133,7 +133,7 @@ fn no_identifier_is_given_twice_in_any_epoch() {
 
 #[test]
 fn grants_contain_the_requested_number_of_identifiers() {
-    let clients = restless().asking(|_| Count(3));
+    let clients = busy_clients().asking(|_| Count(3));
     run_everywhere(&IdRangeType::with_ids(60), &clients, |report| {
         assert!(grants(&report.history).all(|(ids, _)| Count::of(ids) == Count(3)));
     });
@@ -141,7 +141,7 @@ fn grants_contain_the_requested_number_of_identifiers() {
 
 #[test]
 fn sequence_numbers_increase_in_grant_order() {
-    let clients = restless().asking(|_| Units(1));
+    let clients = busy_clients().asking(|_| Units(1));
     run_everywhere(&SequenceType::default(), &clients, |report| {
         let numbers: Vec<u64> = grants(&report.history).map(|(_, fence)| fence).collect();
         assert!(numbers.is_sorted_by(|one, next| one < next));

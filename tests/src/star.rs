@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use rm_core::error::LostReason;
 use rm_core::fake::FakeNetwork;
-use rm_core::id::{Boot, NodeId, Party, PeerId};
+use rm_core::id::{Boot, Incarnation, NodeId, PeerId};
 use rm_core::owner::Settings;
 use rm_core::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
 use rm_core::time::Time;
@@ -52,11 +52,11 @@ impl Star {
         let network = Arc::new(FakeNetwork::default());
         let domains = (0..=debtors).map(|node| {
             let name = format!("n{node}");
-            let party = Party {
+            let incarnation = Incarnation {
                 node: NodeId(node as u64),
                 boot: Boot(0),
             };
-            let owner = Settings::default().with_party(party, &name);
+            let owner = Settings::default().with_incarnation(incarnation, &name);
             let settings = change(DomainSettings::new(&name, owner));
             let role = match node {
                 0 => Role::Root {
@@ -169,11 +169,11 @@ impl<F: Future> Asking<F> {
             future: Box::pin(request.into_future()),
             outcome: None,
         };
-        asking.look();
+        asking.poll();
         asking
     }
 
-    fn look(&mut self) -> Option<&mut F::Output> {
+    fn poll(&mut self) -> Option<&mut F::Output> {
         if self.outcome.is_none() {
             let mut cx = Context::from_waker(Waker::noop());
             if let Poll::Ready(outcome) = self.future.as_mut().poll(&mut cx) {
@@ -185,7 +185,7 @@ impl<F: Future> Asking<F> {
 
     /// Returns `true` if the request is still pending.
     pub fn waits(&mut self) -> bool {
-        self.look().is_none()
+        self.poll().is_none()
     }
 
     /// Returns the request's outcome.
@@ -194,7 +194,7 @@ impl<F: Future> Asking<F> {
     ///
     /// Panics if the request is still pending.
     pub fn outcome(mut self) -> F::Output {
-        self.look();
+        self.poll();
         self.outcome.expect("the request has completed")
     }
 }
@@ -202,7 +202,7 @@ impl<F: Future> Asking<F> {
 impl<G, E: fmt::Debug, F: Future<Output = Result<G, E>>> Asking<F> {
     /// Returns `true` if the request was granted.
     pub fn holds(&mut self) -> bool {
-        matches!(self.look(), Some(Ok(_)))
+        matches!(self.poll(), Some(Ok(_)))
     }
 
     /// Returns the granted guard.

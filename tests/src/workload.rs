@@ -11,7 +11,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use rm_core::effect::{Effect, Effects};
-use rm_core::id::{Boot, Class, LoanId, NodeId, Order, Party, PeerId, ResourceKey, Stamp, Token};
+use rm_core::id::{
+    Boot, Class, Incarnation, LoanId, NodeId, Order, PeerId, ResourceKey, Stamp, Token,
+};
 use rm_core::message::Message;
 use rm_core::owner::{Owner, Request, Settings};
 use rm_core::policy::{Decision, Decisions, Policy};
@@ -405,14 +407,14 @@ impl Run {
     }
 
     fn ask(&mut self, node: usize, job: Job) {
-        let party = Party {
+        let incarnation = Incarnation {
             node: NodeId(node as u64),
             boot: Boot(0),
         };
         let order = Order {
             class: Class::New,
             stamp: Stamp(self.now),
-            party,
+            party: incarnation,
             seq: self.cost.acquires,
         };
         let request = Request::new(TOKEN, order, job.ask);

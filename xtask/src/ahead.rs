@@ -18,7 +18,7 @@ use crate::cargo::Cargo;
 use crate::report::{Report, Tally};
 
 /// Polling interval for the running job.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A background job.
 #[derive(Debug)]
@@ -78,7 +78,7 @@ impl Ahead {
                 return None;
             }
             drop(state);
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 }
@@ -133,7 +133,7 @@ fn next(state: &Mutex<State>, folder: &Path) -> bool {
             (Some((step, outcome)), Some(log))
         });
         // If `nice` is unavailable, run nothing in the background.
-        state.child = cargo.idly(log).ok();
+        state.child = cargo.spawn_at_idle_priority(log).ok();
         if state.child.is_none() {
             return false;
         }
@@ -141,7 +141,7 @@ fn next(state: &Mutex<State>, folder: &Path) -> bool {
         tests
     };
     let ended = loop {
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
         let mut state = lock(state);
         match &mut state.child {
             None => return false,

@@ -167,7 +167,7 @@ impl Cargo {
     /// # Errors
     ///
     /// Fails if the command cannot be started, for example because `nice` is missing.
-    pub(crate) fn idly(self, log: Option<File>) -> io::Result<Child> {
+    pub(crate) fn spawn_at_idle_priority(self, log: Option<File>) -> io::Result<Child> {
         // On Linux, use the idle scheduling class, which yields to all other work.
         let has_class = Command::new("chrt").arg("--version").output().is_ok();
         let mut command = Command::new(if has_class { "chrt" } else { "nice" });

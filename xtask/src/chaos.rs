@@ -56,10 +56,10 @@ const OPTIMISED: [&str; 14] = [
 const MINUTES: &str = "2.1";
 
 /// The length of the suite's run with a standalone server.
-const MINUTES_ALONE: &str = "1.1";
+const STANDALONE_MINUTES: &str = "1.1";
 
 /// The other arguments of that run. Without etcd, a shorter lease is safe on a loaded machine.
-const ALONE: [&str; 4] = ["--coordinator", "standalone", "--lease-ms", "2000"];
+const STANDALONE: [&str; 4] = ["--coordinator", "standalone", "--lease-ms", "2000"];
 
 impl Default for Options {
     fn default() -> Self {
@@ -89,8 +89,8 @@ pub(crate) fn run_both(workspace: &Workspace, report: &mut Report) -> Result<(),
         );
     }
     let alone = Options {
-        minutes: MINUTES_ALONE.into(),
-        more: ALONE.map(Into::into).into(),
+        minutes: STANDALONE_MINUTES.into(),
+        more: STANDALONE.map(Into::into).into(),
         ..Options::default()
     };
     run_built(workspace, &build, &alone, report)

@@ -62,7 +62,7 @@ pub(crate) fn check(workspace: &Workspace, names: &[String]) -> Result<(), Strin
 pub(crate) fn run(workspace: &Workspace, names: &[String]) -> Result<(), String> {
     let patches = patch::load(&folder(workspace), names)?;
     require_tests(workspace, &patches)?;
-    let yard = Yard::new(workspace)?;
+    let yard = MutantWorkspace::new(workspace)?;
     yard.require_green(&patches)?;
 
     let width = patches
@@ -141,13 +141,13 @@ impl Verdict {
 
 /// The copy of the project in which mutants are tried.
 #[derive(Debug)]
-struct Yard {
+struct MutantWorkspace {
     tree: Tree,
     target: PathBuf,
     logs: PathBuf,
 }
 
-impl Yard {
+impl MutantWorkspace {
     fn new(workspace: &Workspace) -> Result<Self, String> {
         let home = workspace.target("mutants");
         let logs = home.join("logs");

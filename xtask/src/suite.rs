@@ -78,7 +78,7 @@ const FAULTS: [&str; 6] = [
 const BUSY: usize = 4;
 
 /// Number of concurrent test threads for the targets that mostly wait.
-const WAITING_AT_ONCE: &str = "6";
+const CONCURRENT_WAITING: &str = "6";
 
 /// A step of the suite. The variants are in execution order. Steps that mostly wait come early, so
 /// that they overlap with the [background builds](crate::ahead).
@@ -264,7 +264,7 @@ fn chosen_tests(workspace: &Workspace, names: &[&str]) -> Cargo {
 /// Runs the tests in `FAULTS`.
 fn faults(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     let (busy, waiting) = FAULTS.split_at(BUSY);
-    let waiting = chosen_tests(workspace, waiting).env("RUST_TEST_THREADS", WAITING_AT_ONCE);
+    let waiting = chosen_tests(workspace, waiting).env("RUST_TEST_THREADS", CONCURRENT_WAITING);
     let waited = run_all(waiting, report);
     run_all(chosen_tests(workspace, busy), report).and(waited)
 }

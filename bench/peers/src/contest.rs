@@ -215,9 +215,9 @@ impl<P: Peer> Contestant for Entrant<P> {
 
     fn run(&self, workload: Workload, round: Round) -> Turn<'_, Sample> {
         Box::pin(async move {
-            let before = self.server.processor_time();
+            let before = self.server.cpu_time();
             let mut sample = workload.run(&self.clients, round).await?;
-            sample.processor_time = self.server.processor_time().saturating_sub(before);
+            sample.cpu_time = self.server.cpu_time().saturating_sub(before);
             Ok(sample)
         })
     }

@@ -6,7 +6,7 @@ use std::fs;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use rm_bench::baseline::{self, ProcessorTimes};
+use rm_bench::baseline::{self, CpuTimes};
 use rm_bench::stats::median_duration;
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ const WRITES: usize = 50;
 
 #[derive(Debug)]
 pub(crate) struct Machine {
-    processors: usize,
+    cpus: usize,
     kernel: String,
     /// Median time to write and sync 4 KiB on the file system that the servers use.
     sync: Duration,
@@ -27,17 +27,17 @@ pub(crate) struct Machine {
     ping: Option<Duration>,
     /// The one-minute load average at the start and end of the run.
     load: (f64, f64),
-    began: ProcessorTimes,
+    began: CpuTimes,
     /// Steal time over the whole run, in percent.
     steal: f64,
 }
 
 impl Machine {
-    pub(crate) fn look() -> Result<Self, String> {
+    pub(crate) fn inspect() -> Result<Self, String> {
         let release = fs::read_to_string("/proc/sys/kernel/osrelease");
         let load = load()?;
         Ok(Self {
-            processors: std::thread::available_parallelism().map_or(1, Into::into),
+            cpus: std::thread::available_parallelism().map_or(1, Into::into),
             kernel: release.unwrap_or_default().trim().to_owned(),
             sync: sync()?,
             echo: baseline::echo().map_err(failed("cannot measure the round-trip time"))?,
@@ -49,13 +49,13 @@ impl Machine {
     }
 
     /// Measures the raw round-trip time of the Redis server at `address`.
-    pub(crate) fn look_at_redis(&mut self, address: &str) -> Result<(), String> {
+    pub(crate) fn measure_redis(&mut self, address: &str) -> Result<(), String> {
         self.ping =
             Some(baseline::ping(address).map_err(failed("cannot measure the round-trip time"))?);
         Ok(())
     }
 
-    pub(crate) fn look_again(&mut self) -> Result<(), String> {
+    pub(crate) fn recheck(&mut self) -> Result<(), String> {
         self.load.1 = load()?;
         self.steal = times()?.steal_since(self.began);
         Ok(())
@@ -63,7 +63,7 @@ impl Machine {
 
     pub(crate) fn json(&self) -> Value {
         json!({
-            "processors": self.processors,
+            "processors": self.cpus,
             "kernel": self.kernel,
             "sync_ns": self.sync.as_nanos() as u64,
             "echo_ns": self.echo.as_nanos() as u64,
@@ -82,7 +82,7 @@ impl fmt::Display for Machine {
             f,
             "{} CPUs, Linux {}; load {before} before and {after} after; steal time {:.0} %; \
              4 KiB write and sync: {:.0?}",
-            self.processors, self.kernel, self.steal, self.sync
+            self.cpus, self.kernel, self.steal, self.sync
         )?;
         write!(f, "; raw round trip: {:.1?}", self.echo)?;
         match self.ping {
@@ -96,8 +96,8 @@ fn load() -> Result<f64, String> {
     baseline::load().map_err(failed("cannot read the load average"))
 }
 
-fn times() -> Result<ProcessorTimes, String> {
-    ProcessorTimes::now().map_err(failed("cannot read the steal time"))
+fn times() -> Result<CpuTimes, String> {
+    CpuTimes::now().map_err(failed("cannot read the steal time"))
 }
 
 fn sync() -> Result<Duration, String> {

@@ -126,7 +126,7 @@ async fn run(options: &Options) -> Result<(), String> {
     if options.transactions {
         return transactions::run(options.seconds, options.rounds).await;
     }
-    let mut machine = Machine::look()?;
+    let mut machine = Machine::inspect()?;
     let contestants = gather(options).await?;
     let mut results = Results::default();
     for contestant in &contestants {
@@ -142,7 +142,7 @@ async fn run(options: &Options) -> Result<(), String> {
         .iter()
         .find(|it| it.recipe().product() == Product::Redis);
     if let Some(redis) = redis {
-        machine.look_at_redis(&redis.server().address())?;
+        machine.measure_redis(&redis.server().address())?;
     }
     warm_up(&contestants, options).await?;
     let is_asked =
@@ -163,7 +163,7 @@ async fn run(options: &Options) -> Result<(), String> {
             }
         }
     }
-    machine.look_again()?;
+    machine.recheck()?;
     if options.json {
         println!("{}", results.json(&machine.json()));
     } else {
@@ -206,7 +206,7 @@ async fn gather(options: &Options) -> Result<Vec<Box<dyn Contestant>>, String> {
 /// Runs a large number of lock operations once, so that ZooKeeper's JVM finishes JIT compilation.
 async fn warm_up(contestants: &[Box<dyn Contestant>], options: &Options) -> Result<(), String> {
     let round = Round {
-        span: Duration::from_secs_f64(options.seconds),
+        duration: Duration::from_secs_f64(options.seconds),
         number: u64::MAX,
         seed: options.seed,
     };
@@ -235,7 +235,7 @@ async fn rounds(
     let mut all: Vec<Series> = suited.iter().map(new).collect();
     for number in 0..WARM_UP + options.rounds {
         let round = Round {
-            span: Duration::from_secs_f64(options.seconds / f64::from(options.rounds)),
+            duration: Duration::from_secs_f64(options.seconds / f64::from(options.rounds)),
             number: number.into(),
             seed: options.seed,
         };

@@ -59,10 +59,9 @@ impl Series {
     }
 
     /// Returns the combined server and client CPU time per operation, in nanoseconds.
-    fn processor_nanos(&self) -> f64 {
-        let each = |sample: &Sample| {
-            sample.processor_time.as_nanos() as f64 / sample.operations.max(1) as f64
-        };
+    fn cpu_nanos(&self) -> f64 {
+        let each =
+            |sample: &Sample| sample.cpu_time.as_nanos() as f64 / sample.operations.max(1) as f64;
         median(self.samples.iter().map(each).collect())
     }
 
@@ -108,7 +107,7 @@ impl Results {
             });
             lines.push(row(workload.title(), cells));
         }
-        lines.extend(self.processor_time());
+        lines.extend(self.cpu_time());
         if !self.footprints.is_empty() {
             let server = |footprint: Footprint| footprint.server_each();
             let client = |footprint: Footprint| footprint.client_each();
@@ -122,13 +121,13 @@ impl Results {
 
     /// Formats the row for the total CPU time of a first use. A service that polls trades CPU time
     /// for latency.
-    fn processor_time(&self) -> Option<String> {
+    fn cpu_time(&self) -> Option<String> {
         let of = |recipe| self.of(recipe, Workload::FirstUse);
-        let ours = of(Recipe::Ours)?.processor_nanos();
+        let ours = of(Recipe::Ours)?.cpu_nanos();
         let cells = self.recipes.iter().map(|&recipe| match of(recipe) {
             None => "–".to_owned(),
             Some(series) => {
-                let nanos = series.processor_nanos();
+                let nanos = series.cpu_nanos();
                 with_ratio(time(nanos), recipe, Some(nanos / ours))
             }
         });
@@ -170,7 +169,7 @@ impl Results {
                 "ratio": self.ratio(series),
                 "rounds_ns": rounds,
                 "operations": operations,
-                "processor_ns": series.processor_nanos(),
+                "processor_ns": series.cpu_nanos(),
                 "longest_wait_ns": series.longest(),
                 "starved": series.starved(),
             })
@@ -278,7 +277,7 @@ mod tests {
         let used = |recipe, milliseconds| {
             let mut series = series(recipe, Workload::FirstUse, &[1.0]);
             series.samples[0].operations = 1_000;
-            series.samples[0].processor_time = Duration::from_millis(milliseconds);
+            series.samples[0].cpu_time = Duration::from_millis(milliseconds);
             series
         };
         let table = results(vec![used(Recipe::Ours, 100), used(Recipe::Redis, 50)]).table();

@@ -16,7 +16,7 @@ use clap::ValueEnum as _;
 
 /// A short round that still exercises every kind of handover.
 const ROUND: Round = Round {
-    span: Duration::from_millis(100),
+    duration: Duration::from_millis(100),
     number: 0,
     seed: 1,
 };

@@ -151,16 +151,16 @@ struct Contestant {
 
 impl Contestant {
     /// Runs one round, first with a single client and then with all clients.
-    async fn round(&mut self, span: Duration) -> Result<(), String> {
+    async fn round(&mut self, duration: Duration) -> Result<(), String> {
         let title = self.way.title();
         let told = |why: String| format!("{title}: {why}");
-        let waits = work(&self.writers[0], span).await.map_err(told)?;
+        let waits = work(&self.writers[0], duration).await.map_err(told)?;
         self.waits.extend(waits);
         let began = Instant::now();
         let mut working = JoinSet::new();
         for writer in &self.writers {
             let writer = Arc::clone(writer);
-            working.spawn(async move { work(&writer, span).await });
+            working.spawn(async move { work(&writer, duration).await });
         }
         let mut done = 0;
         for waits in working.join_all().await {
@@ -172,10 +172,10 @@ impl Contestant {
 }
 
 /// Writes in a loop for the given duration. Returns the latency of each write in nanoseconds.
-async fn work(writer: &Writer, span: Duration) -> Result<Vec<f64>, String> {
+async fn work(writer: &Writer, duration: Duration) -> Result<Vec<f64>, String> {
     let began = Instant::now();
     let mut waits = Vec::new();
-    while began.elapsed() < span {
+    while began.elapsed() < duration {
         let start = Instant::now();
         writer.write(waits.len()).await?;
         waits.push(start.elapsed().as_nanos() as f64);
@@ -297,7 +297,7 @@ impl Rows {
 
 /// Measures all installed systems and prints the table.
 pub(crate) async fn run(seconds: f64, rounds: u32) -> Result<(), String> {
-    let mut machine = Machine::look()?;
+    let mut machine = Machine::inspect()?;
     let mut contestants = Vec::new();
     for way in Way::ALL {
         let product = way.product();
@@ -310,17 +310,17 @@ pub(crate) async fn run(seconds: f64, rounds: u32) -> Result<(), String> {
         contestants.push(contestant.map_err(|why| format!("{}: {why}", way.title()))?);
     }
     // Split the time evenly between one client and all clients. The first round is a warm-up.
-    let span = Duration::from_secs_f64(seconds / f64::from(rounds) / 2.0);
+    let duration = Duration::from_secs_f64(seconds / f64::from(rounds) / 2.0);
     for round in 0..=rounds {
         for contestant in &mut contestants {
-            contestant.round(span).await?;
+            contestant.round(duration).await?;
             if round == 0 {
                 contestant.waits.clear();
                 contestant.rates.clear();
             }
         }
     }
-    machine.look_again()?;
+    machine.recheck()?;
     println!("{machine}\n");
     table::print_header(&format!(
         "| | one client | {CLIENTS} clients | × one client |"

@@ -76,7 +76,7 @@ impl Peer for ZooKeeper {
         loop {
             let children = self.client.list_children(lock).await;
             let children = children.map_err(failed("zookeeper"))?;
-            match in_the_way(children, &own, mode)? {
+            match blocking(children, &own, mode)? {
                 None => return Ok(format!("{lock}/{own}")),
                 Some(other) => self.wait_for(&format!("{lock}/{other}")).await?,
             }
@@ -101,7 +101,7 @@ async fn make(client: &Client, path: &str) -> Result<(), String> {
 }
 
 /// Returns the request that blocks `own`, if any.
-fn in_the_way(mut requests: Vec<String>, own: &str, mode: Mode) -> Result<Option<String>, String> {
+fn blocking(mut requests: Vec<String>, own: &str, mode: Mode) -> Result<Option<String>, String> {
     // The sequence number follows the kind and has a fixed width, so it sorts as a string.
     requests.sort_by(|one, other| number(one).cmp(number(other)));
     let place = requests.iter().position(|request| request == own);
@@ -131,22 +131,19 @@ mod tests {
     fn reader_waits_only_for_first_preceding_writer() {
         let all = requests(&[(READ, 9), (WRITE, 3), (READ, 1), (WRITE, 5), (WRITE, 11)]);
         let first_writer = Some(all[1].clone());
-        assert_eq!(
-            in_the_way(all.clone(), &all[0], Mode::Read),
-            Ok(first_writer)
-        );
-        assert_eq!(in_the_way(all.clone(), &all[2], Mode::Read), Ok(None));
+        assert_eq!(blocking(all.clone(), &all[0], Mode::Read), Ok(first_writer));
+        assert_eq!(blocking(all.clone(), &all[2], Mode::Read), Ok(None));
     }
 
     #[test]
     fn writer_waits_for_its_immediate_predecessor() {
         let all = requests(&[(WRITE, 10), (READ, 9), (READ, 8)]);
         let reader = Some(all[1].clone());
-        assert_eq!(in_the_way(all.clone(), &all[0], Mode::Write), Ok(reader));
+        assert_eq!(blocking(all.clone(), &all[0], Mode::Write), Ok(reader));
     }
 
     #[test]
     fn missing_request_is_an_error() {
-        assert!(in_the_way(Vec::new(), "_c_1-lock-__READ__0", Mode::Read).is_err());
+        assert!(blocking(Vec::new(), "_c_1-lock-__READ__0", Mode::Read).is_err());
     }
 }

@@ -20,7 +20,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::task::JoinSet;
 
 /// Maximum number of concurrent connection attempts. More would overflow the listen backlog.
-const CONNECT_AT_ONCE: usize = 64;
+const CONCURRENT_CONNECTS: usize = 64;
 
 /// Benchmark ten thousand clients of one lock.
 #[derive(Debug, Parser)]
@@ -45,7 +45,7 @@ fn main() {
         .build()
         .expect("a runtime");
     if let Some(endpoint) = &options.endpoint {
-        runtime.block_on(be_clients(endpoint, options.clients[0], lease));
+        runtime.block_on(run_clients(endpoint, options.clients[0], lease));
         return;
     }
     table::print_header(
@@ -104,12 +104,12 @@ async fn row(clients: usize, lease: Duration) -> String {
 
 /// Runs the client side. Prints a line once all clients are connected, waits for a line on stdin,
 /// and then prints the rest of the row.
-async fn be_clients(endpoint: &str, count: usize, lease: Duration) {
+async fn run_clients(endpoint: &str, count: usize, lease: Duration) {
     let mut clients = Vec::with_capacity(count);
     let mut own = Vec::with_capacity(count);
     let mut connecting = JoinSet::new();
     for number in 0..count {
-        if connecting.len() == CONNECT_AT_ONCE {
+        if connecting.len() == CONCURRENT_CONNECTS {
             let (client, guard) = connecting
                 .join_next()
                 .await

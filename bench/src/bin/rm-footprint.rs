@@ -13,7 +13,7 @@ use cap::Cap;
 use rm_bench::table;
 use rm_core::credit::Opaque;
 use rm_core::fake::FakeHost;
-use rm_core::id::{Class, LoanId, Order, Party, PeerId, ResourceKey, Stamp, Version};
+use rm_core::id::{Class, Incarnation, LoanId, Order, PeerId, ResourceKey, Stamp, Version};
 use rm_core::message::{Grant, Message, Steps, Want};
 use rm_core::owner::Settings;
 use rm_core::resource::ResourceType as _;
@@ -166,7 +166,7 @@ fn order(number: usize) -> Order {
     Order {
         class: Class::New,
         stamp: Stamp(number as u64),
-        party: Party::default(),
+        party: Incarnation::default(),
         seq: number as u64,
     }
 }

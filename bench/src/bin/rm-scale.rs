@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use rm_bench::table;
 use rm_core::policy::Policy;
-use rm_core::testing::simulate::{Clients, Group, Report, Simulation, Span, Tree};
+use rm_core::testing::simulate::{Clients, DurationRange, Group, Report, Simulation, Tree};
 use rm_rwlock::{RwCredit, RwLockType};
 
 const SIZES: [usize; 5] = [10, 100, 1_000, 10_000, 100_000];
@@ -106,7 +106,7 @@ fn reading(tree: &Tree) -> Duration {
 fn one_read_each(tree: &Tree) -> Clients<RwLockType> {
     Clients::everywhere()
         .asking(|_| RwCredit::READ)
-        .starting(Span::between(Duration::ZERO, reading(tree)))
+        .starting(DurationRange::between(Duration::ZERO, reading(tree)))
         .rounds(1)
 }
 
@@ -124,7 +124,7 @@ fn over_caches(tree: &Tree, late: u32) -> Report<RwCredit> {
     };
     let hold = if late > 0 { 10 * PAUSE } else { Duration::ZERO };
     let holder = read().starting(quiet).holding(hold);
-    let begin = Span::between(quiet + 3 * PAUSE, quiet + 9 * PAUSE);
+    let begin = DurationRange::between(quiet + 3 * PAUSE, quiet + 9 * PAUSE);
     let readers = read().each(late).starting(begin);
     let clients = [one_read_each(tree), write, holder, readers];
     // A flat root would run out of credit if it lent slices, and a deep tree would forward every

@@ -21,7 +21,7 @@ use super::{CASE, Ended, run};
 /// The environment variable that overrides the model's preemption bound.
 pub(super) const PREEMPTIONS_VARIABLE: &str = "RM_LOOM_PREEMPTIONS";
 /// The environment variable that selects the execution to trace, as `CASE:EXECUTION`.
-const HEAR_VARIABLE: &str = "RM_LOOM_HEAR";
+const TRACE_VARIABLE: &str = "RM_LOOM_HEAR";
 /// The highest preemption bound to try when searching for the shortest failure.
 const PREEMPTIONS_MAX: usize = 4;
 /// The prefix of the output line that identifies the failed execution.
@@ -33,7 +33,7 @@ const STEPS_MAX: usize = 200;
 
 /// The number of the current execution, starting at 1.
 static EXECUTION: AtomicU64 = AtomicU64::new(0);
-static IS_HEARD: AtomicBool = AtomicBool::new(false);
+static IS_TRACING: AtomicBool = AtomicBool::new(false);
 static HEARD: Mutex<Heard> = Mutex::new(Heard {
     thread: String::new(),
     steps: Vec::new(),
@@ -56,8 +56,8 @@ pub(super) fn begin_case(case: usize) {
             tell();
             former(info);
         }));
-        if env::var(HEAR_VARIABLE).is_ok() {
-            let listening = tracing::subscriber::set_global_default(Ear);
+        if env::var(TRACE_VARIABLE).is_ok() {
+            let listening = tracing::subscriber::set_global_default(StepRecorder);
             listening
                 .expect("no other tracing subscriber should be installed in a model's process");
         }
@@ -73,9 +73,9 @@ static CASE_NUMBER: AtomicU64 = AtomicU64::new(0);
 pub(super) fn begin_execution() {
     let number = EXECUTION.fetch_add(1, Ordering::Relaxed) + 1;
     let case = CASE_NUMBER.load(Ordering::Relaxed);
-    let is_asked = || env::var(HEAR_VARIABLE).is_ok_and(|it| it == format!("{case}:{number}"));
+    let is_asked = || env::var(TRACE_VARIABLE).is_ok_and(|it| it == format!("{case}:{number}"));
     if tracing::level_enabled!(tracing::Level::TRACE) {
-        IS_HEARD.store(is_asked(), Ordering::Relaxed);
+        IS_TRACING.store(is_asked(), Ordering::Relaxed);
     }
 }
 
@@ -91,7 +91,7 @@ fn tell() {
         return;
     }
     eprintln!("{FAILED}{number}");
-    IS_HEARD.store(false, Ordering::Relaxed);
+    IS_TRACING.store(false, Ordering::Relaxed);
     // If the mutex is locked, this thread holds it, so blocking would deadlock.
     let Ok(heard) = HEARD.try_lock() else {
         return;
@@ -114,7 +114,7 @@ pub(super) fn shortest(name: &str, said: &str) -> Option<String> {
         let Ended { said, .. } = run(name, core::slice::from_ref(&bound));
         let (case, execution) = failed_in(&said)?;
         let number = case.split(':').next()?;
-        let hear = (HEAR_VARIABLE, format!("{number}:{execution}"));
+        let hear = (TRACE_VARIABLE, format!("{number}:{execution}"));
         let Ended { said, .. } = run(name, &[bound, hear]);
         let mut text =
             format!("shortest failing execution (preemptions: {preemptions}), on case {case}\n");
@@ -133,15 +133,15 @@ fn failed_in(said: &str) -> Option<(&str, &str)> {
 }
 
 /// A `tracing` subscriber that records loom's events during the selected execution.
-struct Ear;
+struct StepRecorder;
 
-impl Subscriber for Ear {
+impl Subscriber for StepRecorder {
     fn register_callsite(&self, _: &'static Metadata<'static>) -> Interest {
         Interest::sometimes()
     }
 
     fn enabled(&self, _: &Metadata<'_>) -> bool {
-        IS_HEARD.load(Ordering::Relaxed)
+        IS_TRACING.load(Ordering::Relaxed)
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {
@@ -158,7 +158,7 @@ impl Subscriber for Ear {
         let mut heard = HEARD.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(switch) = said.message.strip_prefix("~~~~~~~~ THREAD ") {
             heard.thread = switch.trim_end_matches([' ', '~']).into();
-        } else if let Some(step) = said.in_words() {
+        } else if let Some(step) = said.describe() {
             let thread = if heard.thread.is_empty() {
                 "0"
             } else {
@@ -201,7 +201,7 @@ impl Visit for Said {
 
 impl Said {
     /// Describes the step, or returns `None` if the event is irrelevant.
-    fn in_words(&self) -> Option<String> {
+    fn describe(&self) -> Option<String> {
         let Self { what, how, .. } = self;
         Some(match self.message.as_str() {
             "lock" => format!("locks a mutex at {how}"),

@@ -10,7 +10,7 @@ use rm_loom::rw::RwMode::Write;
 use rm_loom::rw::RwNode;
 use rm_rwlock::AcquireError;
 
-const PATIENCE: Duration = Duration::from_nanos(10);
+const TIMEOUT: Duration = Duration::from_nanos(10);
 
 fn assert_idle(node: &RwNode) {
     let totals = node.domain().totals();
@@ -18,10 +18,10 @@ fn assert_idle(node: &RwNode) {
     node.with_owner(|owner| assert_eq!(owner.cached(), owner.capital()));
 }
 
-/// Requests a read lock with a timeout of [`PATIENCE`], and returns `true` if it was granted.
+/// Requests a read lock with a timeout of [`TIMEOUT`], and returns `true` if it was granted.
 fn read_in_time(node: &RwNode) -> bool {
     let lock = node.lock();
-    let asked = lock.read().timeout(PATIENCE).into_future();
+    let asked = lock.read().timeout(TIMEOUT).into_future();
     match block_on(asked) {
         Ok(_) => true,
         Err(AcquireError::Timeout { .. }) => false,
@@ -31,7 +31,7 @@ fn read_in_time(node: &RwNode) -> bool {
 
 /// Fires the node's timer at the deadline of a request made at time zero.
 fn pass_time(node: &RwNode) {
-    let now = Time::ZERO.after(PATIENCE);
+    let now = Time::ZERO.after(TIMEOUT);
     node.set_clock(now);
     node.domain().on_deadline(now);
 }

@@ -13,49 +13,57 @@ use rm_loom::engine::{block_on, join, thread};
 use rm_loom::local::Local;
 use rm_loom::lock::ModelLock;
 use rm_loom::pair::{DEBTOR, LEASE_END, Pair, ROOT};
-use rm_loom::rw::Gated;
+use rm_loom::rw::FastPathRw;
 use rm_loom::rw::RwMode::{Read, Write};
 use rm_loom::witness::Witness;
 
-type Gate = Local<Gated>;
-type GateWitness = Arc<Witness<Gate>>;
+type FastPathState = Local<FastPathRw>;
+type FastPathWitness = Arc<Witness<FastPathState>>;
 
 /// Enough fast-path acquisitions to make a model take the resource mutex and reevaluate the fast
 /// path.
 const HEATING: usize = 5;
 
 /// Returns a lock whose fast path is open, and its witness.
-fn open() -> (Gate, GateWitness) {
-    let gate = Gate::new();
-    drop(gate.take_cached(Read).expect("all credit should be cached"));
-    (gate, GateWitness::default())
+fn open() -> (FastPathState, FastPathWitness) {
+    let fast_path = FastPathState::new();
+    drop(
+        fast_path
+            .take_cached(Read)
+            .expect("all credit should be cached"),
+    );
+    (fast_path, FastPathWitness::default())
 }
 
 /// Returns a lock whose fast path is sharded, so that threads use different atomic words.
-fn sharded() -> (Gate, GateWitness) {
-    let (gate, witness) = open();
-    heat(&gate);
-    let other = gate.clone();
+fn sharded() -> (FastPathState, FastPathWitness) {
+    let (fast_path, witness) = open();
+    heat(&fast_path);
+    let other = fast_path.clone();
     join(thread::spawn(move || heat(&other)));
-    (gate, witness)
+    (fast_path, witness)
 }
 
-fn heat(gate: &Gate) {
+fn heat(fast_path: &FastPathState) {
     for _ in 0..HEATING {
-        drop(gate.take_cached(Read).expect("there should be no writer"));
+        drop(
+            fast_path
+                .take_cached(Read)
+                .expect("there should be no writer"),
+        );
     }
 }
 
 /// Takes and releases a read lock if that requires no waiting.
-fn read(gate: &Gate, witness: &GateWitness) {
-    if let Some(guard) = gate.take_cached(Read) {
+fn read(fast_path: &FastPathState, witness: &FastPathWitness) {
+    if let Some(guard) = fast_path.take_cached(Read) {
         witness.visit(Read);
         drop(guard);
     }
 }
 
-fn write(gate: &Gate, witness: &GateWitness) {
-    let guard = block_on(gate.acquire(Write));
+fn write(fast_path: &FastPathState, witness: &FastPathWitness) {
+    let guard = block_on(fast_path.acquire(Write));
     witness.visit(Write);
     drop(guard);
 }
@@ -66,8 +74,8 @@ fn a_gate_closes_opens_and_closes_against_a_reader_who_comes_twice() {
         "fast_path::a_gate_closes_opens_and_closes_against_a_reader_who_comes_twice",
         Bound::Full,
         || {
-            let (gate, witness) = open();
-            let (other, inside) = (gate.clone(), Arc::clone(&witness));
+            let (fast_path, witness) = open();
+            let (other, inside) = (fast_path.clone(), Arc::clone(&witness));
             let thread = thread::spawn(move || {
                 read(&other, &inside);
                 read(&other, &inside);
@@ -75,14 +83,14 @@ fn a_gate_closes_opens_and_closes_against_a_reader_who_comes_twice() {
             for _ in 0..2 {
                 // Bypass the fast path, so that both acquisition and release lock the resource
                 // mutex.
-                let all = *gate.handle().capital();
-                if let Some(held) = Held::try_cached(gate.handle().clone(), &all, None, None) {
+                let all = *fast_path.handle().capital();
+                if let Some(held) = Held::try_cached(fast_path.handle().clone(), &all, None, None) {
                     witness.visit(Write);
                     drop(held);
                 }
             }
             join(thread);
-            gate.assert_idle();
+            fast_path.assert_idle();
         },
     );
 }
@@ -93,23 +101,23 @@ fn two_writers_and_a_reader_meet_in_the_gate() {
         "fast_path::two_writers_and_a_reader_meet_in_the_gate",
         Bound::Given,
         || {
-            let (gate, witness) = open();
+            let (fast_path, witness) = open();
             let spawn = |mode| {
-                let (gate, witness) = (gate.clone(), Arc::clone(&witness));
+                let (fast_path, witness) = (fast_path.clone(), Arc::clone(&witness));
                 thread::spawn(move || {
-                    if let Some(guard) = gate.take_cached(mode) {
+                    if let Some(guard) = fast_path.take_cached(mode) {
                         witness.visit(mode);
                         drop(guard);
                     }
                 })
             };
             let threads = [spawn(Write), spawn(Read)];
-            if let Some(guard) = gate.take_cached(Write) {
+            if let Some(guard) = fast_path.take_cached(Write) {
                 witness.visit(Write);
                 drop(guard);
             }
             threads.into_iter().for_each(join);
-            gate.assert_idle();
+            fast_path.assert_idle();
         },
     );
 }
@@ -120,9 +128,12 @@ fn the_last_reader_out_wakes_the_writer() {
         "fast_path::the_last_reader_out_wakes_the_writer",
         Bound::Given,
         || {
-            let (gate, witness) = open();
-            let guards =
-                [Read, Read].map(|mode| gate.take_cached(mode).expect("there should be no writer"));
+            let (fast_path, witness) = open();
+            let guards = [Read, Read].map(|mode| {
+                fast_path
+                    .take_cached(mode)
+                    .expect("there should be no writer")
+            });
             let threads = guards.map(|guard| {
                 let witness = Arc::clone(&witness);
                 thread::spawn(move || {
@@ -130,9 +141,9 @@ fn the_last_reader_out_wakes_the_writer() {
                     drop(guard);
                 })
             });
-            write(&gate, &witness);
+            write(&fast_path, &witness);
             threads.into_iter().for_each(join);
-            gate.assert_idle();
+            fast_path.assert_idle();
         },
     );
 }
@@ -143,11 +154,13 @@ fn a_reader_who_turns_back_at_the_gate_wakes_the_writer_too() {
         "fast_path::a_reader_who_turns_back_at_the_gate_wakes_the_writer_too",
         Bound::Full,
         || {
-            let (gate, witness) = open();
-            let guard = gate.take_cached(Read).expect("there should be no writer");
-            let (other, inside) = (gate.clone(), Arc::clone(&witness));
+            let (fast_path, witness) = open();
+            let guard = fast_path
+                .take_cached(Read)
+                .expect("there should be no writer");
+            let (other, inside) = (fast_path.clone(), Arc::clone(&witness));
             let thread = thread::spawn(move || read(&other, &inside));
-            let writing = gate.ask(Write).expect_waiting();
+            let writing = fast_path.ask(Write).expect_waiting();
             drop(guard);
             join(thread);
             let guard = writing
@@ -155,7 +168,7 @@ fn a_reader_who_turns_back_at_the_gate_wakes_the_writer_too() {
                 .expect("all readers have released the lock");
             witness.visit(Write);
             drop(guard);
-            gate.assert_idle();
+            fast_path.assert_idle();
         },
     );
 }
@@ -166,10 +179,12 @@ fn a_cancelled_writer_opens_the_gate_again() {
         "fast_path::a_cancelled_writer_opens_the_gate_again",
         Bound::Full,
         || {
-            let (gate, witness) = open();
-            let guard = gate.take_cached(Read).expect("there should be no writer");
-            let writing = gate.ask(Write).expect_waiting();
-            let (other, inside) = (gate.clone(), Arc::clone(&witness));
+            let (fast_path, witness) = open();
+            let guard = fast_path
+                .take_cached(Read)
+                .expect("there should be no writer");
+            let writing = fast_path.ask(Write).expect_waiting();
+            let (other, inside) = (fast_path.clone(), Arc::clone(&witness));
             let thread = thread::spawn(move || {
                 let guard = block_on(other.acquire(Read));
                 inside.visit(Read);
@@ -178,11 +193,11 @@ fn a_cancelled_writer_opens_the_gate_again() {
             drop(writing);
             join(thread);
             assert!(
-                gate.take_cached(Read).is_some(),
+                fast_path.take_cached(Read).is_some(),
                 "there should be no waiter"
             );
             drop(guard);
-            gate.assert_idle();
+            fast_path.assert_idle();
         },
     );
 }
@@ -193,12 +208,12 @@ fn a_writer_excludes_a_reader_of_another_word() {
         "fast_path::a_writer_excludes_a_reader_of_another_word",
         Bound::Full,
         || {
-            let (gate, witness) = sharded();
-            let (other, inside) = (gate.clone(), Arc::clone(&witness));
+            let (fast_path, witness) = sharded();
+            let (other, inside) = (fast_path.clone(), Arc::clone(&witness));
             let thread = thread::spawn(move || read(&other, &inside));
-            write(&gate, &witness);
+            write(&fast_path, &witness);
             join(thread);
-            gate.assert_idle();
+            fast_path.assert_idle();
         },
     );
 }
@@ -209,14 +224,14 @@ fn a_writer_excludes_readers_of_two_words() {
         "fast_path::a_writer_excludes_readers_of_two_words",
         Bound::Given,
         || {
-            let (gate, witness) = sharded();
+            let (fast_path, witness) = sharded();
             let threads = [(); 2].map(|()| {
-                let (gate, witness) = (gate.clone(), Arc::clone(&witness));
-                thread::spawn(move || read(&gate, &witness))
+                let (fast_path, witness) = (fast_path.clone(), Arc::clone(&witness));
+                thread::spawn(move || read(&fast_path, &witness))
             });
-            write(&gate, &witness);
+            write(&fast_path, &witness);
             threads.into_iter().for_each(join);
-            gate.assert_idle();
+            fast_path.assert_idle();
         },
     );
 }
@@ -227,9 +242,13 @@ fn a_reader_leaves_by_its_own_word_from_another_thread() {
         "fast_path::a_reader_leaves_by_its_own_word_from_another_thread",
         Bound::Full,
         || {
-            let (gate, witness) = sharded();
-            let here = gate.take_cached(Read).expect("there should be no writer");
-            let there = gate.take_cached(Read).expect("there should be no writer");
+            let (fast_path, witness) = sharded();
+            let here = fast_path
+                .take_cached(Read)
+                .expect("there should be no writer");
+            let there = fast_path
+                .take_cached(Read)
+                .expect("there should be no writer");
             let inside = Arc::clone(&witness);
             let thread = thread::spawn(move || {
                 inside.visit(Read);
@@ -237,9 +256,9 @@ fn a_reader_leaves_by_its_own_word_from_another_thread() {
             });
             witness.visit(Read);
             drop(here);
-            write(&gate, &witness);
+            write(&fast_path, &witness);
             join(thread);
-            gate.assert_idle();
+            fast_path.assert_idle();
         },
     );
 }
@@ -250,16 +269,18 @@ fn the_last_of_one_word_is_not_the_last_of_all() {
         "fast_path::the_last_of_one_word_is_not_the_last_of_all",
         Bound::Full,
         || {
-            let (gate, witness) = open();
-            heat(&gate);
-            let other = gate.clone();
+            let (fast_path, witness) = open();
+            heat(&fast_path);
+            let other = fast_path.clone();
             // The thread that triggered sharding uses its own atomic word.
             let there = join(thread::spawn(move || {
                 heat(&other);
                 other.take_cached(Read).expect("there should be no writer")
             }));
-            let here = gate.take_cached(Read).expect("there should be no writer");
-            let mut writing = gate.ask(Write).expect_waiting();
+            let here = fast_path
+                .take_cached(Read)
+                .expect("there should be no writer");
+            let mut writing = fast_path.ask(Write).expect_waiting();
             let inside = Arc::clone(&witness);
             let thread = thread::spawn(move || {
                 inside.visit(Read);
@@ -279,7 +300,7 @@ fn the_last_of_one_word_is_not_the_last_of_all() {
                 drop(held);
             }
             drop(early);
-            gate.assert_idle();
+            fast_path.assert_idle();
         },
     );
 }
@@ -290,8 +311,10 @@ fn a_hold_that_is_shared_ends_with_its_last_guard() {
         "fast_path::a_hold_that_is_shared_ends_with_its_last_guard",
         Bound::Full,
         || {
-            let (gate, witness) = open();
-            let guard = gate.take_cached(Read).expect("there should be no writer");
+            let (fast_path, witness) = open();
+            let guard = fast_path
+                .take_cached(Read)
+                .expect("there should be no writer");
             let inside = Arc::clone(&witness);
             let thread = thread::spawn(move || {
                 let other = guard.share();
@@ -299,9 +322,9 @@ fn a_hold_that_is_shared_ends_with_its_last_guard() {
                 inside.visit(Read);
                 drop(other);
             });
-            write(&gate, &witness);
+            write(&fast_path, &witness);
             join(thread);
-            gate.assert_idle();
+            fast_path.assert_idle();
         },
     );
 }
@@ -312,17 +335,18 @@ fn no_two_writers_have_one_token() {
         "fast_path::no_two_writers_have_one_token",
         Bound::Full,
         || {
-            let (gate, witness) = open();
+            let (fast_path, witness) = open();
             let tokens = Arc::new(Mutex::new(Vec::new()));
-            let (other, inside, listed) = (gate.clone(), Arc::clone(&witness), Arc::clone(&tokens));
+            let (other, inside, listed) =
+                (fast_path.clone(), Arc::clone(&witness), Arc::clone(&tokens));
             let thread = thread::spawn(move || {
                 for _ in 0..2 {
                     write_if_free(&other, &inside, &listed);
                 }
             });
             // This locks the resource mutex and reopens the fast path.
-            gate.node().with_owner(|_| ());
-            write_if_free(&gate, &witness, &tokens);
+            fast_path.node().with_owner(|_| ());
+            write_if_free(&fast_path, &witness, &tokens);
             join(thread);
             let tokens = tokens.lock().expect("no panic");
             assert!(
@@ -330,13 +354,13 @@ fn no_two_writers_have_one_token() {
                 "tokens should increase: {tokens:?}"
             );
             drop(tokens);
-            gate.assert_idle();
+            fast_path.assert_idle();
         },
     );
 }
 
-fn write_if_free(gate: &Gate, witness: &GateWitness, tokens: &Mutex<Vec<u64>>) {
-    if let Some(guard) = gate.take_cached(Write) {
+fn write_if_free(fast_path: &FastPathState, witness: &FastPathWitness, tokens: &Mutex<Vec<u64>>) {
+    if let Some(guard) = fast_path.take_cached(Write) {
         tokens.lock().expect("no panic").push(guard.fence());
         witness.visit(Write);
         drop(guard);
@@ -344,7 +368,7 @@ fn write_if_free(gate: &Gate, witness: &GateWitness, tokens: &Mutex<Vec<u64>>) {
 }
 
 /// Returns a pair whose debtor caches all the credit and has an open fast path.
-fn borrowed() -> Pair<Gated> {
+fn borrowed() -> Pair<FastPathRw> {
     let pair = Pair::default();
     drop(pair.debtor_holds(Write));
     drop(pair.debtor_holds(Read));
@@ -359,16 +383,19 @@ fn nobody_passes_the_gate_after_the_lease() {
         &[Read, Write],
         |mode| {
             let pair = borrowed();
-            let gate = Local::on(pair.debtor.clone());
+            let fast_path = Local::on(pair.debtor.clone());
             let clock = pair.debtor.clone();
             let thread = thread::spawn(move || clock.set_clock(LEASE_END));
-            let early = gate.take_cached(mode);
+            let early = fast_path.take_cached(mode);
             let is_early = early.is_some();
             drop(early);
             join(thread);
-            assert!(gate.take_cached(mode).is_none(), "the lease has expired");
             assert!(
-                is_early || gate.take_cached(Read).is_none(),
+                fast_path.take_cached(mode).is_none(),
+                "the lease has expired"
+            );
+            assert!(
+                is_early || fast_path.take_cached(Read).is_none(),
                 "expiry should be permanent"
             );
         },
@@ -382,11 +409,11 @@ fn a_hold_by_the_gate_is_lost_with_its_lease() {
         Bound::Full,
         || {
             let pair = borrowed();
-            let gate = Local::on(pair.debtor.clone());
-            let guard = gate.take_cached(Read).expect("cached");
+            let fast_path = Local::on(pair.debtor.clone());
+            let guard = fast_path.take_cached(Read).expect("cached");
             let clock = pair.debtor.clone();
             let thread = thread::spawn(move || clock.set_clock(LEASE_END));
-            let other = gate.take_cached(Read);
+            let other = fast_path.take_cached(Read);
             join(thread);
             assert!(!guard.is_valid(), "the lease has expired");
             assert!(
@@ -404,16 +431,16 @@ fn a_hold_that_was_lost_is_shared_with_nobody() {
         Bound::Full,
         || {
             let pair = borrowed();
-            let gate = Local::on(pair.debtor.clone());
-            let lost = gate.take_cached(Read).expect("cached");
-            let also_lost = gate.take_cached(Read).expect("cached");
+            let fast_path = Local::on(pair.debtor.clone());
+            let lost = fast_path.take_cached(Read).expect("cached");
+            let also_lost = fast_path.take_cached(Read).expect("cached");
             pair.creditor_down();
             pair.root.domain().on_debtor_down(DEBTOR);
             let trust = Arc::new(LeaseDeadline::until(LEASE_END));
             pair.debtor.domain().on_creditor_up(ROOT, trust);
             let thread = thread::spawn(move || drop(also_lost));
             drop(pair.debtor_holds(Read));
-            let guard = gate.take_cached(Read).expect("borrowed again");
+            let guard = fast_path.take_cached(Read).expect("borrowed again");
             assert!(guard.is_valid(), "there is a new session");
             assert!(!lost.is_valid(), "the old hold should remain lost");
             join(thread);
@@ -433,13 +460,13 @@ fn nobody_passes_the_gate_after_the_session() {
         Bound::Full,
         || {
             let pair = borrowed();
-            let gate = Local::on(pair.debtor.clone());
+            let fast_path = Local::on(pair.debtor.clone());
             let ending = pair.clone();
             let thread = thread::spawn(move || ending.creditor_down());
-            let early = gate.take_cached(Read);
+            let early = fast_path.take_cached(Read);
             // The order of these reads matters, because the session may end between them.
             let is_over = pair.trust.deadline().is_none();
-            let late = gate.take_cached(Read);
+            let late = fast_path.take_cached(Read);
             assert!(!(is_over && late.is_some()), "granted after the session");
             let is_over = pair.trust.deadline().is_none();
             let is_valid = early.as_ref().is_some_and(|guard| guard.is_valid());
@@ -459,8 +486,8 @@ fn who_was_told_of_a_loss_is_not_told_that_it_holds() {
         Bound::Full,
         || {
             let pair = borrowed();
-            let gate = Local::on(pair.debtor.clone());
-            let guard = Arc::new(gate.take_cached(Read).expect("cached"));
+            let fast_path = Local::on(pair.debtor.clone());
+            let guard = Arc::new(fast_path.take_cached(Read).expect("cached"));
             let (ending, other) = (pair.clone(), Arc::clone(&guard));
             let thread = thread::spawn(move || {
                 ending.creditor_down();
@@ -481,19 +508,19 @@ fn a_session_that_is_over_opens_no_gate() {
         "fast_path::a_session_that_is_over_opens_no_gate",
         Bound::Full,
         || {
-            let pair = Pair::<Gated>::apart();
-            let gate = Local::on(pair.debtor.clone());
+            let pair = Pair::<FastPathRw>::apart();
+            let fast_path = Local::on(pair.debtor.clone());
             // The session may end before or while the debtor is notified that it is established.
             let trust = Arc::clone(&pair.trust);
             let thread = thread::spawn(move || trust.end());
             pair.join();
-            let mut asking = gate.ask(Write);
+            let mut asking = fast_path.ask(Write);
             let _ = asking.poll();
             pair.settle();
             let _ = asking.poll();
             drop(asking);
             join(thread);
-            assert!(gate.take_cached(Read).is_none(), "the session is over");
+            assert!(fast_path.take_cached(Read).is_none(), "the session is over");
         },
     );
 }
@@ -505,16 +532,16 @@ fn a_recall_closes_the_gate_for_good() {
         Bound::Given,
         || {
             let pair = borrowed();
-            let gate = Local::on(pair.debtor.clone());
-            let witness = GateWitness::default();
+            let fast_path = Local::on(pair.debtor.clone());
+            let witness = FastPathWitness::default();
             let writing = pair.root.ask(Write).expect_waiting();
             let threads = [(); 2].map(|()| {
-                let (gate, witness) = (gate.clone(), Arc::clone(&witness));
-                thread::spawn(move || read(&gate, &witness))
+                let (fast_path, witness) = (fast_path.clone(), Arc::clone(&witness));
+                thread::spawn(move || read(&fast_path, &witness))
             });
             pair.carry_down();
             assert!(
-                gate.take_cached(Read).is_none(),
+                fast_path.take_cached(Read).is_none(),
                 "the credit has been recalled"
             );
             threads.into_iter().for_each(join);

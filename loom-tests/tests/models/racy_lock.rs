@@ -13,9 +13,9 @@ use rm_loom::suite;
 struct Alone;
 
 #[derive(Clone, Debug)]
-struct Torn(Arc<(AtomicBool, Mutex<Vec<Waker>>)>);
+struct RacyLock(Arc<(AtomicBool, Mutex<Vec<Waker>>)>);
 
-impl Torn {
+impl RacyLock {
     fn take(&self) -> Option<Guard> {
         if self.0.0.load(Ordering::Acquire) {
             return None;
@@ -26,7 +26,7 @@ impl Torn {
 }
 
 #[derive(Debug)]
-struct Guard(Torn);
+struct Guard(RacyLock);
 
 impl Drop for Guard {
     fn drop(&mut self) {
@@ -37,7 +37,7 @@ impl Drop for Guard {
     }
 }
 
-impl ModelLock for Torn {
+impl ModelLock for RacyLock {
     type Mode = Alone;
     type Guard = Guard;
     const MODES: &'static [Alone] = &[Alone];
@@ -74,7 +74,7 @@ impl ModelLock for Torn {
 
 #[test]
 fn requests_alone_do_not_show_it() {
-    suite::exclusion_of_two::<Torn>("racy_lock::requests_alone_do_not_show_it");
+    suite::exclusion_of_two::<RacyLock>("racy_lock::requests_alone_do_not_show_it");
 }
 
 // Loom first detects the unsynchronized visits, whereas shuttle detects the overlapping ones.
@@ -85,5 +85,5 @@ fn requests_alone_do_not_show_it() {
     should_panic(expected = "together in the critical section")
 )]
 fn a_try_beside_a_request_shows_it() {
-    suite::try_races_request::<Torn>("racy_lock::a_try_beside_a_request_shows_it");
+    suite::try_races_request::<RacyLock>("racy_lock::a_try_beside_a_request_shows_it");
 }

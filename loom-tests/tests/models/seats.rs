@@ -8,7 +8,7 @@ use core::future::Future;
 use rm_core::credit::Bits;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
-use rm_core::runtime::{Acquire, Ask, Held, Patience};
+use rm_core::runtime::{Acquire, Ask, Held, WaitMode};
 use rm_loom::lock::ModelLock;
 use rm_loom::node::{HandleOf, HeldOf, Node};
 use rm_loom::subject::Subject;
@@ -89,7 +89,7 @@ impl ModelLock for Bench {
         booking: Booking,
     ) -> impl Future<Output = Option<Self::Guard>> + Send + 'static {
         let ask = Ask::new(Train::level(booking, self.train.capital()));
-        let request = Acquire::new(self.train.clone(), ask.patience(Patience::Try));
+        let request = Acquire::new(self.train.clone(), ask.wait_mode(WaitMode::Try));
         async move { request.await.ok() }
     }
 

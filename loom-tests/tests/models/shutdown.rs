@@ -6,7 +6,7 @@ use core::time::Duration;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rm_core::runtime::{Scope, WindUp};
+use rm_core::runtime::{GracefulShutdown, Scope};
 use rm_loom::by_hand::ByHand;
 use rm_loom::check::{Bound, check};
 use rm_loom::engine::{block_on, join, thread};
@@ -14,14 +14,14 @@ use rm_loom::rw::RwMode::Write;
 use rm_loom::rw::{RwNode, RwPair};
 use rm_rwlock::AcquireError;
 
-fn wind_up(node: &RwNode) -> WindUp {
+fn shut_down_gracefully(node: &RwNode) -> GracefulShutdown {
     let domain = node.domain();
-    domain.wind_up(Scope::Everything, Duration::from_secs(1))
+    domain.shut_down_gracefully(Scope::Everything, Duration::from_secs(1))
 }
 
 /// Gracefully shuts down `node` while another thread requests its lock. The flag is a `std` atomic
 /// because only assertions use it.
-fn asks_while_it_winds_up(node: &RwNode) {
+fn acquires_during_shutdown(node: &RwNode) {
     let is_complete = Arc::new(AtomicBool::new(false));
     let (other, is_over) = (node.clone(), Arc::clone(&is_complete));
     let thread = thread::spawn(move || match other.ask(Write).poll() {
@@ -32,7 +32,7 @@ fn asks_while_it_winds_up(node: &RwNode) {
         Poll::Ready(Err(why)) => assert_eq!(why, AcquireError::ShuttingDown),
         Poll::Pending => panic!("the request should not be blocked"),
     });
-    assert!(block_on(wind_up(node)).is_complete);
+    assert!(block_on(shut_down_gracefully(node)).is_complete);
     is_complete.store(true, Ordering::Relaxed);
     join(thread);
     assert_eq!(node.domain().totals().holds, 0);
@@ -43,14 +43,14 @@ fn a_wind_up_races_a_request() {
     check("shutdown::a_wind_up_races_a_request", Bound::Full, || {
         let node = RwNode::root();
         drop(node.ask(Write).expect_ready());
-        asks_while_it_winds_up(&node);
+        acquires_during_shutdown(&node);
     });
 }
 
 #[test]
 fn a_wind_up_races_a_first_use() {
     check("shutdown::a_wind_up_races_a_first_use", Bound::Full, || {
-        asks_while_it_winds_up(&RwNode::root());
+        acquires_during_shutdown(&RwNode::root());
     });
 }
 
@@ -63,7 +63,7 @@ fn a_wind_up_waits_for_a_holder_and_hears_of_the_release() {
             let node = RwNode::root();
             let held = node.ask(Write).expect_ready().expect("free");
             let thread = thread::spawn(move || drop(held));
-            assert!(block_on(wind_up(&node)).is_complete);
+            assert!(block_on(shut_down_gracefully(&node)).is_complete);
             assert_eq!(node.domain().totals().holds, 0);
             join(thread);
         },
@@ -85,7 +85,7 @@ fn a_wind_up_finds_what_rests() {
         pair.debtor.domain().sweep();
         let sweeping = pair.debtor.clone();
         let thread = thread::spawn(move || sweeping.domain().sweep());
-        let end = ByHand::new(wind_up(&pair.debtor));
+        let end = ByHand::new(shut_down_gracefully(&pair.debtor));
         assert!(end.expect_ready().is_complete, "there should be no holders");
         join(thread);
         pair.settle();
@@ -105,7 +105,7 @@ fn a_wind_up_races_its_time() {
     check("shutdown::a_wind_up_races_its_time", Bound::Full, || {
         let node = RwNode::root();
         let held = node.ask(Write).expect_ready().expect("free");
-        let end = wind_up(&node);
+        let end = shut_down_gracefully(&node);
         let now = node
             .domain()
             .next_deadline()

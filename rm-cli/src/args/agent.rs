@@ -37,7 +37,7 @@ const SYSTEM_DIR: &str = "/run/rm";
 const USER_DIR: &str = "rm";
 const ROOT: u32 = 0;
 /// The group and world write bits of a file mode.
-const OTHERS_WRITE: u32 = 0o022;
+const GROUP_OR_WORLD_WRITE: u32 = 0o022;
 
 /// Returns the default listen address of an agent that runs in this process.
 pub(crate) fn own_address() -> &'static str {
@@ -56,7 +56,10 @@ pub(crate) fn own_dir() -> PathBuf {
 }
 
 /// Fails if an agent or relay is configured to borrow from its own listen address.
-pub(crate) fn refuse_ring(listen: &[String], creditors: &[String]) -> Result<(), Failure> {
+pub(crate) fn reject_self_as_creditor(
+    listen: &[String],
+    creditors: &[String],
+) -> Result<(), Failure> {
     let Some(own) = listen.iter().find(|one| creditors.contains(one)) else {
         return Ok(());
     };
@@ -108,7 +111,7 @@ fn is_trusted(socket: &Path, owners: &[u32]) -> bool {
         .parent()
         .and_then(|dir| fs::symlink_metadata(dir).ok());
     let is_theirs_alone = dir.is_some_and(|dir| {
-        dir.is_dir() && dir.mode() & OTHERS_WRITE == 0 && owners.contains(&dir.uid())
+        dir.is_dir() && dir.mode() & GROUP_OR_WORLD_WRITE == 0 && owners.contains(&dir.uid())
     });
     let file = fs::symlink_metadata(socket);
     let is_theirs =
@@ -188,9 +191,10 @@ mod tests {
     #[test]
     fn an_agent_does_not_borrow_from_itself() {
         let own = ["unix:/tmp/a.sock".to_owned()];
-        let failure = refuse_ring(&own, &own).expect_err("the agent is its own creditor");
+        let failure =
+            reject_self_as_creditor(&own, &own).expect_err("the agent is its own creditor");
         assert_eq!(failure.exit, Exit::CONFIG);
         let other = ["10.0.0.1:7600".to_owned()];
-        assert_eq!(refuse_ring(&own, &other), Ok(()));
+        assert_eq!(reject_self_as_creditor(&own, &other), Ok(()));
     }
 }

@@ -7,7 +7,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use rm_core::id::ResourceKey;
 use rm_dlm::counter::Width;
 
-use super::parse::{name_of, parse_span};
+use super::parse::{name_of, parse_duration};
 
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
@@ -32,7 +32,7 @@ pub(crate) struct CounterArgs {
     #[arg(long, value_name = "N", default_value = "64", value_parser = parse_width)]
     pub(crate) bits: Width,
     /// Wait at most this long for the counter
-    #[arg(short, long, alias = "timeout", value_name = "SECS", value_parser = parse_span)]
+    #[arg(short, long, alias = "timeout", value_name = "SECS", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
     /// Name of the counter
     #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]

@@ -8,7 +8,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use rm_core::id::ResourceKey;
 
-use super::parse::{name_of, parse_interval, parse_span};
+use super::parse::{name_of, parse_duration, parse_interval};
 
 #[derive(Args, Debug)]
 #[command(after_help = WHY_HELP)]
@@ -85,7 +85,7 @@ pub(crate) enum Until {
 #[command(after_help = WAIT_HELP)]
 pub(crate) struct WaitArgs {
     /// Maximum time to wait, such as 10, 0.5, 250ms or 2m
-    #[arg(short, long, value_name = "SECS", value_parser = parse_span)]
+    #[arg(short, long, value_name = "SECS", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
     /// Exit status to use if the wait times out
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = 1)]

@@ -27,9 +27,9 @@ pub(crate) use self::objects::RestoreArgs;
 pub(crate) use self::objects::{BackupArgs, ObjectsArgs, ObjectsCommand, ServerCommandArgs};
 pub(crate) use self::op::{OpArgs, OpCommand, RunArgs};
 pub(crate) use self::parse::{
-    in_one_line, name_of, parse, parse_type, refuse, type_in_words, variable_name, without_empty,
+    describe_type, in_one_line, name_of, parse, parse_type, refuse, variable_name, without_empty,
 };
-use self::parse::{parse_address, parse_reason, parse_span};
+use self::parse::{parse_address, parse_duration, parse_reason};
 pub(crate) use self::rmd::{LogFormat, Rmd};
 pub(crate) use self::tls::TlsArgs;
 pub(crate) use self::txn::{
@@ -165,7 +165,7 @@ pub(crate) struct ModeArgs {
     #[arg(short, long, alias = "nb", conflicts_with = "wait")]
     pub(crate) nonblock: bool,
     /// Maximum total time to wait for all locks, such as 10, 0.5, 250ms or 2m
-    #[arg(short, long, alias = "timeout", value_name = "SECS", value_parser = parse_span)]
+    #[arg(short, long, alias = "timeout", value_name = "SECS", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
     /// Exit status to use if a lock is busy or the wait times out
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = 1)]
@@ -317,7 +317,7 @@ pub(crate) struct DrainArgs {
     #[arg(value_name = "NODE")]
     pub(crate) node: String,
     /// How long the server waits for holders, and this command waits for the server
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_span)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     pub(crate) timeout: Duration,
     /// Reason to record in the server's audit log
     #[arg(long, value_name = "TEXT", default_value = "drain", value_parser = parse_reason)]
@@ -327,21 +327,21 @@ pub(crate) struct DrainArgs {
 #[derive(Args, Debug)]
 pub(crate) struct DoctorArgs {
     /// How long to measure the difference between clock rates
-    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = parse_span)]
+    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = parse_duration)]
     pub(crate) watch: Duration,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct BenchArgs {
     /// Total duration of the benchmark
-    #[arg(long, default_value = "5", value_name = "SECS", value_parser = parse_span)]
+    #[arg(long, default_value = "5", value_name = "SECS", value_parser = parse_duration)]
     pub(crate) seconds: Duration,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct DemoArgs {
     /// Duration of the demo
-    #[arg(long, default_value = "10", value_name = "SECS", value_parser = parse_span)]
+    #[arg(long, default_value = "10", value_name = "SECS", value_parser = parse_duration)]
     pub(crate) seconds: Duration,
     /// Number of client processes (3 to 64)
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u32).range(3..=64))]
@@ -359,7 +359,7 @@ pub(crate) struct DemoClientArgs {
     pub(crate) dir: PathBuf,
     #[arg(long)]
     pub(crate) index: u32,
-    #[arg(long, value_parser = parse_span)]
+    #[arg(long, value_parser = parse_duration)]
     pub(crate) seconds: Duration,
     #[arg(long)]
     pub(crate) sabotage: bool,

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use rm_core::id::ResourceKey;
 use rm_txn::TransactionId;
 
-use super::parse::{name_of, parse_reason, parse_span};
+use super::parse::{name_of, parse_duration, parse_reason};
 
 #[derive(Args, Debug)]
 pub(crate) struct OpArgs {
@@ -55,10 +55,10 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "ENTITY", value_parser = OsStringValueParser::new().try_map(name_of))]
     pub(crate) beside: Vec<ResourceKey>,
     /// Send SIGTERM once the command has run for this long, and SIGKILL shortly after
-    #[arg(long, value_name = "DURATION", value_parser = parse_span)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) limit: Option<Duration>,
     /// Wait up to this long for entities that are in use
-    #[arg(short, long, value_name = "DURATION", value_parser = parse_span)]
+    #[arg(short, long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
     /// Object server that stores the journal. The operation is recorded there, and is refused if an
     /// unfinished operation used one of its entities

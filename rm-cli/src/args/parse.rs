@@ -21,7 +21,7 @@ use crate::io::exit::Exit;
 use crate::io::output;
 
 /// Maximum duration that a flag accepts: one year. A longer duration is assumed to be a typo.
-const SPAN_SECS_MAX: f64 = 366.0 * 86_400.0;
+const DURATION_SECS_MAX: f64 = 366.0 * 86_400.0;
 /// The allowed polling intervals. Each poll queries the server and every node that has credit.
 const INTERVALS: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(3_600);
 
@@ -60,11 +60,11 @@ pub(crate) fn refuse(error: &clap::Error) -> Exit {
     if before_command.any(|arg| arg == "--json") {
         let hint = source.as_deref().unwrap_or("see --help");
         let line = serde_json::json!({ "error": in_one_line(error), "hint": hint });
-        output::complain(&line.to_string());
+        output::print_error(&line.to_string());
     } else {
         drop(error.print());
         if let Some(source) = source {
-            output::complain(&format!("note: {source}"));
+            output::print_error(&format!("note: {source}"));
         }
     }
     Exit::USAGE
@@ -121,14 +121,14 @@ pub(crate) fn parse_type(text: &str) -> Result<TypeId, &'static str> {
 }
 
 /// Formats a resource type in the form that [`parse_type`] accepts.
-pub(crate) fn type_in_words(id: TypeId) -> String {
+pub(crate) fn describe_type(id: TypeId) -> String {
     let named = TYPES.iter().find(|(known, _)| *known == id);
     named.map_or_else(|| id.0.to_string(), |(_, name)| (*name).to_owned())
 }
 
 /// Parses `NAME=ADDRESS` into the name and address of an object server.
 #[cfg(feature = "objects")]
-pub(super) fn parse_home(text: &str) -> Result<(String, String), String> {
+pub(super) fn parse_object_server(text: &str) -> Result<(String, String), String> {
     let parts = text.split_once('=');
     let parts = parts.filter(|(name, _)| !name.trim().is_empty() && !name.contains(':'));
     let (name, address) = parts.ok_or("expected NAME=HOST:PORT, such as n2=10.0.0.2:7600")?;
@@ -162,7 +162,7 @@ pub(super) fn parse_mode(text: &str) -> Result<u32, &'static str> {
 
 /// Parses a duration: a number with an optional unit of `ms`, `s`, `m` or `h`. The default unit is
 /// seconds.
-pub(super) fn parse_span(text: &str) -> Result<Duration, &'static str> {
+pub(super) fn parse_duration(text: &str) -> Result<Duration, &'static str> {
     const WRONG: &str =
         "expected a duration of at most one year, such as 10, 0.5, 250ms, 15s or 2m";
     let text = text.trim();
@@ -177,7 +177,7 @@ pub(super) fn parse_span(text: &str) -> Result<Duration, &'static str> {
     let number: f64 = digits.trim_end().parse().map_err(|_| WRONG)?;
     let seconds = number * unit;
     // This also rejects NaN.
-    if !(0.0..=SPAN_SECS_MAX).contains(&seconds) {
+    if !(0.0..=DURATION_SECS_MAX).contains(&seconds) {
         return Err(WRONG);
     }
     Duration::try_from_secs_f64(seconds).map_err(|_| WRONG)
@@ -185,9 +185,9 @@ pub(super) fn parse_span(text: &str) -> Result<Duration, &'static str> {
 
 /// Parses a polling interval, which is a duration within [`INTERVALS`].
 pub(super) fn parse_interval(text: &str) -> Result<Duration, &'static str> {
-    let span = parse_span(text)?;
-    if INTERVALS.contains(&span) {
-        Ok(span)
+    let duration = parse_duration(text)?;
+    if INTERVALS.contains(&duration) {
+        Ok(duration)
     } else {
         Err("the interval must be between 50ms and 1h")
     }
@@ -200,24 +200,24 @@ mod tests {
 
     #[test]
     fn one_line_error_names_the_offending_argument() {
-        let complaint = |args: &[&str]| {
+        let problem = |args: &[&str]| {
             let all = ["rmctl", "lock"].iter().chain(args);
             in_one_line(&Rmctl::try_parse_from(all).unwrap_err())
         };
         assert_eq!(
-            complaint(&["a"]),
+            problem(&["a"]),
             "the following required arguments were not provided: <CMD>..."
         );
-        let text = complaint(&["-w", "x", "a", "--", "cmd"]);
+        let text = problem(&["-w", "x", "a", "--", "cmd"]);
         assert!(text.starts_with("invalid value 'x' for '--wait <SECS>': expected a duration"));
     }
 
     #[test]
     fn durations_accept_units_and_reject_invalid_input() {
-        assert_eq!(parse_span("15s"), Ok(Duration::from_secs(15)));
-        assert_eq!(parse_span("250ms"), Ok(Duration::from_millis(250)));
-        assert_eq!(parse_span("2m"), Ok(Duration::from_secs(120)));
-        assert_eq!(parse_span("0"), Ok(Duration::ZERO));
+        assert_eq!(parse_duration("15s"), Ok(Duration::from_secs(15)));
+        assert_eq!(parse_duration("250ms"), Ok(Duration::from_millis(250)));
+        assert_eq!(parse_duration("2m"), Ok(Duration::from_secs(120)));
+        assert_eq!(parse_duration("0"), Ok(Duration::ZERO));
         for bad in [
             "",
             "s",
@@ -229,7 +229,7 @@ mod tests {
             "1d",
             "üms",
         ] {
-            assert!(parse_span(bad).is_err(), "{bad}");
+            assert!(parse_duration(bad).is_err(), "{bad}");
         }
     }
 }

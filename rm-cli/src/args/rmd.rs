@@ -11,8 +11,8 @@ use rm_node::client::DEFAULT_ENDPOINT;
 
 use super::TlsArgs;
 #[cfg(feature = "objects")]
-use super::parse::parse_home;
-use super::parse::{parse_address, parse_mode, parse_span};
+use super::parse::parse_object_server;
+use super::parse::{parse_address, parse_duration, parse_mode};
 use crate::args::agent;
 
 /// A distributed lock server. By default it runs standalone, lends locks to clients and stores its
@@ -73,16 +73,16 @@ pub(crate) struct Rmd {
         env = "RM_HOMES",
         value_name = "NAME=ADDR,..",
         value_delimiter = ',',
-        value_parser = parse_home,
+        value_parser = parse_object_server,
         requires = "objects",
         help_heading = "Objects"
     )]
     pub(crate) homes: Vec<(String, String)>,
     /// How long an unresponsive client keeps its locks
-    #[arg(long, env = "RM_LEASE", value_name = "DURATION", default_value = "15s", value_parser = parse_span)]
+    #[arg(long, env = "RM_LEASE", value_name = "DURATION", default_value = "15s", value_parser = parse_duration)]
     pub(crate) lease: Duration,
     /// How long to wait at shutdown for clients to return their locks. 0 disables the wait
-    #[arg(long, env = "RM_DRAIN_TIMEOUT", value_name = "DURATION", default_value = "5s", value_parser = parse_span)]
+    #[arg(long, env = "RM_DRAIN_TIMEOUT", value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     pub(crate) drain_timeout: Duration,
     /// Sleep after each request instead of polling for 100 µs. This saves CPU time but increases
     /// latency

@@ -10,7 +10,7 @@ use rm_core::resource::ResourceType as _;
 use rm_rwlock::RwLockType;
 use rm_txn::TransactionId;
 
-use super::parse::{name_of, parse_reason, parse_span, parse_type};
+use super::parse::{name_of, parse_duration, parse_reason, parse_type};
 
 #[derive(Args, Debug)]
 pub(crate) struct TxnArgs {
@@ -70,7 +70,7 @@ pub(crate) struct PutArgs {
     #[arg(short, long, conflicts_with = "wait")]
     pub(crate) nonblock: bool,
     /// How long to wait for other transactions
-    #[arg(short, long, alias = "timeout", value_name = "SECS", default_value = "5", value_parser = parse_span)]
+    #[arg(short, long, alias = "timeout", value_name = "SECS", default_value = "5", value_parser = parse_duration)]
     pub(crate) wait: Duration,
     /// Description to show in 'rmctl txn ls'
     #[arg(long, value_name = "TEXT", default_value = "")]
@@ -199,6 +199,6 @@ Exit status:
   1   no server knows the outcome    75  no server is available";
 
 fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
-    let timeout = Some(parse_span(text)?).filter(|timeout| !timeout.is_zero());
+    let timeout = Some(parse_duration(text)?).filter(|timeout| !timeout.is_zero());
     timeout.ok_or("a read needs time for a round trip: use a duration above 0, such as 0.5")
 }

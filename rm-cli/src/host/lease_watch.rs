@@ -17,9 +17,9 @@ use rustix::process::Signal;
 use crate::args::OnLost;
 
 /// Maximum interval between two checks.
-const LOOK_MAX: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(250);
 /// Minimum interval between two checks, which is the timer resolution.
-const LOOK_MIN: Duration = Duration::from_millis(1);
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
 /// The state of a running command's locks.
 #[derive(Clone, Debug)]
@@ -90,7 +90,7 @@ impl LeaseWatch {
 
     /// Returns the action to take, given that the locks remain valid for `left`. If `left` is
     /// `None`, the locks never expire.
-    pub(crate) fn look(&mut self, left: Option<Duration>) -> Option<WatchAction> {
+    pub(crate) fn check(&mut self, left: Option<Duration>) -> Option<WatchAction> {
         self.longest_validity = self.longest_validity.max(left.unwrap_or_default());
         let stage = match left {
             Some(Duration::ZERO) => LeaseHealth::Lost,
@@ -149,13 +149,13 @@ impl LeaseWatch {
 
     /// Returns how long to wait before the next check.
     pub(crate) fn pause(&self, left: Option<Duration>) -> Duration {
-        let left = left.unwrap_or(LOOK_MAX);
+        let left = left.unwrap_or(CHECK_INTERVAL_MAX);
         let to_next = match self.stage {
             LeaseHealth::Good => left.saturating_sub(self.margin()),
             LeaseHealth::AboutToBeLost => left,
-            LeaseHealth::Lost => LOOK_MAX,
+            LeaseHealth::Lost => CHECK_INTERVAL_MAX,
         };
-        to_next.clamp(LOOK_MIN, LOOK_MAX)
+        to_next.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX)
     }
 
     /// Returns the running times at which the command gets SIGTERM and SIGKILL.
@@ -187,9 +187,10 @@ impl LeaseWatch {
         let due = match (self.limits(), self.stage) {
             (Some((term, _)), LeaseHealth::Good) => term,
             (Some((_, kill)), LeaseHealth::AboutToBeLost) => kill,
-            (None, _) | (_, LeaseHealth::Lost) => return LOOK_MAX,
+            (None, _) | (_, LeaseHealth::Lost) => return CHECK_INTERVAL_MAX,
         };
-        due.saturating_sub(elapsed).clamp(LOOK_MIN, LOOK_MAX)
+        due.saturating_sub(elapsed)
+            .clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX)
     }
 }
 
@@ -206,12 +207,12 @@ mod tests {
     /// Returns a watch that has seen a full lease.
     fn renewed(on_lost: OnLost) -> LeaseWatch {
         let mut watch = LeaseWatch::new(on_lost, LEASE);
-        assert_eq!(watch.look(Some(LEASE)), None);
+        assert_eq!(watch.check(Some(LEASE)), None);
         watch
     }
 
     fn signal(watch: &mut LeaseWatch, left: Option<Duration>) -> Option<Signal> {
-        watch.look(left).and_then(|action| action.signal)
+        watch.check(left).and_then(|action| action.signal)
     }
 
     #[test]
@@ -243,13 +244,13 @@ mod tests {
     fn notify_policy_only_warns_and_recovers_if_server_returns_in_time() {
         let mut watch = renewed(OnLost::Notify);
         assert_eq!(
-            watch.look(secs(0.5)).map(|action| action.signal),
+            watch.check(secs(0.5)).map(|action| action.signal),
             Some(None)
         );
         assert!(watch.is_lost());
-        assert_eq!(watch.look(secs(8.0)), None);
+        assert_eq!(watch.check(secs(8.0)), None);
         assert!(!watch.is_lost());
-        assert!(watch.look(secs(0.0)).is_some());
+        assert!(watch.check(secs(0.0)).is_some());
         assert!(watch.is_lost());
     }
 
@@ -257,7 +258,7 @@ mod tests {
     fn lock_counts_as_lost_after_term_even_if_server_returns() {
         let mut watch = renewed(OnLost::Kill);
         assert_eq!(signal(&mut watch, secs(0.5)), Some(Signal::TERM));
-        assert_eq!(watch.look(secs(8.0)), None);
+        assert_eq!(watch.check(secs(8.0)), None);
         assert!(watch.is_lost());
     }
 
@@ -278,17 +279,17 @@ mod tests {
     #[test]
     fn locks_without_a_lease_never_expire() {
         let mut watch = renewed(OnLost::Kill);
-        assert_eq!(watch.look(None), None);
+        assert_eq!(watch.check(None), None);
         assert!(!watch.is_lost());
     }
 
     #[test]
     fn next_check_is_at_next_deadline_or_within_250_ms() {
         let mut watch = renewed(OnLost::Kill);
-        assert_eq!(watch.pause(secs(8.0)), LOOK_MAX);
+        assert_eq!(watch.pause(secs(8.0)), CHECK_INTERVAL_MAX);
         assert_eq!(watch.pause(secs(1.1)), Duration::from_millis(100));
-        watch.look(secs(0.9));
+        watch.check(secs(0.9));
         assert_eq!(watch.pause(secs(0.05)), Duration::from_millis(50));
-        assert_eq!(watch.pause(secs(0.0)), LOOK_MIN);
+        assert_eq!(watch.pause(secs(0.0)), CHECK_INTERVAL_MIN);
     }
 }

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use super::output::is_unseen;
+use super::output::is_invisible;
 
 /// Encodes `bytes` as one word of printable text. Spaces, backslashes, invisible characters,
 /// invalid UTF-8 and the ASCII characters in `separators` become `\xNN`.
@@ -16,7 +16,7 @@ pub(crate) fn escape(bytes: &[u8], separators: &[char]) -> String {
     };
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {
-            if c == '\\' || c.is_whitespace() || is_unseen(c) || separators.contains(&c) {
+            if c == '\\' || c.is_whitespace() || is_invisible(c) || separators.contains(&c) {
                 push_hex(&mut text, c.encode_utf8(&mut [0; 4]).as_bytes());
             } else {
                 text.push(c);

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::exit::{Exit, Failure};
 
-/// Terminal styles. [`line`] and [`complain`] strip them if the stream is not a terminal or
+/// Terminal styles. [`line`] and [`print_error`] strip them if the stream is not a terminal or
 /// `NO_COLOR` is set.
 pub(crate) const GOOD: &str = "\u{1b}[1;32m";
 pub(crate) const BAD: &str = "\u{1b}[1;31m";
@@ -83,24 +83,24 @@ impl Output {
             return;
         }
         if self.is_json {
-            complain(&json(&NoticeLine { notice: text }));
+            print_error(&json(&NoticeLine { notice: text }));
         } else {
-            complain(&format!("{program}: {text}"));
+            print_error(&format!("{program}: {text}"));
         }
     }
 
     /// Reports a failure to standard error.
     pub(crate) fn fail(self, program: &str, failure: &Failure) {
         if self.is_json {
-            complain(&json(&ErrorLine {
+            print_error(&json(&ErrorLine {
                 error: &failure.error,
                 hint: failure.hint.as_deref(),
             }));
             return;
         }
-        complain(&format!("{BAD}{program}:{PLAIN} {}", failure.error));
+        print_error(&format!("{BAD}{program}:{PLAIN} {}", failure.error));
         if let Some(hint) = &failure.hint {
-            complain(&format!("{program}: {hint}"));
+            print_error(&format!("{program}: {hint}"));
         }
     }
 
@@ -134,7 +134,7 @@ pub(crate) fn line(text: &str) -> Result<(), Failure> {
 
 /// Writes a line to standard error. Write errors are ignored, because there is nowhere to report
 /// them.
-pub(crate) fn complain(text: &str) {
+pub(crate) fn print_error(text: &str) {
     drop(writeln!(anstream::stderr(), "{text}"));
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn complain(text: &str) {
 /// `\xNN`.
 pub(crate) fn readable(name: &[u8]) -> String {
     match std::str::from_utf8(name) {
-        Ok(text) if !text.chars().any(is_unseen) && !text.contains('\\') => text.into(),
+        Ok(text) if !text.chars().any(is_invisible) && !text.contains('\\') => text.into(),
         _ => name.escape_ascii().to_string(),
     }
 }
@@ -151,7 +151,7 @@ pub(crate) fn readable(name: &[u8]) -> String {
 /// Returns `true` if `character` is invisible or changes how other characters are displayed. This
 /// covers control characters, line and paragraph separators, and format characters (Unicode
 /// category Cf) such as bidirectional controls and zero-width joiners.
-pub(crate) const fn is_unseen(character: char) -> bool {
+pub(crate) const fn is_invisible(character: char) -> bool {
     matches!(
         character,
         '\0'..='\u{1f}'
@@ -180,22 +180,22 @@ pub(crate) const fn is_unseen(character: char) -> bool {
 
 /// Escapes invisible and control characters in untrusted text, such as a label, so that the text
 /// cannot control the terminal.
-pub(crate) fn tame(text: &str) -> String {
-    let mut tamed = String::with_capacity(text.len());
+pub(crate) fn escape_text(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
-        if is_unseen(character) {
-            tamed.extend(character.escape_default());
+        if is_invisible(character) {
+            escaped.extend(character.escape_default());
         } else {
-            tamed.push(character);
+            escaped.push(character);
         }
     }
-    tamed
+    escaped
 }
 
 /// Formats a mode to follow "holds it" or "waits": for example "to read", or "in PW" for a six-mode
 /// lock.
-pub(crate) fn mode_in_words(mode: &str) -> String {
-    let mode = tame(mode);
+pub(crate) fn describe_mode(mode: &str) -> String {
+    let mode = escape_text(mode);
     if mode.chars().all(|letter| letter.is_ascii_uppercase()) {
         format!("in {mode}")
     } else {
@@ -213,12 +213,12 @@ pub(crate) fn hex(name: &[u8]) -> String {
 }
 
 /// Formats a duration for display, using at most two units.
-pub(crate) fn span(span: Duration) -> String {
-    let seconds = span.as_secs();
+pub(crate) fn duration(duration: Duration) -> String {
+    let seconds = duration.as_secs();
     match seconds {
-        0 if span < Duration::from_millis(1) => format!("{} us", span.as_micros()),
-        0 => format!("{} ms", span.as_millis()),
-        1..60 => format!("{:.1} s", span.as_secs_f64()),
+        0 if duration < Duration::from_millis(1) => format!("{} us", duration.as_micros()),
+        0 => format!("{} ms", duration.as_millis()),
+        1..60 => format!("{:.1} s", duration.as_secs_f64()),
         60..3_600 => format!("{} min {} s", seconds / 60, seconds % 60),
         3_600..86_400 => format!("{} h {} min", seconds / 3_600, seconds / 60 % 60),
         _ => format!("{} d {} h", seconds / 86_400, seconds / 3_600 % 24),
@@ -226,8 +226,8 @@ pub(crate) fn span(span: Duration) -> String {
 }
 
 /// Converts a duration to milliseconds for JSON output, saturating on overflow.
-pub(crate) fn millis(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Formats rows as a table. Each column is as wide as its widest cell, and the last column is not
@@ -289,9 +289,9 @@ mod tests {
 
     #[test]
     fn label_cannot_inject_terminal_escapes() {
-        assert_eq!(tame("ok \u{1b}[2Jgone"), "ok \\u{1b}[2Jgone");
+        assert_eq!(escape_text("ok \u{1b}[2Jgone"), "ok \\u{1b}[2Jgone");
         assert_eq!(
-            tame("a\u{202e}b\u{200b}\u{2028}"),
+            escape_text("a\u{202e}b\u{200b}\u{2028}"),
             "a\\u{202e}b\\u{200b}\\u{2028}"
         );
         assert_eq!(readable("a\u{202e}b".as_bytes()), "a\\xe2\\x80\\xaeb");
@@ -299,12 +299,12 @@ mod tests {
 
     #[test]
     fn durations_are_formatted_compactly() {
-        assert_eq!(span(Duration::from_micros(7)), "7 us");
-        assert_eq!(span(Duration::from_millis(7)), "7 ms");
-        assert_eq!(span(Duration::from_millis(7_700)), "7.7 s");
-        assert_eq!(span(Duration::from_secs(77)), "1 min 17 s");
-        assert_eq!(span(Duration::from_secs(7_777)), "2 h 9 min");
-        assert_eq!(span(Duration::from_secs(777_777)), "9 d 0 h");
+        assert_eq!(duration(Duration::from_micros(7)), "7 us");
+        assert_eq!(duration(Duration::from_millis(7)), "7 ms");
+        assert_eq!(duration(Duration::from_millis(7_700)), "7.7 s");
+        assert_eq!(duration(Duration::from_secs(77)), "1 min 17 s");
+        assert_eq!(duration(Duration::from_secs(7_777)), "2 h 9 min");
+        assert_eq!(duration(Duration::from_secs(777_777)), "9 d 0 h");
     }
 
     #[test]

@@ -16,14 +16,14 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 
 /// Minimum connection timeout, which applies even if the command does not wait for locks.
-const CONNECT_LEAST: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// Maximum connection timeout.
-const CONNECT_MOST: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// How long to wait for a session before querying the servers for the cause of the delay.
-const LOOK_AFTER: Duration = Duration::from_secs(1);
+const DIAGNOSE_AFTER: Duration = Duration::from_secs(1);
 /// Timeout for that query.
-const LOOK_MAX: Duration = Duration::from_secs(1);
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connects to the first of `endpoints` that responds, using `name` as the node name.
 pub(crate) async fn connect_as(endpoints: &[String], name: String) -> Result<Client, Failure> {
@@ -42,11 +42,11 @@ pub(crate) async fn connect_for(
     output: Output,
 ) -> Result<Client, Failure> {
     let timeout = match wanted.wait {
-        _ if wanted.nonblock => CONNECT_LEAST,
-        Some(wait) => wait.clamp(CONNECT_LEAST, CONNECT_MOST),
-        None => CONNECT_MOST,
+        _ if wanted.nonblock => CONNECT_TIMEOUT_MIN,
+        Some(wait) => wait.clamp(CONNECT_TIMEOUT_MIN, CONNECT_TIMEOUT_MAX),
+        None => CONNECT_TIMEOUT_MAX,
     };
-    let is_brief = timeout == CONNECT_LEAST;
+    let is_brief = timeout == CONNECT_TIMEOUT_MIN;
     let mut output = if is_brief { output.quiet() } else { output };
     let began = Instant::now();
     loop {
@@ -72,14 +72,14 @@ async fn connect(
     let mut connecting = pin!(builder.connect());
     let has_answered = Cell::new(false);
     let mut looking = pin!(async {
-        tokio::time::sleep(LOOK_AFTER).await;
-        let found = tokio::time::timeout(LOOK_MAX, find_suspension(&addresses)).await;
+        tokio::time::sleep(DIAGNOSE_AFTER).await;
+        let found = tokio::time::timeout(DIAGNOSIS_TIMEOUT, find_suspension(&addresses)).await;
         has_answered.set(matches!(found, Ok(Ok(_))));
         found.unwrap_or(Ok(None))
     });
     let (connected, found) = tokio::select! {
         connected = &mut connecting => match connected {
-            Err(error) if !is_for_good(&error) => (Err(error), looking.await),
+            Err(error) if !is_permanent(&error) => (Err(error), looking.await),
             connected => (connected, Ok(None)),
         },
         found = &mut looking => {
@@ -90,7 +90,7 @@ async fn connect(
         }
     };
     match (connected, found) {
-        (Err(error), Ok(Some(why))) if !is_for_good(&error) => {
+        (Err(error), Ok(Some(why))) if !is_permanent(&error) => {
             let hint = "run 'rmctl doctor' to find the cause; once it is fixed, the server resumes \
              automatically";
             Err(Failure::new(Exit::UNAVAILABLE, why).hint(hint))
@@ -107,7 +107,7 @@ async fn connect(
 }
 
 /// Returns `true` if the error is permanent, so that retrying cannot help.
-fn is_for_good(error: &ConnectError) -> bool {
+fn is_permanent(error: &ConnectError) -> bool {
     !matches!(error, ConnectError::Unreachable { .. }) && !error.may_pass()
 }
 

@@ -9,16 +9,16 @@ use rm_node::internal::host_name;
 
 use super::endpoints::transport;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::tame;
+use crate::io::output::escape_text;
 
 /// Timeout for a server's response.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(3);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of servers to try when a command is redirected. More redirects indicate a loop.
 const HOPS_MAX: usize = 4;
 
 /// Connects to one server.
 pub(crate) async fn open(address: &str) -> Result<Operator, Failure> {
-    Ok(Operator::connect_over(transport(), address, PATIENCE).await?)
+    Ok(Operator::connect_over(transport(), address, TIMEOUT).await?)
 }
 
 /// Connects to the first of `addresses` that responds, and returns that address too.
@@ -63,7 +63,7 @@ pub(crate) async fn order(
                 address: next,
             } => {
                 operator = open(&next).await.map_err(|failure| {
-                    let node = tame(&node);
+                    let node = escape_text(&node);
                     failure.hint(format!(
                         "the command must be sent to {node} at {next}, which is not responding"
                     ))
@@ -71,7 +71,7 @@ pub(crate) async fn order(
                 address = next;
             }
             Outcome::Refused { text } => {
-                return Err(Failure::new(Exit::UNAVAILABLE, tame(&text)));
+                return Err(Failure::new(Exit::UNAVAILABLE, escape_text(&text)));
             }
             // `NotAllowed` is not expected here, because the operator connection reports it as an
             // error.

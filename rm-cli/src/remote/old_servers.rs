@@ -10,7 +10,7 @@ use rm_rwlock::AcquireError;
 
 use super::servers::Servers;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, tame};
+use crate::io::output::{Output, escape_text};
 
 /// A status counter that every release with counters and six-mode locks reports.
 const MARKER: &str = "grants";
@@ -48,5 +48,5 @@ async fn find(endpoints: &[String]) -> Vec<String> {
     servers.close().await;
     let is_old = |status: &&StatusView| status.counters.iter().all(|(name, _)| name != MARKER);
     let old = statuses.iter().filter(is_old);
-    old.map(|status| tame(&status.name)).collect()
+    old.map(|status| escape_text(&status.name)).collect()
 }

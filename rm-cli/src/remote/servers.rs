@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{
-    Answer, MembersView, NodeRole, Query, ResourceView, Standing, StatusView, Summary, TopView,
+    Answer, MembersView, NodeRole, NodeState, Query, ResourceView, StatusView, Summary, TopView,
 };
 use rm_core::view::View;
 use rm_node::Operator;
@@ -22,11 +22,11 @@ use rm_node::node::Node;
 use tokio::task::JoinSet;
 
 use super::endpoints::addresses;
-use super::target::AskedServer;
+use super::target::QueryTarget;
 use super::{contact, pages};
 use crate::args::agent;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, span, tame};
+use crate::io::output::{Output, duration, escape_text};
 
 /// Maximum number of creditors to follow up the tree. A longer chain indicates a cycle.
 const HOPS_MAX: usize = 8;
@@ -41,7 +41,7 @@ pub(crate) enum Caveat {
     /// The server grants nothing, regardless of who holds the lock.
     Closed(String),
     /// The server has just started or taken over, and does not yet know about all earlier loans.
-    Anew(String),
+    Restarted(String),
 }
 
 /// Connections to all servers that a query involves.
@@ -50,9 +50,9 @@ pub(crate) struct Servers {
     view: Option<Arc<View>>,
     all: Vec<ServerConnection>,
     /// The addresses of a relay's creditors, if none of them responds.
-    silent_above: Option<String>,
+    unresponsive_parent: Option<String>,
     /// The caveat of a relay through which these servers were discovered.
-    on_the_way: Option<Caveat>,
+    relay_caveat: Option<Caveat>,
 }
 
 /// A connection to one server.
@@ -61,26 +61,26 @@ pub(crate) struct ServerConnection {
     pub(crate) name: String,
     /// The server's registration in the view, or 0 if it has none.
     reg: u64,
-    pub(crate) asked: AskedServer,
+    pub(crate) asked: QueryTarget,
 }
 
 impl Servers {
     /// Discovers and connects to all servers, starting from the first of `endpoints` that responds.
     pub(crate) async fn open(endpoints: &[String], output: Output) -> Result<Self, Failure> {
         let mut known = addresses(endpoints)?;
-        let mut on_the_way = None;
-        let (operator, members, silent_above) =
-            look_up(&mut known, &mut on_the_way, output).await?;
+        let mut relay_caveat = None;
+        let (operator, members, unresponsive_parent) =
+            look_up(&mut known, &mut relay_caveat, output).await?;
         let first = ServerConnection {
             name: members.node.clone(),
             reg: members.reg,
-            asked: AskedServer::Operators(Box::new(operator)),
+            asked: QueryTarget::Operators(Box::new(operator)),
         };
         let mut servers = Self {
             view: members.view.clone(),
             all: vec![first],
-            silent_above,
-            on_the_way,
+            unresponsive_parent,
+            relay_caveat,
         };
         let others = members.view.as_ref().map_or(&[][..], |view| view.members());
         for member in others.iter().filter(|member| member.reg != members.reg) {
@@ -89,14 +89,14 @@ impl Servers {
                 Ok(operator) => servers.all.push(ServerConnection {
                     name,
                     reg: member.reg,
-                    asked: AskedServer::Operators(Box::new(operator)),
+                    asked: QueryTarget::Operators(Box::new(operator)),
                 }),
                 Err(failure) => output.notice(
                     "rmctl",
                     &format!(
                         "member {} at {} is not responding, so its locks are not shown: {}",
-                        tame(&name),
-                        tame(&member.address),
+                        escape_text(&name),
+                        escape_text(&member.address),
                         failure.error
                     ),
                 ),
@@ -113,30 +113,30 @@ impl Servers {
         let own = ServerConnection {
             name: members.node.clone(),
             reg: members.reg,
-            asked: AskedServer::Own(node.clone()),
+            asked: QueryTarget::Own(node.clone()),
         };
         let mut servers = Self {
             view: members.view.clone(),
             all: vec![own],
-            silent_above: None,
-            on_the_way: None,
+            unresponsive_parent: None,
+            relay_caveat: None,
         };
         let mut silent = Vec::new();
         let others = members.view.as_ref().map_or(&[][..], |view| view.members());
-        let mut questions = JoinSet::new();
+        let mut queries = JoinSet::new();
         for member in others.iter().filter(|member| member.reg != members.reg) {
             let mut server = ServerConnection {
                 name: String::from_utf8_lossy(&member.name).into_owned(),
                 reg: member.reg,
-                asked: AskedServer::Member(node.clone(), member.id()),
+                asked: QueryTarget::Member(node.clone(), member.id()),
             };
             // Query concurrently, so that the timeouts of unresponsive members do not add up.
-            questions.spawn(async move {
+            queries.spawn(async move {
                 let answer = server.asked.ask(Query::Members).await;
                 (answer.is_ok(), server)
             });
         }
-        while let Some(Ok((answers, server))) = questions.join_next().await {
+        while let Some(Ok((answers, server))) = queries.join_next().await {
             match answers {
                 true => servers.all.push(server),
                 false => silent.push(server.name),
@@ -178,8 +178,8 @@ impl Servers {
         Self {
             view: None,
             all: Vec::new(),
-            silent_above: None,
-            on_the_way: None,
+            unresponsive_parent: None,
+            relay_caveat: None,
         }
     }
 
@@ -198,7 +198,7 @@ impl Servers {
     /// Returns `true` if a server did not respond during discovery.
     pub(crate) fn is_partial(&self) -> bool {
         let members = self.view.as_ref().map_or(0, |view| view.members().len());
-        self.silent_above.is_some() || self.all.len() < members
+        self.unresponsive_parent.is_some() || self.all.len() < members
     }
 
     /// Returns the reasons why `name`, as any of `types`, could be held even though no server
@@ -213,7 +213,7 @@ impl Servers {
         name: &ResourceKey,
     ) -> Result<Vec<String>, Failure> {
         let mut doubts = Vec::new();
-        if let Some(above) = &self.silent_above {
+        if let Some(above) = &self.unresponsive_parent {
             doubts.push(format!(
                 "{above}, which serves this lock, is not responding"
             ));
@@ -229,13 +229,13 @@ impl Servers {
                 Err(error) => return Err(error.into()),
                 Ok(_) => return Err(contact::not_understood()),
             };
-            if !members.grace.is_zero() || members.standing == Standing::Gathering {
+            if !members.grace.is_zero() || members.standing == NodeState::Gathering {
                 doubts.push(format!(
                     "{}, which serves this lock, has just started or taken over from another \
                      server: for another {}, the lock may have holders that the server does \
                      not know about",
                     server.name,
-                    span(members.grace)
+                    duration(members.grace)
                 ));
             }
             doubts.extend(suspension(&members));
@@ -321,11 +321,11 @@ impl Servers {
     /// Prints a notice for each server that grants nothing, or that has restarted and does not yet
     /// know about all earlier loans.
     pub(crate) async fn warn_of_caveats(&mut self, output: Output) {
-        let mut caveats: Vec<_> = self.on_the_way.clone().into_iter().collect();
+        let mut caveats: Vec<_> = self.relay_caveat.clone().into_iter().collect();
         for server in &mut self.all {
             caveats.extend(server.caveat().await);
         }
-        for Caveat::Closed(text) | Caveat::Anew(text) in caveats {
+        for Caveat::Closed(text) | Caveat::Restarted(text) in caveats {
             output.notice("rmctl", &text);
         }
     }
@@ -336,8 +336,8 @@ impl Servers {
         type_id: TypeId,
         name: &ResourceKey,
     ) -> Option<Caveat> {
-        if self.on_the_way.is_some() {
-            return self.on_the_way.clone();
+        if self.relay_caveat.is_some() {
+            return self.relay_caveat.clone();
         }
         match self.root_of(type_id, name) {
             Ok(server) => server.caveat().await,
@@ -365,7 +365,10 @@ impl Servers {
         let reg = root.reg;
         let found = self.all.iter_mut().find(|server| server.reg == reg);
         found.ok_or_else(|| {
-            let error = format_args!("{}, which serves this lock, is not responding", tame(&name));
+            let error = format_args!(
+                "{}, which serves this lock, is not responding",
+                escape_text(&name)
+            );
             Failure::new(Exit::UNAVAILABLE, error)
                 .hint("run 'rmctl members' to list the members, and try again in a few seconds")
         })
@@ -384,9 +387,9 @@ impl ServerConnection {
 }
 
 fn caveat(members: &MembersView) -> Option<Caveat> {
-    let name = tame(&members.node);
+    let name = escape_text(&members.node);
     // A departing cluster member needs no caveat, because the other members take over its locks.
-    let is_leaving = members.standing == Standing::Leaving && members.role != NodeRole::Member;
+    let is_leaving = members.standing == NodeState::Leaving && members.role != NodeRole::Member;
     if let Some(text) = suspension(members) {
         return Some(Caveat::Closed(text));
     }
@@ -396,10 +399,10 @@ fn caveat(members: &MembersView) -> Option<Caveat> {
         )));
     }
     (!members.grace.is_zero()).then(|| {
-        Caveat::Anew(format!(
+        Caveat::Restarted(format!(
             "server {name} has just started or taken over from another server: for another \
              {}, locks that it does not show may still be held",
-            span(members.grace)
+            duration(members.grace)
         ))
     })
 }
@@ -408,19 +411,19 @@ fn caveat(members: &MembersView) -> Option<Caveat> {
 fn suspension(members: &MembersView) -> Option<String> {
     let coordinator = &members.coordinator;
     let why = match (members.standing, members.role) {
-        (Standing::Suspended, NodeRole::Relay) => {
+        (NodeState::Suspended, NodeRole::Relay) => {
             "it has no session with the server that it borrows from".into()
         }
-        (Standing::Suspended, _) if coordinator.last_error.is_empty() => {
+        (NodeState::Suspended, _) if coordinator.last_error.is_empty() => {
             format!(
                 "{} has not confirmed its membership",
-                tame(&coordinator.kind)
+                escape_text(&coordinator.kind)
             )
         }
-        (Standing::Suspended, _) => tame(&coordinator.last_error),
+        (NodeState::Suspended, _) => escape_text(&coordinator.last_error),
         _ => return None,
     };
-    let name = tame(&members.node);
+    let name = escape_text(&members.node);
     Some(format!(
         "server {name} is suspended and grants no locks: {why}"
     ))
@@ -469,7 +472,7 @@ fn roots(
 
 /// Returns the server's view of its cluster. A caller that may inspect locks but not servers gets
 /// an empty view, and so queries only this server.
-async fn look_around(operator: &mut Operator) -> Result<MembersView, Failure> {
+async fn discover_cluster(operator: &mut Operator) -> Result<MembersView, Failure> {
     match contact::members(operator).await {
         Err(failure) if failure.exit == Exit::DENIED => Ok(MembersView {
             node: String::from_utf8_lossy(&operator.welcome().name).into_owned(),
@@ -496,11 +499,11 @@ pub(crate) async fn past_agent(endpoints: &[String]) -> Result<Vec<String>, Fail
 /// if they did not respond.
 async fn look_up(
     known: &mut Vec<String>,
-    on_the_way: &mut Option<Caveat>,
+    relay_caveat: &mut Option<Caveat>,
     output: Output,
 ) -> Result<(Operator, MembersView, Option<String>), Failure> {
     let (_, mut operator) = contact::open_first(known).await?;
-    let mut members = look_around(&mut operator).await?;
+    let mut members = discover_cluster(&mut operator).await?;
     for _ in 0..HOPS_MAX {
         if members.role != NodeRole::Relay || members.creditor.is_empty() {
             break;
@@ -508,17 +511,17 @@ async fn look_up(
         let above: Vec<String> = members.creditor.split(',').map(String::from).collect();
         match contact::open_first(&above).await {
             Ok((_, next)) => {
-                *on_the_way = on_the_way.take().or_else(|| caveat(&members));
+                *relay_caveat = relay_caveat.take().or_else(|| caveat(&members));
                 operator.close().await;
                 operator = next;
-                members = look_around(&mut operator).await?;
+                members = discover_cluster(&mut operator).await?;
                 *known = above;
             }
             Err(failure) => {
                 let text = format!(
                     "{} is a relay and its creditor is not responding, so only the relay's \
                      own clients are shown: {}",
-                    tame(&members.node),
+                    escape_text(&members.node),
                     failure.error
                 );
                 output.notice("rmctl", &text);

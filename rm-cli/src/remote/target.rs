@@ -17,7 +17,7 @@ use super::pages::Inspector;
 
 /// A server that can be queried.
 #[derive(Debug)]
-pub(crate) enum AskedServer {
+pub(crate) enum QueryTarget {
     Operators(Box<Operator>),
     /// The local server.
     #[cfg(feature = "http")]
@@ -27,7 +27,7 @@ pub(crate) enum AskedServer {
     Member(Node, RootId),
 }
 
-impl AskedServer {
+impl QueryTarget {
     pub(crate) async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
         match self {
             Self::Operators(operator) => {
@@ -37,10 +37,10 @@ impl AskedServer {
                 };
                 // The server closes idle connections, for example while this process is blocked on
                 // a pager. Reconnect once.
-                let Ok(anew) = contact::open(operator.address()).await else {
+                let Ok(again) = contact::open(operator.address()).await else {
                     return asked;
                 };
-                **operator = anew;
+                **operator = again;
                 operator.ask(query).await
             }
             #[cfg(feature = "http")]
@@ -59,7 +59,7 @@ impl AskedServer {
     }
 }
 
-impl Inspector for AskedServer {
+impl Inspector for QueryTarget {
     async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
         Self::ask(self, query).await
     }

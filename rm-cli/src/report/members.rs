@@ -2,13 +2,13 @@
 
 use std::fmt::Write as _;
 
-use rm_core::inspect::{CoordinatorView, MembersView, NodeRole, Standing};
+use rm_core::inspect::{CoordinatorView, MembersView, NodeRole, NodeState};
 use rm_core::view::{Member, MemberState};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::status::{OUT_OF_USE, role, standing, standing_in_words};
-use crate::io::output::{self, hex, millis, readable, span, tame};
+use super::status::{UNAVAILABLE_SUFFIX, describe_state, node_state, role};
+use crate::io::output::{self, duration, escape_text, hex, millis, readable};
 
 /// The output of `members`.
 #[derive(JsonSchema, Serialize)]
@@ -78,34 +78,37 @@ pub(crate) struct CoordinatorLine {
     warnings: Vec<String>,
 }
 
-pub(crate) fn in_words(view: &MembersView) -> String {
-    let node = tame(&view.node);
+pub(crate) fn describe(view: &MembersView) -> String {
+    let node = escape_text(&view.node);
     let mut text = match (&view.view, view.role) {
         (_, NodeRole::Relay) => format!("{node} is a relay, not a cluster member"),
         (None, _) => format!("{node} has no view of its cluster yet"),
         (Some(cluster), NodeRole::Standalone | NodeRole::Member) => format!(
             "view {} as {node} sees it, lease {}\n{}",
             cluster.epoch(),
-            span(cluster.lease().length()),
+            duration(cluster.lease().length()),
             table(view, cluster.members()),
         ),
     };
     let mut say = |line: &str| write!(text, "\n{line}").expect("writing to a string cannot fail");
-    say(&format!("{node} is {}", standing_in_words(view.standing)));
+    say(&format!("{node} is {}", describe_state(view.standing)));
     if !view.missing.is_empty() {
-        let missing: Vec<_> = view.missing.iter().map(|name| tame(name)).collect();
+        let missing: Vec<_> = view.missing.iter().map(|name| escape_text(name)).collect();
         say(&format!("waiting for reports from {}", missing.join(", ")));
     }
     if let Some(good_for) = view.good_for {
-        say(&format!("membership valid for another {}", span(good_for)));
+        say(&format!(
+            "membership valid for another {}",
+            duration(good_for)
+        ));
     }
     if !view.grace.is_zero() {
-        let grace = span(view.grace);
+        let grace = duration(view.grace);
         say(&format!(
             "grace period: unreported credit may be in use for another {grace}"
         ));
     }
-    say(&coordinator_in_words(&view.coordinator));
+    say(&describe_coordinator(&view.coordinator));
     text
 }
 
@@ -115,7 +118,7 @@ fn table(view: &MembersView, members: &[Member]) -> String {
         vec![
             readable(&member.name),
             member.reg.to_string(),
-            tame(&member.address),
+            escape_text(&member.address),
             state(view, member).into(),
             member.weight.to_string(),
         ]
@@ -124,20 +127,22 @@ fn table(view: &MembersView, members: &[Member]) -> String {
     output::table(&rows)
 }
 
-fn coordinator_in_words(coordinator: &CoordinatorView) -> String {
-    let mut text = format!("coordinator: {}", tame(&coordinator.kind));
+fn describe_coordinator(coordinator: &CoordinatorView) -> String {
+    let mut text = format!("coordinator: {}", escape_text(&coordinator.kind));
     if !coordinator.version.is_empty() {
-        write!(text, " {}", tame(&coordinator.version)).expect("writing to a string cannot fail");
+        write!(text, " {}", escape_text(&coordinator.version))
+            .expect("writing to a string cannot fail");
     }
     if !coordinator.is_connected {
-        text.push_str(OUT_OF_USE);
+        text.push_str(UNAVAILABLE_SUFFIX);
     }
     if !coordinator.last_error.is_empty() {
-        let error = tame(&coordinator.last_error);
+        let error = escape_text(&coordinator.last_error);
         write!(text, ", last error: {error}").expect("writing to a string cannot fail");
     }
     for warning in &coordinator.warnings {
-        write!(text, "\nwarning: {}", tame(warning)).expect("writing to a string cannot fail");
+        write!(text, "\nwarning: {}", escape_text(warning))
+            .expect("writing to a string cannot fail");
     }
     text
 }
@@ -147,7 +152,7 @@ fn coordinator_in_words(coordinator: &CoordinatorView) -> String {
 fn state(view: &MembersView, member: &Member) -> &'static str {
     let is_itself = member.reg == view.reg;
     match member.state {
-        MemberState::Full if is_itself && view.standing == Standing::Leaving => "leaving",
+        MemberState::Full if is_itself && view.standing == NodeState::Leaving => "leaving",
         MemberState::Full => "full",
         MemberState::Leaving => "leaving",
     }
@@ -162,7 +167,7 @@ impl MembersLine {
             endpoint: endpoint.into(),
             reg: view.reg,
             role: role(view.role),
-            standing: standing(view.standing),
+            standing: node_state(view.standing),
             epoch: cluster.map_or(0, |cluster| cluster.epoch()),
             founded: cluster.map_or(0, |cluster| cluster.founded()),
             lease_ms: cluster.map_or(0, |cluster| millis(cluster.lease().length())),
@@ -230,7 +235,7 @@ mod tests {
             node: "a".into(),
             reg: 7,
             role: NodeRole::Member,
-            standing: Standing::Gathering,
+            standing: NodeState::Gathering,
             view: Some(Arc::new(view)),
             missing: vec!["b".into()],
             good_for: Some(Duration::from_secs(3)),
@@ -246,7 +251,7 @@ mod tests {
 
     #[test]
     fn text_shows_members_and_missing_reports() {
-        let text = in_words(&seen());
+        let text = describe(&seen());
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines[0], "view 12 as a sees it, lease 15.0 s");
         assert_eq!(lines[1], "NAME  REG  ADDRESS        STATE    WEIGHT");
@@ -264,10 +269,10 @@ mod tests {
     #[test]
     fn leaving_server_is_reported_before_the_view_changes() {
         let mut view = seen();
-        view.standing = Standing::Leaving;
+        view.standing = NodeState::Leaving;
         let line = serde_json::to_value(MembersLine::new("h:1", &view)).unwrap();
         assert_eq!(line["members"][0]["state"], "leaving");
-        view.standing = Standing::Active;
+        view.standing = NodeState::Active;
         let line = serde_json::to_value(MembersLine::new("h:1", &view)).unwrap();
         assert_eq!(line["members"][0]["state"], "full");
     }

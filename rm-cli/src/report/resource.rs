@@ -7,7 +7,7 @@ use rm_core::inspect::{Entry, EntryKind, ResourceView, Summary};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::io::output::{hex, millis, mode_in_words, readable, span, tame};
+use crate::io::output::{describe_mode, duration, escape_text, hex, millis, readable};
 
 /// One line of `ls` output.
 #[derive(JsonSchema, Serialize)]
@@ -89,15 +89,19 @@ pub(crate) fn unknown(name: &ResourceKey) -> ResourceView {
 }
 
 /// Describes the resource's holders, caching nodes and waiters, one per line.
-pub(crate) fn in_words(view: &ResourceView) -> String {
+pub(crate) fn describe(view: &ResourceView) -> String {
     let name = readable(view.key.as_bytes());
     if view.entries.is_empty() {
         return format!("{name}: no holders, no waiters");
     }
-    let mut text = format!("{name} ({}), fence {}", tame(&view.type_name), view.fence);
+    let mut text = format!(
+        "{name} ({}), fence {}",
+        escape_text(&view.type_name),
+        view.fence
+    );
     let entries = view.entries.iter();
-    for entry in entries.filter(|entry| !says_nothing_new(entry, &view.entries)) {
-        write!(text, "\n  {}", entry_in_words(entry)).expect("writing to a string cannot fail");
+    for entry in entries.filter(|entry| !is_redundant(entry, &view.entries)) {
+        write!(text, "\n  {}", describe_entry(entry)).expect("writing to a string cannot fail");
     }
     if view.omitted > 0 {
         write!(text, "\n  and {} more", view.omitted).expect("writing to a string cannot fail");
@@ -107,7 +111,7 @@ pub(crate) fn in_words(view: &ResourceView) -> String {
 
 /// Returns `true` if `entry` only shows that a node has credit, and another entry gives details on
 /// how that credit is used.
-fn says_nothing_new(entry: &Entry, all: &[Entry]) -> bool {
+fn is_redundant(entry: &Entry, all: &[Entry]) -> bool {
     let is_below = |other: &Entry| other.via.split(" > ").next() == Some(&*entry.node);
     let is_better = |other: &Entry| {
         let is_same = other.node == entry.node && other.kind != EntryKind::Caches;
@@ -116,17 +120,17 @@ fn says_nothing_new(entry: &Entry, all: &[Entry]) -> bool {
     entry.kind == EntryKind::Caches && all.iter().any(is_better)
 }
 
-fn entry_in_words(entry: &Entry) -> String {
-    let node = match tame(&entry.node) {
+fn describe_entry(entry: &Entry) -> String {
+    let node = match escape_text(&entry.node) {
         empty if empty.is_empty() => "an unnamed node".into(),
         node => node,
     };
-    let node = match tame(&entry.via) {
+    let node = match escape_text(&entry.via) {
         via if via.is_empty() => node,
         via => format!("{node} (via {via})"),
     };
-    let mode = mode_in_words(&entry.mode);
-    let age = span(entry.age);
+    let mode = describe_mode(&entry.mode);
+    let age = duration(entry.age);
     let mut text = match entry.kind {
         EntryKind::Holds => format!("{node} holds it {mode}, for {age}"),
         // The server does not know how long the credit has been cached or how much is in use.
@@ -139,14 +143,14 @@ fn entry_in_words(entry: &Entry) -> String {
         write!(text, ", {} times", entry.guards).expect("writing to a string cannot fail");
     }
     if let Some(left) = entry.lease_left {
-        let left = span(left);
+        let left = duration(left);
         write!(text, "; its lease expires within {left}").expect("writing to a string cannot fail");
     }
     if let Some(fence) = entry.fence {
         write!(text, ", fence {fence}").expect("writing to a string cannot fail");
     }
     if !entry.label.is_empty() {
-        write!(text, ": {}", tame(&entry.label)).expect("writing to a string cannot fail");
+        write!(text, ": {}", escape_text(&entry.label)).expect("writing to a string cannot fail");
     }
     text
 }
@@ -230,7 +234,7 @@ mod tests {
 
     #[test]
     fn show_lists_holders_and_waiters() {
-        let text = in_words(&view(vec![
+        let text = describe(&view(vec![
             entry(EntryKind::Holds, "write", "resize"),
             entry(EntryKind::Waits, "read", ""),
         ]));
@@ -249,7 +253,7 @@ mod tests {
             node: "web-2".into(),
             ..entry(EntryKind::Caches, "read", "")
         };
-        let text = in_words(&view(vec![
+        let text = describe(&view(vec![
             entry(EntryKind::Caches, "write", ""),
             other,
             entry(EntryKind::Holds, "write", ""),
@@ -264,20 +268,20 @@ mod tests {
     fn show_counts_guards_that_share_a_hold() {
         let mut readers = entry(EntryKind::Holds, "read", "");
         readers.guards = 3;
-        let text = in_words(&view(vec![readers]));
+        let text = describe(&view(vec![readers]));
         let line = "  web-1 holds it to read, for 1.5 s, 3 times, fence 7";
         assert_eq!(text.lines().nth(1), Some(line));
     }
 
     #[test]
     fn unknown_lock_is_shown_as_free() {
-        let text = in_words(&unknown(&ResourceKey::new(b"x").unwrap()));
+        let text = describe(&unknown(&ResourceKey::new(b"x").unwrap()));
         assert_eq!(text, "x: no holders, no waiters");
     }
 
     #[test]
     fn control_characters_in_a_label_are_escaped() {
-        let text = in_words(&view(vec![entry(
+        let text = describe(&view(vec![entry(
             EntryKind::Holds,
             "write",
             "a\u{1b}[2Jb\nc",

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use rm_core::inspect::{NodeRole, Standing, StatusView};
+use rm_core::inspect::{NodeRole, NodeState, StatusView};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::io::output::{self, millis, span, tame};
+use crate::io::output::{self, duration, escape_text, millis};
 
 /// One line of `status` output.
 #[derive(JsonSchema, Serialize)]
@@ -65,56 +65,56 @@ pub(crate) const fn role(role: NodeRole) -> &'static str {
 
 /// Suffix for the name of a coordinator with which the server has no session. The coordinator may
 /// be unreachable, out of space, or rejecting the server.
-pub(crate) const OUT_OF_USE: &str = ", currently unavailable";
+pub(crate) const UNAVAILABLE_SUFFIX: &str = ", currently unavailable";
 
 /// Returns the machine-readable name of a server state.
-pub(crate) const fn standing(standing: Standing) -> &'static str {
-    match standing {
-        Standing::Active => "active",
-        Standing::Gathering => "gathering",
-        Standing::Suspended => "suspended",
-        Standing::Leaving => "leaving",
-        Standing::Outside => "outside",
+pub(crate) const fn node_state(node_state: NodeState) -> &'static str {
+    match node_state {
+        NodeState::Active => "active",
+        NodeState::Gathering => "gathering",
+        NodeState::Suspended => "suspended",
+        NodeState::Leaving => "leaving",
+        NodeState::Outside => "outside",
     }
 }
 
 /// Returns the name of a server state with a human-readable explanation.
-pub(crate) const fn standing_in_words(standing: Standing) -> &'static str {
-    match standing {
-        Standing::Active => "active",
-        Standing::Gathering => "gathering: recovering, waiting for reports from other members",
-        Standing::Suspended => "suspended: cannot confirm its membership and grants no locks",
-        Standing::Leaving => {
+pub(crate) const fn describe_state(node_state: NodeState) -> &'static str {
+    match node_state {
+        NodeState::Active => "active",
+        NodeState::Gathering => "gathering: recovering, waiting for reports from other members",
+        NodeState::Suspended => "suspended: cannot confirm its membership and grants no locks",
+        NodeState::Leaving => {
             "leaving: grants no new locks and stops once its loans are returned or handed over"
         }
-        Standing::Outside => "outside: not a cluster member",
+        NodeState::Outside => "outside: not a cluster member",
     }
 }
 
-pub(crate) fn in_words(status: &StatusView) -> String {
-    let mut coordinator = tame(&status.coordinator);
+pub(crate) fn describe(status: &StatusView) -> String {
+    let mut coordinator = escape_text(&status.coordinator);
     if !status.is_coordinator_connected {
-        coordinator.push_str(OUT_OF_USE);
+        coordinator.push_str(UNAVAILABLE_SUFFIX);
     }
     let mut rows = vec![
-        ("server", tame(&status.name)),
-        ("version", tame(&status.software)),
+        ("server", escape_text(&status.name)),
+        ("version", escape_text(&status.software)),
         ("role", role(status.role).into()),
-        ("state", standing_in_words(status.standing).into()),
+        ("state", describe_state(status.standing).into()),
         ("members", status.members.to_string()),
         ("coordinator", coordinator),
         ("epoch", status.epoch.to_string()),
-        ("lease", span(status.lease)),
-        ("up for", span(status.uptime)),
+        ("lease", duration(status.lease)),
+        ("up for", duration(status.uptime)),
         ("sessions", status.sessions.to_string()),
         ("locks", status.resources.to_string()),
     ];
     if !status.grace.is_zero() {
         let why = "earlier loans may still be in use; unreported credit is not lent until then";
-        rows.push(("grace", format!("{}, {why}", span(status.grace))));
+        rows.push(("grace", format!("{}, {why}", duration(status.grace))));
     }
     let counters = status.counters.iter();
-    let counters = counters.map(|(name, count)| vec![tame(name), count.to_string()]);
+    let counters = counters.map(|(name, count)| vec![escape_text(name), count.to_string()]);
     let rows = rows
         .into_iter()
         .map(|(name, value)| vec![name.into(), value]);
@@ -135,7 +135,7 @@ impl StatusLine {
             sessions: status.sessions,
             resources: status.resources,
             role: role(status.role),
-            standing: standing(status.standing),
+            standing: node_state(status.standing),
             view_epoch: status.view_epoch,
             members: status.members,
             coordinator_connected: status.is_coordinator_connected,

@@ -71,7 +71,7 @@ pub(crate) async fn run(
     second.close().await;
     let failed = |error| Failure::acquire("bench", &error, Exit::UNAVAILABLE);
     let report = report.map_err(failed)?;
-    output.print(&report, || report.in_words())?;
+    output.print(&report, || report.describe())?;
     Ok(Exit::OK)
 }
 
@@ -175,7 +175,7 @@ impl Measurement {
 }
 
 impl BenchReport {
-    fn in_words(&self) -> String {
+    fn describe(&self) -> String {
         let rows = [
             ("uncached write", &self.uncached_write),
             ("cached read", &self.cached_read),

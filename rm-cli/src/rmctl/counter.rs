@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use crate::args::CounterArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, hex, readable, span};
+use crate::io::output::{Output, duration, hex, readable};
 use crate::io::signals::{ENDING, Signals};
 use crate::remote::connect::connect_as;
 
@@ -84,7 +84,7 @@ async fn count(counter: &Counter, args: &CounterArgs) -> Result<u128, CounterErr
 
 fn timed_out(args: &CounterArgs) -> Failure {
     let name = readable(args.name.as_bytes());
-    let waited = span(args.wait.unwrap_or_default());
+    let waited = duration(args.wait.unwrap_or_default());
     let error =
         format_args!("counter '{name}': not available within {waited}; nothing was changed");
     Failure::new(Exit::NOT_DONE, error).hint("run 'rmctl why' with its name to see what blocks it")

@@ -21,15 +21,15 @@ use super::objects::maintenance_failure;
 use super::txn::object_admin;
 use crate::args::DrainArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, readable, tame};
+use crate::io::output::{Output, escape_text, readable};
 use crate::remote::contact;
 use crate::remote::endpoints::addresses;
-use crate::report::status::{standing, standing_in_words};
+use crate::report::status::{describe_state, node_state};
 
 /// The polling interval.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the server may take to exit after the drain timeout.
-const LAST_STEPS: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum number of unreachable objects to list.
 const NAMES_SHOWN: u32 = 10;
@@ -103,34 +103,34 @@ pub(crate) async fn run(
         return Err(contact::not_understood());
     };
     if let Some(event) = unreachable {
-        output.print(&event, || event.in_words())?;
+        output.print(&event, || event.describe())?;
     }
     let mut others = addresses;
     others.retain(|other| *other != address);
     let mut last: Option<LocksLeft> = None;
-    while began.elapsed() < args.timeout + LAST_STEPS {
-        match look(&address, &mut others, &args.node).await {
+    while began.elapsed() < args.timeout + EXIT_TIMEOUT {
+        match drain_status(&address, &mut others, &args.node).await {
             DrainStatus::Gone => {
                 // The holds of an agent are the locks of its libdlm programs.
                 let had_locks = last.is_some_and(|last| last.loans > 0 || last.holds > 0);
                 let clean = began.elapsed() < args.timeout || !had_locks;
                 let node = args.node.clone();
                 let event = DrainEvent::Drained { node, clean };
-                output.print(&event, || event.in_words())?;
+                output.print(&event, || event.describe())?;
                 return Ok(if clean { Exit::OK } else { Exit::NOT_DONE });
             }
             DrainStatus::There(progress) if last.as_ref() != Some(&progress) => {
                 let event = DrainEvent::Draining(progress.clone());
-                output.print(&event, || event.in_words())?;
+                output.print(&event, || event.describe())?;
                 last = Some(progress);
             }
             DrainStatus::There(_) => {}
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     if let Some(last) = last {
         let event = DrainEvent::NotDrained(last);
-        output.print(&event, || event.in_words())?;
+        output.print(&event, || event.describe())?;
     }
     Ok(Exit::NOT_DONE)
 }
@@ -187,7 +187,7 @@ async fn address_of(endpoints: &[String], node: &str) -> Option<String> {
 
 /// Polls the server, and adds the other members of its view to `others`. If the server does not
 /// respond, checks whether those members still have it in their view.
-async fn look(address: &str, others: &mut Vec<String>, node: &str) -> DrainStatus {
+async fn drain_status(address: &str, others: &mut Vec<String>, node: &str) -> DrainStatus {
     if let Some((progress, view)) = ask(address, node).await {
         let is_member = view.role == NodeRole::Member;
         let members = view.view.as_ref().filter(|_| is_member);
@@ -235,16 +235,16 @@ async fn ask(address: &str, node: &str) -> Option<(LocksLeft, MembersView)> {
     };
     let progress = LocksLeft {
         node: node.into(),
-        standing: standing(view.standing),
+        standing: node_state(view.standing),
         loans: count("loans"),
         holds: count("holds"),
-        standing_in_words: standing_in_words(view.standing),
+        standing_in_words: describe_state(view.standing),
     };
     Some((progress, view))
 }
 
 impl DrainEvent {
-    fn in_words(&self) -> String {
+    fn describe(&self) -> String {
         match self {
             Self::ObjectsUnreachable {
                 node,
@@ -256,35 +256,37 @@ impl DrainEvent {
                 if objects.is_none_or(|count| count > names.len() as u64) {
                     names.push(format!("all of {node}:*"));
                 }
-                tame(&format!(
+                escape_text(&format!(
                     "{node}: its {count}objects are not handed over, and are unreachable until it \
                      runs again on its data directory: {}",
                     names.join(", ")
                 ))
             }
-            Self::Draining(progress) => progress.in_words(),
+            Self::Draining(progress) => progress.describe(),
             Self::Drained { node, clean: true } => {
-                format!("{}: drained, all locks were returned", tame(node))
+                format!("{}: drained, all locks were returned", escape_text(node))
             }
             Self::Drained { node, .. } => format!(
                 "{}: stopped at the timeout with locks still in use; they expire with their leases",
-                tame(node)
+                escape_text(node)
             ),
             Self::NotDrained(progress) => format!(
                 "timed out before the server stopped: {}",
-                progress.in_words()
+                progress.describe()
             ),
         }
     }
 }
 
 impl LocksLeft {
-    fn in_words(&self) -> String {
+    fn describe(&self) -> String {
         let Self {
             node, loans, holds, ..
         } = self;
-        let node = tame(node);
-        let standing = self.standing_in_words;
-        format!("{node}: {standing}; {loans} loans outstanding, {holds} held by the server itself")
+        let node = escape_text(node);
+        let node_state = self.standing_in_words;
+        format!(
+            "{node}: {node_state}; {loans} loans outstanding, {holds} held by the server itself"
+        )
     }
 }

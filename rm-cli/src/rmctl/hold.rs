@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::lock::acquire::{self, Taken};
-use super::lock::until_ending;
+use super::lock::wait_for_termination;
 use crate::args::HoldArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, hex, readable};
@@ -64,7 +64,7 @@ pub(crate) async fn run(
     let names = acquire::in_order(&args.names)?;
     let client = tokio::select! {
         client = connect_for(endpoints, &args.wanted, output) => client?,
-        signal = until_ending(&mut signals) => return Ok(Exit::signalled(signal.as_raw())),
+        signal = wait_for_termination(&mut signals) => return Ok(Exit::signalled(signal.as_raw())),
     };
     let done = hold(&client, endpoints, &names, args, &mut signals, output).await;
     client.close().await;
@@ -82,7 +82,7 @@ async fn hold(
     let mut closed = stdin::closed();
     let taken: Taken = tokio::select! {
         taken = acquire::take(client, endpoints, names, &args.wanted, output) => taken?,
-        signal = until_ending(signals) => return Ok(Exit::signalled(signal.as_raw())),
+        signal = wait_for_termination(signals) => return Ok(Exit::signalled(signal.as_raw())),
         _ = &mut closed => {
             let error = "standard input closed before the locks were acquired";
             return Err(Failure::new(Exit(args.wanted.conflict_exit_code), error)
@@ -93,7 +93,7 @@ async fn hold(
     let loss = tokio::select! {
         reason = taken.lost() => Some(reason),
         _ = &mut closed => None,
-        _ = until_ending(signals) => None,
+        _ = wait_for_termination(signals) => None,
     };
     // A process that was suspended can see a loss and a request to release at the same time.
     if let Some(reason) = loss.or_else(|| taken.why_lost()) {

@@ -6,7 +6,7 @@ use rm_core::inspect::Summary;
 
 use crate::args::LsArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Columns, Output, readable, tame};
+use crate::io::output::{self, Columns, Output, escape_text, readable};
 use crate::remote::merge::Merge;
 use crate::remote::servers::Servers;
 use crate::report::resource::SummaryLine;
@@ -57,7 +57,7 @@ fn rows<'a>(page: impl IntoIterator<Item = &'a Summary>) -> Vec<Vec<String>> {
     let rows = page.into_iter().map(|summary| {
         vec![
             readable(summary.key.as_bytes()),
-            tame(&summary.type_name),
+            escape_text(&summary.type_name),
             summary.debtors.to_string(),
             summary.waiting.to_string(),
             summary.holds.to_string(),

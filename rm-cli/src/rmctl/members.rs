@@ -4,7 +4,7 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 use crate::remote::contact;
 use crate::remote::endpoints::addresses;
-use crate::report::members::{MembersLine, in_words};
+use crate::report::members::{MembersLine, describe};
 
 pub(crate) async fn run(endpoints: &[String], output: Output) -> Result<Exit, Failure> {
     let addresses = addresses(endpoints)?;
@@ -12,6 +12,6 @@ pub(crate) async fn run(endpoints: &[String], output: Output) -> Result<Exit, Fa
     let view = contact::members(&mut operator).await;
     operator.close().await;
     let view = view?;
-    output.print(&MembersLine::new(&address, &view), || in_words(&view))?;
+    output.print(&MembersLine::new(&address, &view), || describe(&view))?;
     Ok(Exit::OK)
 }

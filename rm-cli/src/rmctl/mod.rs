@@ -39,7 +39,7 @@ mod why;
 /// Runs `rmctl` with the arguments of the process.
 #[must_use]
 pub fn rmctl() -> ExitCode {
-    if let Some(exit) = lock::started_anew() {
+    if let Some(exit) = lock::run_if_reexecuted() {
         return exit;
     }
     let args: Rmctl = match args::parse() {

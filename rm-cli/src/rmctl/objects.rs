@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use super::txn::object_admin;
 use crate::args::{ObjectsArgs, ObjectsCommand, ServerCommandArgs};
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, hex, table, tame};
+use crate::io::output::{self, Output, escape_text, hex, table};
 use crate::remote::contact::not_understood;
 
 /// The object database of one server.
@@ -41,7 +41,7 @@ pub(crate) async fn run(
         ObjectsCommand::Rename { from, to, data_dir } => {
             let renamed = rename(&data_dir, &from, &to);
             renamed.map_err(|error| offline_failure(&data_dir, error))?;
-            let (from, to) = (tame(&from), tame(&to));
+            let (from, to) = (escape_text(&from), escape_text(&to));
             let text = format!(
                 "the objects {from}:KEY are now {to}:KEY: start the server with --name {to}, and \
                  update --homes and the access rules at the other servers"
@@ -62,13 +62,14 @@ pub(crate) fn offline_failure(dir: &std::path::Path, error: OfflineError) -> Fai
         "cannot change the data directory {}: {error}",
         dir.display()
     );
-    Failure::new(Exit::DATA_DIR, tame(&text))
+    Failure::new(Exit::DATA_DIR, escape_text(&text))
 }
 
 /// Converts an error from a maintenance request to the server `node` into a failure.
 pub(crate) fn maintenance_failure(node: &str, error: MaintenanceError) -> Failure {
-    let name = tame(node);
-    let refused = |exit, text: &str| Failure::new(exit, format_args!("{name}: {}", tame(text)));
+    let name = escape_text(node);
+    let refused =
+        |exit, text: &str| Failure::new(exit, format_args!("{name}: {}", escape_text(text)));
     match error {
         MaintenanceError::Unreachable(error) => error.into(),
         MaintenanceError::Unsupported => {
@@ -131,14 +132,19 @@ async fn status(admin: &ObjectAdmin, output: Output) -> Result<Exit, Failure> {
             suspended: status.suspended,
         };
         if let Some(reason) = &line.suspended {
-            output.notice("rmctl", &tame(reason));
+            output.notice("rmctl", &escape_text(reason));
         }
         if output.is_json() {
             output::line(&output::json(&line))?;
         }
         let state = line.suspended.map_or("active", |_| "suspended");
         let objects = line.objects.to_string();
-        rows.push(vec![tame(&line.node), objects, line.database, state.into()]);
+        rows.push(vec![
+            escape_text(&line.node),
+            objects,
+            line.database,
+            state.into(),
+        ]);
     }
     if !output.is_json() && rows.len() > 1 {
         output::line(&table(&rows))?;
@@ -157,7 +163,7 @@ async fn accept(
         true => "serves objects again",
         false => "was not suspended",
     };
-    let name = tame(&args.name);
+    let name = escape_text(&args.name);
     let text = format!("{name} {effect}; its database is accepted, and its versions skip ahead");
     output.notice("rmctl", &text);
     Ok(Exit::OK)
@@ -168,7 +174,7 @@ async fn forget(
     args: ServerCommandArgs,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let name = tame(&args.name);
+    let name = escape_text(&args.name);
     let mut servers = admin.discover_servers().await?;
     servers.retain(|node| *node != args.name);
     if admin.ping(&args.name).await.is_ok() {
@@ -184,7 +190,7 @@ async fn forget(
     });
     let mut exit = Exit::OK;
     for (node, reply) in ask_each(requests).await {
-        let node = tame(&node);
+        let node = escape_text(&node);
         match reply {
             Ok(true) => output.notice("rmctl", &format!("{node} forgot {name}")),
             Ok(false) => output.notice("rmctl", &format!("{node} did not know {name}")),

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::txn::{InheritedFences, locks_of_environment, object_admin};
 use crate::args::{OpArgs, OpCommand};
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, span, table, tame};
+use crate::io::output::{self, Output, duration, escape_text, table};
 
 mod run;
 
@@ -53,9 +53,9 @@ impl From<JournalItem<'_>> for OperationLine {
             entity: output::readable(item.entity),
             age_ms: item.age_ms,
             id: item.entry.id.clone(),
-            name: tame(&item.entry.name),
-            phase: tame(&item.entry.phase),
-            node: tame(&item.entry.node),
+            name: escape_text(&item.entry.name),
+            phase: escape_text(&item.entry.phase),
+            node: escape_text(&item.entry.node),
             journal: item.journal.into(),
         }
     }
@@ -97,7 +97,7 @@ async fn list(
             output::line(&output::json(&line))?;
             continue;
         }
-        let age = span(Duration::from_millis(line.age_ms));
+        let age = duration(Duration::from_millis(line.age_ms));
         rows.push(vec![
             line.entity,
             line.name,
@@ -108,7 +108,7 @@ async fn list(
         ]);
     }
     for text in &errors {
-        output.notice("rmctl", &tame(text));
+        output.notice("rmctl", &escape_text(text));
     }
     if !output.is_json() && rows.len() > 1 {
         output::line(&table(&rows))?;
@@ -159,7 +159,7 @@ async fn end(
             true => failure.hint("'rmctl op ls' lists all entries"),
             false => failure.hint(format!(
                 "but {}",
-                tame(&error_messages(&listing).join(", "))
+                escape_text(&error_messages(&listing).join(", "))
             )),
         });
     }

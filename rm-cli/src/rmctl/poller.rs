@@ -13,7 +13,7 @@ use crate::report::why::graph::Graph;
 
 /// A poller for the state of one name.
 #[derive(Debug)]
-pub(crate) struct Lookout<'a> {
+pub(crate) struct ChangePoller<'a> {
     endpoints: &'a [String],
     name: &'a ResourceKey,
     output: Output,
@@ -22,7 +22,7 @@ pub(crate) struct Lookout<'a> {
     is_told: bool,
 }
 
-impl<'a> Lookout<'a> {
+impl<'a> ChangePoller<'a> {
     pub(crate) const fn new(
         endpoints: &'a [String],
         name: &'a ResourceKey,
@@ -39,7 +39,7 @@ impl<'a> Lookout<'a> {
 
     /// Returns the current graph of each resource with this name, one per type. If there is none,
     /// returns a single empty graph.
-    pub(crate) async fn look(&mut self) -> Result<Vec<Graph>, Failure> {
+    pub(crate) async fn poll(&mut self) -> Result<Vec<Graph>, Failure> {
         let known = match self.servers.take() {
             Some(servers) => self.ask(servers).await.ok().flatten(),
             None => None,
@@ -59,7 +59,7 @@ impl<'a> Lookout<'a> {
         if graphs.is_empty() {
             // The view changed during the query.
             let doubt = "the cluster membership changed during the query".into();
-            graphs.push(Graph::untold(self.name, vec![doubt]));
+            graphs.push(Graph::unreported(self.name, vec![doubt]));
         }
         Ok(graphs)
     }
@@ -73,7 +73,7 @@ impl<'a> Lookout<'a> {
         }
         let mut graphs = why::graphs(&mut servers, self.name).await?;
         if graphs.is_empty() {
-            graphs.push(why::untold(&mut servers, self.name).await?);
+            graphs.push(why::unreported(&mut servers, self.name).await?);
         }
         if servers.is_partial() {
             // Reconnect on the next poll, to retry the servers that did not respond.

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::args::ReleaseArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, hex, millis, readable, span, tame};
+use crate::io::output::{Output, duration, escape_text, hex, millis, readable};
 use crate::remote::contact;
 use crate::remote::endpoints::addresses;
 
@@ -82,7 +82,7 @@ pub(crate) async fn run(
         omitted,
         own_holds,
     };
-    output.print(&line, || in_words(&line.name, &loans, omitted, own_holds))?;
+    output.print(&line, || describe(&line.name, &loans, omitted, own_holds))?;
     Ok(if is_free { Exit::OK } else { Exit::NOT_DONE })
 }
 
@@ -94,8 +94,8 @@ const fn is_over(end: LoanEnd) -> bool {
 }
 
 /// Describes the result of the release, including what it does not guarantee.
-fn in_words(name: &str, loans: &[Released], omitted: u32, own_holds: u32) -> String {
-    let mut lines: Vec<String> = loans.iter().map(loan_in_words).collect();
+fn describe(name: &str, loans: &[Released], omitted: u32, own_holds: u32) -> String {
+    let mut lines: Vec<String> = loans.iter().map(describe_loan).collect();
     if omitted > 0 {
         lines.push(format!("and {omitted} more"));
     }
@@ -124,9 +124,9 @@ fn in_words(name: &str, loans: &[Released], omitted: u32, own_holds: u32) -> Str
     format!("{name}:\n  {}", lines.join("\n  "))
 }
 
-fn loan_in_words(loan: &Released) -> String {
-    let node = tame(&loan.node);
-    let left = |left: Duration| span(left);
+fn describe_loan(loan: &Released) -> String {
+    let node = escape_text(&loan.node);
+    let left = |left: Duration| duration(left);
     match loan.end {
         LoanEnd::Returned => format!("{node} returned it, and its holders know that they lost it"),
         LoanEnd::Silent { ends_in } => format!(
@@ -171,24 +171,24 @@ mod tests {
         let closed = released(LoanEnd::Closed {
             believed_for: second,
         });
-        let text = in_words("x", &closed, 0, 0);
+        let text = describe("x", &closed, 0, 0);
         assert!(text.contains("may believe for another 1.0 s"), "{text}");
         assert!(text.contains("may still be running"), "{text}");
-        let text = in_words("x", &released(LoanEnd::Returned), 0, 0);
+        let text = describe("x", &released(LoanEnd::Returned), 0, 0);
         assert!(!text.contains("may still be running"), "{text}");
     }
 
     #[test]
     fn lease_expiry_is_shown_for_an_unresponsive_holder() {
         let ends_in = Duration::from_secs(9);
-        let text = in_words("x", &released(LoanEnd::Silent { ends_in }), 0, 0);
+        let text = describe("x", &released(LoanEnd::Silent { ends_in }), 0, 0);
         assert!(text.contains("within 9.0 s"), "{text}");
     }
 
     #[test]
     fn release_without_loans_is_reported() {
         assert_eq!(
-            in_words("x", &[], 0, 0),
+            describe("x", &[], 0, 0),
             "x: no loans are outstanding, so nothing was revoked; use --type for another \
              type of lock"
         );

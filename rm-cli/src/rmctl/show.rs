@@ -5,7 +5,7 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 use crate::remote::servers::Servers;
 use crate::remote::similar_names::notice_similar;
-use crate::report::resource::{ShowLine, in_words, unknown};
+use crate::report::resource::{ShowLine, describe, unknown};
 
 pub(crate) async fn run(
     endpoints: &[String],
@@ -24,7 +24,7 @@ pub(crate) async fn run(
         views.push(unknown(&args.name));
     }
     for view in views {
-        output.print(&ShowLine::from(&view), || in_words(&view))?;
+        output.print(&ShowLine::from(&view), || describe(&view))?;
     }
     Ok(Exit::OK)
 }

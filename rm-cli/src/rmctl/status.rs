@@ -6,7 +6,7 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 use crate::remote::contact;
 use crate::remote::endpoints::addresses;
-use crate::report::status::{StatusLine, in_words};
+use crate::report::status::{StatusLine, describe};
 
 /// Queries every endpoint. An unreachable server is reported as an error and sets the exit code
 /// to 75.
@@ -23,7 +23,7 @@ pub(crate) async fn run(endpoints: &[String], output: Output) -> Result<Exit, Fa
                     "\n"
                 };
                 let line = StatusLine::new(address, &status);
-                output.print(&line, || format!("{gap}{}", in_words(&status)))?;
+                output.print(&line, || format!("{gap}{}", describe(&status)))?;
             }
             Err(failure) if addresses.len() == 1 => return Err(failure),
             Err(failure) => {

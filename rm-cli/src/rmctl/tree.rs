@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use crate::args::TreeArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, tame};
+use crate::io::output::{self, Output, escape_text};
 use crate::remote::pages::Pages;
 use crate::remote::servers::Servers;
 
@@ -136,10 +136,10 @@ fn print(branches: &Branches, output: Output) -> Result<(), Failure> {
         output.notice("rmctl", "no matching lock is held, cached or waited for");
         return Ok(());
     }
-    output::line(&in_words(branches))
+    output::line(&describe(branches))
 }
 
-fn in_words(branches: &Branches) -> String {
+fn describe(branches: &Branches) -> String {
     let header = ["NODE", "LENT", "HELD", "WAITING", ""].map(String::from);
     let ways: Vec<&Vec<String>> = branches.keys().collect();
     let rows = branches.iter().enumerate().map(|(index, (way, sums))| {
@@ -148,7 +148,7 @@ fn in_words(branches: &Branches) -> String {
             _ => "does not answer".into(),
         };
         vec![
-            branch(&ways, index) + &tame(way.last().map_or("", String::as_str)),
+            branch(&ways, index) + &escape_text(way.last().map_or("", String::as_str)),
             sums.lent.to_string(),
             sums.held.to_string(),
             sums.waiting.to_string(),
@@ -215,7 +215,7 @@ mod tests {
         };
         let mut branches = Branches::new();
         add(&mut branches, "n1", &view);
-        let text = in_words(&branches);
+        let text = describe(&branches);
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines[0], "NODE         LENT  HELD  WAITING");
         assert_eq!(lines[1], "n1           1     0     0");

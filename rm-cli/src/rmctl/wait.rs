@@ -11,10 +11,10 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::poller::Lookout;
+use super::poller::ChangePoller;
 use crate::args::WaitArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, hex, millis, readable, span};
+use crate::io::output::{Output, duration, hex, millis, readable};
 use crate::report::why::graph::Graph;
 use crate::report::why::render;
 
@@ -37,21 +37,21 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let began = Instant::now();
-    let mut lookout = Lookout::new(endpoints, &args.name, output);
+    let mut poller = ChangePoller::new(endpoints, &args.name, output);
     loop {
-        let graphs = lookout.look().await?;
+        let graphs = poller.poll().await?;
         let Some(taken) = graphs.iter().find(|graph| !graph.is_free()) else {
             break;
         };
         let left = args.wait.map(|wait| wait.saturating_sub(began.elapsed()));
         if left.is_some_and(|left| left.is_zero()) {
-            let failure = still_taken(taken, args);
-            lookout.close().await;
+            let failure = not_free_error(taken, args);
+            poller.close().await;
             return Err(failure);
         }
         sleep(left.map_or(args.interval, |left| left.min(args.interval))).await;
     }
-    lookout.close().await;
+    poller.close().await;
     let waited = began.elapsed();
     let line = FreeLine {
         name: readable(args.name.as_bytes()),
@@ -60,16 +60,16 @@ pub(crate) async fn run(
         waited_ms: millis(waited),
     };
     output.print(&line, || {
-        format!("{} is free, after {}", line.name, span(waited))
+        format!("{} is free, after {}", line.name, duration(waited))
     })?;
     Ok(Exit::OK)
 }
 
-fn still_taken(graph: &Graph, args: &WaitArgs) -> Failure {
+fn not_free_error(graph: &Graph, args: &WaitArgs) -> Failure {
     let name = readable(args.name.as_bytes());
     let most = args.wait.unwrap_or_default();
-    let by = render::by_whom(graph);
-    let error = format_args!("'{name}' was not free within {}: {by}", span(most));
+    let by = render::describe_contention(graph);
+    let error = format_args!("'{name}' was not free within {}: {by}", duration(most));
     Failure::new(Exit(args.conflict_exit_code), error).hint(format!(
         "run 'rmctl why {}' to see what blocks it",
         render::shell_word(args.name.as_bytes())

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::poller::Lookout;
+use super::poller::ChangePoller;
 use crate::args::{Until, WatchArgs};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, hex, millis, readable};
@@ -74,20 +74,20 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let began = Instant::now();
-    let mut lookout = Lookout::new(endpoints, &args.name, output);
+    let mut poller = ChangePoller::new(endpoints, &args.name, output);
     let mut last: Vec<WatchedResource> = Vec::new();
     loop {
-        let graphs = lookout.look().await?;
+        let graphs = poller.poll().await?;
         let seen: Vec<WatchedResource> = graphs.iter().map(WatchedResource::of).collect();
         for (graph, now) in graphs.iter().zip(&seen) {
             if !last.contains(now) {
                 let line = now.line(&args.name, began.elapsed());
-                output.print(&line, || in_words(graph, line.at_ms))?;
+                output.print(&line, || describe(graph, line.at_ms))?;
             }
         }
         last = seen;
         if args.until.is_some_and(|until| is_reached(until, &graphs)) {
-            lookout.close().await;
+            poller.close().await;
             return Ok(Exit::OK);
         }
         sleep(args.interval).await;
@@ -103,9 +103,9 @@ fn is_reached(until: Until, graphs: &[Graph]) -> bool {
 }
 
 /// Formats the elapsed time and the lock's state as one line.
-fn in_words(graph: &Graph, at_ms: u64) -> String {
+fn describe(graph: &Graph, at_ms: u64) -> String {
     let seconds = Duration::from_millis(at_ms).as_secs_f64();
-    format!("{seconds:8.1} s  {}", render::by_whom(graph))
+    format!("{seconds:8.1} s  {}", render::describe_contention(graph))
 }
 
 impl WatchedResource {

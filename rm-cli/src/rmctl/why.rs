@@ -10,7 +10,7 @@ use crate::remote::servers::Servers;
 use crate::remote::similar_names::notice_similar;
 use crate::report::why::graph::{Graph, GraphWait};
 use crate::report::why::paths::follow;
-use crate::report::why::{WhyLine, graphs, render, untold};
+use crate::report::why::{WhyLine, graphs, render, unreported};
 
 pub(crate) async fn run(
     endpoints: &[String],
@@ -27,13 +27,13 @@ async fn explain(servers: &mut Servers, args: &WhyArgs, output: Output) -> Resul
     let mut graphs = graphs(servers, &args.name).await?;
     if graphs.is_empty() {
         notice_similar(servers, &args.name, output).await;
-        graphs.push(untold(servers, &args.name).await?);
+        graphs.push(unreported(servers, &args.name).await?);
     }
     for graph in &graphs {
         let from = whose(graph, args.r#for.as_deref())?;
         let paths = follow(servers, graph).await?;
         output.print(&WhyLine::new(graph, from, &paths), || {
-            render::in_words(graph, from, &paths)
+            render::describe(graph, from, &paths)
         })?;
     }
     Ok(Exit::OK)

@@ -10,7 +10,7 @@ use super::plan::ServePlan;
 use super::preflight;
 use super::settings::{DaemonSettings, Setting, SettingSource};
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, tame};
+use crate::io::output::{self, Output, escape_text};
 
 /// One setting, with its value and source.
 #[derive(Serialize)]
@@ -51,7 +51,9 @@ pub(super) fn run(
     } else {
         let header = ["SETTING", "VALUE", "FROM"].map(String::from).to_vec();
         let rows = lines.zip(settings.told()).map(|(line, told)| {
-            let value = line.value.map_or_else(|| "-".into(), |value| tame(&value));
+            let value = line
+                .value
+                .map_or_else(|| "-".into(), |value| escape_text(&value));
             vec![line.key.to_owned(), value, told.source.to_string()]
         });
         let rows: Vec<_> = std::iter::once(header).chain(rows).collect();

@@ -1,11 +1,11 @@
 //! The events that `rmd` prints: that it is ready, which holds and loans blocked its shutdown, and
 //! that it has stopped.
 
-use rm_core::runtime::InTheWay;
+use rm_core::runtime::ShutdownBlocker;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::io::output::{hex, millis, readable, tame};
+use crate::io::output::{escape_text, hex, millis, readable};
 
 /// An event that `rmd` prints as one line.
 #[derive(JsonSchema, Serialize)]
@@ -88,7 +88,7 @@ pub(crate) enum ServeEvent {
 
 impl ServeEvent {
     /// Returns the human-readable form of the event.
-    pub(super) fn in_words(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         match self {
             Self::InTheWay { text, .. } => format!("not returned in time: {text}"),
             Self::MoreInTheWay { count } => format!("not returned in time: {count} more"),
@@ -98,7 +98,7 @@ impl ServeEvent {
                 epoch,
                 data_dir,
             } => {
-                let name = tame(name);
+                let name = escape_text(name);
                 format!("listening on {address} as {name}, epoch {epoch}, data in {data_dir}")
             }
             #[cfg(feature = "etcd")]
@@ -108,7 +108,7 @@ impl ServeEvent {
                 coordinator,
                 cluster,
             } => {
-                let name = tame(name);
+                let name = escape_text(name);
                 format!(
                     "listening on {address} as {name}, a member of cluster {cluster} with \
                      coordinator {coordinator}"
@@ -119,7 +119,7 @@ impl ServeEvent {
                 name,
                 creditor,
             } => {
-                let name = tame(name);
+                let name = escape_text(name);
                 format!("listening on {address} as {name}, borrowing from {creditor}")
             }
             #[cfg(feature = "http")]
@@ -135,14 +135,14 @@ impl ServeEvent {
     }
 }
 
-impl From<InTheWay> for ServeEvent {
-    fn from(still: InTheWay) -> Self {
+impl From<ShutdownBlocker> for ServeEvent {
+    fn from(still: ShutdownBlocker) -> Self {
         Self::InTheWay {
             name: readable(still.key.as_bytes()),
             name_hex: hex(still.key.as_bytes()),
             r#type: still.type_name,
             what: still.what.to_string(),
-            text: tame(&still.to_string()),
+            text: escape_text(&still.to_string()),
             node: still.node,
             label: still.label,
             mode: still.mode,

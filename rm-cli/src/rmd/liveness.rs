@@ -14,27 +14,27 @@ use rm_node::internal::NodeExt as _;
 use tokio::sync::Mutex;
 
 /// Timeout of a check. It leaves enough time to compute totals over millions of resources.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A liveness check for a node.
 #[derive(Clone, Debug)]
-pub(crate) struct Pulse {
+pub(crate) struct LivenessCheck {
     node: Node,
     /// The sequence number of the last completed check. The holder of this mutex runs the next
     /// check.
     turn: Arc<Mutex<u64>>,
     /// The number of checks that have started.
     begun: Arc<AtomicU64>,
-    patience: Duration,
+    timeout: Duration,
 }
 
-impl Pulse {
+impl LivenessCheck {
     pub(crate) fn of(node: &Node) -> Self {
         Self {
             node: node.clone(),
             turn: Arc::default(),
             begun: Arc::default(),
-            patience: PATIENCE,
+            timeout: TIMEOUT,
         }
     }
 
@@ -57,7 +57,7 @@ impl Pulse {
             };
             self.node.run_health_check(check).await
         };
-        tokio::time::timeout(self.patience, look)
+        tokio::time::timeout(self.timeout, look)
             .await
             .unwrap_or(false)
     }
@@ -69,12 +69,12 @@ mod tests {
 
     #[tokio::test]
     async fn one_check_serves_all_callers_that_arrived_before_it() {
-        let pulse = Pulse::of(&Node::standalone());
-        let stuck = Arc::clone(&pulse.turn).lock_owned().await;
+        let liveness = LivenessCheck::of(&Node::standalone());
+        let stuck = Arc::clone(&liveness.turn).lock_owned().await;
         let beats: Vec<_> = (0..100)
             .map(|_| {
-                let pulse = pulse.clone();
-                tokio::spawn(async move { pulse.beats().await })
+                let liveness = liveness.clone();
+                tokio::spawn(async move { liveness.beats().await })
             })
             .collect();
         // Let all callers start waiting.
@@ -83,18 +83,18 @@ mod tests {
         for beat in beats {
             assert!(beat.await.expect("no panic"));
         }
-        assert_eq!(pulse.begun.load(Ordering::Relaxed), 1);
+        assert_eq!(liveness.begun.load(Ordering::Relaxed), 1);
     }
 
     #[tokio::test]
     async fn node_is_alive_unless_a_check_is_stuck() {
-        let mut pulse = Pulse::of(&Node::standalone());
-        assert!(pulse.beats().await);
-        pulse.patience = Duration::from_millis(1);
-        let stuck = Arc::clone(&pulse.turn).lock_owned().await;
-        assert!(!pulse.beats().await);
+        let mut liveness = LivenessCheck::of(&Node::standalone());
+        assert!(liveness.beats().await);
+        liveness.timeout = Duration::from_millis(1);
+        let stuck = Arc::clone(&liveness.turn).lock_owned().await;
+        assert!(!liveness.beats().await);
         drop(stuck);
-        pulse.patience = PATIENCE;
-        assert!(pulse.beats().await);
+        liveness.timeout = TIMEOUT;
+        assert!(liveness.beats().await);
     }
 }

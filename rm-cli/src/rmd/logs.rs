@@ -48,7 +48,7 @@ impl Logs {
     /// installed.
     pub(crate) fn start(filter: &str, format: LogFormat) -> Result<Self, Failure> {
         let (layer, handle) = reload::Layer::new(LogFilter::parse(filter)?.filter);
-        let colours = stderr().is_terminal() && env::var_os("NO_COLOR").is_none();
+        let classes = stderr().is_terminal() && env::var_os("NO_COLOR").is_none();
         available(1)
             .map_err(|error| Failure::system("cannot start a thread for the log", &error))?;
         let (writer, guard) = NonBlockingBuilder::default()
@@ -59,7 +59,7 @@ impl Logs {
         let dropped = writer.error_counter();
         let lines = tracing_subscriber::fmt::layer().with_writer(writer);
         let lines = match format {
-            LogFormat::Text => lines.with_ansi(colours).boxed(),
+            LogFormat::Text => lines.with_ansi(classes).boxed(),
             LogFormat::Json => lines.json().flatten_event(true).boxed(),
         };
         let started = tracing_subscriber::registry().with(layer).with(lines);

@@ -60,7 +60,7 @@ mod values;
 mod warnings;
 
 /// Maximum duration of a shutdown, not counting the wait for holders.
-const STOP_BEYOND: Duration = Duration::from_secs(5);
+const SHUTDOWN_MARGIN: Duration = Duration::from_secs(5);
 
 /// Loads the settings and the output mode of this process. Returns the exit code as the error after
 /// printing help, the version or an error message.
@@ -135,11 +135,11 @@ pub(crate) async fn run(
         let event = ServeEvent::Page {
             address: page.address().to_string(),
         };
-        output.print(&event, || event.in_words())?;
+        output.print(&event, || event.describe())?;
     }
     notify::ready(&status);
-    if let Some(every) = notify::watched_every() {
-        tokio::spawn(keep_telling(liveness::Pulse::of(&node), every));
+    if let Some(every) = notify::watchdog_interval() {
+        tokio::spawn(feed_watchdog(liveness::LivenessCheck::of(&node), every));
     }
     let drain_timeout = settings.args.drain_timeout;
     let reload = reload::Reload {
@@ -154,29 +154,29 @@ pub(crate) async fn run(
     let within = tokio::select! {
         _ = signals.next() => drain_timeout,
         within = node.drain_ordered() => within,
-        never = reload.at_signals(&mut hangups, &mut settings) => match never {},
+        never = reload.reload_on_signals(&mut hangups, &mut settings) => match never {},
     };
     node.announce_end(within);
-    notify::stopping(within + STOP_BEYOND);
+    notify::stopping(within + SHUTDOWN_MARGIN);
     #[cfg(feature = "http")]
     if let Some(page) = &page {
         page.note_stopping();
     }
     #[cfg(target_os = "linux")]
     if let Some(programs) = &programs {
-        notify::stopping(within + dlm::DlmServer::END_MAX + STOP_BEYOND);
-        programs.wind_up();
+        notify::stopping(within + dlm::DlmServer::END_MAX + SHUTDOWN_MARGIN);
+        programs.shut_down_gracefully();
     }
     let is_member = !matches!(plan.coordinator, Coordinator::Standalone);
-    let in_the_way = if is_member {
+    let blocking = if is_member {
         stop::hand_over(&node, within, &mut signals).await;
         Vec::new()
     } else {
         stop::drain(&node, within, &mut signals).await
     };
     // Standard output may be closed, but the programs must be terminated even then.
-    let mut lines = in_the_way.iter();
-    let printed = lines.try_for_each(|still| output.print(still, || still.in_words()));
+    let mut lines = blocking.iter();
+    let printed = lines.try_for_each(|still| output.print(still, || still.describe()));
     #[cfg(target_os = "linux")]
     if let Some(programs) = programs {
         programs.end().await;
@@ -250,9 +250,9 @@ fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
     }
     #[cfg(feature = "objects")]
     if args.objects {
-        let homes = args.homes.iter();
-        builder = homes.fold(builder.objects(), |builder, (name, address)| {
-            builder.other_home(name, address)
+        let servers = args.homes.iter();
+        builder = servers.fold(builder.objects(), |builder, (name, address)| {
+            builder.object_server(name, address)
         });
     }
     #[cfg(feature = "etcd")]
@@ -295,16 +295,16 @@ fn tell(node: &Node, args: &Rmd, plan: &ServePlan, output: Output) -> Result<Str
             creditor: args.creditor.join(","),
         },
     };
-    output.print(&listening, || listening.in_words())?;
+    output.print(&listening, || listening.describe())?;
     Ok(in_short)
 }
 
 /// Sends watchdog notifications to the service manager while the liveness check succeeds.
-async fn keep_telling(pulse: liveness::Pulse, every: Duration) {
+async fn feed_watchdog(liveness: liveness::LivenessCheck, every: Duration) {
     let mut turns = tokio::time::interval(every);
     loop {
         turns.tick().await;
-        if pulse.beats().await {
+        if liveness.beats().await {
             notify::alive();
         }
     }
@@ -317,6 +317,6 @@ async fn end(node: &Node, output: Output) -> Result<Exit, Failure> {
         clean: report.is_clean,
         loans: report.loans,
     };
-    output.print(&stopped, || stopped.in_words())?;
+    output.print(&stopped, || stopped.describe())?;
     Ok(Exit::OK)
 }

@@ -38,7 +38,7 @@ pub(super) fn alive() {
 }
 
 /// Returns the interval between watchdog notifications, or `None` if the watchdog is disabled.
-pub(super) fn watched_every() -> Option<Duration> {
+pub(super) fn watchdog_interval() -> Option<Duration> {
     // Notify twice as often as required, so that one late notification does not get the server
     // killed.
     sd_notify::watchdog_enabled().map(|every| every / 2)

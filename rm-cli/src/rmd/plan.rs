@@ -61,17 +61,20 @@ impl ServePlan {
         values::check(settings)?;
         let transport = transport(settings)?;
         if !transport.is_open_to_strangers() {
-            settings.locate("listen", refuse_strangers(&args.listen))?;
+            settings.locate("listen", refuse_untrusted(&args.listen))?;
         }
-        settings.locate("listen", refuse_clash(&args.listen, None))?;
+        settings.locate("listen", reject_address_conflicts(&args.listen, None))?;
         #[cfg(feature = "http")]
         if let Some(http) = &args.http {
             if !args.tls.insecure {
-                settings.locate("http", refuse_readers(http))?;
+                settings.locate("http", reject_public_http(http))?;
             }
-            settings.locate("http", refuse_clash(&args.listen, Some(http)))?;
+            settings.locate("http", reject_address_conflicts(&args.listen, Some(http)))?;
         }
-        settings.locate("creditor", agent::refuse_ring(&args.listen, &args.creditor))?;
+        settings.locate(
+            "creditor",
+            agent::reject_self_as_creditor(&args.listen, &args.creditor),
+        )?;
         let (rules, rule_warnings) = match &args.rules {
             Some(path) => {
                 let text = settings.locate("rules", rules::read(path))?;
@@ -290,7 +293,7 @@ fn transport(settings: &DaemonSettings) -> Result<Transport, Failure> {
 /// Rejects listen addresses that other machines can reach. A server that does not authenticate its
 /// clients may serve only its own machine. The node would also refuse to start, but this check does
 /// not need to bind the address.
-fn refuse_strangers(listen: &[String]) -> Result<(), Failure> {
+fn refuse_untrusted(listen: &[String]) -> Result<(), Failure> {
     for text in listen {
         let address: Address = text.parse().map_err(StartError::from)?;
         if let Address::Tcp(address) = address
@@ -306,7 +309,7 @@ fn refuse_strangers(listen: &[String]) -> Result<(), Failure> {
 /// Rejects an HTTP address that other machines can reach, because HTTP is neither encrypted nor
 /// authenticated.
 #[cfg(feature = "http")]
-fn refuse_readers(http: &str) -> Result<(), Failure> {
+fn reject_public_http(http: &str) -> Result<(), Failure> {
     if is_here(http, "http")? {
         return Ok(());
     }
@@ -319,7 +322,7 @@ fn refuse_readers(http: &str) -> Result<(), Failure> {
 }
 
 /// Rejects addresses that conflict with each other.
-fn refuse_clash(listen: &[String], http: Option<&str>) -> Result<(), Failure> {
+fn reject_address_conflicts(listen: &[String], http: Option<&str>) -> Result<(), Failure> {
     let listen = listen.iter().map(|address| ("listen", &**address));
     let all: Vec<_> = listen.chain(http.map(|http| ("http", http))).collect();
     for (index, (key, address)) in all.iter().enumerate() {
@@ -408,7 +411,7 @@ fn data_dir(
         return Ok(first);
     }
     let state = absolute("XDG_STATE_HOME")
-        .or_else(|| absolute("HOME").map(|home| home.join(".local/state")));
+        .or_else(|| absolute("HOME").map(|server| server.join(".local/state")));
     state.map(|state| state.join("rmd")).ok_or_else(|| {
         let error = "no data directory: none of --data-dir, STATE_DIRECTORY, XDG_STATE_HOME and HOME is \
          set, and the server must store its epoch to restart safely";
@@ -433,17 +436,17 @@ mod tests {
     #[test]
     fn data_directory_defaults_to_service_then_user_state_directory() {
         let service = ("STATE_DIRECTORY", "/var/lib/rmd:/var/lib/other");
-        let (xdg, home) = (("XDG_STATE_HOME", "/x"), ("HOME", "/home/u"));
-        assert_eq!(dir(&[service, xdg, home]), Some("/var/lib/rmd".into()));
-        assert_eq!(dir(&[xdg, home]), Some("/x/rmd".into()));
-        assert_eq!(dir(&[home]), Some("/home/u/.local/state/rmd".into()));
+        let (xdg, server) = (("XDG_STATE_HOME", "/x"), ("HOME", "/home/u"));
+        assert_eq!(dir(&[service, xdg, server]), Some("/var/lib/rmd".into()));
+        assert_eq!(dir(&[xdg, server]), Some("/x/rmd".into()));
+        assert_eq!(dir(&[server]), Some("/home/u/.local/state/rmd".into()));
         assert_eq!(dir(&[("XDG_STATE_HOME", "relative")]), None);
         assert_eq!(dir(&[]), None);
     }
 
     #[test]
     fn unauthenticated_server_listens_only_on_local_addresses() {
-        let code = |listen: &str| refuse_strangers(&[listen.into()]).map_err(|f| f.exit);
+        let code = |listen: &str| refuse_untrusted(&[listen.into()]).map_err(|f| f.exit);
         assert_eq!(code("127.0.0.1:0"), Ok(()));
         assert_eq!(code("[::1]:7600"), Ok(()));
         assert_eq!(code("unix:/run/rm/rmd.sock"), Ok(()));
@@ -456,7 +459,7 @@ mod tests {
     fn conflicting_listen_addresses_are_rejected() {
         let code = |listen: &[&str], http| {
             let listen: Vec<_> = listen.iter().map(|&address| address.into()).collect();
-            refuse_clash(&listen, http).map_err(|failure| failure.exit)
+            reject_address_conflicts(&listen, http).map_err(|failure| failure.exit)
         };
         for (listen, http) in [
             (&["127.0.0.1:7600"][..], Some("127.0.0.1:7600")),

@@ -37,7 +37,7 @@ pub(super) struct Reload<'a> {
 impl Reload<'_> {
     /// Reloads the settings on each signal, for as long as the future is polled. This method is
     /// cancel safe.
-    pub(super) async fn at_signals(
+    pub(super) async fn reload_on_signals(
         &self,
         hangups: &mut Signals,
         settings: &mut DaemonSettings,

@@ -176,14 +176,14 @@ pub(crate) fn parse(
     types: &TypeList,
     context: &RuleContext,
 ) -> Result<(Rules, Vec<String>), Failure> {
-    let complain = |at: usize, error: &dyn Display| {
+    let print_error = |at: usize, error: &dyn Display| {
         let line = line_of(text, at);
         let error = format_args!("{}:{line}: {error}", path.display());
         Failure::new(Exit::CONFIG, error)
     };
     let document: Document = toml::from_str(text).map_err(|error| {
-        let at = error.span().map_or(0, |span| span.start);
-        complain(at, &error.message()).hint(
+        let at = error.span().map_or(0, |duration| duration.start);
+        print_error(at, &error.message()).hint(
             "a rule is an [[allow]] or [[deny]] section with the keys who and what, and \
              optionally names and types",
         )
@@ -198,11 +198,11 @@ pub(crate) fn parse(
         let rule = |section: Spanned<Section>| {
             let at = section.span().start;
             rule(section.into_inner(), types).map_err(|wrong| match wrong {
-                BadSection::Rule(bad) => complain(at, &bad).hint("see docs/SECURITY.md"),
+                BadSection::Rule(bad) => print_error(at, &bad).hint("see docs/SECURITY.md"),
                 BadSection::Type { name } => {
                     let names = types.names().chain([OBJECT_TYPE_NAME]);
                     let names = names.collect::<Vec<_>>().join(", ");
-                    complain(
+                    print_error(
                         at,
                         &format_args!("there is no type '{}'", name.escape_debug()),
                     )
@@ -218,7 +218,7 @@ pub(crate) fn parse(
     let (allow, deny) = (rules_of(document.allow)?, rules_of(document.deny)?);
     if allow.is_empty() && deny.is_empty() {
         return Err(
-            complain(0, &"there are no rules, so this file would deny everything")
+            print_error(0, &"there are no rules, so this file would deny everything")
                 .hint("add an [[allow]] section, or omit --rules to allow everything"),
         );
     }
@@ -228,7 +228,7 @@ pub(crate) fn parse(
             _ => 1,
         };
         let at = allow_at.get(number - 1).copied().unwrap_or(0);
-        complain(at, &bad).hint("see docs/SECURITY.md")
+        print_error(at, &bad).hint("see docs/SECURITY.md")
     })?;
     Ok((rules, warnings))
 }

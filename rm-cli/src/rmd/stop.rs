@@ -38,7 +38,7 @@ pub(super) async fn drain(node: &Node, within: Duration, signals: &mut Signals) 
     }
     node.leave_clients_waiting();
     let report = tokio::select! {
-        report = node.wind_up(within) => report,
+        report = node.shut_down_gracefully(within) => report,
         _ = signals.next() => return Vec::new(),
     };
     let mut events: Vec<_> = report

@@ -9,7 +9,7 @@ use std::path::Path;
 use super::log_filter::LogFilter;
 use super::settings::{DaemonSettings, SettingSource};
 use super::values::literal_address;
-use crate::io::output::is_unseen;
+use crate::io::output::is_invisible;
 
 /// Settings that only a cluster member uses.
 const CLUSTER_KEYS: [&str; 8] = [
@@ -154,7 +154,7 @@ impl SettingWarnings<'_> {
     fn name(&mut self) {
         if let Some(name) = &self.settings.args.name
             && (name.trim() != name
-                || name.contains(is_unseen)
+                || name.contains(is_invisible)
                 || name.starts_with(['"', '\'', '$']))
         {
             let text = format!("the server's name is exactly {name:?}, with every character shown");

@@ -12,7 +12,8 @@ use rm_test_support::proxy::{Cable, Proxy};
 
 /// A command that ignores SIGTERM, so only the SIGKILL that the local timer triggers can stop it.
 /// All of its processes hold a pipe open.
-const STUBBORN: &str = "trap '' TERM; exec 9>\"$PIPE\"; echo in; while :; do sleep 1000; done";
+const UNSTOPPABLE_SCRIPT: &str =
+    "trap '' TERM; exec 9>\"$PIPE\"; echo in; while :; do sleep 1000; done";
 
 /// Disrupts the holder's connection while another client waits for the lock.
 async fn cut(cable: Cable) {
@@ -21,7 +22,7 @@ async fn cut(cable: Cable) {
     let pipe = daemon.dir.path().join("pipe");
     let made = Command::new("mkfifo").arg(&pipe).status();
     assert!(made.expect("started").success());
-    let mut command = rmctl(&["lock", "x", "--", "sh", "-c", STUBBORN]);
+    let mut command = rmctl(&["lock", "x", "--", "sh", "-c", UNSTOPPABLE_SCRIPT]);
     command.env("RM_ENDPOINTS", &proxy.endpoint);
     command.env("PIPE", &pipe);
     // The pipe reaches EOF when the last process of the command exits. `rmctl` itself does not hold

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use rm_test_support::cli::{Daemon, rmctl};
-use rm_test_support::process::{PATIENCE, Running, code, finish, stderr, stdout};
+use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
 use rustix::process::Signal;
 
 #[test]
@@ -62,14 +62,14 @@ fn missing_server_exits_with_75_and_gives_remedy() {
 }
 
 /// Reruns a command until its output contains `part`.
-fn until_told(daemon: &Daemon, args: &[&str], part: &str) {
+fn until_output_contains(daemon: &Daemon, args: &[&str], part: &str) {
     let start = Instant::now();
     loop {
         let text = stdout(&daemon.run(args));
         if text.contains(part) {
             return;
         }
-        assert!(start.elapsed() < PATIENCE, "no {part} in {text}");
+        assert!(start.elapsed() < TIMEOUT, "no {part} in {text}");
     }
 }
 
@@ -78,8 +78,8 @@ fn stopping_server_is_leaving_in_status_and_members() {
     let daemon = Daemon::start_with(&["--drain-timeout", "1h"]);
     let _holder = daemon.hold(&["held"], "read line");
     daemon.signal(Signal::TERM);
-    until_told(&daemon, &["--json", "status"], r#""standing":"leaving""#);
-    until_told(&daemon, &["--json", "members"], r#""state":"leaving""#);
+    until_output_contains(&daemon, &["--json", "status"], r#""standing":"leaving""#);
+    until_output_contains(&daemon, &["--json", "members"], r#""state":"leaving""#);
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn stopping_server_reports_only_held_locks_as_busy() {
     for daemon in [alone, relay] {
         let _holder = daemon.hold(&["held"], "read line");
         daemon.signal(Signal::TERM);
-        until_told(&daemon, &["--json", "status"], r#""standing":"leaving""#);
+        until_output_contains(&daemon, &["--json", "status"], r#""standing":"leaving""#);
         let lock = |name| daemon.run(&["lock", "-n", "-E", "42", name, "--", "true"]);
         let free = lock("free");
         assert_eq!(code(&free), Some(75), "{}", stderr(&free));
@@ -261,7 +261,7 @@ fn a_signal_ends_the_wait_for_a_lock_and_withdraws_the_request() {
     let start = Instant::now();
     while !waits(&daemon) {
         assert!(
-            start.elapsed() < PATIENCE,
+            start.elapsed() < TIMEOUT,
             "the request never starts waiting"
         );
     }

@@ -2,7 +2,7 @@
 //! grant and the audit log.
 
 use rm_test_support::cli::{Daemon, objects};
-use rm_test_support::process::{Lines, PATIENCE, Running, code, stderr, stdout};
+use rm_test_support::process::{Lines, Running, TIMEOUT, code, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -124,7 +124,7 @@ fn release_requires_force_and_reason() {
 
 #[test]
 fn release_is_audited_with_user_and_reason_at_any_log_level() {
-    let mut daemon = Daemon::start_heard(&[]);
+    let mut daemon = Daemon::start_with_stderr(&[]);
     let log = Lines::of(daemon.child.stderr.take().expect("piped"));
     let _holder = daemon.hold(&["x"], "read line");
     let mut command = daemon.rmctl(&["release", "--force", "--reason", "night shift", "x"]);
@@ -213,10 +213,7 @@ fn drain_waits_for_holder_and_then_stops_the_server() {
     // The server grants no new locks while it drains.
     let start = std::time::Instant::now();
     while code(&daemon.run(&["lock", "-w", "0.2", "y", "--", "true"])) == Some(0) {
-        assert!(
-            start.elapsed() < PATIENCE,
-            "the server keeps granting locks"
-        );
+        assert!(start.elapsed() < TIMEOUT, "the server keeps granting locks");
     }
     holder.close_stdin();
     assert!(

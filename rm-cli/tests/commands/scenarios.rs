@@ -15,7 +15,7 @@ use rm_core::runtime::Handle;
 use rm_net::Node;
 use rm_rwlock::{RwCredit, RwLockType};
 use rm_test_support::cli::{objects, rmctl};
-use rm_test_support::process::{PATIENCE, Running, code, finish, stderr};
+use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -84,7 +84,7 @@ impl Server {
 
     /// Returns the loans to the processes, in order of arrival, and the server's remaining credit.
     /// Panics if the ledger does not balance.
-    fn books(&self) -> (Vec<RwCredit>, RwCredit) {
+    fn ledgers(&self) -> (Vec<RwCredit>, RwCredit) {
         self.lock.with_owner(|owner| {
             owner.check();
             assert_eq!(owner.holds().count(), 0, "the server itself holds nothing");
@@ -96,7 +96,7 @@ impl Server {
     /// Asserts that one process has borrowed all credit, as a writer needs to.
     #[track_caller]
     fn assert_one_has_all(&self) {
-        assert_eq!(self.books(), (vec![self.capital()], RwCredit::empty()));
+        assert_eq!(self.ledgers(), (vec![self.capital()], RwCredit::empty()));
     }
 
     /// Waits until `count` requests are waiting at the server.
@@ -131,7 +131,7 @@ impl Server {
     #[track_caller]
     fn end(self) {
         until("all credit is returned", || self.node.totals().loans == 0);
-        assert_eq!(self.books(), (Vec::new(), self.capital()));
+        assert_eq!(self.ledgers(), (Vec::new(), self.capital()));
         assert_eq!(self.node.totals().waiting, 0);
         let report = self.runtime.block_on(self.node.stop());
         assert_eq!(report.loans, 0);
@@ -165,7 +165,7 @@ impl Holder {
 fn until(what: &str, condition: impl Fn() -> bool) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < PATIENCE, "timed out waiting until {what}");
+        assert!(start.elapsed() < TIMEOUT, "timed out waiting until {what}");
         thread::yield_now();
     }
 }
@@ -203,7 +203,7 @@ fn read_when_another_process_reads() {
     let one = share_and_slice(server.capital());
     let two = share_and_slice(server.capital().less(&one));
     let rest = server.capital().less(&one).less(&two);
-    assert_eq!(server.books(), (vec![one, two], rest));
+    assert_eq!(server.ledgers(), (vec![one, two], rest));
     server.assert_shown(&["r1", "r2"], &[]);
     first.release();
     second.release();

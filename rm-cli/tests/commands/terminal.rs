@@ -12,13 +12,13 @@ use rm_test_support::process::{ChildGuard, Lines, program};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 /// A simulated user at a terminal that runs `rmctl lock x -- sh -c script`.
-struct Person {
+struct TerminalUser {
     keys: File,
     screen: Lines,
     child: ChildGuard,
 }
 
-impl Person {
+impl TerminalUser {
     fn starts(daemon: &Daemon, script: &str) -> Self {
         let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)
             .expect("a terminal");
@@ -73,7 +73,7 @@ const CTRL_Z: &[u8] = b"\x1a";
 #[test]
 fn command_reads_terminal_input() {
     let daemon = Daemon::start();
-    let mut person = Person::starts(&daemon, "echo name?; read name; echo hello $name");
+    let mut person = TerminalUser::starts(&daemon, "echo name?; read name; echo hello $name");
     assert!(person.sees("name?"));
     person.types(b"Ada\n");
     assert!(person.sees("hello Ada"));
@@ -83,7 +83,7 @@ fn command_reads_terminal_input() {
 #[test]
 fn ctrl_c_ends_the_command() {
     let daemon = Daemon::start();
-    let mut person = Person::starts(&daemon, "echo ready; exec sleep 1000");
+    let mut person = TerminalUser::starts(&daemon, "echo ready; exec sleep 1000");
     assert!(person.sees("ready"));
     person.types(CTRL_C);
     assert_eq!(person.code(), Some(128 + 2));
@@ -93,7 +93,7 @@ fn ctrl_c_ends_the_command() {
 #[test]
 fn ctrl_z_without_a_shell_does_not_leave_the_command_stopped() {
     let daemon = Daemon::start();
-    let mut person = Person::starts(&daemon, "echo name?; read name; echo hello $name");
+    let mut person = TerminalUser::starts(&daemon, "echo name?; read name; echo hello $name");
     assert!(person.sees("name?"));
     person.types(CTRL_Z);
     person.types(b"Ada\n");

@@ -5,9 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::sync::{Arc, Condvar, Mutex};
 
 use rm_test_support::cli::{Daemon, RMCTL, objects};
-use rm_test_support::process::{
-    ChildGuard, PATIENCE, Running, code, program, send, stderr, stdout,
-};
+use rm_test_support::process::{ChildGuard, Running, TIMEOUT, code, program, send, stderr, stdout};
 use rustix::process::Signal;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
@@ -20,13 +18,13 @@ const SHOWS_CURSOR: &str = "\u{1b}[?25h";
 type Drawn = Arc<(Mutex<String>, Condvar)>;
 
 /// A simulated user at an 80x24 terminal that runs `rmctl top`.
-struct Person {
+struct TerminalUser {
     keys: File,
     drawn: Drawn,
     child: ChildGuard,
 }
 
-impl Person {
+impl TerminalUser {
     fn starts(daemon: &Daemon) -> Self {
         let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)
             .expect("a terminal");
@@ -83,7 +81,7 @@ impl Person {
         let is_missing = |drawn: &mut String| !drawn.contains(text);
         let guard = drawn.lock().expect("sound");
         let (drawn, late) = more
-            .wait_timeout_while(guard, PATIENCE, is_missing)
+            .wait_timeout_while(guard, TIMEOUT, is_missing)
             .expect("sound");
         assert!(!late.timed_out(), "{text} is not drawn: {drawn:?}");
     }
@@ -105,7 +103,7 @@ fn busy() -> (Daemon, [Running; 2]) {
 #[test]
 fn user_sees_locks_and_waiters_opens_why_and_quits() {
     let (daemon, _parties) = busy();
-    let mut person = Person::starts(&daemon);
+    let mut person = TerminalUser::starts(&daemon);
     person.sees("volumes/42");
     person.sees("resize");
     person.types("\r");
@@ -121,7 +119,7 @@ fn user_sees_locks_and_waiters_opens_why_and_quits() {
 #[test]
 fn signal_restores_the_terminal() {
     let (daemon, _parties) = busy();
-    let mut person = Person::starts(&daemon);
+    let mut person = TerminalUser::starts(&daemon);
     person.sees("volumes/42");
     send(&person.child, Signal::TERM);
     person.sees(LEAVES);
@@ -131,7 +129,7 @@ fn signal_restores_the_terminal() {
 #[test]
 fn server_crash_is_reported_and_top_keeps_running() {
     let (mut daemon, _parties) = busy();
-    let mut person = Person::starts(&daemon);
+    let mut person = TerminalUser::starts(&daemon);
     person.sees("volumes/42");
     daemon.child.kill().expect("killed");
     person.sees("answers");
@@ -161,7 +159,7 @@ fn live_view_requires_a_terminal_but_snapshot_does_not() {
             assert_eq!(top["servers"][0]["waiting"], 1);
             break;
         }
-        assert!(start.elapsed() < PATIENCE, "{top}");
+        assert!(start.elapsed() < TIMEOUT, "{top}");
     }
     let other = &objects(&daemon.run(&["--json", "top", "--interval", "50ms", "other"]))[0];
     assert_eq!(other["locks"], serde_json::json!([]));

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use rm_test_support::cli::{RMCTL, RMD};
-use rm_test_support::process::{PATIENCE, Running, code, finish, program, stderr, stdout};
+use rm_test_support::process::{Running, TIMEOUT, code, finish, program, stderr, stdout};
 use rustix::process::Signal;
 
 const TUTORIAL: &str = include_str!("../../../docs/tutorial/first-lock.md");
@@ -136,7 +136,7 @@ fn first_lock_tutorial_works_as_written() {
     let mut waiter = terminals.start(wait);
     let start = Instant::now();
     let mut explanation = terminals.run(why, 0);
-    while !why.matches(&explanation) && start.elapsed() < PATIENCE {
+    while !why.matches(&explanation) && start.elapsed() < TIMEOUT {
         explanation = terminals.run(why, 0);
     }
     why.check(&explanation);

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use rm_net::Client;
 use rm_test_support::cli::{Daemon, objects};
-use rm_test_support::process::{PATIENCE, Running, code, stderr, stdout};
+use rm_test_support::process::{Running, TIMEOUT, code, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -21,7 +21,7 @@ fn until(daemon: &Daemon, args: &[&str], is_it: impl Fn(&Value) -> bool) -> Valu
             return object;
         }
         assert!(
-            start.elapsed() < PATIENCE,
+            start.elapsed() < TIMEOUT,
             "timed out; last output: {}{}",
             stdout(&output),
             stderr(&output)
@@ -42,12 +42,12 @@ fn asks(daemon: &Daemon, lock: &[&str]) -> Running {
 }
 
 /// A scenario in which a report job waits behind a writer, which waits for a reader.
-struct Night {
+struct WaitChain {
     daemon: Daemon,
     _parties: [Running; 3],
 }
 
-fn night() -> Night {
+fn night() -> WaitChain {
     let daemon = Daemon::start();
     let why = ["--json", "why", "volumes/42"];
     let holder = daemon.hold(&["-s", "--label", "nightly", "volumes/42"], "read line");
@@ -55,7 +55,7 @@ fn night() -> Night {
     until(&daemon, &why, |told| count(&told["waits"]) == 1);
     let reader = asks(&daemon, &["-s", "--label", "report", "volumes/42"]);
     until(&daemon, &why, |told| count(&told["waits"]) == 2);
-    Night {
+    WaitChain {
         daemon,
         _parties: [holder, writer, reader],
     }

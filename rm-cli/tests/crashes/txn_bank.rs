@@ -21,9 +21,9 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use rm_net::Client;
-use rm_net::objects::{CommitError, Fate, Object, Seen, Transaction, TransactionId};
+use rm_net::objects::{CommitError, Object, Seen, Transaction, TransactionId, TransactionOutcome};
 use rm_test_support::cli::{rmctl, rmd_at};
-use rm_test_support::process::{PATIENCE, Running, code, finish, stderr, stdout};
+use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -38,7 +38,7 @@ const AGAIN: Duration = Duration::from_millis(20);
 /// The time limit for all transactions to finish after the last kill.
 const SETTLED: Duration = Duration::from_secs(10);
 /// The maximum number of objects per read.
-const READ_AT_ONCE: usize = 512;
+const READ_BATCH: usize = 512;
 
 /// Returns how long each test runs transfers.
 fn duration() -> Duration {
@@ -93,9 +93,9 @@ impl Bank {
         let mut command = rmd_at(&address(dir, node), &dir.join(format!("n{node}")));
         let others = (0..self.servers.len()).filter(|other| *other != node);
         let others = others.map(|other| format!("n{other}={}", address(dir, other)));
-        let homes = others.collect::<Vec<_>>().join(",");
+        let servers = others.collect::<Vec<_>>().join(",");
         command.args(["--name", &format!("n{node}"), "--objects"]);
-        command.args(["--homes", &homes]);
+        command.args(["--homes", &servers]);
         let server = Running::start(command);
         assert!(server.lines.next().is_some(), "{:?}", server.errors.next());
         self.servers[node] = Some(server);
@@ -144,7 +144,7 @@ impl Bank {
 
 /// A client's own record of its transfers.
 #[derive(Default)]
-struct Book {
+struct Transfers {
     /// The committed transfers: source, destination and amount.
     done: BTreeMap<u64, (Object, Object, i64)>,
     /// The failed transfers and their reasons.
@@ -161,7 +161,7 @@ struct Mover {
     name: usize,
     nodes: usize,
     random: Rng,
-    book: Book,
+    book: Transfers,
 }
 
 impl Mover {
@@ -237,11 +237,11 @@ impl Mover {
     /// Returns the reason if the transaction was not committed.
     async fn carry_out(&mut self, change: Transaction) -> Result<(), String> {
         let id = change.id();
-        let patience = match self.random.u8(..8) {
+        let time_limit = match self.random.u8(..8) {
             0 => Duration::from_micros(self.random.u64(..20_000)),
-            _ => PATIENCE,
+            _ => TIMEOUT,
         };
-        match timeout(patience, change.into_future()).await {
+        match timeout(time_limit, change.into_future()).await {
             Ok(Ok(_)) => Ok(()),
             Err(_) | Ok(Err(CommitError::Unknown { .. })) => {
                 self.book.asked += 1;
@@ -259,7 +259,7 @@ impl Mover {
 
     /// Compares the stored ledger with the outcomes that this client received.
     async fn check(&self) {
-        let Book { done, refused, .. } = &self.book;
+        let Transfers { done, refused, .. } = &self.book;
         let turnover = self
             .client
             .snapshot([&self.turnover()])
@@ -268,7 +268,7 @@ impl Mover {
         let amounts = done.values().map(|(_, _, amount)| amount);
         assert_eq!(number(&turnover[0]), amounts.sum::<i64>());
         let transfers: Vec<_> = done.keys().chain(refused.keys()).copied().collect();
-        for transfers in transfers.chunks(READ_AT_ONCE / self.nodes) {
+        for transfers in transfers.chunks(READ_BATCH / self.nodes) {
             let entries = transfers.iter().flat_map(|transfer| {
                 let nodes = 0..self.nodes;
                 nodes.map(|node| (*transfer, self.entry(node, *transfer)))
@@ -290,9 +290,9 @@ async fn was_done(client: &Client, id: TransactionId) -> bool {
     let start = Instant::now();
     loop {
         match client.outcome(id).await {
-            Ok(Fate::Committed(_)) => return true,
-            Ok(Fate::NotDone) => return false,
-            fate => assert!(start.elapsed() < PATIENCE, "{id}: still {fate:?}"),
+            Ok(TransactionOutcome::Committed(_)) => return true,
+            Ok(TransactionOutcome::NotDone) => return false,
+            outcome => assert!(start.elapsed() < TIMEOUT, "{id}: still {outcome:?}"),
         }
         sleep(AGAIN).await;
     }
@@ -362,7 +362,7 @@ async fn money_survives(nodes: usize) {
             name,
             nodes,
             random: random.fork(),
-            book: Book::default(),
+            book: Transfers::default(),
         };
         movers.spawn(mover.work(Arc::clone(&is_over)));
     }
@@ -371,7 +371,7 @@ async fn money_survives(nodes: usize) {
     let auditor = tokio::spawn(audit(client.clone(), nodes, Arc::clone(&is_over)));
     let (bank, kills) = bank.trouble(random, Instant::now() + duration()).await;
     is_over.store(true, Ordering::Relaxed);
-    let movers = timeout(2 * PATIENCE, movers.join_all()).await;
+    let movers = timeout(2 * TIMEOUT, movers.join_all()).await;
     let movers = movers.expect("every transfer finishes");
     let looks = auditor.await.expect("the sum was always the same");
     couriers.join_all().await;
@@ -388,7 +388,8 @@ async fn money_survives(nodes: usize) {
     let seen = client.snapshot(balances.keys()).await.expect("read");
     let found: BTreeMap<_, _> = seen.iter().map(|s| (s.object.clone(), number(s))).collect();
     assert_eq!(found, balances);
-    let count = |f: fn(&Book) -> usize| movers.iter().map(|mover| f(&mover.book)).sum::<usize>();
+    let count =
+        |f: fn(&Transfers) -> usize| movers.iter().map(|mover| f(&mover.book)).sum::<usize>();
     let (done, refused) = (
         count(|book| book.done.len()),
         count(|book| book.refused.len()),

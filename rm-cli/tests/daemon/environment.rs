@@ -114,13 +114,13 @@ fn command_runs_although_ca_file_moved_during_the_wait() {
     let mut command = server.rmctl(&["lock", "x", "--", "echo", "ran"]);
     command.env("RM_TLS_CA", &rules);
     let waiter = Running::start(command);
-    until_somebody_waits(&server, "x");
+    until_a_request_waits(&server, "x");
     std::fs::rename(&rules, &gone).expect("moved");
     holder.close_stdin();
     assert_eq!(waiter.lines.next().as_deref(), Some("ran"));
 }
 
-fn until_somebody_waits(server: &Daemon, name: &str) {
+fn until_a_request_waits(server: &Daemon, name: &str) {
     let shown = Running::start(server.rmctl(&["--json", "watch", name]));
     let is_wanted = |line: String| {
         let line: Value = serde_json::from_str(&line).expect("an object");

@@ -8,23 +8,23 @@ use std::time::{Duration, Instant};
 
 use rm_test_support::cli::http::{self, get, request, send};
 use rm_test_support::cli::{Daemon, objects};
-use rm_test_support::process::{Lines, PATIENCE, Running, code, pid, stderr};
+use rm_test_support::process::{Lines, Running, TIMEOUT, code, pid, stderr};
 use rustix::process::{Resource, Rlimit, Signal, prlimit};
 use serde_json::Value;
 
 /// The polling interval.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Polls `path` until the response satisfies `wanted`.
 fn until(address: &str, path: &str, wanted: impl Fn(&http::Answer) -> bool) -> http::Answer {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         let answer = get(address, path);
         if wanted(&answer) {
             return answer;
         }
         assert!(Instant::now() < end, "the response is still {answer:?}");
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -222,7 +222,7 @@ fn draining_server_is_not_ready_and_second_signal_stops_it() {
 
 #[test]
 fn near_file_limit_clients_are_refused_but_operators_are_admitted() {
-    let mut daemon = Daemon::start_heard(&["--http", "127.0.0.1:0"]);
+    let mut daemon = Daemon::start_with_stderr(&["--http", "127.0.0.1:0"]);
     let page = http::page(&daemon);
     let log = Lines::of(daemon.child.stderr.take().expect("piped"));
     assert_eq!(request(&page, "PUT", "/log", "", "warn").status, 200);
@@ -328,9 +328,9 @@ fn invalid_requests_get_an_error_and_a_hint() {
     ] {
         let answer = get(&page, path);
         assert_eq!(answer.status, status, "{path}");
-        let complaint = answer.json();
+        let problem = answer.json();
         assert!(
-            complaint["error"].is_string() && complaint["hint"].is_string(),
+            problem["error"].is_string() && problem["hint"].is_string(),
             "{path}"
         );
     }

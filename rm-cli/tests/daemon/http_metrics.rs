@@ -10,10 +10,10 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rm_test_support::cli::http::{self, get};
-use rm_test_support::process::{PATIENCE, Running, code, finish};
+use rm_test_support::process::{Running, TIMEOUT, code, finish};
 
 /// The polling interval.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns the value of a metric, given its name and labels.
 fn value(page: &str, metric: &str) -> f64 {
@@ -27,14 +27,14 @@ fn value(page: &str, metric: &str) -> f64 {
 
 /// Waits until a metric has the value `wanted`.
 fn until(page: &str, metric: &str, wanted: f64) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         let value = value(page, metric);
         if (value - wanted).abs() < f64::EPSILON {
             return;
         }
         assert!(Instant::now() < end, "{metric} stays at {value}");
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -87,8 +87,8 @@ fn promtool_accepts_metrics_and_alert_rules() {
     let mut input = check.child.stdin.take().expect("piped");
     std::io::Write::write_all(&mut input, metrics.as_bytes()).expect("promtool reads its input");
     drop(input);
-    let complaint = check.errors.next();
-    assert!(check.end().success(), "{complaint:?}");
+    let problem = check.errors.next();
+    assert!(check.end().success(), "{problem:?}");
     let alerts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/prometheus");
     for args in [
         ["check", "rules", "alerts.yml"],

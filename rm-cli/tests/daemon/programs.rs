@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rm_test_support::cli::{Daemon, RMD, objects, rmctl, rmd};
-use rm_test_support::process::{PATIENCE, Running, code, finish, stderr, stdout};
+use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -182,10 +182,7 @@ fn relay_lends_borrowed_credit_and_returns_it_on_shutdown() {
 fn until_it_grants_nothing(daemon: &Daemon) {
     let start = std::time::Instant::now();
     while code(&daemon.run(&["lock", "-w", "0.2", "y", "--", "true"])) == Some(0) {
-        assert!(
-            start.elapsed() < PATIENCE,
-            "the server keeps granting locks"
-        );
+        assert!(start.elapsed() < TIMEOUT, "the server keeps granting locks");
     }
 }
 
@@ -315,7 +312,7 @@ fn show_lists_holders_and_waiters_with_labels() {
         if kinds.contains(&"waits".into()) && kinds.contains(&"holds".into()) {
             break entries;
         }
-        assert!(start.elapsed() < PATIENCE, "{entries}");
+        assert!(start.elapsed() < TIMEOUT, "{entries}");
     };
     let label = |kind: &str| {
         let entries = entries.as_array().expect("a list");
@@ -472,14 +469,11 @@ fn show_and_ls_warn_of_unknown_holders_after_a_restart() {
     let _holder = daemon.hold(&["kept"], "sleep 60");
     assert_eq!(stderr(&daemon.run(&["show", "kept"])), "");
     daemon.kill_and_start_again("15s");
-    for question in [&["show", "kept"][..], &["ls"], &["--json", "ls"]] {
-        let output = daemon.run(question);
+    for query in [&["show", "kept"][..], &["ls"], &["--json", "ls"]] {
+        let output = daemon.run(query);
         assert_eq!(code(&output), Some(0));
         let errors = stderr(&output);
-        assert!(
-            errors.contains("may still be held"),
-            "{question:?}: {errors}"
-        );
+        assert!(errors.contains("may still be held"), "{query:?}: {errors}");
     }
 }
 

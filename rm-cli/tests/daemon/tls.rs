@@ -5,12 +5,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use rm_test_support::cli::{Daemon, RMD, rmctl, rmd};
-use rm_test_support::pki::{Authority, Good, Pki};
+use rm_test_support::pki::{CertificateAuthority, Good, Pki};
 use rm_test_support::process::{Running, code, finish, program, stderr, stdout};
 
 /// Creates certificates for a server and a client that trust each other.
 fn pki() -> Pki {
-    let (pki, authority) = (Pki::new(), Authority::new("first"));
+    let (pki, authority) = (Pki::new(), CertificateAuthority::new("first"));
     pki.trust("ca.pem", &[&authority]);
     pki.issue(
         "server",
@@ -151,7 +151,7 @@ fn encrypted_key_gives_same_error_in_both_programs_and_check_config() {
 
 #[test]
 fn world_readable_key_and_expired_certificate_are_logged_at_startup() {
-    let (pki, authority) = (Pki::new(), Authority::new("first"));
+    let (pki, authority) = (Pki::new(), CertificateAuthority::new("first"));
     pki.issue("late", &authority, &["localhost"], Good::Until2020);
     let key = pki.path("late.key");
     std::fs::set_permissions(&key, Permissions::from_mode(0o644)).expect("permissions are set");
@@ -175,7 +175,7 @@ fn world_readable_key_and_expired_certificate_are_logged_at_startup() {
 
 #[test]
 fn expired_client_certificate_error_names_file_and_date() {
-    let (pki, authority) = (Pki::new(), Authority::new("first"));
+    let (pki, authority) = (Pki::new(), CertificateAuthority::new("first"));
     pki.trust("ca.pem", &[&authority]);
     pki.issue("server", &authority, &["127.0.0.1"], Good::Long);
     pki.issue(

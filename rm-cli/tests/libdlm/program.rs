@@ -10,7 +10,7 @@ use rm_dlm::Mode;
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::library::{Library, run_at};
 use rm_test_support::cli::objects;
-use rm_test_support::process::{PATIENCE, Running};
+use rm_test_support::process::{Running, TIMEOUT};
 use tempfile::TempDir;
 
 pub(crate) const NOQUEUE: u32 = 0x1;
@@ -115,7 +115,7 @@ pub(crate) fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let started = Instant::now();
     while !condition() {
         assert!(
-            started.elapsed() < PATIENCE,
+            started.elapsed() < TIMEOUT,
             "timed out waiting until {what}"
         );
         std::thread::sleep(Duration::from_millis(10));

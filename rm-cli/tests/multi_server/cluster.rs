@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use rm_net::testing::Etcd;
 use rm_test_support::cli::{Daemon, objects, rmctl};
-use rm_test_support::process::{PATIENCE, Running, code, finish, stderr, stdout};
+use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
 use serde_json::Value;
 
 /// Three servers that are members of one cluster and have each other in their views.
@@ -54,7 +54,7 @@ impl Cluster {
             }
             let seen = (stdout(&output), stderr(&output));
             assert!(
-                start.elapsed() < PATIENCE,
+                start.elapsed() < TIMEOUT,
                 "timed out waiting for {count} members: {seen:?}"
             );
         }
@@ -129,7 +129,7 @@ fn doctor_reports_unavailable_coordinator() {
             assert_eq!(code(&output), Some(1));
             break;
         }
-        assert!(start.elapsed() < PATIENCE, "{}", stdout(&output));
+        assert!(start.elapsed() < TIMEOUT, "{}", stdout(&output));
     }
 }
 
@@ -168,7 +168,7 @@ fn lease_mismatch_with_cluster_is_reported_by_every_command() {
     let start = Instant::now();
     while code(&first.run(&["status"])) != Some(0) {
         assert!(
-            start.elapsed() < PATIENCE,
+            start.elapsed() < TIMEOUT,
             "the first server never created the cluster"
         );
     }
@@ -181,7 +181,7 @@ fn lease_mismatch_with_cluster_is_reported_by_every_command() {
             if text.contains("--lease 3s") {
                 return text;
             }
-            assert!(start.elapsed() < PATIENCE, "{args:?}: {text}");
+            assert!(start.elapsed() < TIMEOUT, "{args:?}: {text}");
         }
     };
     for args in [
@@ -205,7 +205,7 @@ fn lock_and_why_report_suspended_servers_during_coordinator_outage() {
     // root.
     for server in &cluster.servers {
         while objects(&server.run(&["--json", "members"]))[0]["standing"] != "suspended" {
-            assert!(start.elapsed() < PATIENCE, "the server was never suspended");
+            assert!(start.elapsed() < TIMEOUT, "the server was never suspended");
         }
     }
     let server = &cluster.servers[0];
@@ -363,7 +363,7 @@ const LONG_LEASE: Duration = Duration::from_secs(24);
 impl Cluster {
     /// Starts a cluster with the long lease, and waits until its members have no grace period left
     /// for earlier loans.
-    fn start_for_heirs() -> Option<Self> {
+    fn start_for_successors() -> Option<Self> {
         let cluster = Self::start_with_lease(&format!("{}s", LONG_LEASE.as_secs()))?;
         // New members may have to wait for their predecessors' leases to expire. Until then they
         // cannot list all borrowers.
@@ -410,7 +410,7 @@ impl Cluster {
 
 #[test]
 fn takeover_does_not_wait_for_lease_of_a_watching_operator() {
-    let Some(mut cluster) = Cluster::start_for_heirs() else {
+    let Some(mut cluster) = Cluster::start_for_successors() else {
         return;
     };
     let watcher = Running::start(cluster.servers[2].rmctl(&["watch", "x"]));
@@ -423,7 +423,7 @@ fn takeover_does_not_wait_for_lease_of_a_watching_operator() {
 
 #[test]
 fn takeover_does_not_wait_for_leases_of_live_clients() {
-    let Some(mut cluster) = Cluster::start_for_heirs() else {
+    let Some(mut cluster) = Cluster::start_for_successors() else {
         return;
     };
     let mut holder = cluster.hold_six(0, "read line");

@@ -5,12 +5,12 @@ use std::time::Instant;
 use rm_net::testing::Etcd;
 use rm_test_support::cli::Daemon;
 use rm_test_support::cli::http::{self, get};
-use rm_test_support::process::{PATIENCE, Running};
+use rm_test_support::process::{Running, TIMEOUT};
 use serde_json::Value;
 
 /// Polls `path` until the response satisfies `wanted`.
 fn until(page: &str, path: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         let answer = get(page, path);
         let is_found = answer.status == 200;

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use rm_net::testing::Etcd;
 use rm_test_support::cli::{Daemon, objects};
-use rm_test_support::process::{PATIENCE, code, finish, stderr, stdout};
+use rm_test_support::process::{TIMEOUT, code, finish, stderr, stdout};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/volumes.sh");
@@ -34,12 +34,12 @@ impl Cluster {
             coordinator,
             _etcd: etcd,
         };
-        cluster.until_whole();
+        cluster.until_all_members_joined();
         Some(cluster)
     }
 
     /// Waits until each node has all three nodes in its view.
-    fn until_whole(&self) {
+    fn until_all_members_joined(&self) {
         let start = Instant::now();
         let sees_all = |node: &Daemon| {
             let output = node.run(&["--json", "members"]);
@@ -51,7 +51,7 @@ impl Cluster {
             code(&output) == Some(0) && members() == Some(NODES.len())
         };
         while !self.nodes.iter().all(sees_all) {
-            assert!(start.elapsed() < PATIENCE, "the cluster never formed");
+            assert!(start.elapsed() < TIMEOUT, "the cluster never formed");
         }
     }
 
@@ -86,7 +86,7 @@ impl Cluster {
     fn revive(&mut self, victim: usize) {
         let flags = flags(NODES[victim], &self.coordinator);
         self.nodes[victim].kill_and_start_again_with(&flags);
-        self.until_whole();
+        self.until_all_members_joined();
     }
 
     /// Returns the size of a volume according to each node, or `None` for a node that has no such
@@ -103,7 +103,7 @@ impl Cluster {
                 let value = |seen: &serde_json::Value| seen["value"].as_str().map(String::from);
                 return seen.iter().map(value).collect();
             }
-            assert!(start.elapsed() < PATIENCE, "{}", stderr(&output));
+            assert!(start.elapsed() < TIMEOUT, "{}", stderr(&output));
         }
     }
 }

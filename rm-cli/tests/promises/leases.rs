@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use rm_rwlock::{AcquireError, LostReason};
 use rm_test_support::cli::Daemon;
-use rm_test_support::net::{Cluster, LOOK, connect, until, within};
+use rm_test_support::net::{Cluster, POLL_INTERVAL, connect, until, within};
 use rm_test_support::process::code;
 use rm_test_support::proxy::{Cable, Proxy};
 use rustix::process::Signal;
@@ -27,7 +27,7 @@ async fn connected_client_renews_and_validity_stays_below_a_full_lease() {
         assert!(left <= LEASE.mul_f64(0.98) - MARGIN, "valid for {left:?}");
         renewals += u32::from(left > previous);
         previous = left;
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     // Six renewals are due. A busy machine may delay some of them.
     assert!((4..=7).contains(&renewals), "{renewals} renewals");
@@ -66,7 +66,7 @@ async fn requests_wait_and_tries_fail_while_the_server_is_unreachable() {
     let becomes_unavailable = async {
         // The session ends shortly after the guard's deadline.
         while !matches!(lock.try_write().await, Err(AcquireError::Unavailable)) {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     within("a try reports the outage", becomes_unavailable).await;

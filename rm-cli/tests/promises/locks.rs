@@ -158,7 +158,7 @@ async fn lock_all_does_not_deadlock_when_clients_name_locks_in_opposite_orders()
 async fn a_holder_that_does_not_yield_in_the_promised_time_loses_its_guard() {
     let (_cluster, a, b) = two_clients().await;
     let promised = Duration::from_millis(300);
-    let guard = granted(a.rw_lock("x").write_owned().gives_way(promised)).await;
+    let guard = granted(a.rw_lock("x").write_owned().yields_within(promised)).await;
 
     let start = std::time::Instant::now();
     let successor = write(&b, "x").await;

@@ -23,7 +23,7 @@ use rm_net::Client;
 use rm_rwlock::{AcquireError, OwnedWriteGuard};
 use rm_test_support::cli::{Daemon, objects};
 use rm_test_support::net::within;
-use rm_test_support::process::{PATIENCE, Running};
+use rm_test_support::process::{Running, TIMEOUT};
 use rm_test_support::proxy::Proxy;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -63,7 +63,7 @@ async fn joined<T>(task: JoinHandle<Result<T, AcquireError>>) -> T {
 fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < PATIENCE, "timed out waiting until {what}");
+        assert!(start.elapsed() < TIMEOUT, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

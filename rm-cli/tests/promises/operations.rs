@@ -11,7 +11,7 @@ use rm_net::objects::operation::{BeginError, JournalEntry, OperationId, Operatio
 use rm_net::objects::{Change, CommitError, Participant, Rejected};
 use rm_net::{Client, Node};
 use rm_test_support::cli::{Daemon, RMCTL, objects, rmctl};
-use rm_test_support::process::{PATIENCE, Running, code, stderr, stdout};
+use rm_test_support::process::{Running, TIMEOUT, code, stderr, stdout};
 use rm_test_support::proxy::{Cable, Proxy};
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -54,8 +54,8 @@ fn get(server: &Daemon, object: &str) -> String {
 }
 
 fn request(client: &Client) -> OperationRequest {
-    let request = client.operation("test").alone("v0");
-    request.journal("n1").wait(PATIENCE)
+    let request = client.operation("test").exclusive("v0");
+    request.journal("n1").wait(TIMEOUT)
 }
 
 /// Returns the unfinished operation that blocks `v0`, if there is one.
@@ -183,7 +183,7 @@ async fn a_signal_during_the_first_write_leaves_no_entry() {
     command.args(["--", "cat"]).env("RM_ENDPOINTS", &address);
     let mut running = Running::start(command);
 
-    writing.recv_timeout(PATIENCE).expect("the write begins");
+    writing.recv_timeout(TIMEOUT).expect("the write begins");
     running.signal(Signal::TERM);
     drop(resume);
     assert_eq!(running.end().code(), Some(143));
@@ -357,7 +357,7 @@ async fn an_operation_with_a_journal_takes_as_many_entities_as_one_without() {
     let server = server();
     let client = granted(Client::connect(&server.address)).await;
     let entities = (0..rm_rwlock::all::LOCKS_MAX).map(|index| format!("v{index}"));
-    let all = entities.fold(request(&client), OperationRequest::alone);
+    let all = entities.fold(request(&client), OperationRequest::exclusive);
     let operation = granted(all).await;
     assert_eq!(listed(&server).len(), rm_rwlock::all::LOCKS_MAX);
     granted(operation.finish()).await;

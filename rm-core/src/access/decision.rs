@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::action::{Access, Action};
 use super::identity::Identity;
-use crate::id::{Note, Party};
+use crate::id::{Incarnation, Note};
 use crate::message::{Blocker, BlockerKind};
 
 /// How much of a resource an identity may borrow.
@@ -73,7 +73,7 @@ impl Forbidden {
     /// Converts the denial into a blocker that can be reported for a request.
     pub(crate) fn blocker(&self) -> Blocker {
         Blocker {
-            party: Party::default(),
+            party: Incarnation::default(),
             kind: BlockerKind::Rule,
             note: Some(Note::new(
                 self.action(),

@@ -176,7 +176,7 @@ impl Rule {
     }
 
     /// Returns `true` if this rule, used as a deny rule, denies everything that `allow` allows.
-    fn takes_all_of(&self, allow: &Self) -> bool {
+    fn denies_all_of(&self, allow: &Self) -> bool {
         let who = allow
             .who
             .iter()
@@ -282,7 +282,7 @@ impl Rules {
                     same: same + 1,
                 });
             }
-            if let Some(deny) = deny.iter().position(|deny| deny.takes_all_of(rule)) {
+            if let Some(deny) = deny.iter().position(|deny| deny.denies_all_of(rule)) {
                 return Err(BadRules::Unreachable {
                     number,
                     deny: deny + 1,

@@ -26,7 +26,7 @@ use super::lender::MissingValues;
 use super::pseudo_debtors::PseudoDebtors;
 use super::report::{DOUBTED_TYPES_MAX, ReportedPast};
 use crate::id::{PeerId, ResourceKey, TypeId};
-use crate::ledger::Lessee;
+use crate::ledger::LoanHolder;
 use crate::session::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::{Member, MemberState, RootId, View};
@@ -40,19 +40,19 @@ const DOUBT: Duration = Duration::from_nanos(1);
 
 /// This member's root status for a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stance {
+pub(crate) enum RootStatus {
     /// Another member is the root.
     NotMine,
     /// This member is the root, but is still recovering and does not yet know the outstanding
     /// loans.
-    Gathering,
+    Recovering,
     /// This member is the active root. Contains the state to assume if the resource has no ledger.
-    Active(MissingBook),
+    Active(MissingLedger),
 }
 
 /// The known state of a resource that has no ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MissingBook {
+pub(crate) enum MissingLedger {
     /// No credit is lent.
     Free,
     /// No credit is lent, but the resource's value may have been lost.
@@ -74,7 +74,7 @@ struct Past {
 struct Activation {
     view: Arc<View>,
     /// The state of resources that no report covers.
-    lost: MissingBook,
+    lost: MissingLedger,
     /// Whether there may be resources that no report covers.
     may_be_lost: bool,
     /// The history reported by each member, including this one.
@@ -89,7 +89,7 @@ struct MemberHistory {
     by: RootId,
     /// The member's views. Each view in which the member was active includes the state of its
     /// resources without a ledger.
-    past: Vec<(Arc<View>, Option<MissingBook>)>,
+    past: Vec<(Arc<View>, Option<MissingLedger>)>,
     /// The types for which `Free` in `past` means `Doubtful`.
     doubted_types: BTreeSet<TypeId>,
 }
@@ -98,7 +98,7 @@ struct MemberHistory {
 struct Testimony {
     /// The newest view in which the member was active as the resource's root.
     version: u32,
-    absent: MissingBook,
+    absent: MissingLedger,
     /// The roots to which the resource was assigned after that view.
     given: Vec<RootId>,
 }
@@ -140,8 +140,8 @@ impl History {
         };
         let activation = match missing {
             MissingValues::MayBeLent => None,
-            MissingValues::AllDoubted => Some(activation(MissingBook::Doubtful, BTreeSet::new())),
-            MissingValues::Doubted(types) => Some(activation(MissingBook::Free, types.clone())),
+            MissingValues::AllDoubted => Some(activation(MissingLedger::Doubtful, BTreeSet::new())),
+            MissingValues::Doubted(types) => Some(activation(MissingLedger::Free, types.clone())),
         };
         let activation = activation.map(Arc::new);
         self.past.push(Past { view, activation });
@@ -199,9 +199,9 @@ impl History {
         let activation = Activation {
             may_be_lost: since.is_none(),
             lost: if since == Some(Since::Founding) {
-                MissingBook::Free
+                MissingLedger::Free
             } else {
-                MissingBook::Unknown(pseudo_debtors.add(Lessee::Unknown, until), until)
+                MissingLedger::Unknown(pseudo_debtors.add(LoanHolder::Unknown, until), until)
             },
             doubted_types: told
                 .iter()
@@ -220,10 +220,10 @@ impl History {
         let mut past = self.past.iter_mut();
         let past = past.find(|past| past.view.epoch() == epoch)?;
         let activation = Arc::make_mut(past.activation.as_mut()?);
-        let MissingBook::Unknown(peer, until) = activation.lost else {
+        let MissingLedger::Unknown(peer, until) = activation.lost else {
             return None;
         };
-        activation.lost = MissingBook::Unknown(peer, until.min(now));
+        activation.lost = MissingLedger::Unknown(peer, until.min(now));
         Some(peer)
     }
 
@@ -233,7 +233,7 @@ impl History {
         let past = self.past.iter().find(|past| past.view.epoch() == epoch);
         let activation = past.and_then(|past| past.activation.as_ref());
         activation
-            .is_some_and(|it| matches!(it.lost, MissingBook::Unknown(_, until) if now < until))
+            .is_some_and(|it| matches!(it.lost, MissingLedger::Unknown(_, until) if now < until))
     }
 
     /// Returns `true` if `pseudo_debtor` belongs to a view in which no ledger was lost, so that it
@@ -242,7 +242,7 @@ impl History {
         let mut activations = self.past.iter().filter_map(|past| past.activation.as_ref());
         activations.any(|it| {
             !it.may_be_lost
-                && matches!(it.lost, MissingBook::Unknown(peer, _) if peer == pseudo_debtor)
+                && matches!(it.lost, MissingLedger::Unknown(peer, _) if peer == pseudo_debtor)
         })
     }
 
@@ -288,7 +288,7 @@ impl History {
     }
 
     /// Returns this member's root status for a resource.
-    pub(crate) fn stance(&self, now: Time, type_id: TypeId, key: &ResourceKey) -> Stance {
+    pub(crate) fn root_status(&self, now: Time, type_id: TypeId, key: &ResourceKey) -> RootStatus {
         let mine = |past: &&Past| past.view.root_id(type_id, key) == Some(self.me);
         let mut opened = None;
         let mut is_mine = false;
@@ -298,10 +298,10 @@ impl History {
             opened = past.activation.as_ref().or(opened);
         }
         match opened {
-            None if is_mine => Stance::Gathering,
-            None => Stance::NotMine,
-            Some(opened) => Stance::Active(match opened.absent(type_id, key) {
-                MissingBook::Unknown(_, until) if now >= until => MissingBook::Doubtful,
+            None if is_mine => RootStatus::Recovering,
+            None => RootStatus::NotMine,
+            Some(opened) => RootStatus::Active(match opened.absent(type_id, key) {
+                MissingLedger::Unknown(_, until) if now >= until => MissingLedger::Doubtful,
                 absent => absent,
             }),
         }
@@ -334,7 +334,7 @@ impl History {
 
     /// Returns the newest view in which a reporting member was the active root of a resource for
     /// which it reported no ledger. Returns 0 if there is no such view.
-    pub(crate) fn version_without_book(&self, type_id: TypeId, key: &ResourceKey) -> u32 {
+    pub(crate) fn version_without_ledger(&self, type_id: TypeId, key: &ResourceKey) -> u32 {
         let opened = self.past.last().and_then(|past| past.activation.as_ref());
         let told = opened.iter().flat_map(|opened| &opened.told);
         let words = told.filter_map(|told| told.word(type_id, key));
@@ -344,7 +344,7 @@ impl History {
 
 impl Activation {
     /// Returns the known state of a resource that has no ledger.
-    fn absent(&self, type_id: TypeId, key: &ResourceKey) -> MissingBook {
+    fn absent(&self, type_id: TypeId, key: &ResourceKey) -> MissingLedger {
         let words = self.told.iter().filter_map(|told| told.word(type_id, key));
         match words.max_by_key(|word| word.version) {
             Some(word) if word.given.iter().all(|&id| self.view.has(id)) => word.absent,
@@ -368,7 +368,7 @@ impl Activation {
     fn has_doubts(&self) -> bool {
         let told = self.told.iter().flat_map(|told| &told.past);
         let mut told = told.filter_map(|(_, absent)| *absent);
-        let is_doubt = |absent| absent != MissingBook::Free;
+        let is_doubt = |absent| absent != MissingLedger::Free;
         told.any(is_doubt) || (self.may_be_lost && is_doubt(self.lost))
     }
 
@@ -378,8 +378,8 @@ impl Activation {
         let told = told.filter_map(|(_, absent)| *absent);
         let until = told.chain(self.may_be_lost.then_some(self.lost));
         let until = until.map(|absent| match absent {
-            MissingBook::Free | MissingBook::Doubtful => Time::ZERO,
-            MissingBook::Unknown(_, until) => until,
+            MissingLedger::Free | MissingLedger::Doubtful => Time::ZERO,
+            MissingLedger::Unknown(_, until) => until,
         });
         let until = until.max().unwrap_or(Time::ZERO);
         LeaseTerms::remaining(until.since(now))
@@ -399,10 +399,10 @@ impl MemberHistory {
             let is_by_type = !past.doubted_types.is_empty();
             let absent = past.remaining.map(|remaining| {
                 if remaining.is_zero() || (is_by_type && remaining == DOUBT) {
-                    return MissingBook::Free;
+                    return MissingLedger::Free;
                 }
                 let until = arrived.after(LeaseTerms::wait(remaining));
-                MissingBook::Unknown(pseudo_debtors.add(Lessee::Unknown, until), until)
+                MissingLedger::Unknown(pseudo_debtors.add(LoanHolder::Unknown, until), until)
             });
             (past.view, absent)
         });
@@ -433,8 +433,8 @@ impl MemberHistory {
                 (_, absent, _) => absent,
             };
             if let Some(mut absent) = present {
-                if absent == MissingBook::Free && self.doubted_types.contains(&type_id) {
-                    absent = MissingBook::Doubtful;
+                if absent == MissingLedger::Free && self.doubted_types.contains(&type_id) {
+                    absent = MissingLedger::Doubtful;
                 }
                 is_active = true;
                 word = Some(Testimony {

@@ -40,11 +40,11 @@ pub use self::succession::{MissingValues, SavedLedgers};
 use super::history::History;
 use super::lists::Lists;
 use super::pseudo_debtors::PseudoDebtors;
-use super::report::{Report, ReportedBook};
+use super::report::{Report, ReportedLedger};
 use super::reporting::{Arrival, Reporting};
 use crate::credit::Opaque;
-use crate::id::{Party, PeerId, ResourceKey, TypeId};
-use crate::ledger::Book;
+use crate::id::{Incarnation, PeerId, ResourceKey, TypeId};
+use crate::ledger::Ledger;
 use crate::runtime::{Domain, WeakDomain};
 use crate::session::lease::LeaseTerms;
 use crate::session::packet::Body;
@@ -65,7 +65,7 @@ const APPLICATION_TYPE_MIN: TypeId = TypeId(1_024);
 #[expect(clippy::exhaustive_structs, reason = "constructed by the driver")]
 pub struct Frozen {
     /// The debtor's process incarnation.
-    pub party: Party,
+    pub party: Incarnation,
     /// The time, on this node's clock, at which the loans would be reclaimed if the debtor does not
     /// renew its lease.
     pub until: Time,
@@ -95,7 +95,7 @@ struct Copy {
     given: Vec<RootId>,
     /// Whether the ledger was active at this member. If not, another member reported it.
     is_own: bool,
-    book: Book<Opaque>,
+    ledger: Ledger<Opaque>,
     /// The expiry time of each loan, on this node's clock.
     until: Vec<Time>,
 }
@@ -104,7 +104,7 @@ type Key = (TypeId, ResourceKey);
 
 /// Maximum number of resources opened in one tick. This takes a few hundred microseconds, during
 /// which the driver's other work has to wait.
-const BOOKS_MAX: usize = 1 << 8;
+const LEDGERS_MAX: usize = 1 << 8;
 
 /// A member's role as a root. See the [module documentation](crate::cluster).
 #[derive(Debug)]
@@ -123,13 +123,13 @@ pub struct Lender {
     former_lease: Duration,
     /// The process incarnations that may still have credit lent before the first view, if all of
     /// them are known.
-    first_borrowers: Option<BTreeSet<Party>>,
+    first_borrowers: Option<BTreeSet<Incarnation>>,
     /// The process incarnations that may still have credit from a departed member, keyed by the
     /// epoch in which the wait for them began.
-    waits: BTreeMap<u32, BTreeSet<Party>>,
+    waits: BTreeMap<u32, BTreeSet<Incarnation>>,
     /// The process incarnations that have claimed all their loans in the current view. Tracked only
     /// while this lender may need to wait for claims.
-    claimed: BTreeSet<Party>,
+    claimed: BTreeSet<Incarnation>,
     lists: Lists,
     /// The number of waits that ended early because all borrowers had claimed their loans.
     settled: u64,
@@ -147,7 +147,7 @@ impl Lender {
     #[must_use]
     pub fn new(me: RootId, domain: &Domain) -> Self {
         let history = History::new(me);
-        domain.set_tenure(&history);
+        domain.set_term(&history);
         Self {
             me,
             domain: domain.downgrade(),
@@ -184,7 +184,7 @@ impl Lender {
     ///
     /// Use this only if the lender is the sole member of its views, because other members may have
     /// made unreported loans. Call it before the first view is adopted.
-    pub fn know_borrowers(&mut self, former: BTreeSet<Party>) {
+    pub fn know_borrowers(&mut self, former: BTreeSet<Incarnation>) {
         self.first_borrowers = Some(former);
     }
 
@@ -245,7 +245,7 @@ impl Lender {
         self.lists.adopt(view.epoch() == former + 1);
         self.claimed.clear();
         // From here on, the domain creates no resource that belongs to another root.
-        domain.set_tenure(&self.history);
+        domain.set_term(&self.history);
         domain.on_epoch(view.epoch());
         let me = self.me;
         let is_mine = |type_id, key: &ResourceKey| view.root_id(type_id, key) == Some(me);
@@ -292,9 +292,9 @@ impl Lender {
         match self.reporting.on_report(now, from, report) {
             Arrival::Stray => return None,
             Arrival::Known => {}
-            Arrival::Fresh(books) => {
-                for book in books {
-                    self.take_copy(now, book);
+            Arrival::Fresh(ledgers) => {
+                for ledger in ledgers {
+                    self.take_copy(now, ledger);
                 }
                 self.activate(now);
             }
@@ -313,7 +313,7 @@ impl Lender {
         }
     }
 
-    fn take_copy(&mut self, now: Time, reported: ReportedBook) {
+    fn take_copy(&mut self, now: Time, reported: ReportedLedger) {
         let is_mine = (self.view())
             .is_some_and(|view| view.root_id(reported.type_id, &reported.key) == Some(self.me));
         if !is_mine || reported.remaining.len() != reported.book.loans.len() {
@@ -325,7 +325,7 @@ impl Lender {
             version: reported.version,
             given: reported.given,
             is_own: false,
-            book: reported.book,
+            ledger: reported.book,
             until: until.collect(),
         };
         let key = (reported.type_id, reported.key);
@@ -395,52 +395,52 @@ impl Lender {
     /// Records that a debtor has claimed all its loans of this member's resources in the view of
     /// `epoch`. Returns `true` if the debtor knows the current view, and therefore has no unclaimed
     /// loans from a previous incarnation.
-    pub fn on_claims_said(&mut self, now: Time, party: Party, epoch: u32) -> bool {
+    pub fn on_claims_said(&mut self, now: Time, incarnation: Incarnation, epoch: u32) -> bool {
         let is_recent = self.view().is_some_and(|view| epoch >= view.epoch());
         if is_recent && (!self.is_active() || !self.waits.is_empty()) {
-            self.claimed.insert(party);
+            self.claimed.insert(incarnation);
             for left in self.waits.values_mut() {
-                left.remove(&party);
+                left.remove(&incarnation);
             }
             self.activate(now);
         }
         is_recent
     }
 
-    /// Handles a session request from `party`. Returns `true` if the session may start now.
+    /// Handles a session request from `incarnation`. Returns `true` if the session may start now.
     ///
     /// Another member must first learn of the new borrower. If this returns `false`, check
     /// [`is_listed`](Self::is_listed) after each acknowledgment and each view change.
-    pub fn on_borrower(&mut self, now: Time, party: Party) -> bool {
-        self.lists.enter(now, party)
+    pub fn on_borrower(&mut self, now: Time, incarnation: Incarnation) -> bool {
+        self.lists.enter(now, incarnation)
     }
 
-    /// Returns `true` if `party`, which has requested a session, may start it.
+    /// Returns `true` if `incarnation`, which has requested a session, may start it.
     #[must_use]
-    pub fn is_listed(&self, party: Party) -> bool {
-        self.lists.is_listed(party)
+    pub fn is_listed(&self, incarnation: Incarnation) -> bool {
+        self.lists.is_listed(incarnation)
     }
 
-    /// Records that `party` has opened a session.
-    pub fn on_session(&mut self, party: Party) {
-        self.lists.open(party);
+    /// Records that `incarnation` has opened a session.
+    pub fn on_session(&mut self, incarnation: Incarnation) {
+        self.lists.open(incarnation);
     }
 
-    /// Records that a session of `party` has ended and its loans have been reclaimed.
-    pub fn on_session_over(&mut self, party: Party) {
-        self.lists.close(party);
+    /// Records that a session of `incarnation` has ended and its loans have been reclaimed.
+    pub fn on_session_over(&mut self, incarnation: Incarnation) {
+        self.lists.close(incarnation);
     }
 
-    /// Records that `party` requested a session but did not get one.
-    pub fn on_borrower_refused(&mut self, party: Party) {
-        self.lists.leave(party);
+    /// Records that `incarnation` requested a session but did not get one.
+    pub fn on_borrower_refused(&mut self, incarnation: Incarnation) {
+        self.lists.leave(incarnation);
     }
 
-    /// Returns `true` if borrowers have been waiting for sessions for longer than `patience`
+    /// Returns `true` if borrowers have been waiting for sessions for longer than `timeout`
     /// without an acknowledgment from any member.
     #[must_use]
-    pub fn keeps_borrowers_waiting(&self, now: Time, patience: Duration) -> bool {
-        self.lists.is_stuck(now, patience)
+    pub fn keeps_borrowers_waiting(&self, now: Time, timeout: Duration) -> bool {
+        self.lists.is_stuck(now, timeout)
     }
 
     /// Returns `true` if a new view with the same members is needed because no member acknowledges
@@ -481,8 +481,8 @@ impl Lender {
         let pending = self.pending.as_ref().map(|pending| pending.due);
         let lists = self
             .lists
-            .next_say(self.reporting.again(), |to| self.reporting.has_all(to));
-        let reports = self.reporting.next_say();
+            .next_send_time(self.reporting.again(), |to| self.reporting.has_all(to));
+        let reports = self.reporting.next_send_time();
         let times = [self.pseudo_debtors.next_end(), reports, lists, pending];
         times.into_iter().flatten().min().filter(|_| !self.is_over)
     }
@@ -501,7 +501,7 @@ impl Lender {
     /// Returns `true` if other members have taken over all resources that this member gave up, so
     /// that a leaving member may exit.
     #[must_use]
-    pub fn is_relieved(&self) -> bool {
+    pub fn is_handed_over(&self) -> bool {
         self.is_active() && self.copies.is_empty() && self.reporting.is_heard()
     }
 
@@ -515,15 +515,15 @@ impl Lender {
 }
 
 impl Copy {
-    fn reported(&self, now: Time, type_id: TypeId, key: ResourceKey) -> ReportedBook {
+    fn reported(&self, now: Time, type_id: TypeId, key: ResourceKey) -> ReportedLedger {
         let left = |until: &Time| LeaseTerms::remaining(until.since(now));
         let remaining = self.until.iter().map(left).collect();
-        ReportedBook {
+        ReportedLedger {
             type_id,
             key,
             version: self.version,
             given: self.given.clone(),
-            book: self.book.clone(),
+            book: self.ledger.clone(),
             remaining,
         }
     }

@@ -22,7 +22,7 @@ use core::time::Duration;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::id::Party;
+use crate::id::Incarnation;
 use crate::time::Time;
 use crate::view::RootId;
 
@@ -37,7 +37,7 @@ pub const RUNS_MAX: usize = 4_096;
 )]
 pub struct BorrowerChange {
     /// The process incarnation that is added or removed.
-    pub party: Party,
+    pub party: Incarnation,
     /// Whether the incarnation is removed because it no longer has any loans.
     pub is_gone: bool,
 }
@@ -71,14 +71,14 @@ pub struct KeptBorrowers {
     /// Whether the copy is complete.
     pub is_complete: bool,
     /// The process incarnations on the list, or a subset of them.
-    pub parties: Vec<Party>,
+    pub parties: Vec<Incarnation>,
 }
 
 /// This member's borrower list and its copies of other members' lists.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lists {
     /// The number of sessions of each of this member's debtors.
-    present: BTreeMap<Party, usize>,
+    present: BTreeMap<Incarnation, usize>,
     /// The state of announcing this member's list. `None` if announcing has not started in this
     /// view.
     told: Option<AnnouncedList>,
@@ -99,7 +99,7 @@ struct AnnouncedList {
     taken: u64,
     /// The entries that no member has acknowledged, each with its sequence number and the time at
     /// which it started waiting.
-    open: BTreeMap<Party, (u64, Time)>,
+    open: BTreeMap<Incarnation, (u64, Time)>,
     /// The time since which a borrower has been waiting without any acknowledgment. Remains set if
     /// the borrower gives up.
     unheard: Option<Time>,
@@ -120,7 +120,7 @@ struct Kept {
     /// The sequence number of the next expected change. `None` if no changes have arrived.
     next: Option<u64>,
     initial: u64,
-    parties: BTreeSet<Party>,
+    parties: BTreeSet<Incarnation>,
 }
 
 impl Kept {
@@ -134,8 +134,11 @@ impl AnnouncedList {
         self.base + self.changes.len() as u64
     }
 
-    fn push(&mut self, party: Party, is_gone: bool) {
-        self.changes.push_back(BorrowerChange { party, is_gone });
+    fn push(&mut self, incarnation: Incarnation, is_gone: bool) {
+        self.changes.push_back(BorrowerChange {
+            party: incarnation,
+            is_gone,
+        });
     }
 }
 
@@ -156,8 +159,8 @@ impl Lists {
         if readers.is_empty() {
             return;
         }
-        let present = self.present.keys().map(|&party| BorrowerChange {
-            party,
+        let present = self.present.keys().map(|&incarnation| BorrowerChange {
+            party: incarnation,
             is_gone: false,
         });
         let changes: VecDeque<_> = present.collect();
@@ -172,56 +175,57 @@ impl Lists {
         });
     }
 
-    /// Adds `party`, which requests a session, to the list. Returns `true` if credit may be lent to
-    /// it.
-    pub(super) fn enter(&mut self, now: Time, party: Party) -> bool {
-        if let Entry::Vacant(entry) = self.present.entry(party) {
+    /// Adds `incarnation`, which requests a session, to the list. Returns `true` if credit may be
+    /// lent to it.
+    pub(super) fn enter(&mut self, now: Time, incarnation: Incarnation) -> bool {
+        if let Entry::Vacant(entry) = self.present.entry(incarnation) {
             entry.insert(0);
             if let Some(told) = &mut self.told {
-                told.open.insert(party, (told.end(), now));
+                told.open.insert(incarnation, (told.end(), now));
                 told.unheard.get_or_insert(now);
-                told.push(party, false);
+                told.push(incarnation, false);
             }
         }
-        self.is_listed(party)
+        self.is_listed(incarnation)
     }
 
-    /// Returns `true` if credit may be lent to `party`, because it has no unacknowledged entry in
-    /// an announced list.
-    pub(super) fn is_listed(&self, party: Party) -> bool {
+    /// Returns `true` if credit may be lent to `incarnation`, because it has no unacknowledged
+    /// entry in an announced list.
+    pub(super) fn is_listed(&self, incarnation: Incarnation) -> bool {
         let told = self.told.as_ref();
-        told.is_none_or(|told| !told.open.contains_key(&party))
+        told.is_none_or(|told| !told.open.contains_key(&incarnation))
     }
 
-    /// Increments the session count of `party`.
-    pub(super) fn open(&mut self, party: Party) {
-        *self.present.entry(party).or_insert(0) += 1;
+    /// Increments the session count of `incarnation`.
+    pub(super) fn open(&mut self, incarnation: Incarnation) {
+        *self.present.entry(incarnation).or_insert(0) += 1;
     }
 
-    /// Decrements the session count of `party`, after the session's loans have been reclaimed.
-    pub(super) fn close(&mut self, party: Party) {
-        if let Some(sessions) = self.present.get_mut(&party) {
+    /// Decrements the session count of `incarnation`, after the session's loans have been
+    /// reclaimed.
+    pub(super) fn close(&mut self, incarnation: Incarnation) {
+        if let Some(sessions) = self.present.get_mut(&incarnation) {
             *sessions = sessions.saturating_sub(1);
         }
-        self.leave(party);
+        self.leave(incarnation);
     }
 
-    /// Removes `party` from the list if it has no session.
-    pub(super) fn leave(&mut self, party: Party) {
-        if self.present.get(&party) == Some(&0) {
-            self.present.remove(&party);
+    /// Removes `incarnation` from the list if it has no session.
+    pub(super) fn leave(&mut self, incarnation: Incarnation) {
+        if self.present.get(&incarnation) == Some(&0) {
+            self.present.remove(&incarnation);
             if let Some(told) = &mut self.told {
-                told.open.remove(&party);
-                told.push(party, true);
+                told.open.remove(&incarnation);
+                told.push(incarnation, true);
             }
         }
     }
 
-    /// Returns `true` if borrowers have waited for longer than `patience` without an acknowledgment
+    /// Returns `true` if borrowers have waited for longer than `timeout` without an acknowledgment
     /// from any member.
-    pub(super) fn is_stuck(&self, now: Time, patience: Duration) -> bool {
+    pub(super) fn is_stuck(&self, now: Time, timeout: Duration) -> bool {
         let unheard = self.told.as_ref().and_then(|told| told.unheard);
-        unheard.is_some_and(|since| now.since(since) > patience)
+        unheard.is_some_and(|since| now.since(since) > timeout)
     }
 
     /// Returns the changes to send to member `to` now, if any. Unacknowledged changes are
@@ -259,7 +263,7 @@ impl Lists {
     }
 
     /// Returns the next time at which changes are due for a member that is ready to receive them.
-    pub(super) fn next_say(
+    pub(super) fn next_send_time(
         &self,
         again: Duration,
         is_ready: impl Fn(RootId) -> bool,
@@ -341,11 +345,11 @@ impl Lists {
 pub(super) fn union<'a>(
     of: RootId,
     lists: impl Iterator<Item = &'a KeptBorrowers>,
-) -> Option<BTreeSet<Party>> {
+) -> Option<BTreeSet<Incarnation>> {
     let lists: Vec<_> = lists.filter(|list| list.of == of).collect();
     let is_complete = lists.iter().any(|list| list.is_complete);
-    let parties = lists.iter().flat_map(|list| &list.parties).copied();
-    is_complete.then(|| parties.collect())
+    let incarnations = lists.iter().flat_map(|list| &list.parties).copied();
+    is_complete.then(|| incarnations.collect())
 }
 
 #[cfg(test)]
@@ -355,8 +359,8 @@ mod tests {
 
     const AGAIN: Duration = Duration::from_millis(500);
 
-    fn party(boot: u64) -> Party {
-        Party {
+    fn incarnation(boot: u64) -> Incarnation {
+        Incarnation {
             node: NodeId(1),
             boot: Boot(boot),
         }
@@ -386,25 +390,25 @@ mod tests {
         let [mut one, mut two] = [Lists::default(), Lists::default()];
         let ids = [member(1), member(2)];
         assert!(
-            one.enter(at(0), party(1)),
+            one.enter(at(0), incarnation(1)),
             "the list has not been announced yet"
         );
-        one.open(party(1));
+        one.open(incarnation(1));
         one.begin([ids[1]].into_iter());
         assert!(
-            one.enter(at(0), party(1)),
+            one.enter(at(0), incarnation(1)),
             "the borrower is on the initial list"
         );
-        assert!(!one.enter(at(0), party(2)));
+        assert!(!one.enter(at(0), incarnation(2)));
         assert!(!one.is_stuck(at(900), 2 * AGAIN) && one.is_stuck(at(1_100), 2 * AGAIN));
         tell(0, (&mut one, ids[0]), (&mut two, ids[1]));
-        assert!(one.is_listed(party(2)));
-        one.open(party(2));
-        one.close(party(1));
+        assert!(one.is_listed(incarnation(2)));
+        one.open(incarnation(2));
+        one.close(incarnation(1));
         tell(1, (&mut one, ids[0]), (&mut two, ids[1]));
         two.adopt(true);
         let lists = two.of_gone(|id| id == ids[1]);
-        assert_eq!(union(ids[0], lists.iter()), Some([party(2)].into()));
+        assert_eq!(union(ids[0], lists.iter()), Some([incarnation(2)].into()));
         two.adopt(true);
         assert!(
             two.of_gone(|_| false).is_empty(),
@@ -418,8 +422,8 @@ mod tests {
         let ids = [member(1), member(2)];
         one.begin([ids[1]].into_iter());
         for number in 0..3 {
-            one.enter(at(number * 400), party(number));
-            one.leave(party(number));
+            one.enter(at(number * 400), incarnation(number));
+            one.leave(incarnation(number));
         }
         assert!(one.is_stuck(at(900), AGAIN));
         tell(900, (&mut one, ids[0]), (&mut two, ids[1]));
@@ -430,15 +434,15 @@ mod tests {
     fn partial_list_is_unusable_and_lost_changes_are_retransmitted() {
         let mut one = Lists::default();
         for boot in 0..=RUNS_MAX as u64 {
-            one.enter(at(0), party(boot));
-            one.open(party(boot));
+            one.enter(at(0), incarnation(boot));
+            one.open(incarnation(boot));
         }
         let (me, other) = (member(1), member(2));
         one.begin([other].into_iter());
         let mut two = Lists::default();
         let first = one.say(at(0), other, AGAIN).unwrap();
         assert_eq!(one.say(at(0), other, AGAIN), None);
-        assert_eq!(one.next_say(AGAIN, |_| true), Some(at(500)));
+        assert_eq!(one.next_send_time(AGAIN, |_| true), Some(at(500)));
         assert_eq!(one.say(at(500), other, AGAIN), Some(first.clone()));
         let next = two.on_changes(me, first.clone());
         assert_eq!(

@@ -18,16 +18,22 @@ mod pseudo_debtors;
 mod report;
 mod reporting;
 
+#[doc(hidden)]
+pub use self::LEDGER_LOANS_MAX as BOOK_LOANS_MAX;
+#[doc(hidden)]
+pub use self::PART_LEDGERS_MAX as PART_BOOKS_MAX;
+#[doc(hidden)]
+pub use self::ReportedLedger as ReportedBook;
 pub use borrowers::Borrowers;
 pub use history::PAST_MAX;
-pub(crate) use history::{History, MissingBook, Stance};
+pub(crate) use history::{History, MissingLedger, RootStatus};
 pub use lender::{Adopted, Frozen, Lender, MissingValues, SavedLedgers};
 pub use lists::{BorrowerChange, BorrowerChanges, KeptBorrowers, RUNS_MAX};
 pub use pseudo_debtors::is_pseudo_debtor;
 #[doc(hidden)]
 pub use pseudo_debtors::is_pseudo_debtor as is_ghost;
 pub use report::{
-    BOOK_LOANS_MAX, DOUBTED_TYPES_MAX, PART_BOOKS_MAX, PART_BYTES, Report, ReportedBook,
+    DOUBTED_TYPES_MAX, LEDGER_LOANS_MAX, PART_BYTES, PART_LEDGERS_MAX, Report, ReportedLedger,
     ReportedPast,
 };
 pub use reporting::AGAIN;

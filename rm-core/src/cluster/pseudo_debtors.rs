@@ -13,7 +13,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::PeerId;
-use crate::ledger::Lessee;
+use crate::ledger::LoanHolder;
 use crate::time::Time;
 
 /// The first peer ID of a pseudo debtor, which is above all session IDs.
@@ -28,7 +28,7 @@ pub const fn is_pseudo_debtor(peer: PeerId) -> bool {
 /// A placeholder for a debtor without a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PseudoDebtor {
-    pub(crate) lessee: Lessee,
+    pub(crate) holder: LoanHolder,
     /// The time at which its loans expire, on this node's clock.
     pub(crate) until: Time,
 }
@@ -59,11 +59,11 @@ impl PseudoDebtors {
         }
     }
 
-    /// Adds a pseudo debtor for `lessee` that expires at `until`.
-    pub(crate) fn add(&mut self, lessee: Lessee, until: Time) -> PeerId {
+    /// Adds a pseudo debtor for `holder` that expires at `until`.
+    pub(crate) fn add(&mut self, holder: LoanHolder, until: Time) -> PeerId {
         let peer = PeerId(self.next);
         self.next += 1;
-        self.all.insert(peer, PseudoDebtor { lessee, until });
+        self.all.insert(peer, PseudoDebtor { holder, until });
         self.ends.insert((until, peer));
         peer
     }

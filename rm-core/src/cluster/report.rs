@@ -8,17 +8,17 @@ use std::sync::Arc;
 use super::lists::{BorrowerChanges, KeptBorrowers};
 use crate::credit::Opaque;
 use crate::id::{ResourceKey, TypeId};
-use crate::ledger::Book;
+use crate::ledger::Ledger;
 use crate::view::{RootId, View};
 
 /// Maximum number of ledgers in one part of a report.
-pub const PART_BOOKS_MAX: usize = 256;
+pub const PART_LEDGERS_MAX: usize = 256;
 
 /// Approximate maximum size of the ledgers in one part of a report, in bytes.
 pub const PART_BYTES: usize = 256 << 10;
 /// Maximum number of loans in a ledger that is handed over. If a ledger has more, the receiver only
 /// learns that all their credit may be lent.
-pub const BOOK_LOANS_MAX: usize = 1_024;
+pub const LEDGER_LOANS_MAX: usize = 1_024;
 
 /// Maximum number of types that a report lists as having possibly stale values. Beyond this limit,
 /// the report marks all types.
@@ -46,7 +46,7 @@ pub struct Report {
     /// The views that the reporter has adopted, oldest first. Set only in the first part.
     pub past: Vec<ReportedPast>,
     /// The ledgers for which the receiver is now the root.
-    pub books: Vec<ReportedBook>,
+    pub books: Vec<ReportedLedger>,
     /// Whether the reporter keeps copies of other members' borrower lists.
     pub keeps_borrowers: bool,
     /// The reporter's copies of the borrower lists of departed members. These precede the ledgers.
@@ -82,7 +82,7 @@ pub struct ReportedPast {
     clippy::exhaustive_structs,
     reason = "the wire format encodes every field"
 )]
-pub struct ReportedBook {
+pub struct ReportedLedger {
     /// The type of the resource.
     pub type_id: TypeId,
     /// The name of the resource.
@@ -92,7 +92,7 @@ pub struct ReportedBook {
     /// The roots to which the ledger has been assigned since then, including the receiver.
     pub given: Vec<RootId>,
     /// The ledger.
-    pub book: Book<Opaque>,
+    pub book: Ledger<Opaque>,
     /// How long each loan may remain valid, in real time.
     pub remaining: Vec<Duration>,
 }
@@ -114,7 +114,7 @@ impl Report {
     }
 }
 
-impl ReportedBook {
+impl ReportedLedger {
     /// Returns the approximate encoded size in bytes.
     pub(super) fn bytes(&self) -> usize {
         let loans = self.book.loans.iter();

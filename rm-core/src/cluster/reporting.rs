@@ -16,7 +16,7 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 
 use super::lists::{KeptBorrowers, RUNS_MAX};
-use super::report::{PART_BOOKS_MAX, PART_BYTES, Report, ReportedBook, ReportedPast};
+use super::report::{PART_BYTES, PART_LEDGERS_MAX, Report, ReportedLedger, ReportedPast};
 use crate::session::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::RootId;
@@ -66,7 +66,7 @@ pub(crate) struct Reporting {
 #[derive(Debug)]
 pub(crate) enum Arrival {
     /// The part is new and must be acknowledged. Contains its ledgers.
-    Fresh(Vec<ReportedBook>),
+    Fresh(Vec<ReportedLedger>),
     /// The part is a duplicate and must be acknowledged again.
     Known,
     /// The part belongs to another view, or an earlier part is missing. It must not be
@@ -157,7 +157,7 @@ impl Reporting {
     /// that member is active.
     pub(crate) fn say(&mut self, now: Time, to: RootId) -> Option<Report> {
         let outgoing = self.outgoing.get_mut(&to)?;
-        if outgoing.next_say(self.again)? > now {
+        if outgoing.next_send_time(self.again)? > now {
             return None;
         }
         outgoing.said = Some(now);
@@ -226,15 +226,15 @@ impl Reporting {
     }
 
     /// Returns the time of the next transmission.
-    pub(crate) fn next_say(&self) -> Option<Time> {
+    pub(crate) fn next_send_time(&self) -> Option<Time> {
         let open = self.outgoing.values();
-        open.filter_map(|outgoing| outgoing.next_say(self.again))
+        open.filter_map(|outgoing| outgoing.next_send_time(self.again))
             .min()
     }
 }
 
 impl UnsentReports {
-    fn next_say(&self, again: Duration) -> Option<Time> {
+    fn next_send_time(&self, again: Duration) -> Option<Time> {
         let is_done = self.next == self.parts.len();
         let due = self.said.map_or(Time::ZERO, |said| said.after(again));
         (!is_done || !self.is_active).then_some(due)
@@ -247,7 +247,7 @@ pub(crate) fn parts(
     reg: u64,
     past: Vec<ReportedPast>,
     kept: &[KeptBorrowers],
-    books: Vec<ReportedBook>,
+    ledgers: Vec<ReportedLedger>,
 ) -> Vec<Report> {
     let part = |part: usize| Report {
         epoch,
@@ -277,16 +277,16 @@ pub(crate) fn parts(
         }
     }
     let mut bytes = 0;
-    for book in books {
-        let size = book.bytes();
+    for ledger in ledgers {
+        let size = ledger.bytes();
         let last = parts.last().expect("there is a first part");
-        if last.books.len() == PART_BOOKS_MAX || bytes + size > PART_BYTES {
+        if last.books.len() == PART_LEDGERS_MAX || bytes + size > PART_BYTES {
             bytes = 0;
             parts.push(part(parts.len()));
         }
         bytes += size;
         let last = parts.last_mut().expect("there is a first part");
-        last.books.push(book);
+        last.books.push(ledger);
     }
     parts.last_mut().expect("there is a first part").is_last = true;
     parts

@@ -73,7 +73,7 @@ impl Liveness {
     }
 
     /// Restarts all timers after an outage, during which no heartbeat could be observed.
-    pub(super) fn start_anew(&mut self, now: Time) {
+    pub(super) fn restart(&mut self, now: Time) {
         for entry in self.entries.values_mut() {
             entry.since = now;
         }
@@ -98,9 +98,9 @@ impl Liveness {
         entry.or_else(|| self.gone.get(&reg).copied())
     }
 
-    /// Returns `true` if no heartbeat from `reg` has been observed for at least `span`.
-    pub(super) fn is_silent(&self, reg: u64, now: Time, span: Duration) -> bool {
+    /// Returns `true` if no heartbeat from `reg` has been observed for at least `duration`.
+    pub(super) fn is_unresponsive(&self, reg: u64, now: Time, duration: Duration) -> bool {
         self.silent_since(reg)
-            .is_some_and(|since| now >= since.after(span))
+            .is_some_and(|since| now >= since.after(duration))
     }
 }

@@ -137,7 +137,7 @@ struct Registration {
 /// The state of this node's view proposals.
 #[derive(Clone, Debug, Default)]
 struct Proposing {
-    is_under_way: bool,
+    is_in_flight: bool,
     /// The time since which a view change has been pending.
     due_since: Option<Time>,
     /// The earliest time to propose the change. Updated by each poll.
@@ -157,7 +157,7 @@ pub struct Coordination {
     record: Record,
     /// Whether the record has changed and must be written without waiting for the next heartbeat.
     has_news: bool,
-    standing: MembershipPhase,
+    phase: MembershipPhase,
     is_connected: bool,
     /// The highest registration number that this node has had.
     last_reg: u64,
@@ -172,7 +172,7 @@ pub struct Coordination {
     view: Option<View>,
     dead: BTreeSet<u64>,
     proposing: Proposing,
-    looked: Time,
+    checked_at: Time,
     refusal: Option<Refusal>,
     /// The record of an unusable registration, which the next registration deletes.
     useless: Option<RecordKey>,
@@ -194,7 +194,7 @@ impl Coordination {
             attempt: 0,
             record,
             has_news: false,
-            standing: MembershipPhase::Out { register_at: now },
+            phase: MembershipPhase::Out { register_at: now },
             is_connected: false,
             last_reg: 0,
             liveness: Liveness::default(),
@@ -204,7 +204,7 @@ impl Coordination {
             view: None,
             dead: BTreeSet::new(),
             proposing: Proposing::default(),
-            looked: now,
+            checked_at: now,
             refusal: None,
             useless: None,
             recovery: Recovery::default(),
@@ -218,7 +218,7 @@ impl Coordination {
     /// and no event signals the suspension.
     #[must_use]
     pub fn good_until(&self) -> Option<Time> {
-        match self.standing {
+        match self.phase {
             MembershipPhase::In(life) if life.is_member && self.may_be_member() => life.good_until,
             _ => None,
         }
@@ -228,7 +228,7 @@ impl Coordination {
     /// invalid.
     #[must_use]
     pub fn reg(&self) -> Option<u64> {
-        match self.standing {
+        match self.phase {
             MembershipPhase::In(life) => Some(life.reg),
             MembershipPhase::Out { .. } | MembershipPhase::Registering | MembershipPhase::Left => {
                 None
@@ -246,7 +246,7 @@ impl Coordination {
     /// register again.
     #[must_use]
     pub fn has_left(&self) -> bool {
-        self.standing == MembershipPhase::Left
+        self.phase == MembershipPhase::Left
     }
 
     /// Returns the reason why this node cannot become a member, if any.
@@ -257,8 +257,14 @@ impl Coordination {
 
     /// Returns `true` if the refusal is permanent and requires an operator's intervention.
     #[must_use]
-    pub const fn is_refused_for_good(&self) -> bool {
+    pub const fn is_refused_permanently(&self) -> bool {
         matches!(self.refusal, Some(Refusal::OtherLease { .. }))
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_refused_for_good(&self) -> bool {
+        self.is_refused_permanently()
     }
 
     /// Returns the registration of the member that has this node's name, if any. That member must
@@ -275,10 +281,10 @@ impl Coordination {
     /// no timer is pending, for example while disconnected.
     #[must_use]
     pub fn next_tick(&self) -> Time {
-        if !self.is_connected || self.is_refused_for_good() {
+        if !self.is_connected || self.is_refused_permanently() {
             return Time::MAX;
         }
-        let tick = match self.standing {
+        let tick = match self.phase {
             MembershipPhase::Out { register_at } => register_at,
             MembershipPhase::Registering | MembershipPhase::Left => Time::MAX,
             MembershipPhase::In(life) => {
@@ -287,7 +293,7 @@ impl Coordination {
                 } else {
                     life.beat_at
                 };
-                let propose = if self.proposing.is_under_way {
+                let propose = if self.proposing.is_in_flight {
                     Time::MAX
                 } else {
                     let at = self.proposing.at.unwrap_or(Time::MAX);
@@ -295,7 +301,7 @@ impl Coordination {
                 };
                 // Liveness check: a node that is polled less often than this assumes that it was
                 // paused.
-                beat.min(propose).min(self.looked.after(self.every()))
+                beat.min(propose).min(self.checked_at.after(self.every()))
             }
         };
         tick.min(self.reset_at().unwrap_or(Time::MAX))
@@ -306,11 +312,11 @@ impl Coordination {
     /// wall clock.
     #[must_use]
     pub fn poll(&mut self, now: Time, first_epoch: u32) -> Option<Command> {
-        self.look(now);
-        if !self.is_connected || self.is_refused_for_good() {
+        self.check_deadlines(now);
+        if !self.is_connected || self.is_refused_permanently() {
             return None;
         }
-        let command = match self.standing {
+        let command = match self.phase {
             MembershipPhase::Out { register_at } if now >= register_at => Some(self.register()),
             MembershipPhase::In(life) => {
                 let beat = self.beat(now, life);
@@ -326,11 +332,11 @@ impl Coordination {
     /// Records that the cluster coordinator is reachable again. The driver must then read a fresh
     /// snapshot.
     pub fn on_connected(&mut self, now: Time) {
-        self.look(now);
+        self.check_deadlines(now);
         self.is_connected = true;
         self.revision = 0;
-        self.liveness.start_anew(now);
-        if let MembershipPhase::In(life) = &mut self.standing {
+        self.liveness.restart(now);
+        if let MembershipPhase::In(life) = &mut self.phase {
             life.beat_at = now;
         }
     }
@@ -338,15 +344,15 @@ impl Coordination {
     /// Records that the cluster coordinator is unreachable. The driver must still report a result
     /// for each command in flight.
     pub fn on_disconnected(&mut self, now: Time) {
-        self.look(now);
+        self.check_deadlines(now);
         self.is_connected = false;
     }
 
     /// Handles the result of a proposal. The driver must pass in a current snapshot before the next
     /// proposal.
     pub fn on_proposed(&mut self, now: Time, answer: Answer) {
-        self.look(now);
-        self.proposing.is_under_way = false;
+        self.check_deadlines(now);
+        self.proposing.is_in_flight = false;
         self.proposing.due_since = None;
         self.proposing.not_before = match answer {
             Answer::Done { .. } => now.after(LeaseTerms::wait(EPOCH_EVERY)),
@@ -357,7 +363,7 @@ impl Coordination {
     /// Handles a snapshot of the cluster coordinator. Ignores a snapshot that is older than the
     /// previous one.
     pub fn on_store(&mut self, now: Time, snapshot: &Snapshot) {
-        self.look(now);
+        self.check_deadlines(now);
         if snapshot.revision < self.revision {
             return;
         }
@@ -373,7 +379,7 @@ impl Coordination {
         }
         let view = self.stored.as_ref().map(|stored| &stored.value);
         self.liveness.update(now, snapshot, view);
-        let MembershipPhase::In(life) = self.standing else {
+        let MembershipPhase::In(life) = self.phase else {
             return;
         };
         // The result of a registration may arrive before a snapshot that contains it.
@@ -387,7 +393,7 @@ impl Coordination {
     /// Records proof that the process behind registration `reg` is dead, such as acquiring the
     /// exclusive lock on its data directory.
     pub fn on_proof_of_death(&mut self, now: Time, reg: u64) {
-        self.look(now);
+        self.check_deadlines(now);
         if self.reg() != Some(reg) {
             self.dead.insert(reg);
         }
@@ -399,11 +405,11 @@ impl Coordination {
     /// Starts a drain, in which the node remains a member but is the root of no resource. A node
     /// that is not a member leaves immediately.
     pub fn drain(&mut self, now: Time) {
-        let is_member = matches!(self.standing, MembershipPhase::In(life) if life.is_member);
+        let is_member = matches!(self.phase, MembershipPhase::In(life) if life.is_member);
         if !is_member {
             self.leave(now);
         } else if self.record.state == RecordState::Full {
-            self.look(now);
+            self.check_deadlines(now);
             self.set_state(RecordState::Leaving);
         }
     }
@@ -411,10 +417,10 @@ impl Coordination {
     /// Leaves the cluster. The node gives up its membership immediately, and other nodes may evict
     /// it as soon as they see its updated record.
     pub fn leave(&mut self, now: Time) {
-        self.look(now);
+        self.check_deadlines(now);
         self.set_state(RecordState::Left);
-        if !matches!(self.standing, MembershipPhase::In(_)) {
-            self.standing = MembershipPhase::Left;
+        if !matches!(self.phase, MembershipPhase::In(_)) {
+            self.phase = MembershipPhase::Left;
         }
     }
 
@@ -424,7 +430,7 @@ impl Coordination {
     ///
     /// Returns [`BadRecord`] and changes nothing if the weight is out of range.
     pub fn set_weight(&mut self, now: Time, weight: u32) -> Result<(), BadRecord> {
-        self.look(now);
+        self.check_deadlines(now);
         let record = Record {
             weight,
             ..self.record.clone()
@@ -438,17 +444,17 @@ impl Coordination {
     /// Requests a new epoch with the same members. If the cluster coordinator is reachable, the
     /// epoch starts within about one second.
     pub fn request_epoch(&mut self, now: Time) {
-        self.look(now);
+        self.check_deadlines(now);
         self.proposing.after = self.stored.as_ref().map(|stored| stored.value.epoch());
     }
 
     /// Advances the time to `now`. A gap of more than half the membership lease means that this
     /// process was paused and could not observe heartbeats, so the failure detector restarts.
-    fn look(&mut self, now: Time) {
-        if now.since(self.looked) > self.record.lease.member_length() / 2 {
-            self.liveness.start_anew(now);
+    fn check_deadlines(&mut self, now: Time) {
+        if now.since(self.checked_at) > self.record.lease.member_length() / 2 {
+            self.liveness.restart(now);
         }
-        self.looked = self.looked.max(now);
+        self.checked_at = self.checked_at.max(now);
     }
 
     /// Returns the heartbeat interval.
@@ -495,7 +501,7 @@ impl Coordination {
         }
         self.recovery.on_accepted(&stored.value);
         self.view = Some(stored.value.clone());
-        if let MembershipPhase::In(life) = &mut self.standing {
+        if let MembershipPhase::In(life) = &mut self.phase {
             let (was_member, reg) = (life.is_member, life.reg);
             life.is_member = stored.value.members().iter().any(|it| it.reg == reg);
             if was_member && !life.is_member {

@@ -33,7 +33,7 @@ impl Coordination {
     /// Returns a proposal if one is due.
     pub(super) fn propose(&mut self, now: Time, first_epoch: u32) -> Option<Command> {
         self.proposing.at = None;
-        if self.proposing.is_under_way || self.recovery.needs_reset || !self.hears(now) {
+        if self.proposing.is_in_flight || self.recovery.needs_reset || !self.hears(now) {
             return None;
         }
         let Some(plan) = self.plan(now) else {
@@ -52,7 +52,7 @@ impl Coordination {
             return None;
         }
         let transaction = self.transaction(plan, first_epoch)?;
-        self.proposing.is_under_way = true;
+        self.proposing.is_in_flight = true;
         Some(Command::Propose(transaction))
     }
 
@@ -63,7 +63,7 @@ impl Coordination {
         let members = stored.value.members().iter();
         let silences = members.filter_map(|member| self.liveness.silent_since(member.reg));
         let ends = silences.map(|since| since.after(wait));
-        ends.filter(|&end| end > self.looked).min()
+        ends.filter(|&end| end > self.checked_at).min()
     }
 
     /// Returns how long a member must be unresponsive before it is evicted.
@@ -75,7 +75,7 @@ impl Coordination {
     /// Only then is the absence of other nodes' heartbeats meaningful.
     fn hears(&self, now: Time) -> bool {
         let lately = self.record.lease.member_length() / 2;
-        match self.standing {
+        match self.phase {
             MembershipPhase::In(life) => {
                 let has_left = self.is_known_to_leave(life.reg);
                 let is_good = life.good_until.is_some_and(|until| now < until);
@@ -121,7 +121,7 @@ impl Coordination {
         let has_left = |entry: &LastHeartbeat| entry.record.state == RecordState::Left;
         self.dead.contains(&reg)
             || self.liveness.entry(reg).is_some_and(has_left)
-            || (self.reg() != Some(reg) && self.liveness.is_silent(reg, now, self.wait()))
+            || (self.reg() != Some(reg) && self.liveness.is_unresponsive(reg, now, self.wait()))
     }
 
     /// Returns the nodes that may join `members`. Only the latest registration of each name
@@ -136,7 +136,7 @@ impl Coordination {
                 && entry.record.check(&entry.key.name).is_ok()
                 && !regs.contains(reg)
                 && !self.dead.contains(reg)
-                && !self.liveness.is_silent(*reg, now, self.wait())
+                && !self.liveness.is_unresponsive(*reg, now, self.wait())
         };
         let mut candidates: Vec<_> = self.liveness.iter().filter(may_join).collect();
         candidates.reverse();
@@ -164,7 +164,7 @@ impl Coordination {
                 && entry.is_confirmed
                 && entry.record.state != RecordState::Left
                 && entry.record.lease == self.record.lease
-                && !self.liveness.is_silent(reg, now, lately)
+                && !self.liveness.is_unresponsive(reg, now, lately)
         });
         u32::try_from(before.count()).unwrap_or(u32::MAX)
     }

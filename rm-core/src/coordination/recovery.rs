@@ -211,7 +211,7 @@ impl Coordination {
         if self.recovery.needs_reset || was_reset {
             // The coordinator may give the same numbers to other processes now.
             self.dead.clear();
-            if matches!(self.standing, MembershipPhase::In(life) if life.is_member) {
+            if matches!(self.phase, MembershipPhase::In(life) if life.is_member) {
                 self.fall_out(now);
             }
         }
@@ -219,7 +219,7 @@ impl Coordination {
 
     /// Returns the time at which to write a reset view, if one is needed.
     pub(super) fn reset_at(&self) -> Option<Time> {
-        let is_due = self.recovery.needs_reset && !self.proposing.is_under_way;
+        let is_due = self.recovery.needs_reset && !self.proposing.is_in_flight;
         is_due.then_some(self.proposing.not_before)
     }
 
@@ -253,7 +253,7 @@ impl Coordination {
             compares: vec![self.view_is_unchanged()],
             changes: deletions.chain([put]).collect(),
         };
-        self.proposing.is_under_way = true;
+        self.proposing.is_in_flight = true;
         Some(Command::Propose(transaction))
     }
 

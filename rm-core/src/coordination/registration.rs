@@ -10,7 +10,7 @@ use super::{Beat, Command, Coordination, MembershipPhase, Registration};
 impl Coordination {
     pub(super) fn register(&mut self) -> Command {
         self.attempt = self.attempt.saturating_add(1);
-        self.standing = MembershipPhase::Registering;
+        self.phase = MembershipPhase::Registering;
         self.has_news = false;
         let key = self.key();
         let useless = self.useless.take().map(Change::Delete);
@@ -23,13 +23,13 @@ impl Coordination {
 
     /// Handles the result of a registration.
     pub fn on_registered(&mut self, now: Time, answer: Answer) {
-        self.look(now);
-        if self.standing != MembershipPhase::Registering {
+        self.check_deadlines(now);
+        if self.phase != MembershipPhase::Registering {
             return;
         }
         let Answer::Done { revision: reg } = answer else {
             let register_at = now.after(self.retry());
-            self.standing = MembershipPhase::Out { register_at };
+            self.phase = MembershipPhase::Out { register_at };
             return;
         };
         if reg <= self.last_reg {
@@ -37,14 +37,14 @@ impl Coordination {
             self.refusal = Some(Refusal::WentBack { had, got: reg });
             self.useless = Some(self.key());
             let register_at = now.after(self.retry());
-            self.standing = MembershipPhase::Out { register_at };
+            self.phase = MembershipPhase::Out { register_at };
             return;
         }
         if let Some(Refusal::WentBack { .. }) = self.refusal {
             self.refusal = None;
         }
         self.last_reg = reg;
-        self.standing = MembershipPhase::In(Registration {
+        self.phase = MembershipPhase::In(Registration {
             reg,
             is_member: false,
             good_until: None,
@@ -62,7 +62,7 @@ impl Coordination {
         self.has_news = false;
         life.beating = Some(now);
         life.beat_at = now.after(self.every());
-        self.standing = MembershipPhase::In(life);
+        self.phase = MembershipPhase::In(life);
         let (reg, key) = (life.reg, self.key());
         let beat = Beat { reg, sent: now };
         let transaction = Transaction {
@@ -74,9 +74,9 @@ impl Coordination {
 
     /// Handles the result of a heartbeat.
     pub fn on_heartbeat(&mut self, now: Time, beat: Beat, answer: Answer) {
-        self.look(now);
+        self.check_deadlines(now);
         let (terms, retry) = (self.record.lease, self.retry());
-        let MembershipPhase::In(life) = &mut self.standing else {
+        let MembershipPhase::In(life) = &mut self.phase else {
             return;
         };
         if life.reg != beat.reg {
@@ -87,12 +87,14 @@ impl Coordination {
         }
         match answer {
             Answer::Done { .. } => {
-                let until = beat.sent.after(LeaseTerms::trust(terms.member_length()));
+                let until = beat
+                    .sent
+                    .after(LeaseTerms::local_validity(terms.member_length()));
                 life.good_until = life.good_until.max(Some(until));
                 let was_out = now.since(life.answered) > terms.member_length() / 2;
                 life.answered = now;
                 if was_out {
-                    self.liveness.start_anew(now);
+                    self.liveness.restart(now);
                 }
             }
             Answer::Refused => self.fall_out(now),
@@ -112,7 +114,7 @@ impl Coordination {
     /// Ends the registration after an eviction or the loss of its record. A node that was leaving
     /// has nothing left to hand over, so it does not register again.
     pub(super) fn fall_out(&mut self, now: Time) {
-        self.standing = match self.record.state {
+        self.phase = match self.record.state {
             RecordState::Full => MembershipPhase::Out { register_at: now },
             RecordState::Leaving | RecordState::Left => MembershipPhase::Left,
         };

@@ -114,8 +114,8 @@ impl Room {
     }
 
     /// Advances the time in steps and runs each node's due work.
-    fn pass(&mut self, span: Duration) {
-        let until = self.now.after(span);
+    fn pass(&mut self, duration: Duration) {
+        let until = self.now.after(duration);
         while self.now < until {
             self.now = self.now.after(self.step);
             for index in 0..self.nodes.len() {
@@ -289,8 +289,8 @@ fn new_weight_appears_in_view() {
 #[test]
 fn unconfirmed_registration_never_joins() {
     let mut room = Room::of(&["a"]);
-    let mut stranger = node(room.now, "z", 1);
-    let Some(Command::Register(registration)) = stranger.poll(room.now, FIRST) else {
+    let mut untrusted = node(room.now, "z", 1);
+    let Some(Command::Register(registration)) = untrusted.poll(room.now, FIRST) else {
         panic!("the node should register");
     };
     room.store.commit(&registration);

@@ -1,6 +1,6 @@
 //! A request level for resource types with compatibility classes.
 
-use super::{Colour, Credit, Level, Malformed};
+use super::{CompatibilityClass, Credit, Level, Malformed};
 
 /// An amount of credit with an optional compatibility class. Use it for resource types in which two
 /// modes conflict with each other, but each mode is compatible with itself.
@@ -14,21 +14,21 @@ use super::{Colour, Credit, Level, Malformed};
     clippy::exhaustive_structs,
     reason = "a plain pair that will not gain fields"
 )]
-pub struct InColour<C> {
+pub struct InClass<C> {
     /// The amount of credit.
     pub amount: C,
     /// The compatibility class, which excludes holders in any other class. `None` accepts any
     /// class.
-    pub colour: Option<Colour>,
+    pub colour: Option<CompatibilityClass>,
 }
 
-impl<C> InColour<C> {
+impl<C> InClass<C> {
     /// Creates a level for `amount` in the given compatibility class.
     #[must_use]
-    pub const fn new(amount: C, colour: Colour) -> Self {
+    pub const fn new(amount: C, class: CompatibilityClass) -> Self {
         Self {
             amount,
-            colour: Some(colour),
+            colour: Some(class),
         }
     }
 
@@ -51,11 +51,11 @@ impl<C> InColour<C> {
 
 /// The last byte of an encoded level that has a compatibility class. The preceding byte is the
 /// class.
-const TINTED: u8 = 1;
+const HAS_CLASS: u8 = 1;
 /// The last byte of an encoded level that has no compatibility class.
 const PLAIN: u8 = 0;
 
-impl<C: Credit> Level<C> for InColour<C> {
+impl<C: Credit> Level<C> for InClass<C> {
     fn of(credit: &C) -> Self {
         Self::any(credit.clone())
     }
@@ -91,14 +91,16 @@ impl<C: Credit> Level<C> for InColour<C> {
     fn write(&self, out: &mut Vec<u8>) {
         self.amount.encode(out);
         match self.colour {
-            Some(colour) => out.extend([colour.0, TINTED]),
+            Some(class) => out.extend([class.0, HAS_CLASS]),
             None => out.push(PLAIN),
         }
     }
 
     fn read(bytes: &[u8]) -> Result<Self, Malformed> {
         match bytes {
-            [amount @ .., colour, TINTED] => Ok(Self::new(C::decode(amount)?, Colour(*colour))),
+            [amount @ .., class, HAS_CLASS] => {
+                Ok(Self::new(C::decode(amount)?, CompatibilityClass(*class)))
+            }
             [amount @ .., PLAIN] => Ok(Self::any(C::decode(amount)?)),
             _ => Err(Malformed),
         }

@@ -21,8 +21,10 @@ use core::hash::Hash;
 
 use thiserror::Error;
 
+#[doc(hidden)]
+pub use self::InClass as InColour;
 pub use self::bits::Bits;
-pub use self::compatibility::InColour;
+pub use self::compatibility::InClass;
 pub use self::units::Units;
 
 /// An amount of credit: the right to use part of a resource.
@@ -303,7 +305,10 @@ impl<C: Credit> Level<C> for C {
     clippy::exhaustive_structs,
     reason = "a newtype that will not gain fields"
 )]
-pub struct Colour(pub u8);
+pub struct CompatibilityClass(pub u8);
+
+#[doc(hidden)]
+pub use self::CompatibilityClass as Colour;
 
 /// The error returned when bytes are not a valid encoding of the expected credit type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Error)]

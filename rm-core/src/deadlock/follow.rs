@@ -1,53 +1,56 @@
 //! Deadlock probe routing within one node.
 //!
-//! Routing depends only on the node's view of its own state ([`Ground`]). Local blockers are
+//! Routing depends only on the node's view of its own state ([`NodeView`]). Local blockers are
 //! processed immediately, and a copy of the probe is sent toward each remote blocker. A probe is
 //! dropped if the request has no blocker, if the blocker is not itself waiting, or if it reaches a
 //! transaction younger than its sender.
 
 use std::sync::Arc;
 
-use super::{DEBTORS_MAX, Link, Look, PATH_MAX};
+use super::{DEBTORS_MAX, Link, PATH_MAX, Probe};
 use crate::credit::Opaque;
-use crate::id::{Note, Order, Party, PeerId, ResourceKey, TypeId};
+use crate::id::{Incarnation, Note, Order, PeerId, ResourceKey, TypeId};
 
 /// Maximum number of copies of one probe that a node sends in one step.
 const COPIES_MAX: usize = DEBTORS_MAX + PATH_MAX;
 
 /// The view of a node's state that is used to route deadlock probes.
-pub trait Ground {
+pub trait NodeView {
     /// A lock transaction on this node.
     type Transaction;
 
     /// Returns the locally known, definite blockers of the probe's current request. `from` is the
     /// neighbor that sent the probe, or `None` if the request is local.
-    fn obstacles(&self, from: Option<PeerId>, look: &Look) -> Obstacles<Self::Transaction>;
+    fn obstacles(&self, from: Option<PeerId>, probe: &Probe) -> ProbeBlockers<Self::Transaction>;
 
     /// Locates the older request `request`, if it blocks the probe's current request.
-    fn older(&self, look: &Look, request: Order) -> Older<Self::Transaction>;
+    fn older(&self, probe: &Probe, request: Order) -> Older<Self::Transaction>;
 
     /// Returns the current state of a transaction.
-    fn standing(&self, of: &Self::Transaction) -> Standing;
+    fn standing(&self, of: &Self::Transaction) -> TransactionSnapshot;
 
     /// Returns the process incarnation at the other end of a session.
-    fn run_of(&self, peer: PeerId) -> Option<Party>;
+    fn run_of(&self, peer: PeerId) -> Option<Incarnation>;
 
     /// Returns `true` if an initial probe may continue through `request`. Each probe visits a
     /// request at most once per node.
-    fn admits(&self, look: &Look, request: Order) -> bool;
+    fn admits(&self, probe: &Probe, request: Order) -> bool;
 
     /// Returns `true` if an initial probe may be sent to the neighbor `to`. A probe sends the same
     /// query to a neighbor only once, even on behalf of different requests. For a creditor, the
     /// query includes the `want` that represents the request there.
-    fn admits_to(&self, look: &Look, to: PeerId, want: Option<&Order>) -> bool;
+    fn admits_to(&self, probe: &Probe, to: PeerId, want: Option<&Order>) -> bool;
 
     /// Handles an initial probe that has returned to this node. Returns `true` if a confirmation
     /// probe should be sent.
-    fn on_first_back(&self, look: &Look) -> bool;
+    fn on_first_back(&self, probe: &Probe) -> bool;
 
     /// Handles a returning confirmation probe. Returns `true` if this node sent it.
-    fn on_second_back(&self, look: &Look) -> bool;
+    fn on_second_back(&self, probe: &Probe) -> bool;
 }
+
+#[doc(hidden)]
+pub use self::NodeView as Ground;
 
 /// The blockers of a request on one node.
 #[derive(Clone, Debug)]
@@ -55,7 +58,7 @@ pub trait Ground {
     clippy::exhaustive_structs,
     reason = "constructed by implementors of the trait"
 )]
-pub struct Obstacles<T> {
+pub struct ProbeBlockers<T> {
     /// Transactions that have a conflicting hold on this node.
     pub holders: Vec<T>,
     /// Older requests that are queued on this node and may block the request.
@@ -66,7 +69,10 @@ pub struct Obstacles<T> {
     pub creditor: Option<(PeerId, Order)>,
 }
 
-impl<T> Default for Obstacles<T> {
+#[doc(hidden)]
+pub use self::ProbeBlockers as Obstacles;
+
+impl<T> Default for ProbeBlockers<T> {
     fn default() -> Self {
         Self {
             holders: Vec::new(),
@@ -100,7 +106,7 @@ pub enum Older<T> {
     clippy::exhaustive_structs,
     reason = "constructed by implementors of the trait"
 )]
-pub struct Standing {
+pub struct TransactionSnapshot {
     /// The order assigned when the transaction began, which serves as both its ID and its age.
     pub born: Order,
     /// The number of releases that the transaction has performed.
@@ -108,6 +114,9 @@ pub struct Standing {
     /// The transaction's pending requests.
     pub waits: Vec<Wait>,
 }
+
+#[doc(hidden)]
+pub use self::TransactionSnapshot as Standing;
 
 /// A pending request, as seen by the node that issued it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,7 +138,7 @@ pub struct Wait {
 }
 
 impl Wait {
-    fn link(&self, transaction: Option<&Standing>, is_older: bool) -> Link {
+    fn link(&self, transaction: Option<&TransactionSnapshot>, is_older: bool) -> Link {
         Link {
             transaction: transaction.map(|standing| standing.born),
             given_back: transaction.map_or(0, |standing| standing.given_back),
@@ -144,8 +153,8 @@ impl Wait {
 
 /// Creates the initial probe for a waiting transaction.
 #[must_use]
-pub fn begin(number: u64, transaction: &Standing, wait: &Wait) -> Look {
-    Look {
+pub fn begin(number: u64, transaction: &TransactionSnapshot, wait: &Wait) -> Probe {
+    Probe {
         number,
         path: vec![wait.link(Some(transaction), false)],
         again: None,
@@ -160,24 +169,24 @@ pub fn begin(number: u64, transaction: &Standing, wait: &Wait) -> Look {
 ///
 /// Returns the path of a cycle if a confirmation probe has confirmed one. The caller must deny the
 /// first request in the path.
-pub fn follow<G: Ground>(
-    ground: &G,
+pub fn follow<G: NodeView>(
+    node_view: &G,
     from: Option<PeerId>,
-    look: Look,
-    out: &mut Vec<(PeerId, Look)>,
+    probe: Probe,
+    out: &mut Vec<(PeerId, Probe)>,
 ) -> Option<Vec<Link>> {
     // A probe from an untrusted peer may be malformed.
-    if look.looker().is_none() || look.path.len() > PATH_MAX {
+    if probe.initiator().is_none() || probe.path.len() > PATH_MAX {
         return None;
     }
     let mut way = Way {
-        ground,
-        open: vec![(from, look)],
+        node_view,
+        open: vec![(from, probe)],
         out,
     };
-    while let Some((from, look)) = way.open.pop() {
-        if let Some(circle) = way.visit(from, &look) {
-            return Some(circle);
+    while let Some((from, probe)) = way.open.pop() {
+        if let Some(cycle) = way.visit(from, &probe) {
+            return Some(cycle);
         }
     }
     None
@@ -185,68 +194,68 @@ pub fn follow<G: Ground>(
 
 /// The state of a probe's traversal of one node.
 struct Way<'a, G> {
-    ground: &'a G,
+    node_view: &'a G,
     /// Probes that remain to be processed on this node.
-    open: Vec<(Option<PeerId>, Look)>,
-    out: &'a mut Vec<(PeerId, Look)>,
+    open: Vec<(Option<PeerId>, Probe)>,
+    out: &'a mut Vec<(PeerId, Probe)>,
 }
 
-impl<G: Ground> Way<'_, G> {
-    fn visit(&mut self, from: Option<PeerId>, look: &Look) -> Option<Vec<Link>> {
-        if let Some(older) = look.behind {
-            return match self.ground.older(look, older) {
+impl<G: NodeView> Way<'_, G> {
+    fn visit(&mut self, from: Option<PeerId>, probe: &Probe) -> Option<Vec<Link>> {
+        if let Some(older) = probe.behind {
+            return match self.node_view.older(probe, older) {
                 Older::Here(found) => found.into_iter().find_map(|(transaction, wait)| {
-                    self.meet(look, transaction.as_ref(), Some(wait))
+                    self.meet(probe, transaction.as_ref(), Some(wait))
                 }),
                 Older::Below(peer) if Some(peer) != from => {
-                    self.send(peer, look.clone(), None);
+                    self.send(peer, probe.clone(), None);
                     None
                 }
                 Older::Below(_) | Older::Gone => None,
             };
         }
-        let found = self.ground.obstacles(from, look);
+        let found = self.node_view.obstacles(from, probe);
         let before = self.open.len();
         for holder in &found.holders {
-            if let Some(circle) = self.meet(look, Some(holder), None) {
-                return Some(circle);
+            if let Some(cycle) = self.meet(probe, Some(holder), None) {
+                return Some(cycle);
             }
         }
-        if look.again.is_some() && self.open.len() > before {
+        if probe.again.is_some() && self.open.len() > before {
             // The confirmation probe has found the expected next edge.
             return None;
         }
-        let is_sought = |older: &Order| match look.expected() {
+        let is_sought = |older: &Order| match probe.expected() {
             // An older request from the same node may represent the expected request here.
             Some(next) => {
                 let is_its = older.party == next.request.party && *older <= next.request;
-                look.is_at_end() || (next.is_older && is_its)
+                probe.is_at_end() || (next.is_older && is_its)
             }
             None => true,
         };
         for older in found.older.into_iter().filter(is_sought) {
             let behind = Some(older);
-            let look = Look {
+            let probe = Probe {
                 behind,
-                ..look.clone()
+                ..probe.clone()
             };
-            self.open.push((from, look));
+            self.open.push((from, probe));
         }
-        let home = look.expected().map(|next| next.request.party);
-        let is_home = |peer: &PeerId| home.is_some() && self.ground.run_of(*peer) == home;
-        if let Some(peer) = found.debtors.iter().copied().find(is_home) {
-            self.send(peer, look.clone(), None);
+        let home = probe.expected().map(|next| next.request.party);
+        let is_returned = |peer: &PeerId| home.is_some() && self.node_view.run_of(*peer) == home;
+        if let Some(peer) = found.debtors.iter().copied().find(is_returned) {
+            self.send(peer, probe.clone(), None);
             return None;
         }
         for peer in found.debtors {
-            self.send(peer, look.clone(), None);
+            self.send(peer, probe.clone(), None);
         }
         if let Some((peer, want)) = found.creditor {
-            let look = Look {
+            let probe = Probe {
                 want,
-                ..look.clone()
+                ..probe.clone()
             };
-            self.send(peer, look, Some(want));
+            self.send(peer, probe, Some(want));
         }
         None
     }
@@ -255,24 +264,24 @@ impl<G: Ground> Way<'_, G> {
     /// `older` if that is given, and otherwise a hold of `transaction`.
     fn meet(
         &mut self,
-        look: &Look,
+        probe: &Probe,
         transaction: Option<&G::Transaction>,
         older: Option<Wait>,
     ) -> Option<Vec<Link>> {
-        let standing = transaction.map(|one| self.ground.standing(one));
+        let standing = transaction.map(|one| self.node_view.standing(one));
         let born = standing.as_ref().map(|standing| standing.born);
         let is_older = older.is_some();
-        if born.is_some() && born == look.looker() {
-            return self.close(look, &standing?);
+        if born.is_some() && born == probe.initiator() {
+            return self.close(probe, &standing?);
         }
-        match look.expected() {
+        match probe.expected() {
             // Only the probe of the youngest transaction may complete the cycle.
-            None if born > look.looker() => return None,
+            None if born > probe.initiator() => return None,
             None => {}
             Some(next) => {
                 let given_back = standing.as_ref().map_or(0, |standing| standing.given_back);
                 let is_same = (next.transaction, next.given_back) == (born, given_back);
-                if look.is_at_end() || !is_same || next.is_older != is_older {
+                if probe.is_at_end() || !is_same || next.is_older != is_older {
                     return None;
                 }
             }
@@ -285,18 +294,18 @@ impl<G: Ground> Way<'_, G> {
         };
         for wait in waits {
             let link = wait.link(standing.as_ref(), is_older);
-            let mut path = look.path.clone();
-            let again = match look.again {
-                Some(place) if look.expected() == Some(&link) => Some(place + 1),
+            let mut path = probe.path.clone();
+            let again = match probe.again {
+                Some(place) if probe.expected() == Some(&link) => Some(place + 1),
                 Some(_) => continue,
-                None if path.len() < PATH_MAX && self.ground.admits(look, wait.request) => {
+                None if path.len() < PATH_MAX && self.node_view.admits(probe, wait.request) => {
                     path.push(link);
                     None
                 }
                 None => continue,
             };
-            let next = Look {
-                number: look.number,
+            let next = Probe {
+                number: probe.number,
                 path,
                 again,
                 level: wait.level,
@@ -309,39 +318,40 @@ impl<G: Ground> Way<'_, G> {
     }
 
     /// Handles a probe that has returned to the transaction that sent it.
-    fn close(&mut self, look: &Look, standing: &Standing) -> Option<Vec<Link>> {
-        let first = look.path.first()?;
+    fn close(&mut self, probe: &Probe, standing: &TransactionSnapshot) -> Option<Vec<Link>> {
+        let first = probe.path.first()?;
         let mut waits = standing.waits.iter();
         let wait = waits.find(|wait| wait.request == first.request)?;
         if standing.given_back != first.given_back {
             return None;
         }
-        if look.again.is_some() {
-            let is_back = look.is_at_end() && self.ground.on_second_back(look);
-            return is_back.then(|| look.path.clone());
+        if probe.again.is_some() {
+            let is_back = probe.is_at_end() && self.node_view.on_second_back(probe);
+            return is_back.then(|| probe.path.clone());
         }
-        if self.ground.on_first_back(look) {
-            let second = Look {
+        if self.node_view.on_first_back(probe) {
+            let second = Probe {
                 again: Some(0),
                 level: wait.level.clone(),
                 want: wait.request,
                 behind: None,
-                ..look.clone()
+                ..probe.clone()
             };
             self.open.push((None, second));
         }
         None
     }
 
-    fn send(&mut self, to: PeerId, look: Look, want: Option<Order>) {
-        let is_new = || look.again.is_some() || self.ground.admits_to(&look, to, want.as_ref());
+    fn send(&mut self, to: PeerId, probe: Probe, want: Option<Order>) {
+        let is_new =
+            || probe.again.is_some() || self.node_view.admits_to(&probe, to, want.as_ref());
         if self.out.len() < COPIES_MAX && is_new() {
-            self.out.push((to, look));
+            self.out.push((to, probe));
         }
     }
 }
 
-impl Look {
+impl Probe {
     /// Returns `true` if this is a confirmation probe at the last edge of its path, so the next
     /// edge is the first one again.
     fn is_at_end(&self) -> bool {

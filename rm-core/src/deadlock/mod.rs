@@ -25,7 +25,7 @@
 //! debtors.
 //!
 //! A node examines [`EXAMINED_MAX`] probes per second from its debtors and its own requests, and
-//! sends [`LOOKS_MAX`] per second to its creditors. Both budgets guarantee each session a fair
+//! sends [`PROBES_MAX`] per second to its creditors. Both budgets guarantee each session a fair
 //! share. The second budget is smaller, so that a relay divides the probes among its clients before
 //! its creditor, which cannot tell them apart, has to drop any.
 
@@ -52,10 +52,13 @@ pub const PATH_MAX: usize = 16;
 pub const DEBTORS_MAX: usize = 64;
 
 /// Number of probes per second that a node sends to its creditors, before fair shares apply.
-pub const LOOKS_MAX: u32 = 1_000;
+pub const PROBES_MAX: u32 = 1_000;
+
+#[doc(hidden)]
+pub use self::PROBES_MAX as LOOKS_MAX;
 
 /// Number of probes per second that a node examines for its debtors and its own requests, before
-/// fair shares apply. A relay can send twice [`LOOKS_MAX`] in one of its seconds, and two of those
+/// fair shares apply. A relay can send twice [`PROBES_MAX`] in one of its seconds, and two of those
 /// can overlap one second here.
 pub const EXAMINED_MAX: u32 = 5_000;
 
@@ -91,7 +94,7 @@ pub struct Link {
     clippy::exhaustive_structs,
     reason = "every field is part of the wire format"
 )]
-pub struct Look {
+pub struct Probe {
     /// The probe's sequence number on the node that started it.
     pub number: u64,
     /// The edges traversed so far, starting with the sender's own request. The path has between 1
@@ -109,7 +112,10 @@ pub struct Look {
     pub behind: Option<Order>,
 }
 
-impl Look {
+#[doc(hidden)]
+pub use self::Probe as Look;
+
+impl Probe {
     /// Returns the index of the current edge in the path.
     fn place(&self) -> usize {
         let last = self.path.len().saturating_sub(1);
@@ -136,7 +142,7 @@ impl Look {
 
     /// Returns the transaction that started the probe.
     #[must_use]
-    pub fn looker(&self) -> Option<Order> {
+    pub fn initiator(&self) -> Option<Order> {
         self.path.first().and_then(|link| link.transaction)
     }
 }
@@ -144,11 +150,14 @@ impl Look {
 /// A deadlock cycle, as reported to the transaction whose request was denied.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub struct Circle {
+pub struct Cycle {
     /// The other participants in the cycle. The first blocks the denied request, and each later one
     /// blocks its predecessor. If the transaction blocks itself, it is the only entry.
     pub others: Vec<Member>,
 }
+
+#[doc(hidden)]
+pub use self::Cycle as Circle;
 
 /// A participant in a deadlock cycle, other than the denied request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -184,7 +193,7 @@ impl fmt::Display for Named {
     }
 }
 
-impl Circle {
+impl Cycle {
     /// Builds the cycle from the path of a confirmation probe.
     pub(crate) fn of(path: &[Link], type_name: impl Fn(TypeId) -> &'static str) -> Self {
         let named = |link: &Link| Named {

@@ -3,22 +3,22 @@
 use core::time::Duration;
 
 use super::budget::{ProbeBudget, SHARE_MIN};
-use super::schedule::{Patrol, pause};
-use super::{LOOKS_MAX, Link, Look};
+use super::schedule::{ProbeSchedule, pause};
+use super::{Link, PROBES_MAX, Probe};
 use crate::credit::Opaque;
-use crate::id::{Class, Order, Party, PeerId, ResourceKey, Stamp, TypeId};
+use crate::id::{Class, Incarnation, Order, PeerId, ResourceKey, Stamp, TypeId};
 use crate::time::Time;
 
 fn order(seq: u64) -> Order {
     Order {
         class: Class::New,
         stamp: Stamp(seq),
-        party: Party::default(),
+        party: Incarnation::default(),
         seq,
     }
 }
 
-fn look(number: u64) -> Look {
+fn probe(number: u64) -> Probe {
     let link = Link {
         transaction: Some(order(1)),
         given_back: 0,
@@ -28,7 +28,7 @@ fn look(number: u64) -> Look {
         key: ResourceKey::new(b"x").expect("valid name"),
         note: None,
     };
-    Look {
+    Probe {
         number,
         path: vec![link],
         again: None,
@@ -40,17 +40,19 @@ fn look(number: u64) -> Look {
 
 #[test]
 fn probe_interval_doubles_up_to_thirty_seconds() {
-    let pauses = (0..8).map(|looks| pause(looks).as_secs());
+    let pauses = (0..8).map(|probes| pause(probes).as_secs());
     assert_eq!(pauses.collect::<Vec<_>>(), [1, 2, 4, 8, 16, 30, 30, 30]);
 }
 
 #[test]
 fn node_limits_forwarded_probes_per_second() {
-    let mut patrol = Patrol::default();
+    let mut schedule = ProbeSchedule::default();
     let now = Time::from_nanos(5_000_000_000);
-    let passed = (0..2 * LOOKS_MAX).filter(|_| patrol.has_room(now)).count();
-    assert_eq!(passed as u32, LOOKS_MAX);
-    assert!(patrol.has_room(now.after(Duration::from_secs(1))));
+    let passed = (0..2 * PROBES_MAX)
+        .filter(|_| schedule.has_room(now))
+        .count();
+    assert_eq!(passed as u32, PROBES_MAX);
+    assert!(schedule.has_room(now.after(Duration::from_secs(1))));
 }
 
 /// Offers `count` probes of one session in the given second, and returns how many are admitted.
@@ -93,28 +95,28 @@ fn minimum_share_holds_for_any_number_of_sessions() {
 
 #[test]
 fn each_probe_visits_a_request_once() {
-    let mut patrol = Patrol::default();
-    assert!(patrol.admits(&look(1), order(7)));
-    assert!(patrol.admits(&look(1), order(8)));
-    assert!(!patrol.admits(&look(1), order(7)));
-    assert!(patrol.admits(&look(2), order(7)));
+    let mut schedule = ProbeSchedule::default();
+    assert!(schedule.admits(&probe(1), order(7)));
+    assert!(schedule.admits(&probe(1), order(8)));
+    assert!(!schedule.admits(&probe(1), order(7)));
+    assert!(schedule.admits(&probe(2), order(7)));
 }
 
 #[test]
 fn only_own_confirmation_probe_confirms_a_cycle() {
-    let mut patrol = Patrol::default();
+    let mut schedule = ProbeSchedule::default();
     assert!(
-        !patrol.on_second_back(&look(1)),
+        !schedule.on_second_back(&probe(1)),
         "this node never sent the probe"
     );
-    assert!(patrol.on_first_back(&look(1)));
+    assert!(schedule.on_first_back(&probe(1)));
     assert!(
-        !patrol.on_first_back(&look(1)),
+        !schedule.on_first_back(&probe(1)),
         "only one confirmation may be in flight"
     );
-    let mut other = look(1);
+    let mut other = probe(1);
     other.path[0].given_back = 1;
-    assert!(!patrol.on_second_back(&other), "the path differs");
-    assert!(patrol.on_second_back(&look(1)));
-    assert!(!patrol.on_second_back(&look(1)), "once");
+    assert!(!schedule.on_second_back(&other), "the path differs");
+    assert!(schedule.on_second_back(&probe(1)));
+    assert!(!schedule.on_second_back(&probe(1)), "once");
 }

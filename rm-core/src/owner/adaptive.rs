@@ -155,11 +155,11 @@ impl<T: ResourceType> Owner<T> {
     /// must already include the grant.
     pub(super) fn extra_for(&mut self, peer: PeerId, free: &T::Credit) -> T::Credit {
         let debtor = &self.debtors[peer];
-        self.extra_beside(&debtor.loan.clone(), debtor.may_have, free)
+        self.extra_for_loan(&debtor.loan.clone(), debtor.may_have, free)
     }
 
     /// Returns the extra credit for a debtor that has `loan` and is allowed the access `may_have`.
-    pub(super) fn extra_beside(
+    pub(super) fn extra_for_loan(
         &mut self,
         loan: &T::Credit,
         may_have: Access,

@@ -51,8 +51,8 @@ impl<T: ResourceType> Owner<T> {
         if self.is_shut {
             return;
         }
-        if self.is_silent() {
-            self.forget_strangers();
+        if self.is_inactive() {
+            self.forget_idle_debtors();
             self.check_small();
             return;
         }
@@ -69,14 +69,14 @@ impl<T: ResourceType> Owner<T> {
                     break;
                 }
                 if !self.promote_groups(fx) && !gave_back {
-                    self.tell_holders(now, &missed, fx);
+                    self.notify_holders(now, &missed, fx);
                     break;
                 }
             }
         } else {
-            self.tell_holders(now, &[], fx);
+            self.notify_holders(now, &[], fx);
         }
-        self.forget_strangers();
+        self.forget_idle_debtors();
         self.ask_for_limit(fx);
         self.check_small();
     }
@@ -91,7 +91,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Removes debtors that have neither a loan nor a want.
-    pub(super) fn forget_strangers(&mut self) {
+    pub(super) fn forget_idle_debtors(&mut self) {
         if self.debtors.has_askers() {
             let done = self.waiting.take_done();
             let waiting = &self.waiting;
@@ -149,7 +149,7 @@ impl<T: ResourceType> Owner<T> {
         for step in &mut steps[next_step..] {
             self.visit_step(&mut walk, step);
         }
-        self.visit_wind_up(&mut walk, &steps);
+        self.visit_shutdown(&mut walk, &steps);
         self.recall = steps;
         walk
     }
@@ -236,8 +236,8 @@ impl<T: ResourceType> Owner<T> {
         fx: &mut Effects<T>,
     ) -> Option<Box<Waiting<T::Level>>> {
         let debtor = item.asker.debtor();
-        let is_deaf = |peer| self.debtors[peer].is_deaf() || self.is_orphan();
-        if debtor.is_some_and(is_deaf) || self.is_barred(item.order) {
+        let is_unreachable = |peer| self.debtors[peer].cannot_accept_grants() || self.is_orphan();
+        if debtor.is_some_and(is_unreachable) || self.is_barred(item.order) {
             return Some(item);
         }
         if debtor.is_some()
@@ -250,24 +250,24 @@ impl<T: ResourceType> Owner<T> {
         let wide = self.widened_then(walk, &item);
         let level = wide.as_ref().unwrap_or(&item.level);
         let (need, tail) = self.need(walk, &item, level);
-        let recolours = wide.is_some() && self.may_recolour(walk, &item, &tail);
+        let reclassifies = wide.is_some() && self.may_reclassify(walk, &item, &tail);
         if let Some(mut taken) = need.draw_all(&walk.free)
-            && (!recolours || self.fence.has_room())
+            && (!reclassifies || self.fence.has_room())
         {
             let mut level = level;
-            if recolours {
+            if reclassifies {
                 level = &item.level;
                 taken = self.need(walk, &item, level).0.draw(&taken);
             }
             match item.asker {
                 Asker::Debtor(peer, version) => {
-                    let tail = walk.take_along(self, peer, &tail);
+                    let tail = walk.take_from_reserved(self, peer, &tail);
                     let total = tail.as_ref().map(|tail| sum(&taken, tail));
                     if let (Some(tail), Some(delta)) = (tail, total)
                         && !delta.is_empty()
                     {
-                        if recolours {
-                            self.recolour(level);
+                        if reclassifies {
+                            self.reclassify(level);
                             self.fence.tick();
                         }
                         let grant = PendingGrant::new(peer, item.order, version, delta);
@@ -281,10 +281,10 @@ impl<T: ResourceType> Owner<T> {
                     let credit = self.held_then(&item, level, &taken);
                     let ticks = self.ticks(&credit);
                     if !ticks || self.fence.has_room() {
-                        if recolours {
-                            self.recolour(level);
+                        if reclassifies {
+                            self.reclassify(level);
                         }
-                        if recolours && !ticks {
+                        if reclassifies && !ticks {
                             self.fence.tick();
                         }
                         walk.free = walk.free.less(&taken);
@@ -299,7 +299,7 @@ impl<T: ResourceType> Owner<T> {
             return self.dismiss(&item, Refusal::Deadlock, fx);
         }
         let have = need.draw(&walk.free);
-        if item.try_only && self.is_hopeless(walk, &item, &have, &need) {
+        if item.try_only && self.cannot_succeed(walk, &item, &have, &need) {
             return self.dismiss(&item, Refusal::Busy, fx);
         }
         self.reserve_and_ask(walk, &item, &have, &need);
@@ -356,7 +356,7 @@ impl<T: ResourceType> Owner<T> {
                 if T::LENDING == Lending::Loaned {
                     walk.loan = walk.loan.at_least(&level);
                 }
-                let level = self.tinted(level, &item.level);
+                let level = self.with_class_of(level, &item.level);
                 walk.wanted.push((item.order, level));
             }
         }
@@ -366,7 +366,7 @@ impl<T: ResourceType> Owner<T> {
     fn deny_tries(&mut self, unseen: &mut VecDeque<Box<Waiting<T::Level>>>, fx: &mut Effects<T>) {
         let hears = |item: &Waiting<_>| {
             let debtor = item.asker.debtor();
-            debtor.is_none_or(|peer| !self.debtors[peer].is_deaf())
+            debtor.is_none_or(|peer| !self.debtors[peer].cannot_accept_grants())
         };
         let all = core::mem::take(unseen).into_iter();
         let (tries, rest): (Vec<_>, Vec<_>) = all.partition(|item| item.try_only && hears(item));
@@ -378,7 +378,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns `true` if a `try` request would have to wait even if all obtainable credit arrived.
-    fn is_hopeless(
+    fn cannot_succeed(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
         item: &Waiting<T::Level>,
@@ -475,7 +475,7 @@ impl<T: ResourceType> Owner<T> {
         taken: &T::Credit,
         tail: &T::Credit,
     ) {
-        grant.colour = self.colour_with(&grant.delta);
+        grant.colour = self.class_for(&grant.delta);
         let delta = &grant.delta;
         walk.free = walk.free.less(taken);
         if T::LENDING == Lending::Loaned {
@@ -511,7 +511,7 @@ impl<T: ResourceType> Owner<T> {
             self.debtors.place(peer);
         }
         self.lent = sum(&self.lent, delta);
-        self.forget_colour();
+        self.forget_class();
     }
 
     /// Grants a local request or conversion a hold of `credit`, and removes `taken` from the cache.

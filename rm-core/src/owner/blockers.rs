@@ -15,7 +15,7 @@
 use smallvec::SmallVec;
 
 use super::{Asker, Owner, Upstream, Waiting, WaitingView};
-use crate::credit::{Colour, Credit, Level};
+use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::deadlock::DEBTORS_MAX;
 use crate::id::{GroupId, Order, PeerId, Token};
 use crate::resource::{Lending, ResourceType};
@@ -57,7 +57,7 @@ pub(crate) enum AskedFrom {
 
 /// The blockers of a request at one owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct OwnerObstacles {
+pub(crate) struct OwnerBlockers {
     /// Local holds that block the request.
     pub(crate) holds: SmallVec<[Token; 2]>,
     /// Older requests in this queue: local requests that block the request, and debtors' wants that
@@ -70,18 +70,18 @@ pub(crate) struct OwnerObstacles {
 }
 
 /// Requested or held credit, together with its compatibility class.
-struct Tinted<C> {
+struct ClassedCredit<C> {
     credit: C,
-    colour: Option<Colour>,
+    colour: Option<CompatibilityClass>,
 }
 
 impl<T: ResourceType> Owner<T> {
     /// Returns the definite blockers of a request that this owner knows about. The result is empty
     /// if the request should be queued here but is not.
-    pub(crate) fn in_the_way(&self, of: Blocked<'_, T::Level>) -> OwnerObstacles {
-        let mut found = OwnerObstacles::default();
+    pub(crate) fn find_blockers(&self, of: Blocked<'_, T::Level>) -> OwnerBlockers {
+        let mut found = OwnerBlockers::default();
         // Consumable credit is never returned, so no request waits for a holder.
-        if T::LENDING == Lending::UsedUp || self.is_shut || self.is_silent() {
+        if T::LENDING == Lending::UsedUp || self.is_shut || self.is_inactive() {
             return found;
         }
         let stands = || self.waiting.find(of.want).ok().map(|at| &self.waiting[at]);
@@ -102,13 +102,13 @@ impl<T: ResourceType> Owner<T> {
         let holds = self.holds.iter().filter(|(token, hold)| {
             let is_kin = group.is_some() && hold.group() == group;
             let held = hold.asked();
-            let held = Tinted {
+            let held = ClassedCredit {
                 credit: held.clone(),
                 colour: T::colour_of(&self.level_held(held)),
             };
             Some(*token) != own_token
                 && !is_kin
-                && hold.gives_way().is_none()
+                && hold.yields_within().is_none()
                 && self.exclude(&held, &asked)
         });
         found.holds = holds.map(|(token, _)| token).take(HOLDS_MAX).collect();
@@ -116,17 +116,17 @@ impl<T: ResourceType> Owner<T> {
         // everything, the request also waits behind older requests here.
         let is_recalled = || self.recall.iter().any(|step| step.step.order <= of.want);
         if of.from != AskedFrom::Creditor || is_recalled() {
-            found.older = self.older_in_the_way(&of, &asked, (group, asks_debtor));
+            found.older = self.older_blockers(&of, &asked, (group, asks_debtor));
         }
-        let lessees = || {
-            let lessees = self.debtors.lessees().filter(|(peer, debtor)| {
+        let loan_holders = || {
+            let loan_holders = self.debtors.loan_holders().filter(|(peer, debtor)| {
                 Some(*peer) != asks_debtor && self.may_exclude(&debtor.loan, &asked)
             });
-            lessees.map(|(peer, _)| peer)
+            loan_holders.map(|(peer, _)| peer)
         };
-        let count = lessees().count().max(1);
+        let count = loan_holders().count().max(1);
         let first = (of.turn as usize).wrapping_mul(DEBTORS_MAX) % count;
-        let turned = lessees().skip(first).chain(lessees().take(first));
+        let turned = loan_holders().skip(first).chain(loan_holders().take(first));
         found.debtors = turned.take(DEBTORS_MAX).collect();
         if of.from != AskedFrom::Creditor
             && matches!(self.upstream, Upstream::Debtor { peer: Some(_), .. })
@@ -140,10 +140,10 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns the older requests that conflict with this one. Omits those whose blockers all block
     /// this request too.
-    fn older_in_the_way(
+    fn older_blockers(
         &self,
         of: &Blocked<'_, T::Level>,
-        asked: &Tinted<T::Credit>,
+        asked: &ClassedCredit<T::Credit>,
         (group, debtor): (Option<GroupId>, Option<PeerId>),
     ) -> SmallVec<[Order; 1]> {
         let items = self.waiting.iter().take(ITEMS_MAX);
@@ -152,11 +152,11 @@ impl<T: ResourceType> Owner<T> {
         let is_partial = |item: &Waiting<T::Level>| {
             item.asker.debtor().is_some() && item.level.only_where(of.level).is_zero()
         };
-        let is_in_the_way = |item: &&Waiting<T::Level>| {
+        let is_blocking = |item: &&Waiting<T::Level>| {
             let is_elsewhere = item.asker.debtor().is_some_and(|peer| {
                 // The querying debtor has already checked its own requests. An unresponsive debtor
                 // reserves no credit.
-                Some(peer) == debtor || self.debtors[peer].is_deaf()
+                Some(peer) == debtor || self.debtors[peer].cannot_accept_grants()
             });
             let is_kin = group.is_some() && self.group_of(item) == group;
             let counts = !is_elsewhere && !is_kin && !item.try_only && !self.is_barred(item.order);
@@ -166,7 +166,7 @@ impl<T: ResourceType> Owner<T> {
         };
         let older = items
             .take_while(|item| item.order < of.want)
-            .filter(is_in_the_way);
+            .filter(is_blocking);
         let older: SmallVec<[Order; 4]> = older.map(|item| item.order).collect();
         // Rotate the selection, because one request cannot represent all similar ones: its
         // transaction may be younger than the probe's sender.
@@ -186,16 +186,16 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns the waiting local requests that are older than `request` and conflict with it.
-    pub(crate) fn rivals_before(&self, request: Order, level: &T::Level) -> SmallVec<[Token; 1]> {
+    pub(crate) fn older_conflicts(&self, request: Order, level: &T::Level) -> SmallVec<[Token; 1]> {
         let items = self.waiting.iter().take(ITEMS_MAX);
         let older = items.take_while(|item| item.order < request);
-        let rivals = older.filter(|item| !item.try_only && self.are_rivals(&item.level, level));
+        let rivals = older.filter(|item| !item.try_only && self.do_conflict(&item.level, level));
         let tokens = rivals.filter_map(|item| item.asker.token());
         tokens.take(OLDER_MAX).collect()
     }
 
     /// Returns `true` if two requests conflict.
-    pub(crate) fn are_rivals(&self, one: &T::Level, other: &T::Level) -> bool {
+    pub(crate) fn do_conflict(&self, one: &T::Level, other: &T::Level) -> bool {
         self.exclude(&self.asked_for(one), &self.asked_for(other))
     }
 
@@ -205,15 +205,15 @@ impl<T: ResourceType> Owner<T> {
         Some(self.waiting[at].view())
     }
 
-    fn asked_for(&self, level: &T::Level) -> Tinted<T::Credit> {
-        Tinted {
+    fn asked_for(&self, level: &T::Level) -> ClassedCredit<T::Credit> {
+        ClassedCredit {
             credit: level.draw(&self.capital),
             colour: T::colour_of(level),
         }
     }
 
     /// Returns `true` if the two credits can never be held at the same time.
-    fn exclude(&self, one: &Tinted<T::Credit>, other: &Tinted<T::Credit>) -> bool {
+    fn exclude(&self, one: &ClassedCredit<T::Credit>, other: &ClassedCredit<T::Credit>) -> bool {
         let are_unlike = match (one.colour, other.colour) {
             (Some(one), Some(other)) => one != other,
             _ => false,
@@ -223,14 +223,14 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns `true` if a hold taken from `loan` could block the request. It may conflict by
     /// amount, or by a compatibility class that only the debtor knows.
-    fn may_exclude(&self, loan: &T::Credit, asked: &Tinted<T::Credit>) -> bool {
-        let has_coloured = || !loan.restrict(&T::coloured(&self.capital)).is_empty();
-        loan.conflicts(&asked.credit, &self.capital) || (asked.colour.is_some() && has_coloured())
+    fn may_exclude(&self, loan: &T::Credit, asked: &ClassedCredit<T::Credit>) -> bool {
+        let has_classified = || !loan.restrict(&T::coloured(&self.capital)).is_empty();
+        loan.conflicts(&asked.credit, &self.capital) || (asked.colour.is_some() && has_classified())
     }
 
     /// Returns `true` if everything that conflicts with `other` also conflicts with `level`.
     fn covers(&self, level: &T::Level, other: &T::Level) -> bool {
-        let colour = T::colour_of(other);
-        level.reaches(other) && (colour.is_none() || colour == T::colour_of(level))
+        let class = T::colour_of(other);
+        level.reaches(other) && (class.is_none() || class == T::colour_of(level))
     }
 }

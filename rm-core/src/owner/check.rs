@@ -22,12 +22,12 @@ impl<T: ResourceType> Owner<T> {
     /// Panics if an invariant is violated, which indicates a bug in the framework or in the type's
     /// `Credit` implementation.
     pub fn check(&self) {
-        self.check_books();
+        self.check_ledgers();
         self.check_lists();
         self.check_orphan();
-        self.check_tenure();
+        self.check_term();
         self.check_value();
-        self.check_colour();
+        self.check_class();
     }
 
     /// Asserts every invariant after an input, but only with debug assertions and only if the owner
@@ -40,12 +40,12 @@ impl<T: ResourceType> Owner<T> {
     }
 
     fn is_small(&self) -> bool {
-        let loans = self.debtors.lessees().len();
+        let loans = self.debtors.loan_holders().len();
         self.waiting.len() + self.holds.len_max() + loans <= CHECKED_MAX
     }
 
     /// Asserts that each unit of credit is in exactly one place.
-    fn check_books(&self) {
+    fn check_ledgers(&self) {
         let empty = T::Credit::empty;
         let held = self
             .holds
@@ -68,7 +68,7 @@ impl<T: ResourceType> Owner<T> {
         if self.is_root() {
             let is_whole = T::LENDING == Lending::UsedUp || self.borrowed == self.capital;
             assert!(
-                is_whole || self.is_gathering(),
+                is_whole || self.is_recovering(),
                 "an active root must have the entire capital"
             );
             assert!(
@@ -112,11 +112,11 @@ impl<T: ResourceType> Owner<T> {
 
     /// Asserts the invariants of a recovering or suspended root, and of the work left over from a
     /// root change.
-    fn check_tenure(&self) {
-        if self.is_gathering() {
+    fn check_term(&self) {
+        if self.is_recovering() {
             let is_empty = self.borrowed.is_empty() && self.holds.is_empty();
             assert!(
-                is_empty && self.debtors.lessees().len() == 0,
+                is_empty && self.debtors.loan_holders().len() == 0,
                 "a recovering root must have no loans or holds"
             );
         }
@@ -130,7 +130,7 @@ impl<T: ResourceType> Owner<T> {
         if let Some(left) = &self.succession {
             assert!(self.is_root(), "only a root may have takeover state");
             assert!(
-                left.claims.is_empty() || self.is_silent(),
+                left.claims.is_empty() || self.is_inactive(),
                 "an active root must have answered all claims"
             );
             let peers = || left.claims.iter().map(|recorded| recorded.peer);
@@ -153,7 +153,7 @@ impl<T: ResourceType> Owner<T> {
     fn check_lists(&self) {
         self.waiting.check();
         assert!(
-            !self.is_winding_up() || self.waiting.is_empty(),
+            !self.is_shutting_down() || self.waiting.is_empty(),
             "no request may wait during a graceful shutdown"
         );
         for waiting in self.waiting.iter() {
@@ -222,7 +222,7 @@ impl<T: ResourceType> Owner<T> {
         if self.waiting.len() > WALKED_MAX || !self.is_small() {
             return;
         }
-        let fx = self.decided_again(now);
+        let fx = self.effects_of_full_walk(now);
         let recalls = |effect: &Effect<_>| {
             let Effect::Send { message, .. } = effect else {
                 return false;
@@ -236,7 +236,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns the effects that a full walk would produce now.
-    fn decided_again(&self, now: Time) -> Effects<T> {
+    fn effects_of_full_walk(&self, now: Time) -> Effects<T> {
         let (mut twin, mut fx) = (self.clone(), Effects::new());
         twin.waiting.forget_index();
         twin.balance(now, Spare::Keep, &mut fx);

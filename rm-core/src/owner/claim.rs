@@ -39,7 +39,7 @@
 
 use super::value::check_size;
 use super::{Owner, Spare, Upstream};
-use crate::credit::{Colour, Credit};
+use crate::credit::{CompatibilityClass, Credit};
 use crate::effect::{Effect, Effects};
 use crate::error::{LostReason, PeerMisbehaved};
 use crate::id::{LoanId, PeerId};
@@ -66,7 +66,7 @@ pub(super) struct Orphan<C> {
 pub(super) struct SentClaim<C> {
     pub(super) epoch: u32,
     pub(super) amount: C,
-    pub(super) colour: Option<Colour>,
+    pub(super) colour: Option<CompatibilityClass>,
 }
 
 impl<T: ResourceType> Owner<T> {
@@ -186,7 +186,7 @@ impl<T: ResourceType> Owner<T> {
     fn claim(&mut self, fx: &mut Effects<T>) {
         let (fence, value) = (self.fence.now(), self.claimed_value());
         let amount = self.borrowed.clone();
-        let colour = self.colour_with(&amount);
+        let class = self.class_for(&amount);
         let (Some(peer), Some(orphan)) = (self.creditor(), &mut self.orphan) else {
             return;
         };
@@ -197,7 +197,7 @@ impl<T: ResourceType> Owner<T> {
         orphan.claim = Some(SentClaim {
             epoch: orphan.view,
             amount: amount.clone(),
-            colour,
+            colour: class,
         });
         let claim = Claim {
             epoch: orphan.view,
@@ -205,7 +205,7 @@ impl<T: ResourceType> Owner<T> {
             amount,
             fence,
             value,
-            colour,
+            colour: class,
         };
         fx.send(peer, Message::Claim(claim));
     }
@@ -238,7 +238,7 @@ impl<T: ResourceType> Owner<T> {
         if name <= old {
             return Err(PeerMisbehaved::LoanRenamed);
         }
-        let (amount, colour) = (claim.amount.clone(), claim.colour);
+        let (amount, class) = (claim.amount.clone(), claim.colour);
         self.orphan = None;
         self.fence.observe(fence);
         let is_lost = self.borrowed.is_empty();
@@ -264,7 +264,7 @@ impl<T: ResourceType> Owner<T> {
                     delta: amount,
                     fence,
                     value,
-                    colour,
+                    colour: class,
                 },
             );
         }

@@ -33,7 +33,7 @@ impl<T: ResourceType> Owner<T> {
         note: Option<Arc<Note>>,
     ) -> Option<u64> {
         let is_free = self.waiting.is_empty() && self.recall.is_empty();
-        if !is_free || self.is_closing() || self.is_silent() {
+        if !is_free || self.is_closing() || self.is_inactive() {
             return None;
         }
         // Changing the compatibility class requires all class-tagged credit to be free, and a new
@@ -50,7 +50,7 @@ impl<T: ResourceType> Owner<T> {
             return None;
         }
         if wide.is_some() {
-            self.recolour(ask);
+            self.reclassify(ask);
         }
         self.note_use(ask);
         self.cached = self.cached.less(&credit);
@@ -67,7 +67,7 @@ impl<T: ResourceType> Owner<T> {
     /// want or recall is pending, and that no message needs to be sent.
     #[must_use]
     pub fn is_quiet(&self) -> bool {
-        self.is_settled() && !self.is_closing() && !self.is_silent() && !self.fence.should_ask()
+        self.is_settled() && !self.is_closing() && !self.is_inactive() && !self.fence.should_ask()
     }
 
     /// Ends a hold if no decision is needed, that is, if no request, want or recall is pending.
@@ -94,7 +94,7 @@ impl<T: ResourceType> Owner<T> {
             deadline,
             note,
             group,
-            gives_way,
+            gives_way: yields_within,
         } = request;
         assert!(
             self.holds.get(token).is_none(),
@@ -120,7 +120,7 @@ impl<T: ResourceType> Owner<T> {
             deadline,
             note,
             group,
-            gives_way,
+            gives_way: yields_within,
             ..Waiting::new(now, order, Asker::Local(token), ask, try_limit)
         });
         if self.joins_tail(&waiting) {
@@ -202,7 +202,7 @@ impl<T: ResourceType> Owner<T> {
             fx.push(Effect::Deny { token, why });
             return;
         }
-        if let Some(fence) = self.convert_at_once(token, &to) {
+        if let Some(fence) = self.convert_immediately(token, &to) {
             fx.push(Effect::Grant { token, fence });
             self.balance(now, Spare::Keep, fx);
             return;
@@ -347,7 +347,7 @@ impl<T: ResourceType> Owner<T> {
             .holds
             .get(from)
             .expect("both tokens to merge must have a hold");
-        let is_alike = one.gives_way() == other.gives_way();
+        let is_alike = one.yields_within() == other.yields_within();
         if one.group().is_some() || other.group().is_some() || !is_alike {
             return None;
         }
@@ -444,7 +444,7 @@ impl<T: ResourceType> Owner<T> {
             }
         }
         self.wants.clear();
-        self.forget_strangers();
+        self.forget_idle_debtors();
     }
 
     /// Returns `true` if the owner has been shut down.
@@ -455,7 +455,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns `true` if the owner no longer accepts new requests.
     const fn is_closing(&self) -> bool {
-        self.is_shut || self.is_winding_up()
+        self.is_shut || self.is_shutting_down()
     }
 
     /// Handles expired deadlines, and denies the requests that have timed out. Calling this early
@@ -463,7 +463,7 @@ impl<T: ResourceType> Owner<T> {
     pub fn on_deadline(&mut self, now: Time, fx: &mut Effects<T>) {
         // Any remaining expired requests are handled by the next call.
         for mut waiting in self.waiting.take_due(now, DUE_MAX) {
-            if self.may_learn_why(now, &mut waiting) {
+            if self.extend_for_blockers(now, &mut waiting) {
                 self.waiting.insert(waiting);
                 continue;
             }
@@ -485,7 +485,7 @@ impl<T: ResourceType> Owner<T> {
     /// Extends the deadline of an expired request if the creditor may still report its blockers,
     /// and returns `true` in that case. The creditor knows the original deadline, so its answer
     /// should already be in flight.
-    fn may_learn_why(&self, now: Time, waiting: &mut Waiting<T::Level>) -> bool {
+    fn extend_for_blockers(&self, now: Time, waiting: &mut Waiting<T::Level>) -> bool {
         let is_asked = || {
             let has_creditor = matches!(self.upstream, Upstream::Debtor { peer: Some(_), .. });
             has_creditor && self.wants.iter().any(|want| want.order == waiting.order)
@@ -495,11 +495,11 @@ impl<T: ResourceType> Owner<T> {
         if waiting.try_until.is_some() || !is_asked() {
             return false;
         }
-        let span = self.settings.answer_limit.min(now.since(waiting.since));
-        let until = Some(now.after(span));
+        let duration = self.settings.answer_limit.min(now.since(waiting.since));
+        let until = Some(now.after(duration));
         waiting.deadline = until;
         waiting.try_until = until;
-        !span.is_zero()
+        !duration.is_zero()
     }
 
     /// Inserts a local request into the queue. Local orders are unique, so a queued entry with the

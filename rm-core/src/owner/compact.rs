@@ -16,9 +16,9 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::adaptive::Learned;
-use super::takeover::{Tenure, TenureStage};
+use super::takeover::{RootStage, RootTerm};
 use super::{Debtor, LoanName, Owner, Settings, Upstream, sum};
-use crate::credit::{Colour, Credit};
+use crate::credit::{CompatibilityClass, Credit};
 use crate::id::{LoanId, Note, PeerId, Token};
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
@@ -57,7 +57,7 @@ pub(crate) struct CompactHold<C> {
 enum CompactUpstream<C> {
     Debtor {
         learned: Learned,
-        colour: Option<Colour>,
+        colour: Option<CompatibilityClass>,
         /// The session with the creditor.
         peer: PeerId,
         loan: LoanId,
@@ -66,7 +66,7 @@ enum CompactUpstream<C> {
     },
     Root {
         learned: Learned,
-        colour: Option<Colour>,
+        colour: Option<CompatibilityClass>,
         value: Option<Arc<Value>>,
     },
     /// The common case for a root: no value, no compatibility class, and only the most recent loan
@@ -86,7 +86,7 @@ pub(super) struct CompactLoan<C> {
     pub(super) credit: C,
     pub(super) id: LoanId,
     pub(super) limit: u64,
-    pub(super) silent: bool,
+    pub(super) unresponsive: bool,
     pub(super) name: LoanName,
 }
 
@@ -124,11 +124,10 @@ impl<C: Credit> CompactOwner<C> {
     }
 
     /// Returns the compatibility class, if it was known when the owner was compacted.
-    pub(crate) const fn colour(&self) -> Option<Colour> {
+    pub(crate) const fn compatibility_class(&self) -> Option<CompatibilityClass> {
         match &self.source {
-            CompactUpstream::Debtor { colour, .. } | CompactUpstream::Root { colour, .. } => {
-                *colour
-            }
+            CompactUpstream::Debtor { colour: class, .. }
+            | CompactUpstream::Root { colour: class, .. } => *class,
             CompactUpstream::Lent { .. } => None,
         }
     }
@@ -195,7 +194,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns `true` if a root change is in progress, which prevents compaction and eviction.
     const fn is_in_transition(&self) -> bool {
-        self.orphan.is_some() || self.succession.is_some() || self.is_silent()
+        self.orphan.is_some() || self.succession.is_some() || self.is_inactive()
     }
 
     /// Returns the compact form of an inactive ledger. Returns `None` if a hold, want, recall or
@@ -212,13 +211,13 @@ impl<T: ResourceType> Owner<T> {
         if !is_plain || self.holds.len_max() > 1 || self.is_root() {
             return None;
         }
-        let book = self.compact_but_holds()?;
+        let ledger = self.compact_but_holds()?;
         let hold = CompactHold {
             part: (hold.credit != self.borrowed).then(|| Box::new(hold.credit.clone())),
             since: hold.since,
             note: hold.note.clone(),
         };
-        Some((book, hold))
+        Some((ledger, hold))
     }
 
     /// Reinstates the hold of a restored owner. Returns the hold's fencing token.
@@ -266,31 +265,33 @@ impl<T: ResourceType> Owner<T> {
             version: _,
             fence,
             known,
-            colour,
+            colour: class,
             is_shut,
             // If set, a debtor still has revoked credit, and its loan will end soon.
             is_revoked,
             orphan: _,
             succession: _,
-            winding_up,
+            shutting_down,
             last_loan,
         } = self;
         let happens = !self.is_settled() || debtors.has_askers() || debtors.owes_limits();
         let asks = fence.is_asked() || fence.is_low();
         // Consumable credit outlives its session and its loan, so its ledger has no compact form.
         let is_lasting = T::LENDING == Lending::UsedUp;
-        let ends = *is_shut || *is_revoked || winding_up.is_some() || self.is_in_transition();
+        let ends = *is_shut || *is_revoked || shutting_down.is_some() || self.is_in_transition();
         if happens || asks || ends || is_lasting || self.needs_epoch() || self.is_idle() {
             return None;
         }
-        let loans = debtors.lessees().map(|(peer, debtor)| debtor.compact(peer));
+        let loans = debtors
+            .loan_holders()
+            .map(|(peer, debtor)| debtor.compact(peer));
         let loans = loans.collect::<Option<_>>()?;
         let source = match *upstream {
             // The restored root's term starts no later than the epoch in which it is restored. A
             // debtor with an older claim is asked to repeat it.
-            Upstream::Root(Tenure {
+            Upstream::Root(RootTerm {
                 since: _,
-                stage: TenureStage::Active | TenureStage::Gathering,
+                stage: RootStage::Active | RootStage::Recovering,
                 is_suspended: _,
             }) => return Some(self.compact_root(loans)),
             // The compact form of a debtor has no space for a value.
@@ -305,7 +306,7 @@ impl<T: ResourceType> Owner<T> {
                 since: _,
             } => CompactUpstream::Debtor {
                 learned: *learned,
-                colour: *colour,
+                colour: *class,
                 peer: peer?,
                 loan,
                 limit: fence.limit(),
@@ -325,12 +326,12 @@ impl<T: ResourceType> Owner<T> {
         &self,
         mut loans: SmallVec<[CompactLoan<T::Credit>; 1]>,
     ) -> CompactOwner<T::Credit> {
-        let (learned, colour, value) = (self.learned, self.colour, self.known.value.clone());
+        let (learned, class, value) = (self.learned, self.colour, self.known.value.clone());
         let is_usual = |loan: &CompactLoan<_>| {
-            loan.id == self.last_loan && !loan.silent && loan.name == LoanName::Granted
+            loan.id == self.last_loan && !loan.unresponsive && loan.name == LoanName::Granted
         };
         let source = match &loans[..] {
-            [only] if is_usual(only) && colour.is_none() && value.is_none() => {
+            [only] if is_usual(only) && class.is_none() && value.is_none() => {
                 let CompactLoan {
                     peer,
                     credit,
@@ -346,7 +347,7 @@ impl<T: ResourceType> Owner<T> {
             }
             _ => CompactUpstream::Root {
                 learned,
-                colour,
+                colour: class,
                 value,
             },
         };
@@ -400,19 +401,19 @@ impl<T: ResourceType> Owner<T> {
             }
             CompactUpstream::Root {
                 learned,
-                colour,
+                colour: class,
                 value,
             } => {
                 let mut owner =
                     Self::root(settings, capital, epoch, compact.fence, compact.last_loan);
                 owner.learned = *learned;
-                owner.colour = *colour;
+                owner.colour = *class;
                 owner.known.value.clone_from(value);
                 owner
             }
             CompactUpstream::Debtor {
                 learned,
-                colour,
+                colour: class,
                 peer,
                 loan,
                 limit,
@@ -420,7 +421,7 @@ impl<T: ResourceType> Owner<T> {
             } => {
                 let mut owner = Self::debtor(settings, capital, compact.fence, LoanId::default());
                 owner.learned = *learned;
-                owner.colour = *colour;
+                owner.colour = *class;
                 owner.lend_above(compact.last_loan);
                 owner.upstream = Upstream::Debtor {
                     peer: Some(*peer),
@@ -462,7 +463,7 @@ impl<C: Credit> Debtor<C> {
             asked_at: _,
             // Each want sets this again.
             may_have: _,
-            silent,
+            unresponsive,
             // The owner is settled, so no recall is pending.
             sent: _,
             name,
@@ -476,7 +477,7 @@ impl<C: Credit> Debtor<C> {
             credit: loan.clone(),
             id: (*id)?,
             limit: *limit,
-            silent: *silent,
+            unresponsive: *unresponsive,
             name: *name,
         })
     }
@@ -486,7 +487,7 @@ impl<C: Credit> Debtor<C> {
         debtor.loan = loan.credit.clone();
         debtor.id = Some(loan.id);
         debtor.limit = loan.limit;
-        debtor.silent = loan.silent;
+        debtor.unresponsive = loan.unresponsive;
         debtor.name = loan.name;
         debtor
     }

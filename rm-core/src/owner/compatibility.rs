@@ -28,20 +28,20 @@
 
 use super::walk::Walk;
 use super::{Asker, Owner, Waiting};
-use crate::credit::{Colour, Credit, Level};
+use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::error::PeerMisbehaved;
 use crate::resource::ResourceType;
 
 /// Returns the level of `credit`, given the resource's current compatibility class.
 pub(crate) fn level_in<T: ResourceType>(
     credit: &T::Credit,
-    colour: Option<Colour>,
+    class: Option<CompatibilityClass>,
     capital: &T::Credit,
 ) -> T::Level {
     let (level, all) = (T::Level::of(credit), T::coloured(capital));
     let has_some = !all.is_empty() && !credit.restrict(&all).is_empty();
-    match colour {
-        Some(colour) if has_some && !credit.covers(&all) => T::in_colour(level, colour),
+    match class {
+        Some(class) if has_some && !credit.covers(&all) => T::in_colour(level, class),
         Some(_) | None => level,
     }
 }
@@ -49,20 +49,20 @@ pub(crate) fn level_in<T: ResourceType>(
 impl<T: ResourceType> Owner<T> {
     /// Returns the resource's current compatibility class, if this owner knows it.
     #[must_use]
-    pub const fn colour(&self) -> Option<Colour> {
+    pub const fn compatibility_class(&self) -> Option<CompatibilityClass> {
         self.colour
     }
 
     /// Returns `true` if any part of `credit` is class-tagged.
-    fn is_coloured(&self, credit: &T::Credit) -> bool {
+    fn is_classified(&self, credit: &T::Credit) -> bool {
         let all = T::coloured(&self.capital);
         !all.is_empty() && !credit.restrict(&all).is_empty()
     }
 
     /// Returns `true` if class-tagged credit is cached or held here. In that case the owner knows
     /// its class, if it has one.
-    fn has_coloured(&self) -> bool {
-        self.is_coloured(&self.borrowed.less(&self.lent))
+    fn has_classified(&self) -> bool {
+        self.is_classified(&self.borrowed.less(&self.lent))
     }
 
     /// Widens a request for a different compatibility class to all class-tagged credit. Returns
@@ -71,7 +71,7 @@ impl<T: ResourceType> Owner<T> {
         let asked = T::colour_of(ask)?;
         let is_other = match self.colour {
             Some(known) => known != asked,
-            None => self.has_coloured(),
+            None => self.has_classified(),
         };
         is_other.then(|| ask.at_least(&T::Level::of(&T::coloured(&self.capital))))
     }
@@ -88,7 +88,7 @@ impl<T: ResourceType> Owner<T> {
         let all = T::Level::of(&T::coloured(&self.capital));
         let left = T::Level::of(&self.borrowed).beyond(&walk.owed);
         let is_here_then = !left.only_where(&all).is_zero();
-        let has = || self.is_coloured(&self.has_already(item.asker, item.group));
+        let has = || self.is_classified(&self.has_already(item.asker, item.group));
         (is_here_then || has()).then_some(wide)
     }
 
@@ -98,7 +98,7 @@ impl<T: ResourceType> Owner<T> {
     /// It may not for a debtor that has class-tagged credit or will receive some for an older want.
     /// Nor may it for a group, whose members can request different classes. A group holds all
     /// class-tagged credit in the existing class instead.
-    pub(super) fn may_recolour(
+    pub(super) fn may_reclassify(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
         item: &Waiting<T::Level>,
@@ -110,7 +110,7 @@ impl<T: ResourceType> Owner<T> {
                 hold.is_some_and(|hold| hold.group().is_none())
             }
             Asker::Debtor(peer, _) => {
-                tail.is_zero() && !self.is_coloured(&walk.plan(self, peer).keep)
+                tail.is_zero() && !self.is_classified(&walk.plan(self, peer).keep)
             }
             Asker::Local(_) => item.group.is_none(),
         }
@@ -118,20 +118,20 @@ impl<T: ResourceType> Owner<T> {
 
     /// Switches to the compatibility class of `ask`. All class-tagged credit must be free here, and
     /// the caller must advance the fencing counter.
-    pub(super) fn recolour(&mut self, ask: &T::Level) {
+    pub(super) fn reclassify(&mut self, ask: &T::Level) {
         self.colour = T::colour_of(ask);
     }
 
     /// Returns the level to request from the creditor on behalf of `ask`. Adds the compatibility
     /// class of `ask` if `level` includes class-tagged credit.
-    pub(super) fn tinted(&self, level: T::Level, ask: &T::Level) -> T::Level {
+    pub(super) fn with_class_of(&self, level: T::Level, ask: &T::Level) -> T::Level {
         match T::colour_of(ask) {
-            Some(colour) => {
+            Some(class) => {
                 let all = T::Level::of(&T::coloured(&self.capital));
                 if level.only_where(&all).is_zero() {
                     level
                 } else {
-                    T::in_colour(level, colour)
+                    T::in_colour(level, class)
                 }
             }
             None => level,
@@ -147,47 +147,50 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns the compatibility class to send along with `delta`.
-    pub(super) fn colour_with(&self, delta: &T::Credit) -> Option<Colour> {
-        self.colour.filter(|_| self.is_coloured(delta))
+    pub(super) fn class_for(&self, delta: &T::Credit) -> Option<CompatibilityClass> {
+        self.colour.filter(|_| self.is_classified(delta))
     }
 
     /// Checks that incoming credit has the same compatibility class as the credit already here.
     pub(super) fn check_arriving(
         &self,
         delta: &T::Credit,
-        colour: Option<Colour>,
+        class: Option<CompatibilityClass>,
     ) -> Result<(), PeerMisbehaved> {
-        let is_known = || self.colour.is_some() || self.has_coloured();
-        if self.is_coloured(delta) && is_known() && colour != self.colour {
+        let is_known = || self.colour.is_some() || self.has_classified();
+        if self.is_classified(delta) && is_known() && class != self.colour {
             return Err(PeerMisbehaved::WrongColour);
         }
         Ok(())
     }
 
     /// Learns the compatibility class from incoming credit.
-    pub(super) fn learn_colour(&mut self, delta: &T::Credit, colour: Option<Colour>) {
-        if self.is_coloured(delta) {
-            self.colour = colour;
+    pub(super) fn learn_class(&mut self, delta: &T::Credit, class: Option<CompatibilityClass>) {
+        if self.is_classified(delta) {
+            self.colour = class;
         }
     }
 
     /// Forgets the compatibility class if this owner has no class-tagged credit left, or has lent
     /// all of it to one debtor. Called after credit leaves.
-    pub(super) fn forget_colour(&mut self) {
-        if self.colour.is_some() && !self.can_know_colour() {
+    pub(super) fn forget_class(&mut self) {
+        if self.colour.is_some() && !self.can_know_class() {
             self.colour = None;
         }
     }
 
-    fn can_know_colour(&self) -> bool {
+    fn can_know_class(&self) -> bool {
         let all = T::coloured(&self.capital);
-        self.is_coloured(&self.borrowed)
-            && !self.debtors.lessees().any(|(_, d)| d.loan.covers(&all))
+        self.is_classified(&self.borrowed)
+            && !self
+                .debtors
+                .loan_holders()
+                .any(|(_, d)| d.loan.covers(&all))
     }
 
-    pub(super) fn check_colour(&self) {
+    pub(super) fn check_class(&self) {
         assert!(
-            self.colour.is_none() || self.can_know_colour(),
+            self.colour.is_none() || self.can_know_class(),
             "the compatibility class may be known only while no other node can change it"
         );
     }

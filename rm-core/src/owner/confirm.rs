@@ -18,8 +18,8 @@ use super::{Debtor, LoanName, Owner, sum};
 use crate::credit::Credit;
 use crate::effect::Effects;
 use crate::fence::epoch_start;
-use crate::id::{LoanId, Party, PeerId};
-use crate::ledger::Lessee;
+use crate::id::{Incarnation, LoanId, PeerId};
+use crate::ledger::LoanHolder;
 use crate::message::{Claim, Claimed, Message, Unclaimed};
 use crate::resource::ResourceType;
 use crate::value::Value;
@@ -27,10 +27,14 @@ use crate::value::Value;
 impl<T: ResourceType> Owner<T> {
     /// Answers a claim.
     pub(super) fn answer(&mut self, recorded: RecordedClaim<T::Credit>, fx: &mut Effects<T>) {
-        let RecordedClaim { peer, party, claim } = recorded;
-        let own = self.own(peer, party, claim.loan);
+        let RecordedClaim {
+            peer,
+            party: incarnation,
+            claim,
+        } = recorded;
+        let own = self.own(peer, incarnation, claim.loan);
         let has = self.total(&own);
-        let unknown = self.absent(Lessee::Unknown);
+        let unknown = self.absent(LoanHolder::Unknown);
         let is_out = self.total(&unknown);
         let is_covered = sum(&has, &is_out).covers(&claim.amount);
         // A correct debtor never claims credit while it has another active loan.
@@ -59,12 +63,12 @@ impl<T: ResourceType> Owner<T> {
         self.confirm(peer, name, &claim, limit.unwrap_or(0));
         match claim.value.as_ref().filter(|_| T::PROTECTS_VALUE) {
             Some(receipt) if had_all && claim.amount.is_empty() => {
-                self.weigh_receipt(receipt, highest, is_same_loan);
+                self.apply_receipt(receipt, highest, is_same_loan);
             }
-            Some(_) | None => self.weigh_value(&claim, highest, had_all),
+            Some(_) | None => self.apply_claimed_value(&claim, highest, had_all),
         }
-        self.learn_colour(&claim.amount, claim.colour);
-        self.forget_colour();
+        self.learn_class(&claim.amount, claim.colour);
+        self.forget_class();
         let limit = self.debtors.get(peer).map_or(0, |debtor| debtor.limit);
         fx.send(
             peer,
@@ -80,8 +84,8 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns the peer IDs under which the ledger records credit that this debtor may claim.
-    fn own(&self, peer: PeerId, party: Party, loan: LoanId) -> Vec<PeerId> {
-        let mut own = self.absent(Lessee::Party(party));
+    fn own(&self, peer: PeerId, incarnation: Incarnation, loan: LoanId) -> Vec<PeerId> {
+        let mut own = self.absent(LoanHolder::Party(incarnation));
         // A debtor that missed the confirmation of an earlier claim repeats that claim. It has only
         // one orphaned loan at a time.
         let is_it = |debtor: &Debtor<T::Credit>| {
@@ -98,10 +102,10 @@ impl<T: ResourceType> Owner<T> {
         own
     }
 
-    /// Returns the placeholder peers that represent the absent loan holder `lessee`.
-    fn absent(&self, lessee: Lessee) -> Vec<PeerId> {
-        let debtors = self.debtors.lessees();
-        let absent = debtors.filter(|(_, debtor)| debtor.absent == Some(lessee));
+    /// Returns the placeholder peers that represent the absent loan holder `holder`.
+    fn absent(&self, holder: LoanHolder) -> Vec<PeerId> {
+        let debtors = self.debtors.loan_holders();
+        let absent = debtors.filter(|(_, debtor)| debtor.absent == Some(holder));
         absent.map(|(peer, _)| peer).collect()
     }
 
@@ -167,7 +171,7 @@ impl<T: ResourceType> Owner<T> {
     ///
     /// If the claim names the ledger's loan, the debtor's return was lost. Otherwise the grant
     /// never reached the debtor, and the ledger's value is still current.
-    fn weigh_receipt(&mut self, receipt: &Arc<Value>, highest: u64, is_same_loan: bool) {
+    fn apply_receipt(&mut self, receipt: &Arc<Value>, highest: u64, is_same_loan: bool) {
         if **receipt == Value::not_written() {
             return;
         }
@@ -181,7 +185,7 @@ impl<T: ResourceType> Owner<T> {
     /// Accepts the value in a claim, or marks the known value as possibly stale. A debtor with any
     /// write credit has the current value, because no other node can have written since. A debtor
     /// that had all write credit and claims none may have lost a write.
-    fn weigh_value(&mut self, claim: &Claim<T::Credit>, highest: u64, had_all: bool) {
+    fn apply_claimed_value(&mut self, claim: &Claim<T::Credit>, highest: u64, had_all: bool) {
         if !Self::may_read(&claim.amount, &self.capital) {
             if had_all {
                 self.doubt_value();

@@ -17,7 +17,7 @@ type Map<C> = BTreeMap<PeerId, Box<Debtor<C>>>;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Debtors<C> {
     /// Debtors that have a loan.
-    lessees: Map<C>,
+    loan_holders: Map<C>,
     /// Debtors without a loan. The next `balance` removes those that have no want.
     askers: Option<Box<Askers<C>>>,
     /// Debtors with a loan whose request for a higher fencing limit could not be granted yet.
@@ -48,7 +48,7 @@ impl<C> Default for Askers<C> {
 impl<C: Credit> Debtors<C> {
     pub(super) const fn new() -> Self {
         Self {
-            lessees: Map::new(),
+            loan_holders: Map::new(),
             askers: None,
             owed: None,
         }
@@ -87,7 +87,7 @@ impl<C: Credit> Debtors<C> {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.lessees.is_empty() && !self.has_askers()
+        self.loan_holders.is_empty() && !self.has_askers()
     }
 
     pub(super) fn has_askers(&self) -> bool {
@@ -96,7 +96,7 @@ impl<C: Credit> Debtors<C> {
 
     pub(super) fn get(&self, peer: PeerId) -> Option<&Debtor<C>> {
         let asker = || self.askers.as_ref()?.debtors.get(&peer);
-        self.lessees
+        self.loan_holders
             .get(&peer)
             .or_else(asker)
             .map(|debtor| &**debtor)
@@ -109,7 +109,7 @@ impl<C: Credit> Debtors<C> {
             .askers
             .as_mut()
             .and_then(|askers| askers.debtors.get_mut(&peer));
-        let debtor = self.lessees.get_mut(&peer).or(asker);
+        let debtor = self.loan_holders.get_mut(&peer).or(asker);
         debtor.map(|debtor| &mut **debtor)
     }
 
@@ -119,7 +119,7 @@ impl<C: Credit> Debtors<C> {
 
     /// Returns the entry for `peer`, inserting one without a loan if necessary.
     pub(super) fn get_or_insert(&mut self, peer: PeerId, room: u64) -> &mut Debtor<C> {
-        if !self.lessees.contains_key(&peer) {
+        if !self.loan_holders.contains_key(&peer) {
             let askers = self.askers.get_or_insert_default();
             let new = || Box::new(Debtor::new(room));
             return askers.debtors.entry(peer).or_insert_with(new);
@@ -130,19 +130,19 @@ impl<C: Credit> Debtors<C> {
     /// Inserts a debtor that has a loan. Returns `true` if `peer` was not already present.
     pub(super) fn insert(&mut self, peer: PeerId, debtor: Debtor<C>) -> bool {
         let is_new = !self.contains(peer);
-        self.lessees.insert(peer, Box::new(debtor));
+        self.loan_holders.insert(peer, Box::new(debtor));
         is_new
     }
 
     /// Moves a debtor to the correct map after its loan was opened or ended.
     pub(super) fn place(&mut self, peer: PeerId) {
         if self
-            .lessees
+            .loan_holders
             .get(&peer)
             .is_some_and(|debtor| debtor.id.is_none())
         {
             let debtor = self
-                .lessees
+                .loan_holders
                 .remove(&peer)
                 .expect("its presence was checked above");
             self.pay_limit(peer);
@@ -159,7 +159,7 @@ impl<C: Credit> Debtors<C> {
                 .debtors
                 .remove(&peer)
                 .expect("its presence was checked above");
-            self.lessees.insert(peer, debtor);
+            self.loan_holders.insert(peer, debtor);
             self.drop_askers();
         }
     }
@@ -167,8 +167,8 @@ impl<C: Credit> Debtors<C> {
     /// Moves all debtors to the map of debtors without a loan, after all loans have ended.
     pub(super) fn place_all(&mut self) {
         let askers = self.askers.get_or_insert_default();
-        askers.ended.extend(self.lessees.keys());
-        askers.debtors.append(&mut self.lessees);
+        askers.ended.extend(self.loan_holders.keys());
+        askers.debtors.append(&mut self.loan_holders);
         self.owed = None;
         self.drop_askers();
     }
@@ -207,14 +207,16 @@ impl<C: Credit> Debtors<C> {
     }
 
     /// Returns the debtors that have a loan.
-    pub(super) fn lessees(&self) -> impl ExactSizeIterator<Item = (PeerId, &Debtor<C>)> {
-        self.lessees.iter().map(|(&peer, debtor)| (peer, &**debtor))
+    pub(super) fn loan_holders(&self) -> impl ExactSizeIterator<Item = (PeerId, &Debtor<C>)> {
+        self.loan_holders
+            .iter()
+            .map(|(&peer, debtor)| (peer, &**debtor))
     }
 
     /// Returns all debtors.
     pub(super) fn iter(&self) -> impl Iterator<Item = (PeerId, &Debtor<C>)> {
         let askers = self.askers.iter().flat_map(|askers| &askers.debtors);
-        self.lessees()
+        self.loan_holders()
             .chain(askers.map(|(&peer, debtor)| (peer, &**debtor)))
     }
 
@@ -224,7 +226,7 @@ impl<C: Credit> Debtors<C> {
             .askers
             .iter_mut()
             .flat_map(|askers| &mut askers.debtors);
-        let all = self.lessees.iter_mut().chain(askers);
+        let all = self.loan_holders.iter_mut().chain(askers);
         all.map(|(&peer, debtor)| (peer, &mut **debtor))
     }
 }
@@ -242,7 +244,7 @@ impl<C: Credit> Debtors<C> {
     pub(super) fn check(&self) {
         let has_loan = |debtor: &Debtor<C>| debtor.id.is_some();
         assert!(
-            self.lessees.values().all(|debtor| has_loan(debtor)),
+            self.loan_holders.values().all(|debtor| has_loan(debtor)),
             "every loan holder must have a loan"
         );
         let Some(askers) = &self.askers else {

@@ -21,7 +21,7 @@ impl<T: ResourceType> Owner<T> {
         let asks = (item.order, level);
         let blockers = self.blockers(known, asks, &miss, item.asker.token());
         if matches!(why, Refusal::Busy | Refusal::Deadline) {
-            self.name_borrowers(&blockers, &miss, item.asker.debtor(), fx);
+            self.report_borrowers(&blockers, &miss, item.asker.debtor(), fx);
         }
         let token = match item.asker {
             Asker::Debtor(to, version) => {
@@ -58,7 +58,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Reports the debtors that have the credit that the denied request lacks, unless a specific
     /// holder is already known. These debtors received a recall but have not returned the credit.
-    fn name_borrowers(
+    fn report_borrowers(
         &self,
         known: &Blockers,
         miss: &T::Level,
@@ -70,10 +70,10 @@ impl<T: ResourceType> Owner<T> {
         }
         let others = self
             .debtors
-            .lessees()
+            .loan_holders()
             .filter(|(peer, _)| Some(*peer) != asker);
-        let in_the_way = others.filter(|(_, debtor)| !miss.draw(&debtor.loan).is_empty());
-        for (peer, _) in in_the_way.take(BLOCKERS_MAX) {
+        let blocking = others.filter(|(_, debtor)| !miss.draw(&debtor.loan).is_empty());
+        for (peer, _) in blocking.take(BLOCKERS_MAX) {
             fx.borrowed_by(peer);
         }
     }
@@ -99,7 +99,7 @@ impl<T: ResourceType> Owner<T> {
             note: Some(Arc::clone(
                 hold.note.as_ref().unwrap_or(&self.settings.unlabelled),
             )),
-            value: self.value_beside(hold.asked()),
+            value: self.value_for_blocked(hold.asked()),
         }));
         blockers.extend(
             self.waiting

@@ -20,24 +20,24 @@ impl<T: ResourceType> Owner<T> {
     /// Returns `true` if `ask` can be acquired and released repeatedly on the fast path, without
     /// any decision by the owner.
     #[must_use]
-    pub fn lets_pass(&self, ask: &T::Level) -> bool {
+    pub fn allows_fast_path(&self, ask: &T::Level) -> bool {
         self.is_quiet()
             && self.widened(ask).is_none()
-            && ask
-                .draw_all(&self.cached)
-                .is_some_and(|credit| !self.ticks(&credit) || self.numbers_end() > self.fence.now())
+            && ask.draw_all(&self.cached).is_some_and(|credit| {
+                !self.ticks(&credit) || self.fast_path_fence_bound() > self.fence.now()
+            })
     }
 
     /// Returns the fencing bound for the fast path. A caller may issue its own token only while the
     /// fencing counter is below this bound.
     #[must_use]
-    pub fn numbers_end(&self) -> u64 {
+    pub fn fast_path_fence_bound(&self) -> u64 {
         self.fence.quiet_end()
     }
 
     /// Records the fast-path activity since the last input, which has advanced the fencing counter
     /// to `clock`.
-    pub fn on_passed(&mut self, clock: u64) {
+    pub fn on_fast_path_used(&mut self, clock: u64) {
         debug_assert!(clock <= self.fence.limit() || clock == self.fence.now());
         self.fence.observe(clock);
         // Fast-path use of idle cached credit counts as a cache hit.
@@ -48,7 +48,7 @@ impl<T: ResourceType> Owner<T> {
     /// fencing token.
     ///
     /// On success, this is equivalent to [`convert`](Self::convert).
-    pub fn convert_at_once(&mut self, token: Token, to: &T::Level) -> Option<u64> {
+    pub fn convert_immediately(&mut self, token: Token, to: &T::Level) -> Option<u64> {
         if !self.is_quiet() || self.widened(to).is_some() {
             return None;
         }
@@ -84,13 +84,18 @@ impl<T: ResourceType> Owner<T> {
         Some(fence)
     }
 
+    #[doc(hidden)]
+    pub fn convert_at_once(&mut self, token: Token, to: &T::Level) -> Option<u64> {
+        self.convert_immediately(token, to)
+    }
+
     /// Records the remaining fast-path holders as one hold in the ledger.
     ///
     /// # Panics
     ///
     /// Panics if the owner has not allowed `ask` on the fast path since its last input, or if the
     /// token is already in use.
-    pub fn book_in(&mut self, since: Time, token: Token, ask: &T::Level, fence: u64) {
+    pub fn record_fast_holds(&mut self, since: Time, token: Token, ask: &T::Level, fence: u64) {
         let credit = ask.draw_all(&self.cached);
         let credit = credit.expect("fast-path credit must be cached");
         self.cached = self.cached.less(&credit);

@@ -24,7 +24,7 @@ pub(crate) struct FirstLoan<C> {
     /// Whether the policy added credit beyond the requested amount.
     pub(crate) has_extra: bool,
     /// The root's ledger, including the new loan.
-    pub(crate) book: CompactOwner<C>,
+    pub(crate) ledger: CompactOwner<C>,
 }
 
 impl<T: ResourceType> Owner<T> {
@@ -39,9 +39,9 @@ impl<T: ResourceType> Owner<T> {
         let lends = self.is_root()
             && T::LENDING == Lending::Loaned
             && self.settings.wants_per_debtor_max > 0;
-        let has_colour = self.colour.is_some() || T::colour_of(&want.level).is_some();
+        let has_class = self.colour.is_some() || T::colour_of(&want.level).is_some();
         if !lends
-            || has_colour
+            || has_class
             || !self.is_idle()
             || !self.is_quiet()
             || !self.is_possible(&want.level)
@@ -54,7 +54,7 @@ impl<T: ResourceType> Owner<T> {
             .draw_all(&self.cached)
             .filter(|taken| !taken.is_empty())?;
         self.lent = taken.clone();
-        let extra = self.extra_beside(&taken, may_have, &self.cached.less(&taken));
+        let extra = self.extra_for_loan(&taken, may_have, &self.cached.less(&taken));
         let fence = self.fence.now();
         let room = fence.saturating_add(2 * self.settings.fence_room.max(1));
         let loan = CompactLoan {
@@ -62,7 +62,7 @@ impl<T: ResourceType> Owner<T> {
             credit: sum(&taken, &extra),
             id: self.open_loan(),
             limit: room.min(self.fence.limit()),
-            silent: false,
+            unresponsive: false,
             name: LoanName::Granted,
         };
         if self.needs_epoch() {
@@ -81,7 +81,7 @@ impl<T: ResourceType> Owner<T> {
                 colour: None,
             },
             has_extra: !extra.is_empty(),
-            book: self.compact_root([loan].into()),
+            ledger: self.compact_root([loan].into()),
         };
         if let Some(twin) = twin {
             twin.check_first_loan(
@@ -113,6 +113,6 @@ impl<T: ResourceType> Owner<T> {
         );
         assert!(taken.is_ok() && is_same, "{fx:?} is {:?}", first.grant);
         assert_eq!(fx.take_counts().is_some(), first.has_extra);
-        assert_eq!(self.compact().as_ref(), Some(&first.book));
+        assert_eq!(self.compact().as_ref(), Some(&first.ledger));
     }
 }

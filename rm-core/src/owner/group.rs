@@ -84,7 +84,7 @@ impl<T: ResourceType> Owner<T> {
     fn leave_group(&mut self, group: GroupId, left: T::Credit) -> T::Credit {
         let is_member = |(_, other): &(Token, &mut Hold<T::Credit>)| other.group() == Some(group);
         match self.holds.iter_mut().find(is_member) {
-            Some((_, heir)) => heir.credit = sum(&heir.credit, &left),
+            Some((_, successor)) => successor.credit = sum(&successor.credit, &left),
             None => return left,
         }
         self.share_out(group)

@@ -63,13 +63,13 @@ impl<C: Credit> Ties<C> {
         let Self {
             group,
             told,
-            gives_way,
+            gives_way: yields_within,
             overdue_at,
         } = self;
         Self {
             group: group.clone(),
             told: told.meet(part),
-            gives_way: *gives_way,
+            gives_way: *yields_within,
             overdue_at: *overdue_at,
         }
     }
@@ -141,7 +141,7 @@ impl<C: Credit> Hold<C> {
     }
 
     /// Returns the time within which the holder has promised to yield.
-    pub(super) fn gives_way(&self) -> Option<Duration> {
+    pub(super) fn yields_within(&self) -> Option<Duration> {
         self.ties.as_ref()?.gives_way
     }
 

@@ -8,15 +8,15 @@ use std::sync::Arc;
 
 use super::value::check_size;
 use super::{
-    Asker, Decides, LoanName, Owner, RecallStep, STEPS_MAX, Spare, StandingWant, Upstream, Waiting,
+    Asker, Decides, LoanName, Owner, PendingWant, RecallStep, STEPS_MAX, Spare, Upstream, Waiting,
     sum,
 };
 use crate::access::Access;
-use crate::credit::{Colour, Credit, Level};
+use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::effect::Effects;
 use crate::error::{LostReason, PeerMisbehaved};
 use crate::fence::ROOM_MAX;
-use crate::id::{LoanId, Order, Party, PeerId, Version};
+use crate::id::{Incarnation, LoanId, Order, PeerId, Version};
 use crate::message::{BLOCKERS_MAX, Blockers, Grant, Message, Refusal, Steps, Want};
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
@@ -29,7 +29,7 @@ pub struct Origin {
     /// The session on which the message arrived.
     pub peer: PeerId,
     /// The process incarnation of the sending debtor.
-    pub party: Party,
+    pub party: Incarnation,
     /// The epoch of the view in which the message was sent, taken from its packet.
     pub epoch: u32,
     /// The highest access that the rules allow the debtor. The caller has verified that the message
@@ -43,7 +43,7 @@ impl From<PeerId> for Origin {
     fn from(peer: PeerId) -> Self {
         Self {
             peer,
-            party: Party::default(),
+            party: Incarnation::default(),
             epoch: u32::MAX,
             may_have: Access::Exclusive,
         }
@@ -72,7 +72,7 @@ impl<T: ResourceType> Owner<T> {
     ) -> Result<(), PeerMisbehaved> {
         let Origin {
             peer: from,
-            party,
+            party: incarnation,
             epoch,
             may_have,
         } = origin.into();
@@ -94,7 +94,7 @@ impl<T: ResourceType> Owner<T> {
             Message::Claim(_) if !self.is_root() => return Err(PeerMisbehaved::WrongDirection),
             Message::Claim(claim) => {
                 check_size(claim.value.as_ref(), self.settings.value_bytes_max)?;
-                self.on_claim((from, party), claim, fx);
+                self.on_claim((from, incarnation), claim, fx);
             }
             Message::Claimed(claimed) => self.on_claimed(from, claimed, fx)?,
             Message::Deny {
@@ -111,9 +111,9 @@ impl<T: ResourceType> Owner<T> {
                 delta,
                 fence,
                 value,
-                colour,
+                colour: class,
             } => {
-                self.on_return(from, loan, &delta, (fence, value, colour))?;
+                self.on_return(from, loan, &delta, (fence, value, class))?;
                 self.return_revoked(fx);
                 if self.is_collecting(from) {
                     self.waiting.reserve_for_first();
@@ -162,7 +162,7 @@ impl<T: ResourceType> Owner<T> {
         let is_over_limit =
             place.is_err() && self.waiting.wants_of(from) >= self.settings.wants_per_debtor_max;
         let is_bad = is_foreign || is_over_limit || level.is_zero() || !self.is_possible(&level);
-        if is_bad || self.is_winding_up() {
+        if is_bad || self.is_shutting_down() {
             let blockers = Blockers::new();
             let why = if is_bad {
                 Refusal::Refused
@@ -250,7 +250,7 @@ impl<T: ResourceType> Owner<T> {
         from: PeerId,
         loan: LoanId,
         delta: &T::Credit,
-        (fence, value, colour): (u64, Option<Arc<Value>>, Option<Colour>),
+        (fence, value, class): (u64, Option<Arc<Value>>, Option<CompatibilityClass>),
     ) -> Result<(), PeerMisbehaved> {
         check_size(value.as_ref(), self.settings.value_bytes_max)?;
         let Some(debtor) = self.debtors.get(from) else {
@@ -263,8 +263,8 @@ impl<T: ResourceType> Owner<T> {
         if !debtor.loan.covers(delta) {
             return Err(PeerMisbehaved::ReturnAboveLoan);
         }
-        self.check_arriving(delta, colour)?;
-        self.learn_colour(delta, colour);
+        self.check_arriving(delta, class)?;
+        self.learn_class(delta, class);
         let debtor = self
             .debtors
             .get_mut(from)
@@ -313,7 +313,7 @@ impl<T: ResourceType> Owner<T> {
                 let is_alone = self.waiting.wants_of(peer) == 1;
                 let debtor = self.debtors.get(peer);
                 debtor
-                    .filter(|debtor| is_alone && !debtor.is_deaf() && peer != from)
+                    .filter(|debtor| is_alone && !debtor.cannot_accept_grants() && peer != from)
                     .map(|debtor| debtor.loan.clone())
             }
         };
@@ -358,7 +358,7 @@ impl<T: ResourceType> Owner<T> {
             fence,
             limit,
             value,
-            colour,
+            colour: class,
         } = grant;
         let is_within = |sum: &T::Credit| self.capital.covers(sum);
         if is_loan && id != loan && !self.borrowed.is_empty() {
@@ -369,8 +369,8 @@ impl<T: ResourceType> Owner<T> {
         };
         check_steps(&steps)?;
         check_size(value.as_ref(), VALUE_BYTES_MAX)?;
-        self.check_arriving(&delta, colour)?;
-        self.learn_colour(&delta, colour);
+        self.check_arriving(&delta, class)?;
+        self.learn_class(&delta, class);
         if let Upstream::Debtor { loan, .. } = &mut self.upstream
             && core::mem::replace(loan, id) != id
             && is_loan
@@ -496,7 +496,7 @@ impl<T: ResourceType> Owner<T> {
     /// Sends higher fencing limits to the debtors that requested them, up to this owner's own
     /// limit.
     pub(super) fn answer_limits(&mut self, fx: &mut Effects<T>) {
-        if self.is_silent() {
+        if self.is_inactive() {
             return;
         }
         let (now, own) = (self.fence.now(), self.fence.limit());
@@ -519,7 +519,7 @@ impl<T: ResourceType> Owner<T> {
     }
 }
 
-fn closes<L>(want: &StandingWant<L>, order: Order, version: Version) -> bool {
+fn closes<L>(want: &PendingWant<L>, order: Order, version: Version) -> bool {
     want.order == order && want.version == version
 }
 

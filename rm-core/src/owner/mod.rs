@@ -29,7 +29,7 @@
 //! its reserved credit and withdraws its wants and recalls.
 //!
 //! **Shutdown.** An owner can be shut down immediately ([`Owner::shut_down`]) or gracefully
-//! ([`Owner::wind_up`]).
+//! ([`Owner::shut_down_gracefully`]).
 
 mod adaptive;
 mod balance;
@@ -73,7 +73,7 @@ use smallvec::SmallVec;
 
 use self::adaptive::Learned;
 #[cfg(feature = "testing")]
-pub(crate) use self::blockers::OwnerObstacles;
+pub(crate) use self::blockers::OwnerBlockers;
 pub(crate) use self::blockers::{AskedFrom, Blocked};
 use self::claim::Orphan;
 pub(crate) use self::compact::{CompactHold, CompactOwner};
@@ -88,16 +88,16 @@ use self::queue::WaitQueue;
 use self::request::{Asker, Waiting};
 pub use self::request::{Conversion, Request, WaitingView};
 pub use self::settings::Settings;
-use self::takeover::{Succession, Tenure};
+use self::takeover::{RootTerm, Succession};
 use self::value::KnownValue;
 use crate::access::Access;
-use crate::credit::{Colour, Credit, Level};
+use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::effect::Effects;
 use crate::error::PeerMisbehaved;
 use crate::event::Event;
 use crate::fence::FenceClock;
 use crate::id::{LoanId, Order, PeerId, Token, Version};
-use crate::ledger::Lessee;
+use crate::ledger::LoanHolder;
 use crate::message::{Blockers, Step, Steps};
 use crate::policy::Policy;
 use crate::resource::{Lending, ResourceType};
@@ -136,13 +136,13 @@ pub struct Owner<T: ResourceType> {
     /// The unsatisfied steps of the creditor's latest recall, sorted by order.
     recall: Vec<RecallStep<T::Credit>>,
     /// The outstanding wants at the creditor, sorted by order.
-    wants: SmallVec<[StandingWant<T::Level>; 1]>,
+    wants: SmallVec<[PendingWant<T::Level>; 1]>,
     /// The version of the last want sent.
     version: Version,
     fence: FenceClock,
     known: KnownValue,
     /// The resource's compatibility class, if known.
-    colour: Option<Colour>,
+    colour: Option<CompatibilityClass>,
     /// Whether the owner has been shut down and makes no more decisions.
     is_shut: bool,
     /// Whether the creditor has revoked the loan while debtors still have part of it. See `revoke`.
@@ -152,7 +152,7 @@ pub struct Owner<T: ResourceType> {
     /// At a root, the work left over from taking over the resource.
     succession: Option<Box<Succession<T::Credit>>>,
     /// The order of the graceful shutdown, if one has started. See `shutdown`.
-    winding_up: Option<Order>,
+    shutting_down: Option<Order>,
     /// The ID of the last loan that this owner issued.
     last_loan: LoanId,
     resource_type: PhantomData<T>,
@@ -162,7 +162,7 @@ pub struct Owner<T: ResourceType> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Upstream {
     /// The owner is the root. It has the capital, or will have it once it is active.
-    Root(Tenure),
+    Root(RootTerm),
     /// The owner borrows from a creditor.
     Debtor {
         /// The session with the creditor, if any.
@@ -189,13 +189,13 @@ struct Debtor<C> {
     /// The time of the debtor's last request for a higher fencing limit.
     asked_at: Option<Time>,
     /// Whether the debtor is unresponsive, in which case its wants are skipped.
-    silent: bool,
+    unresponsive: bool,
     /// The highest access that the rules allow this debtor. Its wants are within this bound, and
     /// extra credit must be too.
     may_have: Access,
     name: LoanName,
     /// The loan holder, if the loan belongs to a debtor that has no session with this root yet.
-    absent: Option<Lessee>,
+    absent: Option<LoanHolder>,
     /// The unsatisfied steps of the last recall sent to this debtor.
     sent: Steps<C>,
 }
@@ -215,8 +215,8 @@ impl<C: Credit> Debtor<C> {
     /// Returns `true` if lending to this debtor would be useless, because it is unresponsive or
     /// would reject the grant. A loan that the debtor has forgotten ends once all of its credit has
     /// been returned.
-    fn is_deaf(&self) -> bool {
-        self.silent || self.name == LoanName::Forgotten
+    fn cannot_accept_grants(&self) -> bool {
+        self.unresponsive || self.name == LoanName::Forgotten
     }
 
     /// Creates a debtor without a loan. Its first fencing limit will allow `room` exclusive holds.
@@ -227,7 +227,7 @@ impl<C: Credit> Debtor<C> {
             limit: 0,
             room: room.max(1),
             asked_at: None,
-            silent: false,
+            unresponsive: false,
             may_have: Access::Exclusive,
             name: LoanName::Granted,
             absent: None,
@@ -261,7 +261,7 @@ impl<C> RecallStep<C> {
 
 /// An outstanding want at the creditor.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct StandingWant<L> {
+struct PendingWant<L> {
     order: Order,
     version: Version,
     level: L,
@@ -341,7 +341,7 @@ impl<T: ResourceType> Owner<T> {
             borrowed: T::Credit::empty(),
             cached: T::Credit::empty(),
             lent: T::Credit::empty(),
-            upstream: Upstream::Root(Tenure::active(epoch)),
+            upstream: Upstream::Root(RootTerm::active(epoch)),
             debtors: Debtors::new(),
             recalling: 0,
             holds: Holds::new(),
@@ -358,7 +358,7 @@ impl<T: ResourceType> Owner<T> {
             is_revoked: false,
             orphan: None,
             succession: None,
-            winding_up: None,
+            shutting_down: None,
             last_loan,
             resource_type: PhantomData,
         }
@@ -408,7 +408,7 @@ impl<T: ResourceType> Owner<T> {
             Event::Deadline => self.on_deadline(now, fx),
             Event::DebtorDown { peer } => self.on_debtor_down(now, peer, fx),
             Event::DebtorHeard { peer } => self.on_debtor_heard(now, peer, fx),
-            Event::DebtorSilent { peer } => self.on_debtor_silent(now, peer, fx),
+            Event::DebtorSilent { peer } => self.on_debtor_unresponsive(now, peer, fx),
             Event::Epoch { epoch } => self.on_epoch(now, epoch, fx),
             Event::MergeHolds { into, from } => {
                 self.merge_holds(now, into, from, fx);
@@ -432,7 +432,7 @@ impl<T: ResourceType> Owner<T> {
                 // ignored.
                 let _ = self.write_value(token, &bytes);
             }
-            Event::WindUp { order } => self.wind_up(now, order, fx),
+            Event::WindUp { order } => self.shut_down_gracefully(now, order, fx),
         }
         Ok(())
     }
@@ -471,7 +471,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns the loans of all debtors.
     pub fn loans(&self) -> impl Iterator<Item = (PeerId, &T::Credit)> {
-        self.debtors.lessees().map(|(peer, d)| (peer, &d.loan))
+        self.debtors.loan_holders().map(|(peer, d)| (peer, &d.loan))
     }
 
     /// Returns `true` if `debtor` has a loan or a want.
@@ -557,7 +557,7 @@ impl<T: ResourceType> Owner<T> {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let requests = self.waiting.next_due();
-        let holds = self.next_give_way();
+        let holds = self.next_yield_deadline();
         let bars = self.next_unbarring();
         requests.into_iter().chain(holds).chain(bars).min()
     }

@@ -81,7 +81,7 @@ impl<L> Hash for LastNotices<L> {
 
 impl<T: ResourceType> Owner<T> {
     /// Notifies each holder of new contention for its hold.
-    pub(super) fn tell_holders(
+    pub(super) fn notify_holders(
         &mut self,
         now: Time,
         missed: &[Missed<T::Level>],
@@ -90,7 +90,7 @@ impl<T: ResourceType> Owner<T> {
         if missed.is_empty() && !self.is_wanted {
             return;
         }
-        if self.have_heard(missed) {
+        if self.are_holders_notified(missed) {
             return;
         }
         let nothing = T::Level::of(&T::Credit::empty());
@@ -149,7 +149,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns `true` if there are many holders and all have been notified about exactly these
     /// requests. This avoids scanning all holds after each release.
-    fn have_heard(&mut self, missed: &[Missed<T::Level>]) -> bool {
+    fn are_holders_notified(&mut self, missed: &[Missed<T::Level>]) -> bool {
         if self.holds.len_max() < HOLDS_FEW {
             self.heard = LastNotices::default();
             return false;
@@ -164,7 +164,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns the earliest deadline by which a holder has promised to yield.
-    pub(super) fn next_give_way(&self) -> Option<Time> {
+    pub(super) fn next_yield_deadline(&self) -> Option<Time> {
         if !self.is_wanted {
             return None;
         }

@@ -401,16 +401,16 @@ impl<L> WaitQueue<L> {
         let Some(index) = &self.index else {
             return;
         };
-        let mut anew = Index::default();
-        self.iter().for_each(|item| anew.add(item));
+        let mut again = Index::default();
+        self.iter().for_each(|item| again.add(item));
         let tokens = |index: &Index| index.tokens.iter().flatten().copied().collect::<Vec<_>>();
         assert!(
-            index.count == anew.count
-                && index.due == anew.due
-                && index.debtors == anew.debtors
+            index.count == again.count
+                && index.due == again.due
+                && index.debtors == again.debtors
                 && (index.tries, index.grouped, index.empty)
-                    == (anew.tries, anew.grouped, anew.empty)
-                && tokens(index) == tokens(&anew),
+                    == (again.tries, again.grouped, again.empty)
+                && tokens(index) == tokens(&again),
             "the index must match the queue"
         );
     }

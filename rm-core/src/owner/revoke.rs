@@ -35,7 +35,7 @@ impl<T: ResourceType> Owner<T> {
     /// An absent debtor receives no message. Its loan ends when its lease expires, or through
     /// [`close_loans`](Self::close_loans).
     pub fn revoke(&mut self, peer: Option<PeerId>, reason: &Arc<str>, fx: &mut Effects<T>) {
-        for (to, debtor) in self.debtors.lessees() {
+        for (to, debtor) in self.debtors.loan_holders() {
             if let (Some(loan), None) = (debtor.id, debtor.absent)
                 && peer.is_none_or(|peer| peer == to)
             {
@@ -120,7 +120,7 @@ impl<T: ResourceType> Owner<T> {
         let is_meant = |other: &PeerId| peer.is_none_or(|peer| peer == *other);
         let peers: Vec<_> = self
             .debtors
-            .lessees()
+            .loan_holders()
             .map(|(peer, _)| peer)
             .filter(is_meant)
             .collect();

@@ -80,7 +80,7 @@ impl<T: ResourceType> Owner<T> {
         let room = self.settings.fence_room;
         for (_, debtor) in self.debtors.iter_mut() {
             *debtor = Debtor {
-                silent: debtor.silent,
+                unresponsive: debtor.unresponsive,
                 // The debtor's wants stay queued, so its permitted access must still limit any
                 // extra credit.
                 may_have: debtor.may_have,
@@ -94,20 +94,26 @@ impl<T: ResourceType> Owner<T> {
     /// Marks a debtor as unresponsive. Its wants are skipped until
     /// [`on_debtor_heard`](Self::on_debtor_heard) is called, so that no credit is sent where it
     /// cannot be used. Its existing loan remains until the lease expires.
-    pub fn on_debtor_silent(&mut self, now: Time, peer: PeerId, fx: &mut Effects<T>) {
-        self.set_silent(now, peer, true, fx);
+    pub fn on_debtor_unresponsive(&mut self, now: Time, peer: PeerId, fx: &mut Effects<T>) {
+        self.set_unresponsive(now, peer, true, fx);
     }
 
     /// Marks a debtor as responsive again.
     pub fn on_debtor_heard(&mut self, now: Time, peer: PeerId, fx: &mut Effects<T>) {
-        self.set_silent(now, peer, false, fx);
+        self.set_unresponsive(now, peer, false, fx);
     }
 
-    fn set_silent(&mut self, now: Time, peer: PeerId, silent: bool, fx: &mut Effects<T>) {
+    fn set_unresponsive(
+        &mut self,
+        now: Time,
+        peer: PeerId,
+        unresponsive: bool,
+        fx: &mut Effects<T>,
+    ) {
         if let Some(debtor) = self.debtors.get_mut(peer)
-            && debtor.silent != silent
+            && debtor.unresponsive != unresponsive
         {
-            debtor.silent = silent;
+            debtor.unresponsive = unresponsive;
             self.balance(now, Spare::Keep, fx);
         }
     }
@@ -130,7 +136,7 @@ impl<T: ResourceType> Owner<T> {
         if self.is_root() && epoch > self.last_loan.epoch {
             self.fence.enter_epoch(epoch);
             self.last_loan = LoanId { epoch, counter: 0 };
-            if T::LENDING == Lending::UsedUp && !self.is_gathering() {
+            if T::LENDING == Lending::UsedUp && !self.is_recovering() {
                 // The unused credit of the old epoch is discarded, which leaves a gap.
                 self.borrowed = self.borrowed.less(&self.cached);
                 self.cached = self.opening();

@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use crate::fence::ROOM_MIN;
-use crate::id::{Note, Party};
+use crate::id::{Incarnation, Note};
 use crate::policy::Policy;
 
 /// The settings of an owner.
@@ -12,7 +12,7 @@ use crate::policy::Policy;
 #[non_exhaustive]
 pub struct Settings {
     /// The process incarnation that keeps the ledger. Blocked requests report it as the blocker.
-    pub party: Party,
+    pub party: Incarnation,
     /// The human-readable description used for local holders that did not provide one.
     pub unlabelled: Arc<Note>,
     /// The default lending policy, which determines how much extra credit is granted. It applies
@@ -39,7 +39,7 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            party: Party::default(),
+            party: Incarnation::default(),
             unlabelled: Arc::default(),
             policy: Policy::default(),
             try_limit: Duration::from_secs(1),
@@ -54,10 +54,16 @@ impl Default for Settings {
 impl Settings {
     /// Sets the process incarnation that keeps the ledger, and the name of its node.
     #[must_use]
-    pub fn with_party(mut self, party: Party, name: &str) -> Self {
-        self.party = party;
+    pub fn with_incarnation(mut self, incarnation: Incarnation, name: &str) -> Self {
+        self.party = incarnation;
         self.unlabelled = Note::new("", "", name);
         self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_party(self, incarnation: Incarnation, name: &str) -> Self {
+        self.with_incarnation(incarnation, name)
     }
 
     /// Sets the policy.

@@ -7,7 +7,7 @@
 use smallvec::SmallVec;
 
 use super::walk::{PendingGrant, Walk};
-use super::{Owner, Spare, StandingWant, Upstream, sum};
+use super::{Owner, PendingWant, Spare, Upstream, sum};
 use crate::credit::{Credit, Level};
 use crate::effect::{Effect, Effects};
 use crate::id::{Order, Version};
@@ -30,7 +30,7 @@ impl<T: ResourceType> Owner<T> {
         self.add_extra(&mut walk, fx);
         self.give_back(&mut walk, spare, fx);
         self.settle_wants(now, &walk, fx);
-        self.tell_debtors(walk, fx);
+        self.send_to_debtors(walk, fx);
     }
 
     /// Adds the policy's extra credit to the grants, using only credit that no request is waiting
@@ -53,7 +53,7 @@ impl<T: ResourceType> Owner<T> {
             fx.decided(Decision::ExtraGranted);
             walk.free = walk.free.less(&extra);
             let grant = &mut walk.grants[index];
-            grant.colour = grant.colour.or(self.colour_with(&extra));
+            grant.colour = grant.colour.or(self.class_for(&extra));
             grant.delta = sum(&grant.delta, &extra);
             for step in walk
                 .plans
@@ -118,7 +118,7 @@ impl<T: ResourceType> Owner<T> {
         self.cached = self.cached.less(give);
         fx.push(Effect::Leaving);
         let (fence, value) = (self.fence.now(), self.take_news());
-        let (delta, colour) = (give.clone(), self.colour_with(give));
+        let (delta, class) = (give.clone(), self.class_for(give));
         fx.send(
             creditor,
             Message::Return {
@@ -126,16 +126,16 @@ impl<T: ResourceType> Owner<T> {
                 delta,
                 fence,
                 value,
-                colour,
+                colour: class,
             },
         );
-        self.forget_colour();
+        self.forget_class();
         if T::PROTECTS_VALUE && !Self::may_read(give, &self.capital) {
             // Other credit says nothing about the value, and must not make a receipt.
             return;
         }
         if !Self::may_read(&self.borrowed, &self.capital) {
-            self.on_pen_returned();
+            self.on_write_credit_returned();
         }
     }
 
@@ -155,7 +155,7 @@ impl<T: ResourceType> Owner<T> {
                 continue;
             }
             self.version = Version(self.version.0 + 1);
-            let want = StandingWant {
+            let want = PendingWant {
                 order: *order,
                 version: self.version,
                 level: level.clone(),
@@ -201,7 +201,7 @@ impl<T: ResourceType> Owner<T> {
         if self.recalling > 0 && !walk.is_cut {
             let recalled = self
                 .debtors
-                .lessees()
+                .loan_holders()
                 .filter(|(_, debtor)| !debtor.sent.is_empty());
             for (peer, _) in recalled {
                 walk.plan(self, peer);
@@ -211,7 +211,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Sends the grants, each with its debtor's recall steps, and sends a recall to every other
     /// debtor whose steps have changed.
-    fn tell_debtors(&mut self, mut walk: Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
+    fn send_to_debtors(&mut self, mut walk: Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
         self.plan_recalled(&mut walk);
         // Sort by peer to match the plans. The stable sort preserves the order of each peer's
         // grants.
@@ -260,7 +260,7 @@ impl<T: ResourceType> Owner<T> {
                 order,
                 version,
                 delta,
-                colour,
+                colour: class,
                 ..
             } in mine
             {
@@ -278,7 +278,7 @@ impl<T: ResourceType> Owner<T> {
                         fence,
                         limit: debtor.limit,
                         value,
-                        colour,
+                        colour: class,
                     }),
                 );
             }

@@ -11,8 +11,8 @@
 //!
 //! **Invariants.** Only free credit is returned to the creditor, never held or lent credit. Once
 //! the shutdown starts, the owner queues no requests, sends no wants and makes no loans, so the
-//! ledger can only shrink. An owner that [has finished shutting down](Owner::is_wound_up) stays in
-//! that state even if late messages arrive.
+//! ledger can only shrink. An owner that [has finished shutting down](Owner::is_shutdown_complete)
+//! stays in that state even if late messages arrive.
 //!
 //! **Fairness.** The shutdown is the last item of each walk. The creditor's recall steps come
 //! first, so that its `try` requests are answered. The shutdown's own recall step carries the
@@ -33,15 +33,15 @@ use crate::time::Time;
 
 impl<T: ResourceType> Owner<T> {
     /// Starts a graceful shutdown. The owner denies new requests, waits for its holders, recalls
-    /// all loans and returns free credit. [`is_wound_up`](Self::is_wound_up) reports when it has
-    /// finished. Further calls have no effect.
+    /// all loans and returns free credit. [`is_shutdown_complete`](Self::is_shutdown_complete)
+    /// reports when it has finished. Further calls have no effect.
     ///
     /// `order` is the shutdown's position in the global request order, and must have class `New`.
-    pub fn wind_up(&mut self, now: Time, order: Order, fx: &mut Effects<T>) {
-        if self.is_winding_up() {
+    pub fn shut_down_gracefully(&mut self, now: Time, order: Order, fx: &mut Effects<T>) {
+        if self.is_shutting_down() {
             return;
         }
-        self.winding_up = Some(order);
+        self.shutting_down = Some(order);
         for waiting in self.waiting.extract(|_| true) {
             self.deny(&waiting, Refusal::ShuttingDown, fx);
         }
@@ -50,17 +50,17 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns `true` if a graceful shutdown has started.
     #[must_use]
-    pub const fn is_winding_up(&self) -> bool {
-        self.winding_up.is_some()
+    pub const fn is_shutting_down(&self) -> bool {
+        self.shutting_down.is_some()
     }
 
     /// Returns `true` if a graceful shutdown has finished. The owner then has no holds, debtors or
     /// wants and, unless it is a root, no borrowed credit. This state is permanent.
     #[must_use]
-    pub fn is_wound_up(&self) -> bool {
-        let is_home = self.is_root() || self.borrowed.is_empty();
-        self.is_winding_up()
-            && is_home
+    pub fn is_shutdown_complete(&self) -> bool {
+        let is_returned = self.is_root() || self.borrowed.is_empty();
+        self.is_shutting_down()
+            && is_returned
             && self.holds.is_empty()
             && self.debtors.is_empty()
             && self.wants.is_empty()
@@ -70,7 +70,7 @@ impl<T: ResourceType> Owner<T> {
     pub(super) fn spare(&self, asked: Spare) -> Spare {
         if self.is_orphan() {
             Spare::Keep
-        } else if self.is_winding_up() {
+        } else if self.is_shutting_down() {
             Spare::Return
         } else {
             asked
@@ -79,12 +79,12 @@ impl<T: ResourceType> Owner<T> {
 
     /// Processes the graceful shutdown as the last item of a walk. Recalls all remaining loans and
     /// notifies local holders.
-    pub(super) fn visit_wind_up(
+    pub(super) fn visit_shutdown(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
         steps: &[RecallStep<T::Credit>],
     ) {
-        let Some(order) = self.winding_up else {
+        let Some(order) = self.shutting_down else {
             return;
         };
         if !self.holds.is_empty() {

@@ -38,8 +38,8 @@ impl<T: ResourceType> Owner<T> {
         (may_wait
             && self.has_asked_debtors(walk)
             && self.has_asked_creditor(walk)
-            && self.has_told_holders(walk)
-            && self.reserves_for_nobody_later(walk))
+            && self.has_notified_holders(walk)
+            && self.reserves_for_no_later_want(walk))
         .then(|| Tail {
             after: last,
             reserved_for: walk.reserved_for.clone(),
@@ -54,7 +54,7 @@ impl<T: ResourceType> Owner<T> {
         // This check scans all debtors, so do not run it after every request.
         walk.waits >= STEPS_MAX
             && walk.waits.is_power_of_two()
-            && self.debtors.lessees().all(|(peer, _)| {
+            && self.debtors.loan_holders().all(|(peer, _)| {
                 let plan = walk.plans.get(&peer);
                 plan.is_some_and(|plan| plan.keep.is_empty() || plan.steps.len() >= STEPS_MAX)
             })
@@ -78,12 +78,12 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns `true` if later requests would cause no further notices to local holders.
-    fn has_told_holders(&self, walk: &Walk<T::Credit, T::Level>) -> bool {
+    fn has_notified_holders(&self, walk: &Walk<T::Credit, T::Level>) -> bool {
         self.holds.is_empty() || walk.is_missed_enough(&self.capital)
     }
 
     /// Returns `true` if no debtor with reserved credit has a want later in the queue.
-    fn reserves_for_nobody_later(&self, walk: &Walk<T::Credit, T::Level>) -> bool {
+    fn reserves_for_no_later_want(&self, walk: &Walk<T::Credit, T::Level>) -> bool {
         walk.reserved_for.iter().all(|peer| {
             let seen = walk.plans.get(peer).map_or(0, |plan| plan.wants);
             self.waiting.wants_of(*peer) == seen
@@ -95,7 +95,7 @@ impl<T: ResourceType> Owner<T> {
         let hears = item
             .asker
             .debtor()
-            .is_none_or(|peer| !self.debtors[peer].is_deaf());
+            .is_none_or(|peer| !self.debtors[peer].cannot_accept_grants());
         hears
             && item.group.is_none()
             && !item.is_empty
@@ -113,7 +113,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Finishes an input that changed only the tail.
     pub(super) fn decide_nothing(&mut self, now: Time) {
-        self.forget_strangers();
+        self.forget_idle_debtors();
         if cfg!(debug_assertions) {
             self.check_nothing_to_decide(now);
         }

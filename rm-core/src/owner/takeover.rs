@@ -33,39 +33,39 @@ use std::sync::Arc;
 use super::{Debtor, Owner, Settings, Spare, Upstream, sum};
 use crate::credit::Credit;
 use crate::effect::Effects;
-use crate::id::{LoanId, Order, Party, PeerId};
-use crate::ledger::{BOOK_WAITING_MAX, Book, BookLoan, Inherited, Lessee, Opening};
+use crate::id::{Incarnation, LoanId, Order, PeerId};
+use crate::ledger::{Inherited, LEDGER_WAITING_MAX, Ledger, LedgerLoan, LoanHolder, Opening};
 use crate::message::{Claim, Message, Unclaimed};
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
 /// How long requests that waited at the previous root block newer requests.
-const BARRED: Duration = Duration::from_secs(1);
+const INHERITED_BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A root's term: when it began, and whether the root may currently act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Tenure {
+pub(super) struct RootTerm {
     /// The epoch from which this node counts as the root without interruption.
     pub(super) since: u32,
-    pub(super) stage: TenureStage,
+    pub(super) stage: RootStage,
     /// Whether the node's cluster membership is uncertain.
     pub(super) is_suspended: bool,
 }
 
 /// The stage of a root's term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum TenureStage {
+pub(super) enum RootStage {
     /// The root is recovering and has no ledger yet.
-    Gathering,
+    Recovering,
     /// The root has a ledger.
     Active,
 }
 
-impl Tenure {
+impl RootTerm {
     pub(super) const fn active(since: u32) -> Self {
         Self {
             since,
-            stage: TenureStage::Active,
+            stage: RootStage::Active,
             is_suspended: false,
         }
     }
@@ -86,7 +86,7 @@ pub(super) struct Succession<C> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct RecordedClaim<C> {
     pub(super) peer: PeerId,
-    pub(super) party: Party,
+    pub(super) party: Incarnation,
     pub(super) claim: Claim<C>,
 }
 
@@ -111,7 +111,7 @@ impl<T: ResourceType> Owner<T> {
     /// `fence` and `last_loan` are the highest fencing counter and loan ID of any owner of this
     /// resource that this node has evicted.
     #[must_use]
-    pub fn gathering(
+    pub fn recovering(
         settings: Arc<Settings>,
         capital: T::Credit,
         epoch: u32,
@@ -123,13 +123,13 @@ impl<T: ResourceType> Owner<T> {
         owner
     }
 
-    /// Puts a new root into the [recovering](Self::gathering) state.
+    /// Puts a new root into the [recovering](Self::recovering) state.
     pub(crate) fn gather(&mut self, epoch: u32) {
         self.borrowed = T::Credit::empty();
         self.cached = T::Credit::empty();
-        self.upstream = Upstream::Root(Tenure {
-            stage: TenureStage::Gathering,
-            ..Tenure::active(epoch)
+        self.upstream = Upstream::Root(RootTerm {
+            stage: RootStage::Recovering,
+            ..RootTerm::active(epoch)
         });
     }
 
@@ -148,22 +148,22 @@ impl<T: ResourceType> Owner<T> {
         opening: Opening<T::Credit>,
         fx: &mut Effects<T>,
     ) {
-        if !self.is_gathering() {
+        if !self.is_recovering() {
             return;
         }
         assert!(
             opening.is_sound(&self.capital),
             "the inherited loans must fit within the capital"
         );
-        if let Upstream::Root(tenure) = &mut self.upstream {
-            tenure.stage = TenureStage::Active;
+        if let Upstream::Root(term) = &mut self.upstream {
+            term.stage = RootStage::Active;
         }
         let Opening {
             loans,
             fence,
             last_loan,
             value,
-            colour,
+            colour: class,
             waiting,
         } = opening;
         self.fence.enter_epoch(epoch.max(self.last_loan.epoch));
@@ -176,8 +176,8 @@ impl<T: ResourceType> Owner<T> {
             loans.into_iter().for_each(|loan| self.inherit(loan));
         }
         self.known.value = value;
-        self.colour = colour;
-        self.forget_colour();
+        self.colour = class;
+        self.forget_class();
         self.bar(now, waiting);
         self.speak(now, fx);
     }
@@ -214,28 +214,28 @@ impl<T: ResourceType> Owner<T> {
         );
         let loan = Inherited {
             peer,
-            lessee: Lessee::Unknown,
+            lessee: LoanHolder::Unknown,
             credit: self.capital.clone(),
             id: self.open_loan(),
             limit: self.fence.now(),
         };
         self.inherit(loan);
-        self.forget_colour();
+        self.forget_class();
     }
 
     /// Suspends this root because its cluster membership is uncertain. A suspended root only
     /// records its inputs.
     pub const fn suspend(&mut self) {
-        if let Upstream::Root(tenure) = &mut self.upstream {
-            tenure.is_suspended = true;
+        if let Upstream::Root(term) = &mut self.upstream {
+            term.is_suspended = true;
         }
     }
 
     /// Resumes this root once its membership is known to have been valid throughout. Claims that
     /// arrived during the suspension are answered before the first grant.
     pub fn resume(&mut self, now: Time, fx: &mut Effects<T>) {
-        if let Upstream::Root(tenure) = &mut self.upstream {
-            tenure.is_suspended = false;
+        if let Upstream::Root(term) = &mut self.upstream {
+            term.is_suspended = false;
             self.speak(now, fx);
         }
     }
@@ -243,31 +243,37 @@ impl<T: ResourceType> Owner<T> {
     /// Returns `true` if the owner is a root whose cluster membership is uncertain.
     #[must_use]
     pub const fn is_suspended(&self) -> bool {
-        matches!(self.upstream, Upstream::Root(tenure) if tenure.is_suspended)
+        matches!(self.upstream, Upstream::Root(term) if term.is_suspended)
     }
 
     /// Returns `true` if the owner is a recovering root, which has no ledger yet.
     #[must_use]
-    pub const fn is_gathering(&self) -> bool {
-        matches!(self.upstream, Upstream::Root(tenure) if matches!(tenure.stage, TenureStage::Gathering))
+    pub const fn is_recovering(&self) -> bool {
+        matches!(self.upstream, Upstream::Root(term) if matches!(term.stage, RootStage::Recovering))
     }
 
     /// Returns `true` if the owner is a recovering or suspended root, which must not send anything
     /// that a peer could rely on.
     #[must_use]
-    pub const fn is_silent(&self) -> bool {
+    pub const fn is_inactive(&self) -> bool {
         match self.upstream {
-            Upstream::Root(tenure) => {
-                matches!(tenure.stage, TenureStage::Gathering) || tenure.is_suspended
+            Upstream::Root(term) => {
+                matches!(term.stage, RootStage::Recovering) || term.is_suspended
             }
             Upstream::Debtor { .. } => false,
         }
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_silent(&self) -> bool {
+        self.is_inactive()
+    }
+
     /// Sends the messages that were deferred during recovery or suspension, starting with the
     /// answers to claims.
     fn speak(&mut self, now: Time, fx: &mut Effects<T>) {
-        if !self.is_silent() {
+        if !self.is_inactive() {
             let claims = self
                 .succession
                 .as_mut()
@@ -283,7 +289,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Exports the current ledger for the next root. This owner must not be used afterward.
     ///
-    /// The loans appear in the same order as in [`loans`](Self::loans). `lessee` maps a session to
+    /// The loans appear in the same order as in [`loans`](Self::loans). `holder` maps a session to
     /// its loan holder. It is also called for placeholder peers, so that the caller, which tracks
     /// the leases, sees every peer that has a loan.
     ///
@@ -291,19 +297,19 @@ impl<T: ResourceType> Owner<T> {
     ///
     /// Panics if the owner is not a root or is still recovering. Also panics if it has local holds,
     /// which could not be claimed at the next root.
-    pub fn book(&self, mut lessee: impl FnMut(PeerId) -> Lessee) -> Book<T::Credit> {
+    pub fn ledger(&self, mut holder: impl FnMut(PeerId) -> LoanHolder) -> Ledger<T::Credit> {
         assert!(
-            self.is_root() && !self.is_gathering(),
+            self.is_root() && !self.is_recovering(),
             "only an active root can export its ledger"
         );
         assert!(
             self.holds.is_empty(),
             "a root that is being replaced must have no local holds"
         );
-        let loans = self.debtors.lessees().filter_map(|(peer, debtor)| {
+        let loans = self.debtors.loan_holders().filter_map(|(peer, debtor)| {
             let id = debtor.id?;
-            let asked = lessee(peer);
-            Some(BookLoan {
+            let asked = holder(peer);
+            Some(LedgerLoan {
                 lessee: debtor.absent.unwrap_or(asked),
                 credit: debtor.loan.clone(),
                 id,
@@ -314,8 +320,8 @@ impl<T: ResourceType> Owner<T> {
         let mut waiting: Vec<_> = self.bars().iter().copied().chain(waiting).collect();
         waiting.sort_unstable();
         waiting.dedup();
-        waiting.truncate(BOOK_WAITING_MAX);
-        Book {
+        waiting.truncate(LEDGER_WAITING_MAX);
+        Ledger {
             loans: loans.collect(),
             fence: self.fence.now(),
             last_loan: self.last_loan,
@@ -328,19 +334,22 @@ impl<T: ResourceType> Owner<T> {
     /// Handles a claim. Discards the debtor's earlier wants, because the debtor sends them again.
     pub(super) fn on_claim(
         &mut self,
-        (peer, party): (PeerId, Party),
+        (peer, incarnation): (PeerId, Incarnation),
         claim: Claim<T::Credit>,
         fx: &mut Effects<T>,
     ) {
         self.waiting.extract_of(peer);
-        let is_early =
-            matches!(self.upstream, Upstream::Root(tenure) if claim.epoch < tenure.since);
+        let is_early = matches!(self.upstream, Upstream::Root(term) if claim.epoch < term.since);
         if is_early {
             self.unclaimed(peer, &claim, Unclaimed::Again, fx);
             return;
         }
-        let recorded = RecordedClaim { peer, party, claim };
-        if !self.is_silent() {
+        let recorded = RecordedClaim {
+            peer,
+            party: incarnation,
+            claim,
+        };
+        if !self.is_inactive() {
             self.answer(recorded, fx);
             return;
         }
@@ -384,7 +393,7 @@ impl<T: ResourceType> Owner<T> {
         if !orders.is_empty() {
             let succession = self.succession_mut();
             succession.bars = orders;
-            succession.barred_until = now.after(BARRED);
+            succession.barred_until = now.after(INHERITED_BARRIER_TIMEOUT);
         }
     }
 

@@ -95,9 +95,9 @@ impl<T: ResourceType> Owner<T> {
     /// was written. The value is marked as possibly stale if another node may have all write
     /// credit, and could therefore have overwritten it.
     pub fn known_value(&self) -> Option<Arc<Value>> {
-        let mut lessees = self.debtors.lessees();
+        let mut loan_holders = self.debtors.loan_holders();
         let may_be_old = !Self::may_read(&self.borrowed, &self.capital)
-            || lessees.any(|(_, debtor)| Self::may_write(&debtor.loan, &self.capital));
+            || loan_holders.any(|(_, debtor)| Self::may_write(&debtor.loan, &self.capital));
         match self.value() {
             Some(value) if may_be_old => Some(Arc::new(value.doubted())),
             None if may_be_old => Some(Arc::new(Value::unknown())),
@@ -107,7 +107,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns the value to report to requests that `hold` blocks. Returns `None` unless `hold` is
     /// a writer and the type allows readers alongside a writer.
-    pub(super) fn value_beside(&self, hold: &T::Credit) -> Option<Arc<Value>> {
+    pub(super) fn value_for_blocked(&self, hold: &T::Credit) -> Option<Arc<Value>> {
         let has_readers_beside = T::written_with(&self.capital) != self.capital;
         if !has_readers_beside || !Self::may_write(hold, &self.capital) {
             return None;
@@ -238,7 +238,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Forgets the value after the last write credit has been returned, or keeps it as a receipt.
-    pub(super) fn on_pen_returned(&mut self) {
+    pub(super) fn on_write_credit_returned(&mut self) {
         if T::PROTECTS_VALUE {
             self.known.is_receipt = true;
         } else {

@@ -12,7 +12,7 @@
 use core::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use super::{Asker, Debtor, Owner, RecallStep, StandingWant, Step, Upstream, Waiting};
+use super::{Asker, Debtor, Owner, PendingWant, RecallStep, Step, Upstream, Waiting};
 use crate::id::{LoanId, Order, PeerId, Version};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
@@ -92,7 +92,7 @@ pub(crate) fn hash_order<H: Hasher>(order: &Order, state: &mut H) {
 
 impl<T: ResourceType> Owner<T> {
     /// Returns the outstanding wants at the creditor.
-    pub(crate) fn standing_wants(&self) -> impl Iterator<Item = (Order, Version)> {
+    pub(crate) fn pending_wants(&self) -> impl Iterator<Item = (Order, Version)> {
         self.wants.iter().map(|want| (want.order, want.version))
     }
 
@@ -114,7 +114,7 @@ impl<T: ResourceType> Owner<T> {
     /// Returns the unsatisfied recall steps that were last sent to each debtor.
     pub(crate) fn sent_steps(&self) -> impl Iterator<Item = (PeerId, &Step<T::Credit>)> {
         self.debtors
-            .lessees()
+            .loan_holders()
             .flat_map(|(peer, d)| d.sent.iter().map(move |step| (peer, step)))
     }
 
@@ -154,19 +154,19 @@ impl<T: ResourceType> Owner<T> {
             last_loan: _,
             fence,
             known,
-            colour,
+            colour: class,
             is_shut,
             is_revoked,
             orphan,
             succession,
-            winding_up,
+            shutting_down,
             resource_type: _,
         } = self;
         (
             borrowed,
             is_shut,
             is_revoked,
-            winding_up.map(|order| order.seq),
+            shutting_down.map(|order| order.seq),
         )
             .hash(state);
         // Under other policies, the learned state affects only statistics.
@@ -174,7 +174,7 @@ impl<T: ResourceType> Owner<T> {
             learned.hash(state);
         }
         match upstream {
-            Upstream::Root(tenure) => tenure.hash(state),
+            Upstream::Root(term) => term.hash(state),
             Upstream::Debtor {
                 peer,
                 loan,
@@ -191,7 +191,7 @@ impl<T: ResourceType> Owner<T> {
         if clocks == FenceHashing::Kept {
             state.write_u64(fence.now());
         }
-        colour.hash(state);
+        class.hash(state);
         known.is_news.hash(state);
         known.is_receipt.hash(state);
         hash_value(known.value.as_ref(), clocks, state);
@@ -220,7 +220,7 @@ impl<T: ResourceType> Owner<T> {
         }
         state.write_u8(0);
         for want in wants {
-            hash_standing(want, numbers, state);
+            hash_pending(want, numbers, state);
         }
     }
 }
@@ -236,12 +236,12 @@ fn hash_recall<C: Hash, H: Hasher>(recalled: &RecallStep<C>, state: &mut H) {
     (busy_sent, busy).hash(state);
 }
 
-fn hash_standing<L: Hash, H: Hasher>(
-    want: &StandingWant<L>,
+fn hash_pending<L: Hash, H: Hasher>(
+    want: &PendingWant<L>,
     numbers: &mut LinkNumbers,
     state: &mut H,
 ) {
-    let StandingWant {
+    let PendingWant {
         order,
         version,
         level,
@@ -269,7 +269,7 @@ fn hash_debtor<C: Hash, H: Hasher>(
         // The explorer has no access rules.
         may_have: _,
         sent,
-        silent,
+        unresponsive,
         name,
         absent,
     } = debtor;
@@ -278,7 +278,7 @@ fn hash_debtor<C: Hash, H: Hasher>(
     if let Some(id) = id {
         numbers.note_loan(peer.0 as u8, *id);
     }
-    (silent, name, absent).hash(state);
+    (unresponsive, name, absent).hash(state);
     for step in sent {
         hash_step(step, state);
     }

@@ -78,7 +78,7 @@ impl<T: ResourceType> Owner<T> {
         if items.is_empty() {
             return WaitGraph::default();
         }
-        let holds = self.holds_in_the_way(&items);
+        let holds = self.blocking_holds(&items);
         // Express each item's request as a part of the capital.
         let asked = items.iter().map(|item| match item {
             WaitVertex::Request(waiting) => waiting.level.draw(&self.capital),
@@ -130,7 +130,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns the holds that have credit that the items lack. Each part of a hold is attributed to
     /// the oldest item that needs it.
-    fn holds_in_the_way(&self, items: &[WaitVertex<'_, T>]) -> Vec<(Token, Orders)> {
+    fn blocking_holds(&self, items: &[WaitVertex<'_, T>]) -> Vec<(Token, Orders)> {
         let mut walk = Walk::new(self);
         let mut owed = T::Level::of(&T::Credit::empty());
         let mut left: Vec<(Token, T::Credit, Orders)> = (self.holds.iter().take(HOLDS_MAX))
@@ -172,8 +172,8 @@ impl<T: ResourceType> Owner<T> {
                 }
             }
         }
-        let is_in_the_way = |(.., orders): &(_, _, Orders)| !orders.is_empty();
-        let holds = left.into_iter().filter(is_in_the_way);
+        let is_blocking = |(.., orders): &(_, _, Orders)| !orders.is_empty();
+        let holds = left.into_iter().filter(is_blocking);
         holds.map(|(token, _, orders)| (token, orders)).collect()
     }
 }

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::notice::{MISSED_MAX, Missed};
 use super::{Owner, STEPS_MAX, sum};
-use crate::credit::{Colour, Credit, Level};
+use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::id::{Class, GroupId, Note, Order, PeerId, Version};
 use crate::message::{Blockers, Step, Steps};
 use crate::resource::{Lending, ResourceType};
@@ -87,7 +87,7 @@ pub(super) struct PendingGrant<C> {
     pub(super) version: Version,
     pub(super) delta: C,
     /// The compatibility class of the class-tagged part of `delta`.
-    pub(super) colour: Option<Colour>,
+    pub(super) colour: Option<CompatibilityClass>,
 }
 
 impl<C> PendingGrant<C> {
@@ -212,7 +212,7 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
     /// the debtor's older want has been withdrawn, and that withdrawal may already be in flight.
     /// Those items are older than this want but not older than the reservations, because they leave
     /// none of the credit that they lack for later items.
-    pub(super) fn take_along<T: ResourceType<Credit = C, Level = L>>(
+    pub(super) fn take_from_reserved<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,
         peer: PeerId,
@@ -258,8 +258,8 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         if T::LENDING == Lending::UsedUp || self.keep_total.is_empty() {
             return;
         }
-        let lessees = owner.debtors.lessees().map(|(peer, _)| peer);
-        for peer in lessees.filter(|peer| Some(*peer) != asking.debtor) {
+        let loan_holders = owner.debtors.loan_holders().map(|(peer, _)| peer);
+        for peer in loan_holders.filter(|peer| Some(*peer) != asking.debtor) {
             let plan = self.plan(owner, peer);
             let conceded = miss(&plan.keep);
             if conceded.is_empty() {

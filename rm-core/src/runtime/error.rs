@@ -187,7 +187,7 @@ pub struct Holder {
 }
 
 impl Holder {
-    pub(super) fn in_circle(member: &Member) -> Self {
+    pub(super) fn in_cycle(member: &Member) -> Self {
         let kind = if member.is_older {
             BlockerKind::Older
         } else {
@@ -230,7 +230,7 @@ impl fmt::Display for Holder {
             BlockerKind::Holder => "held",
             BlockerKind::Older => "asked for earlier",
             BlockerKind::Silent => "possibly held",
-            BlockerKind::Rule => return f.write_str(&in_words(self)),
+            BlockerKind::Rule => return f.write_str(&describe(self)),
         };
         let node = if self.node.is_empty() {
             "a node"
@@ -249,7 +249,7 @@ impl fmt::Display for Holder {
 }
 
 /// Describes an access rule that forbids a request.
-fn in_words(rule: &Holder) -> String {
+fn describe(rule: &Holder) -> String {
     let Holder {
         node, label, mode, ..
     } = rule;
@@ -262,14 +262,14 @@ fn in_words(rule: &Holder) -> String {
 
 /// Describes a deadlock and its participants.
 fn deadlock(holders: &[Holder]) -> String {
-    let is_circle = |holder: &Holder| !holder.waits_for.is_empty();
+    let is_cycle = |holder: &Holder| !holder.waits_for.is_empty();
     match holders {
-        [only] if is_circle(only) && only.at == only.waits_for => format!(
+        [only] if is_cycle(only) && only.at == only.waits_for => format!(
             "this transaction waits for {}, which it already holds; release it first",
             only.at
         ),
-        [first, ..] if is_circle(first) => {
-            let others: Vec<_> = holders.iter().map(in_the_circle).collect();
+        [first, ..] if is_cycle(first) => {
+            let others: Vec<_> = holders.iter().map(describe_cycle_member).collect();
             format!(
                 "{}, which this transaction holds; release all of its locks and try again",
                 others.join("; ")
@@ -283,7 +283,7 @@ fn deadlock(holders: &[Holder]) -> String {
 }
 
 /// Describes one member of a cycle: the resource that it blocks and the resource that it waits for.
-fn in_the_circle(holder: &Holder) -> String {
+fn describe_cycle_member(holder: &Holder) -> String {
     let Holder {
         node,
         label,

@@ -62,7 +62,7 @@ use crate::time::Time;
 /// Set while the fast path is closed. No caller may enter, and requests must take the mutex.
 const CLOSED: u64 = 1;
 /// Set while an exclusive holder is using the fast path.
-const INSIDE_ALONE: u64 = 1 << 1;
+const INSIDE_EXCLUSIVE: u64 = 1 << 1;
 /// Set if shared holders enter through the shards. Used only in the main word.
 const SHARDED: u64 = 1 << 2;
 /// Set if an exclusive holder may enter when there are no other holders.
@@ -92,9 +92,9 @@ const OVERDUE: u64 = !(DUE - 1);
 pub(super) const STRETCH: u64 = 16;
 
 /// The bits that prevent a shared holder from entering.
-const BARS: u64 = CLOSED | INSIDE_ALONE | SHARDED | FULL | OVERDUE;
+const BARS: u64 = CLOSED | INSIDE_EXCLUSIVE | SHARDED | FULL | OVERDUE;
 /// The bits that prevent an exclusive holder from entering.
-const BARS_ALONE: u64 = BARS | COUNT;
+const BARS_EXCLUSIVE: u64 = BARS | COUNT;
 
 /// The largest deadline that can be stored. Larger values are process numbers.
 pub(super) const DEADLINE_MAX: u64 = Process::NUMBER_MIN - 1;
@@ -106,7 +106,7 @@ const SHARDS_MAX: usize = if IS_MODELLED { 2 } else { 16 };
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Pass {
-    Alone,
+    Exclusive,
     /// A shared holder that entered through the word with this index. Index 0 is the main word.
     Shared(u8),
 }
@@ -128,7 +128,7 @@ pub enum FastPath {
 
 /// What a caller must do after failing to enter the fast path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum GateRefusal {
+pub(super) enum FastPathRefusal {
     /// Fall back to the mutex.
     Shut,
     /// Fall back to the mutex, and notify the owner that all holders have left. The caller was
@@ -148,7 +148,7 @@ pub(super) trait Lease {
 
 /// The parameters with which the fast path is opened.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct GateTerms {
+pub(super) struct FastPathTerms {
     /// Whether an exclusive holder may also enter.
     pub(super) sole: bool,
     /// Whether shared holders enter through the shards.
@@ -178,7 +178,7 @@ pub(super) struct Inside {
 
 /// The fast path of one resource.
 #[derive(Debug)]
-pub(super) struct Gate {
+pub(super) struct FastPathState {
     word: AtomicU64,
     /// The fencing clock. Only the current exclusive holder writes it, or the mutex holder while
     /// the fast path is closed.
@@ -190,7 +190,7 @@ pub(super) struct Gate {
     shards: OnceLock<Box<[CachePadded<AtomicU64>]>>,
 }
 
-impl Gate {
+impl FastPathState {
     /// Creates a closed fast path.
     pub(super) fn new() -> Self {
         Self {
@@ -206,7 +206,7 @@ impl Gate {
     /// Returns `true` if the fast path is open and the next caller is the one in every [`STRETCH`]
     /// that must first check whether to yield.
     #[inline(always)]
-    pub(super) fn ends_stretch(&self) -> bool {
+    pub(super) fn is_yield_check_due(&self) -> bool {
         // Relaxed: this is only a hint. While sharded, the main word's entry count does not
         // advance, so every caller checks.
         self.word.load(Ordering::Relaxed) & (CLOSED | ((STRETCH - 1) * ENTRY)) == 0
@@ -224,24 +224,24 @@ impl Gate {
         &self,
         path: FastPath,
         lease: &impl Lease,
-    ) -> Result<(Pass, u64), GateRefusal> {
+    ) -> Result<(Pass, u64), FastPathRefusal> {
         match path {
             FastPath::Shared => self.enter_shared(lease),
-            FastPath::Sole => self.enter_alone(lease),
+            FastPath::Sole => self.enter_exclusive(lease),
         }
     }
 
     #[inline]
-    fn enter_shared(&self, lease: &impl Lease) -> Result<(Pass, u64), GateRefusal> {
+    fn enter_shared(&self, lease: &impl Lease) -> Result<(Pass, u64), FastPathRefusal> {
         // Load first, so that callers that will be refused do not write to the word that holders
         // are using. Relaxed: this is only a hint.
         let seen = self.word.load(Ordering::Relaxed);
         let (number, word) = if seen & BARS == 0 {
             (0, &self.word)
         } else if seen & (CLOSED | SHARDED) == SHARDED {
-            self.own_shard().ok_or(GateRefusal::Shut)?
+            self.own_shard().ok_or(FastPathRefusal::Shut)?
         } else {
-            return Err(GateRefusal::Shut);
+            return Err(FastPathRefusal::Shut);
         };
         let pass = Pass::Shared(number);
         let former = word.fetch_add(ONE + ENTRY, Ordering::Acquire);
@@ -253,26 +253,26 @@ impl Gate {
     }
 
     #[inline]
-    fn enter_alone(&self, lease: &impl Lease) -> Result<(Pass, u64), GateRefusal> {
+    fn enter_exclusive(&self, lease: &impl Lease) -> Result<(Pass, u64), FastPathRefusal> {
         // Relaxed: the compare-exchange below validates this value.
         let seen = self.word.load(Ordering::Relaxed);
-        if seen & (BARS_ALONE | SOLE) != SOLE {
-            return Err(GateRefusal::Shut);
+        if seen & (BARS_EXCLUSIVE | SOLE) != SOLE {
+            return Err(FastPathRefusal::Shut);
         }
-        let inside = (seen | INSIDE_ALONE) + ENTRY;
+        let inside = (seen | INSIDE_EXCLUSIVE) + ENTRY;
         let swap = self
             .word
             .compare_exchange(seen, inside, Ordering::Acquire, Ordering::Relaxed);
         if swap.is_err() {
-            return Err(GateRefusal::Shut);
+            return Err(FastPathRefusal::Shut);
         }
         // Relaxed: the acquiring compare-exchange has made the clock visible, and there is no other
         // holder.
         let clock = self.clock.load(Ordering::Relaxed);
         if clock >= self.clock_end.load(Ordering::Relaxed) || self.is_over(lease) {
-            return Err(refused(self.leave_alone()));
+            return Err(refused(self.leave_exclusive()));
         }
-        Ok((Pass::Alone, clock + 1))
+        Ok((Pass::Exclusive, clock + 1))
     }
 
     /// Returns `true` if the fast path's lease has ended, or if the fast path was inherited through
@@ -294,12 +294,12 @@ impl Gate {
     #[must_use]
     pub(super) fn leave(&self, pass: Pass) -> bool {
         match pass {
-            Pass::Alone => {
+            Pass::Exclusive => {
                 // Advance the clock as late as possible, because `close` assumes that an exclusive
                 // holder has not done so yet. Relaxed: there is no other holder.
                 let clock = self.clock.load(Ordering::Relaxed);
                 self.clock.store(clock + 2, Ordering::Relaxed);
-                self.leave_alone()
+                self.leave_exclusive()
             }
             Pass::Shared(number) => {
                 let former = self.word_of(number).fetch_sub(ONE, Ordering::Release);
@@ -309,8 +309,8 @@ impl Gate {
     }
 
     #[inline]
-    fn leave_alone(&self) -> bool {
-        let former = self.word.fetch_and(!INSIDE_ALONE, Ordering::Release);
+    fn leave_exclusive(&self) -> bool {
+        let former = self.word.fetch_and(!INSIDE_EXCLUSIVE, Ordering::Release);
         former & CLOSED != 0
     }
 
@@ -360,7 +360,7 @@ impl Gate {
                 entries += (former & ENTRIES) / ENTRY;
             }
         }
-        let alone = former & INSIDE_ALONE != 0;
+        let alone = former & INSIDE_EXCLUSIVE != 0;
         // A current exclusive holder has taken the next token. If it is about to leave, it may have
         // advanced the clock already, in which case one token is skipped.
         let clock = self.clock.load(Ordering::Relaxed) + if alone { 2 } else { 0 };
@@ -388,7 +388,7 @@ impl Gate {
         // Acquire: the holders' writes happen before any decision made from here on.
         let is_left = |word: &AtomicU64| word.load(Ordering::Acquire) & COUNT == 0;
         let word = self.word.load(Ordering::Acquire);
-        word & (COUNT | INSIDE_ALONE) == 0 && self.shards().iter().all(|shard| is_left(shard))
+        word & (COUNT | INSIDE_EXCLUSIVE) == 0 && self.shards().iter().all(|shard| is_left(shard))
     }
 
     /// Opens the fast path. If `entrant` is given, admits it as a holder and returns its `Pass` and
@@ -401,10 +401,10 @@ impl Gate {
     /// Panics if the entrant is exclusive and `opening` does not allow exclusive entry.
     pub(super) fn open(
         &self,
-        opening: GateTerms,
+        opening: FastPathTerms,
         entrant: Option<FastPath>,
     ) -> Option<(Pass, u64)> {
-        let GateTerms {
+        let FastPathTerms {
             sole,
             sharded,
             clock,
@@ -421,8 +421,8 @@ impl Gate {
                     sole && !sharded,
                     "exclusive entry requires `sole` and no sharding"
                 );
-                single = INSIDE_ALONE + ENTRY;
-                pass = Some((Pass::Alone, clock + 1));
+                single = INSIDE_EXCLUSIVE + ENTRY;
+                pass = Some((Pass::Exclusive, clock + 1));
             }
             Some(FastPath::Shared) if sharded => {
                 let number = thread_number() % self.make_shards().len();
@@ -457,9 +457,9 @@ impl Gate {
 
     /// Removes the exclusive holder from a closed fast path. The holder now has its own slot and
     /// will not call `leave`.
-    pub(super) fn forget_alone(&self) {
+    pub(super) fn forget_exclusive(&self) {
         // Relaxed: the holder has not left, so there are no writes to synchronize with.
-        self.word.fetch_and(!INSIDE_ALONE, Ordering::Relaxed);
+        self.word.fetch_and(!INSIDE_EXCLUSIVE, Ordering::Relaxed);
     }
 
     fn shards(&self) -> &[CachePadded<AtomicU64>] {
@@ -500,11 +500,11 @@ impl Gate {
 /// Returns the refusal for a caller that was counted and has backed out, depending on whether it
 /// was the last to leave.
 #[cold]
-const fn refused(is_last: bool) -> GateRefusal {
+const fn refused(is_last: bool) -> FastPathRefusal {
     if is_last {
-        GateRefusal::Last
+        FastPathRefusal::Last
     } else {
-        GateRefusal::Shut
+        FastPathRefusal::Shut
     }
 }
 
@@ -513,7 +513,7 @@ fn open_word(word: &AtomicU64, plus: u64) {
     // Relaxed: the bits that only the mutex holder changes are as it left them, and the other bits
     // are not subtracted here.
     let seen = word.load(Ordering::Relaxed);
-    debug_assert!(seen & CLOSED != 0 && seen & INSIDE_ALONE == 0);
+    debug_assert!(seen & CLOSED != 0 && seen & INSIDE_EXCLUSIVE == 0);
     let minus = seen & (CLOSED | SHARDED | SOLE | ENTRIES);
     // Use an addition, because other threads may increment and decrement the count concurrently.
     // Release: a caller that enters sees everything done before the opening.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::stats::observer::Observer;
 use crate::access::Allowance;
-use crate::deadlock::Look;
-use crate::id::{Party, PeerId, ResourceKey, TypeId};
+use crate::deadlock::Probe;
+use crate::id::{Incarnation, PeerId, ResourceKey, TypeId};
 use crate::session::packet::Item;
 use crate::time::Time;
 
@@ -55,13 +55,13 @@ pub trait Host: Send + Sync + 'static {
 
     /// Sends a deadlock probe to a peer, outside the session's ordered message sequence. The probe
     /// may be lost. No lock is held during this call.
-    fn look(&self, to: PeerId, look: Look) {
-        let _ = (to, look);
+    fn look(&self, to: PeerId, probe: Probe) {
+        let _ = (to, probe);
     }
 
     /// Returns the process incarnation of the debtor on a session, which identifies the sender of a
     /// claim. Called under a resource's lock.
-    fn party(&self, peer: PeerId) -> Option<Party> {
+    fn party(&self, peer: PeerId) -> Option<Incarnation> {
         let _ = peer;
         None
     }

@@ -64,10 +64,24 @@ mod table;
 pub mod trace;
 mod unwind;
 
+#[doc(hidden)]
+pub use self::GracefulShutdown as WindUp;
+#[doc(hidden)]
+pub use self::SHUTDOWN_BLOCKERS_MAX as IN_THE_WAY_MAX;
+#[doc(hidden)]
+pub use self::ShutdownBlocker as InTheWay;
+#[doc(hidden)]
+pub use self::ShutdownBlockerKind as Obstacle;
+#[doc(hidden)]
+pub use self::ShutdownReport as WindUpReport;
+#[doc(hidden)]
+pub use self::WaitMode as Patience;
 pub use self::context::release_reasons::REASONS_MAX;
-pub use self::context::shutdown_report::{IN_THE_WAY_MAX, InTheWay, Obstacle, Scope, WindUpReport};
+pub use self::context::shutdown_report::{
+    SHUTDOWN_BLOCKERS_MAX, Scope, ShutdownBlocker, ShutdownBlockerKind, ShutdownReport,
+};
 pub use self::context::transaction::Transaction;
-pub use self::domain::shutdown::WindUp;
+pub use self::domain::shutdown::GracefulShutdown;
 pub use self::domain::{Domain, Handle, WeakDomain};
 pub use self::error::{AcquireError, Holder};
 pub use self::fast_path::FastPath;
@@ -77,7 +91,7 @@ pub use self::future::acquire::{Acquire, Held};
 pub use self::future::convert::Convert;
 pub use self::future::wanted::{Leaving, Lost, Wanted};
 pub use self::host::Host;
-pub use self::request::ask::{Ask, Options, Patience};
+pub use self::request::ask::{Ask, Options, WaitMode};
 pub use self::request::blocking::block_on;
 pub use self::request::hold_check::{Fenced, HoldQuery, HoldState};
 #[doc(hidden)]

@@ -15,9 +15,9 @@
 //! traced.
 //!
 //! **Locking.** Subscribers and a [`Source`] are external code, so they run only while no lock is
-//! held. Events that occur under a lock are buffered (`Happened`) and emitted afterwards. Under the
-//! lock, the only check is of `tracing`'s global maximum level. A panic in external code never
-//! causes a hold to be lost (see the `unwind` module).
+//! held. Events that occur under a lock are buffered (`DeferredEvent`) and emitted afterwards.
+//! Under the lock, the only check is of `tracing`'s global maximum level. A panic in external code
+//! never causes a hold to be lost (see the `unwind` module).
 //!
 //! **Cancellation.** If a request's future is dropped, its span ends with `outcome = "cancelled"`.
 
@@ -30,7 +30,7 @@ use tracing::{Level, Span};
 use super::host::Host;
 use super::stats::observer::Outcome;
 use super::unwind::shielded;
-use crate::deadlock::{Circle, Link};
+use crate::deadlock::{Cycle, Link};
 use crate::error::LostReason;
 use crate::id::{Note, PeerId, ResourceKey};
 use crate::resource::ResourceType;
@@ -106,7 +106,7 @@ pub(super) fn on_cached<T: ResourceType>(
 }
 
 /// An event that occurred under a resource's lock and is emitted after unlocking.
-pub(super) enum Happened {
+pub(super) enum DeferredEvent {
     /// A request started waiting for a hold.
     Barrier {
         waiter: Option<Arc<Note>>,
@@ -122,7 +122,7 @@ pub(super) enum Happened {
     },
 }
 
-impl Happened {
+impl DeferredEvent {
     pub(super) fn tell(self, kind: &'static str, key: &ResourceKey, host: &dyn Host) {
         match self {
             Self::Barrier { waiter, holder } => {
@@ -154,9 +154,9 @@ impl Happened {
 }
 
 /// Records that a request was denied because of a deadlock between lock transactions.
-pub(super) fn on_deadlock(kind: &'static str, victim: &Link, circle: &Circle) {
+pub(super) fn on_deadlock(kind: &'static str, victim: &Link, cycle: &Cycle) {
     let told = RequesterFields::of(victim.note.as_deref());
-    let others = circle.others.iter().map(|other| {
+    let others = cycle.others.iter().map(|other| {
         let note = other.note.as_deref();
         let node = note.map_or("", |note| &note.node);
         let label = note.map_or("", |note| &note.label);

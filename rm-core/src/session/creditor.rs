@@ -23,11 +23,11 @@
 use core::time::Duration;
 
 use crate::credit::Opaque;
-use crate::id::{Boot, NodeId, Party};
+use crate::id::{Boot, Incarnation, NodeId};
 use crate::message::Message;
 use crate::time::Time;
 
-use super::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects, VoidReason};
+use super::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects, TerminationReason};
 use super::lease::{CreditorLease, LeaseTerms};
 use super::link::{Data, SessionLink, SessionSide, earliest, link_accessors};
 use super::packet::{Body, Hello, Item, RefuseCode, WIRE_VERSION, Welcome};
@@ -62,7 +62,7 @@ pub enum Membership {
     /// The creditor is a confirmed member and is the root of the credit that it lends.
     Good,
     /// The creditor lends borrowed credit, and its own lease is valid for the given duration on its
-    /// own clock ([`Domain::trusted_for`](crate::runtime::Domain::trusted_for)). It grants leases
+    /// own clock ([`Domain::valid_for`](crate::runtime::Domain::valid_for)). It grants leases
     /// of at most that duration.
     Within(Duration),
     /// The creditor may have been evicted, or has no session with its own creditor. It answers no
@@ -76,7 +76,9 @@ impl Membership {
     fn offer(self, terms: LeaseTerms) -> Option<Duration> {
         match self {
             Self::Good => Some(terms.length()),
-            Self::Within(span) => Some(terms.within(span)).filter(|length| !length.is_zero()),
+            Self::Within(duration) => {
+                Some(terms.within(duration)).filter(|length| !length.is_zero())
+            }
             Self::Suspended => None,
         }
     }
@@ -86,7 +88,7 @@ impl Membership {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreditorSession {
     /// The debtor.
-    party: Party,
+    party: Incarnation,
     /// The debtor's number for this session.
     number: u64,
     terms: LeaseTerms,
@@ -105,7 +107,7 @@ pub struct CreditorSession {
     /// The last time at which the debtor proved that it receives packets.
     proof: Option<Time>,
     link: SessionLink,
-    void: Option<VoidReason>,
+    termination: Option<TerminationReason>,
 }
 
 impl CreditorSession {
@@ -114,7 +116,7 @@ impl CreditorSession {
     #[must_use]
     pub fn accept(now: Time, config: &CreditorConfig, hello: &Hello) -> Self {
         Self {
-            party: Party {
+            party: Incarnation {
                 node: NodeId::of_name(&hello.name),
                 boot: hello.boot,
             },
@@ -135,7 +137,7 @@ impl CreditorSession {
             heard: None,
             proof: None,
             link: SessionLink::new(now, SessionSide::Creditor, config.window),
-            void: None,
+            termination: None,
         }
     }
 
@@ -143,12 +145,12 @@ impl CreditorSession {
     ///
     /// The driver handles [`Body::Inspect`], [`Body::Command`] and their answers.
     pub fn on_packet(&mut self, now: Time, body: Body, fx: &mut SessionEffects) {
-        if self.void.is_some() || !self.link.is_open() {
+        if self.termination.is_some() || !self.link.is_open() {
             return;
         }
         let outcome = match body {
             Body::Bye { reason } => {
-                self.make_void(VoidReason::Bye { reason }, None, fx);
+                self.terminate(TerminationReason::Bye { reason }, None, fx);
                 Ok(())
             }
             Body::ClaimsSaid { epoch } => {
@@ -249,13 +251,13 @@ impl CreditorSession {
     /// Runs the session's timers. Call this at [`next_tick`](Self::next_tick). If the clock has
     /// jumped, read the sockets first. Extra calls are harmless.
     pub fn on_tick(&mut self, now: Time, fx: &mut SessionEffects) {
-        if self.void.is_some() {
+        if self.termination.is_some() {
             return;
         }
         if now >= self.lease.take_back_at() {
-            let why = VoidReason::TakenBack;
+            let why = TerminationReason::TakenBack;
             let reason = why.to_string();
-            self.make_void(why, Some(Body::Gone { reason }), fx);
+            self.terminate(why, Some(Body::Gone { reason }), fx);
         } else {
             self.link.on_tick(now, self.terms.silence(), fx);
         }
@@ -277,9 +279,9 @@ impl CreditorSession {
     /// the debtor has dropped it and opened a later one. Call this only after
     /// [`Admission::Succeeds`](super::Admission::Succeeds), which is the only proof of that.
     pub fn on_superseded(&mut self, fx: &mut SessionEffects) {
-        let why = VoidReason::Superseded;
+        let why = TerminationReason::Superseded;
         let reason = why.to_string();
-        self.make_void(why, Some(Body::Gone { reason }), fx);
+        self.terminate(why, Some(Body::Gone { reason }), fx);
     }
 
     /// Closes this side of the session and notifies the debtor. The session still waits for the
@@ -325,7 +327,9 @@ impl CreditorSession {
     /// they have already been reclaimed.
     #[must_use]
     pub fn take_back_at(&self) -> Option<Time> {
-        self.void.is_none().then(|| self.lease.take_back_at())
+        self.termination
+            .is_none()
+            .then(|| self.lease.take_back_at())
     }
 
     /// Returns `true` if credit may be lent now. The connection must be open, and the debtor must
@@ -342,7 +346,7 @@ impl CreditorSession {
 
     /// Returns the debtor's process incarnation.
     #[must_use]
-    pub const fn party(&self) -> Party {
+    pub const fn party(&self) -> Incarnation {
         self.party
     }
 
@@ -354,8 +358,8 @@ impl CreditorSession {
 
     /// Returns the reason why the session was terminated, or `None` if it has not been terminated.
     #[must_use]
-    pub const fn void_reason(&self) -> Option<&VoidReason> {
-        self.void.as_ref()
+    pub const fn termination_reason(&self) -> Option<&TerminationReason> {
+        self.termination.as_ref()
     }
 
     /// Returns `true` if the session can be resumed on another connection, either now or after the
@@ -392,19 +396,24 @@ impl CreditorSession {
     }
 
     /// Ends all communication. The session then waits for the lease to expire.
-    fn end(&mut self, why: EndReason, last_words: Option<Body>, fx: &mut SessionEffects) {
+    fn end(&mut self, why: EndReason, final_packet: Option<Body>, fx: &mut SessionEffects) {
         if !self.link.is_over() {
-            self.link.end(last_words);
+            self.link.end(final_packet);
             self.answer = None;
             fx.push(SessionEffect::Ended(why));
         }
     }
 
-    fn make_void(&mut self, why: VoidReason, last_words: Option<Body>, fx: &mut SessionEffects) {
-        if self.void.is_none() {
-            self.link.end(last_words);
+    fn terminate(
+        &mut self,
+        why: TerminationReason,
+        final_packet: Option<Body>,
+        fx: &mut SessionEffects,
+    ) {
+        if self.termination.is_none() {
+            self.link.end(final_packet);
             self.answer = None;
-            self.void = Some(why.clone());
+            self.termination = Some(why.clone());
             fx.push(SessionEffect::Void(why));
         }
     }

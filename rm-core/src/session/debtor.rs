@@ -33,7 +33,9 @@ use crate::id::Boot;
 use crate::time::Time;
 
 use self::resume::Resuming;
-use super::effect::{EndReason, Misbehaviour, Refusal, SessionEffect, SessionEffects, VoidReason};
+use super::effect::{
+    EndReason, Misbehaviour, Refusal, SessionEffect, SessionEffects, TerminationReason,
+};
 use super::lease::{DebtorLease, LeaseTerms, Renewed};
 use super::link::{Data, SessionLink, earliest, has_grant, link_accessors, unexpected};
 use super::packet::{Body, Capital, Hello, Item};
@@ -87,10 +89,10 @@ enum DebtorState {
         /// The deadline for the welcome.
         until: Time,
         /// The timeout for the first answer to a renewal, measured from the welcome.
-        patience: Duration,
+        timeout: Duration,
     },
     Live(Live),
-    Void(VoidReason),
+    Terminated(TerminationReason),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,7 +103,7 @@ struct Live {
     creditor: Boot,
     /// The state of a new connection whose welcome has not arrived yet.
     resuming: Option<Resuming>,
-    patience: Duration,
+    timeout: Duration,
     terms: LeaseTerms,
     lease: DebtorLease,
     /// The number of the newest answer to a renewal.
@@ -153,7 +155,7 @@ impl DebtorSession {
         match body {
             Body::Bye { reason } => self.end(EndReason::Bye { reason }, fx),
             Body::Data { ack, first, items } => self.on_data(now, Data { ack, first, items }, fx),
-            Body::Gone { reason } => self.void(VoidReason::Gone { reason }, None, fx),
+            Body::Gone { reason } => self.terminate(TerminationReason::Gone { reason }, None, fx),
             Body::Hello(_) => self.end(unexpected("Hello"), fx),
             Body::ClaimsSaid { .. } => self.end(unexpected("ClaimsSaid"), fx),
             // The driver handles these packets.
@@ -266,14 +268,14 @@ impl DebtorSession {
         if self.deadline().is_some() && self.resuming().is_none() {
             self.link.part(words.clone());
         }
-        self.void(VoidReason::Closed, Some(words), fx);
+        self.terminate(TerminationReason::Closed, Some(words), fx);
     }
 
     /// Terminates the session because a holder has already observed that the lease expired. The
     /// expiry is final, even if a later answer has extended the deadline.
     pub fn lapse(&mut self, fx: &mut SessionEffects) {
         if let DebtorState::Live(_) = self.state {
-            self.void(VoidReason::Expired, None, fx);
+            self.terminate(TerminationReason::Expired, None, fx);
         }
     }
 
@@ -320,7 +322,7 @@ impl DebtorSession {
                 let data = self.link.next_data(batch);
                 data.or_else(|| live.next_claims(self.link.outgoing()))
             }
-            DebtorState::Void(_) => None,
+            DebtorState::Terminated(_) => None,
         }
     }
 
@@ -341,18 +343,24 @@ impl DebtorSession {
                     self.link.next_tick(silence),
                 ])
             }
-            DebtorState::Void(_) => None,
+            DebtorState::Terminated(_) => None,
         }
     }
 
     /// Returns `true` if borrowed credit may be used at `now`. Every use of a guard depends on this
     /// check.
     #[must_use]
-    pub fn is_trusted(&self, now: Time) -> bool {
+    pub fn is_valid(&self, now: Time) -> bool {
         match &self.state {
-            DebtorState::Live(live) => live.lease.is_trusted(now),
-            DebtorState::Connecting { .. } | DebtorState::Void(_) => false,
+            DebtorState::Live(live) => live.lease.is_valid(now),
+            DebtorState::Connecting { .. } | DebtorState::Terminated(_) => false,
         }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_trusted(&self, now: Time) -> bool {
+        self.is_valid(now)
     }
 
     /// Returns the time until which borrowed credit may be used, or `None` if there is no valid
@@ -361,22 +369,22 @@ impl DebtorSession {
     pub fn deadline(&self) -> Option<Time> {
         match &self.state {
             DebtorState::Live(live) => live.lease.deadline(),
-            DebtorState::Connecting { .. } | DebtorState::Void(_) => None,
+            DebtorState::Connecting { .. } | DebtorState::Terminated(_) => None,
         }
     }
 
     /// Returns the reason why the session was terminated, or `None` if it has not been terminated.
     #[must_use]
-    pub const fn void_reason(&self) -> Option<&VoidReason> {
+    pub const fn termination_reason(&self) -> Option<&TerminationReason> {
         match &self.state {
-            DebtorState::Void(reason) => Some(reason),
+            DebtorState::Terminated(reason) => Some(reason),
             DebtorState::Connecting { .. } | DebtorState::Live(_) => None,
         }
     }
 
     /// Returns `true` if the announcement that all claims are complete has not been sent yet.
     #[must_use]
-    pub fn has_claims_to_say(&self) -> bool {
+    pub fn has_unsent_claims(&self) -> bool {
         match &self.state {
             DebtorState::Live(live) => live.claims.is_some_and(|claims| !claims.is_said),
             _ => false,
@@ -448,7 +456,7 @@ impl DebtorSession {
             return;
         }
         if self.deadline().is_none() {
-            return self.void(VoidReason::Ended(why), None, fx);
+            return self.terminate(TerminationReason::Ended(why), None, fx);
         }
         if let DebtorState::Live(live) = &mut self.state {
             live.resuming = None;
@@ -466,39 +474,44 @@ impl DebtorSession {
                 if now < *until {
                     return false;
                 }
-                self.void_with_bye(VoidReason::Unanswered, fx);
+                self.terminate_with_bye(TerminationReason::Unanswered, fx);
             }
             DebtorState::Live(live) => {
                 if !live.lease.is_over(now) {
                     return false;
                 }
-                if live.lease.was_trusted() {
+                if live.lease.was_valid() {
                     // Do not send `Bye`. Work that a holder started may take a moment to stop,
                     // which is why the creditor waits slightly longer than the lease.
-                    self.void(VoidReason::Expired, None, fx);
+                    self.terminate(TerminationReason::Expired, None, fx);
                 } else {
-                    self.void_with_bye(VoidReason::Unanswered, fx);
+                    self.terminate_with_bye(TerminationReason::Unanswered, fx);
                 }
             }
-            DebtorState::Void(_) => {}
+            DebtorState::Terminated(_) => {}
         }
         true
     }
 
     /// Terminates the session and sends the reason to the creditor, so that it need not wait for
     /// the lease.
-    fn void_with_bye(&mut self, why: VoidReason, fx: &mut SessionEffects) {
+    fn terminate_with_bye(&mut self, why: TerminationReason, fx: &mut SessionEffects) {
         let reason = why.to_string();
-        self.void(why, Some(Body::Bye { reason }), fx);
+        self.terminate(why, Some(Body::Bye { reason }), fx);
     }
 
-    fn void(&mut self, why: VoidReason, last_words: Option<Body>, fx: &mut SessionEffects) {
+    fn terminate(
+        &mut self,
+        why: TerminationReason,
+        final_packet: Option<Body>,
+        fx: &mut SessionEffects,
+    ) {
         // No `Bye` is needed if no hello was sent over this connection.
         let is_unmet = |resuming: Resuming| !resuming.said;
         let met = !matches!(self.state, DebtorState::Connecting { said: false, .. })
             && !self.resuming().is_some_and(is_unmet);
-        self.link.end(last_words.filter(|_| met));
-        self.state = DebtorState::Void(why.clone());
+        self.link.end(final_packet.filter(|_| met));
+        self.state = DebtorState::Terminated(why.clone());
         fx.push(SessionEffect::Void(why));
     }
 
@@ -519,7 +532,7 @@ impl DebtorSession {
     const fn resuming(&self) -> Option<Resuming> {
         match &self.state {
             DebtorState::Live(live) => live.resuming,
-            DebtorState::Connecting { .. } | DebtorState::Void(_) => None,
+            DebtorState::Connecting { .. } | DebtorState::Terminated(_) => None,
         }
     }
 }

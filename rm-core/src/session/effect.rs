@@ -57,7 +57,7 @@ pub enum SessionEffect {
     Resumed,
     /// The session is permanently terminated. A debtor has lost all credit that it borrowed over
     /// the session, and a creditor has reclaimed all credit that it lent.
-    Void(VoidReason),
+    Void(TerminationReason),
 }
 
 /// A driver-owned list of session effects.
@@ -149,7 +149,7 @@ pub enum EndReason {
 /// The reason why a session was terminated.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[expect(clippy::exhaustive_enums, reason = "a driver must handle every reason")]
-pub enum VoidReason {
+pub enum TerminationReason {
     /// Creditor only: the debtor ended the session with a `Bye` packet.
     #[error("the debtor disconnected: {reason}")]
     Bye {

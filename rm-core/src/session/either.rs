@@ -46,21 +46,27 @@ impl Session {
 
     /// Returns the number of sent items that the peer has not acknowledged.
     #[must_use]
-    pub const fn under_way(&self) -> usize {
+    pub const fn in_flight(&self) -> usize {
         match self {
-            Self::Creditor(session) => session.under_way(),
-            Self::Debtor(session) => session.under_way(),
+            Self::Creditor(session) => session.in_flight(),
+            Self::Debtor(session) => session.in_flight(),
         }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn under_way(&self) -> usize {
+        self.in_flight()
     }
 
     /// Returns `true` if the peer may not have received all queued items.
     #[must_use]
-    pub fn has_unheard(&self) -> bool {
+    pub fn has_unacknowledged(&self) -> bool {
         let has_unsent = match self {
             Self::Creditor(session) => session.has_unsent(),
             Self::Debtor(session) => session.has_unsent(),
         };
-        has_unsent || self.under_way() > 0
+        has_unsent || self.in_flight() > 0
     }
 
     /// Returns `true` if the send queue has capacity for many more items.
@@ -196,11 +202,11 @@ impl Session {
     /// Returns `true` if this is a resumable debtor that is disconnected or has yet to announce
     /// that its claims are complete.
     #[must_use]
-    pub fn has_claims_to_say(&self) -> bool {
+    pub fn has_unsent_claims(&self) -> bool {
         match self {
             Self::Creditor(_) => false,
             Self::Debtor(session) => {
-                session.can_resume() && (!session.is_open() || session.has_claims_to_say())
+                session.can_resume() && (!session.is_open() || session.has_unsent_claims())
             }
         }
     }
@@ -217,10 +223,10 @@ impl Session {
 
     /// Returns `true` if the session and its lease have been terminated.
     #[must_use]
-    pub const fn is_void(&self) -> bool {
+    pub const fn is_terminated(&self) -> bool {
         match self {
-            Self::Creditor(session) => session.void_reason().is_some(),
-            Self::Debtor(session) => session.void_reason().is_some(),
+            Self::Creditor(session) => session.termination_reason().is_some(),
+            Self::Debtor(session) => session.termination_reason().is_some(),
         }
     }
 }

@@ -110,15 +110,15 @@ impl LeaseTerms {
 
     /// Converts a validity period in real time into a duration on the local clock. Rounds down.
     #[must_use]
-    pub const fn trust(span: Duration) -> Duration {
-        let nanos = span.as_nanos() * (1_000 - DRIFT_PER_MILLE as u128) / 1_000;
+    pub const fn local_validity(duration: Duration) -> Duration {
+        let nanos = duration.as_nanos() * (1_000 - DRIFT_PER_MILLE as u128) / 1_000;
         nanos_u128(nanos).saturating_sub(GUARD)
     }
 
     /// Converts a mandatory wait in real time into a duration on the local clock. Rounds up.
     #[must_use]
-    pub const fn wait(span: Duration) -> Duration {
-        let nanos = (span.as_nanos() * (1_000 + DRIFT_PER_MILLE as u128)).div_ceil(1_000);
+    pub const fn wait(duration: Duration) -> Duration {
+        let nanos = (duration.as_nanos() * (1_000 + DRIFT_PER_MILLE as u128)).div_ceil(1_000);
         nanos_u128(nanos).saturating_add(GUARD)
     }
 
@@ -133,8 +133,8 @@ impl LeaseTerms {
     /// Converts this node's remaining lease on the local clock into the real-time lease that it may
     /// grant to its debtors. Rounds down and is at most `L`.
     #[must_use]
-    pub fn within(self, span: Duration) -> Duration {
-        let nanos = span.as_nanos() * (1_000 - u128::from(DRIFT_PER_MILLE)) / 1_000;
+    pub fn within(self, duration: Duration) -> Duration {
+        let nanos = duration.as_nanos() * (1_000 - u128::from(DRIFT_PER_MILLE)) / 1_000;
         nanos_u128(nanos).min(self.length)
     }
 
@@ -200,14 +200,14 @@ pub struct DebtorLease {
     /// The send times of the unanswered renewals, in ascending order.
     unanswered: SmallVec<[Time; UNANSWERED_MAX]>,
     /// The current validity period. `None` before the first answer.
-    trust: Option<LeaseSpan>,
+    trust: Option<LeaseValidity>,
     /// Whether the lease has expired or was not granted in time. Never reset.
     over: bool,
 }
 
 /// The times at which a lease enters jeopardy and expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct LeaseSpan {
+struct LeaseValidity {
     /// The start of jeopardy.
     jeopardy: Time,
     /// The end of the lease, exclusive.
@@ -229,11 +229,11 @@ impl DebtorLease {
         }
     }
 
-    /// Limits the wait for the first answer to `patience`, even if `L` is longer. Nothing has been
+    /// Limits the wait for the first answer to `timeout`, even if `L` is longer. Nothing has been
     /// borrowed yet, and another creditor may be available.
     #[must_use]
-    pub fn with_patience(mut self, now: Time, patience: Duration) -> Self {
-        self.answer_by = self.answer_by.min(now.after(patience));
+    pub fn with_timeout(mut self, now: Time, timeout: Duration) -> Self {
+        self.answer_by = self.answer_by.min(now.after(timeout));
         self
     }
 
@@ -266,10 +266,10 @@ impl DebtorLease {
             self.every = LeaseTerms::renew_every(length);
             self.renew_at = sent.after(self.every);
         }
-        let span = LeaseTerms::trust(length);
-        let fresh = LeaseSpan {
-            jeopardy: sent.after(span.saturating_sub(LeaseTerms::jeopardy(length))),
-            deadline: sent.after(span),
+        let duration = LeaseTerms::local_validity(length);
+        let fresh = LeaseValidity {
+            jeopardy: sent.after(duration.saturating_sub(LeaseTerms::jeopardy(length))),
+            deadline: sent.after(duration),
         };
         let longer = self
             .trust
@@ -295,13 +295,19 @@ impl DebtorLease {
 
     /// Returns `true` if borrowed credit may be used at `now`.
     #[must_use]
-    pub fn is_trusted(&self, now: Time) -> bool {
+    pub fn is_valid(&self, now: Time) -> bool {
         !self.over && self.trust.is_some_and(|trust| now < trust.deadline)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_trusted(&self, now: Time) -> bool {
+        self.is_valid(now)
     }
 
     /// Returns `true` if the lease was ever valid, in which case credit may have been borrowed.
     #[must_use]
-    pub const fn was_trusted(&self) -> bool {
+    pub const fn was_valid(&self) -> bool {
         self.trust.is_some()
     }
 
@@ -406,26 +412,29 @@ impl CreditorLease {
 /// would be unnecessary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct JumpWatch {
-    span: Duration,
+    duration: Duration,
     last: Time,
 }
 
-/// The result of [`JumpWatch::look`].
+/// The result of [`JumpWatch::check`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_enums, reason = "there are no other outcomes")]
-pub enum ClockLook {
+pub enum ClockCheck {
     /// The clock jumped. Drain the sockets, then run timers.
     Jumped,
     /// The clock advanced normally.
     Steady,
 }
 
+#[doc(hidden)]
+pub use self::ClockCheck as ClockLook;
+
 impl JumpWatch {
     /// Creates a detector that starts at `now`.
     #[must_use]
     pub fn new(now: Time, terms: LeaseTerms) -> Self {
         Self {
-            span: terms.jump(),
+            duration: terms.jump(),
             last: now,
         }
     }
@@ -434,13 +443,13 @@ impl JumpWatch {
     /// `L/8`. Otherwise idle time is mistaken for a jump, which only costs an extra read of the
     /// sockets.
     #[must_use]
-    pub fn look(&mut self, now: Time) -> ClockLook {
+    pub fn check(&mut self, now: Time) -> ClockCheck {
         let moved = now.since(self.last);
         self.last = now;
-        if moved > self.span {
-            ClockLook::Jumped
+        if moved > self.duration {
+            ClockCheck::Jumped
         } else {
-            ClockLook::Steady
+            ClockCheck::Steady
         }
     }
 }

@@ -21,13 +21,13 @@ use crate::time::Time;
 
 use super::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects};
 use super::packet::{Body, Item};
-use super::sequence::{CannotResume, Incoming, Outgoing, UNDER_WAY, Window, WindowFull};
+use super::sequence::{CannotResume, IN_FLIGHT, Incoming, Outgoing, Window, WindowFull};
 
 /// The number of received items that triggers an immediate acknowledgment.
 pub const ACK_EVERY: usize = 64;
 /// The number of received bytes, as counted by [`Item::weight`], that triggers an immediate
 /// acknowledgment. This is a quarter of the in-flight limit.
-const ACK_BYTES: usize = UNDER_WAY.bytes / 4;
+const ACK_BYTES: usize = IN_FLIGHT.bytes / 4;
 /// Maximum delay before a received item is acknowledged.
 pub const ACK_DELAY: Duration = Duration::from_millis(50);
 
@@ -185,14 +185,14 @@ impl SessionLink {
         Ok(acked > 0)
     }
 
-    /// Ends the link and discards its queue. Only `last_words` is still sent, and only over the
+    /// Ends the link and discards its queue. Only `final_packet` is still sent, and only over the
     /// current connection.
     ///
     /// Does nothing if the link has already ended.
-    pub(super) fn end(&mut self, last_words: Option<Body>) {
+    pub(super) fn end(&mut self, final_packet: Option<Body>) {
         if !self.is_over() {
-            let can_be_said = self.is_open();
-            self.phase = LinkPhase::Over(last_words.filter(|_| can_be_said).map(Box::new));
+            let can_be_sent = self.is_open();
+            self.phase = LinkPhase::Over(final_packet.filter(|_| can_be_sent).map(Box::new));
             self.outgoing.clear();
             self.ack_due = false;
         }
@@ -202,9 +202,9 @@ impl SessionLink {
     /// regardless of the in-flight limit, followed by the final packet.
     ///
     /// If the link is not open, this is the same as [`end`](Self::end) without a final packet.
-    pub(super) fn part(&mut self, last_words: Body) {
+    pub(super) fn part(&mut self, final_packet: Body) {
         if self.is_open() {
-            self.phase = LinkPhase::Over(Some(Box::new(last_words)));
+            self.phase = LinkPhase::Over(Some(Box::new(final_packet)));
             self.outgoing.close();
             self.ack_due = false;
         } else {
@@ -282,7 +282,7 @@ impl SessionLink {
         }
         self.outgoing.clear();
         match &mut self.phase {
-            LinkPhase::Over(last_words) => last_words.take().map(|words| *words),
+            LinkPhase::Over(final_packet) => final_packet.take().map(|words| *words),
             LinkPhase::Open | LinkPhase::Broken => None,
         }
     }
@@ -353,8 +353,8 @@ macro_rules! link_accessors {
 
         /// Returns the number of unacknowledged items sent over the current connection.
         #[must_use]
-        pub const fn under_way(&self) -> usize {
-            self.link.outgoing().under_way()
+        pub const fn in_flight(&self) -> usize {
+            self.link.outgoing().in_flight()
         }
 
         /// Returns `true` if a queued item has not been sent over the current connection.

@@ -78,7 +78,7 @@
 //!         creditor.on_packet(now, body, &mut fx);
 //!     }
 //! }
-//! assert!(debtor.is_trusted(now) && creditor.may_lend(now));
+//! assert!(debtor.is_valid(now) && creditor.may_lend(now));
 //! let effects: Vec<_> = fx.drain().collect();
 //! assert!(matches!(effects[..], [SessionEffect::Established(_), SessionEffect::Extended { .. }]));
 //! ```
@@ -95,7 +95,7 @@
 //! * If a creditor's clock has jumped, read the sockets before calling `on_tick` ([`JumpWatch`]).
 //! * Fill in the epoch and the timestamp of each outgoing packet, and adopt those of incoming
 //!   packets after [`check_stamp`]. The state machines see only the [`Body`](packet::Body).
-//! * On each use of a guard, call [`DebtorSession::is_trusted`] or compare the clock with
+//! * On each use of a guard, call [`DebtorSession::is_valid`] or compare the clock with
 //!   [`DebtorSession::deadline`]. Do not rely on effects, which may still be pending.
 //!
 //! # Reconnecting
@@ -125,11 +125,17 @@ mod registry;
 mod testing;
 mod ticket;
 
+#[doc(hidden)]
+pub use self::ClockCheck as ClockLook;
+#[doc(hidden)]
+pub use self::TerminationReason as VoidReason;
 pub use creditor::{CreditorConfig, CreditorSession, Membership};
 pub use debtor::{DebtorConfig, DebtorSession};
-pub use effect::{EndReason, Misbehaviour, Refusal, SessionEffect, SessionEffects, VoidReason};
+pub use effect::{
+    EndReason, Misbehaviour, Refusal, SessionEffect, SessionEffects, TerminationReason,
+};
 pub use either::Session;
-pub use lease::{BadLease, ClockLook, CreditorLease, DebtorLease, JumpWatch, LeaseTerms, Renewed};
+pub use lease::{BadLease, ClockCheck, CreditorLease, DebtorLease, JumpWatch, LeaseTerms, Renewed};
 pub use link::{ACK_DELAY, ACK_EVERY};
 pub use registry::{Admission, CreditorSessions, check_stamp, check_version};
 pub use sequence::{CannotResume, Incoming, Outgoing, Window, WindowFull};

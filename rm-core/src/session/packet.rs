@@ -12,7 +12,7 @@ use super::ticket::Ticket;
 use crate::cluster::Report;
 use crate::command::{Command, Outcome};
 use crate::credit::Opaque;
-use crate::deadlock::Look;
+use crate::deadlock::Probe;
 use crate::id::{Boot, Note, ResourceKey, Stamp, TypeId};
 use crate::inspect::{Answer, Query};
 use crate::message::Message;
@@ -118,7 +118,7 @@ pub enum Body {
     },
     /// Either side: a deadlock probe for the receiver to process and forward. It is not answered
     /// and may be lost.
-    Look(Box<Look>),
+    Look(Box<Probe>),
     /// From the creditor: refuses the session. This is the last packet of a connection.
     Refuse {
         /// The machine-readable reason.

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use crate::access::Identity;
-use crate::id::{BadName, NodeId, Party, PeerId, Stamp};
+use crate::id::{BadName, Incarnation, NodeId, PeerId, Stamp};
 use crate::time::Time;
 use crate::timestamp::HybridClock;
 
@@ -66,7 +66,7 @@ pub struct CreditorSessions {
     reg: u64,
     /// Maximum number of sessions.
     limit: usize,
-    open: BTreeMap<Party, NewestSession>,
+    open: BTreeMap<Incarnation, NewestSession>,
     /// The number of sessions of each identity.
     shares: BTreeMap<Identity, usize>,
 }
@@ -101,7 +101,7 @@ impl CreditorSessions {
         if hello.reg != 0 && hello.reg != self.reg {
             return gone("the session was with an earlier run of this server");
         }
-        let present = self.open.get(&party(hello));
+        let present = self.open.get(&incarnation(hello));
         if let Some(present) = present.filter(|present| present.identity != *identity) {
             return Admission::Refused(another(&present.identity, identity));
         }
@@ -116,7 +116,7 @@ impl CreditorSessions {
             peer,
             identity: identity.clone(),
         };
-        if let Some(present) = self.open.get_mut(&party(hello)) {
+        if let Some(present) = self.open.get_mut(&incarnation(hello)) {
             if hello.session <= present.number {
                 return gone("a later connection needs a session with a higher number");
             }
@@ -126,7 +126,7 @@ impl CreditorSessions {
         if let Err(refusal) = self.check_room(identity) {
             return Admission::Refused(refusal);
         }
-        self.open.insert(party(hello), known);
+        self.open.insert(incarnation(hello), known);
         *self.shares.entry(identity.clone()).or_default() += 1;
         Admission::New
     }
@@ -157,27 +157,27 @@ impl CreditorSessions {
     /// Returns the session that `hello` asks to resume, if it exists and belongs to `identity`.
     #[must_use]
     pub fn resumes(&self, hello: &Hello, identity: &Identity) -> Option<PeerId> {
-        let known = self.open.get(&party(hello))?;
+        let known = self.open.get(&incarnation(hello))?;
         let is_same = hello.reg == self.reg && hello.session == known.number;
         (is_same && known.identity == *identity).then_some(known.peer)
     }
 
-    /// Returns `true` if `peer` is the newest session of `party`. Any other session of `party` has
-    /// been superseded.
+    /// Returns `true` if `peer` is the newest session of `incarnation`. Any other session of
+    /// `incarnation` has been superseded.
     #[must_use]
-    pub fn is_newest(&self, party: Party, peer: PeerId) -> bool {
+    pub fn is_newest(&self, incarnation: Incarnation, peer: PeerId) -> bool {
         self.open
-            .get(&party)
+            .get(&incarnation)
             .is_some_and(|known| known.peer == peer)
     }
 
-    /// Removes the session `peer` of `party` after it has ended. A later session of the same
+    /// Removes the session `peer` of `incarnation` after it has ended. A later session of the same
     /// incarnation is not affected.
-    pub fn remove(&mut self, party: Party, peer: PeerId) {
-        if !self.is_newest(party, peer) {
+    pub fn remove(&mut self, incarnation: Incarnation, peer: PeerId) {
+        if !self.is_newest(incarnation, peer) {
             return;
         }
-        let identity = self.open.remove(&party).map(|known| known.identity);
+        let identity = self.open.remove(&incarnation).map(|known| known.identity);
         if let Some(identity) = identity
             && let Entry::Occupied(mut share) = self.shares.entry(identity)
         {
@@ -260,8 +260,8 @@ fn check_hello(hello: &Hello) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn party(hello: &Hello) -> Party {
-    Party {
+fn incarnation(hello: &Hello) -> Incarnation {
+    Incarnation {
         node: NodeId::of_name(&hello.name),
         boot: hello.boot,
     }
@@ -361,11 +361,11 @@ mod tests {
         let mut sessions = sessions();
         sessions.admit(&hello(1, 1), &anyone(), PeerId(10));
         sessions.admit(&hello(1, 2), &anyone(), PeerId(11));
-        assert!(!sessions.is_newest(party(&hello(1, 1)), PeerId(10)));
-        assert!(sessions.is_newest(party(&hello(1, 2)), PeerId(11)));
-        sessions.remove(party(&hello(1, 1)), PeerId(10));
+        assert!(!sessions.is_newest(incarnation(&hello(1, 1)), PeerId(10)));
+        assert!(sessions.is_newest(incarnation(&hello(1, 2)), PeerId(11)));
+        sessions.remove(incarnation(&hello(1, 1)), PeerId(10));
         assert_eq!(sessions.len(), 1);
-        sessions.remove(party(&hello(1, 2)), PeerId(11));
+        sessions.remove(incarnation(&hello(1, 2)), PeerId(11));
         assert!(sessions.is_empty());
     }
 
@@ -396,7 +396,7 @@ mod tests {
             sessions.admit(&hello(3, 1), &other, PeerId(12)),
             Admission::New
         );
-        sessions.remove(party(&hello(1, 1)), PeerId(10));
+        sessions.remove(incarnation(&hello(1, 1)), PeerId(10));
         assert_eq!(
             sessions.admit(&hello(4, 1), &greedy, PeerId(13)),
             Admission::New
@@ -467,7 +467,7 @@ mod tests {
             assert!(matches!(answer, Admission::Gone { .. }), "{answer:?}");
         }
         let mut own = hello(1, 3);
-        sessions.remove(party(&own), PeerId(10));
+        sessions.remove(incarnation(&own), PeerId(10));
         (own.reg, own.next_expected) = (OURS, 5);
         let answer = sessions.admit(&own, &anyone(), PeerId(12));
         assert!(matches!(answer, Admission::Gone { .. }), "{answer:?}");

@@ -7,7 +7,7 @@
 //!
 //! # Backpressure
 //!
-//! The amount in flight (sent but not acknowledged) is limited to [`UNDER_WAY`] or half of the
+//! The amount in flight (sent but not acknowledged) is limited to [`IN_FLIGHT`] or half of the
 //! [`Window`], whichever is smaller. A renewal, which is not an item, therefore waits behind only a
 //! few items regardless of the backlog. Further items are queued without a number and are merged.
 //! Merging drops a recall that a later recall or grant replaces, and a want that a later want or
@@ -36,10 +36,13 @@ use super::packet::Item;
 
 /// Maximum amount in flight. The peer processes an item in a few microseconds and normally
 /// acknowledges items long before this limit is reached.
-pub const UNDER_WAY: Window = Window {
+pub const IN_FLIGHT: Window = Window {
     items: 4_096,
     bytes: 1 << 20,
 };
+
+#[doc(hidden)]
+pub use self::IN_FLIGHT as UNDER_WAY;
 
 /// The backlog size at which merging starts, unless a quarter of the window is smaller.
 const MERGE_FROM: Window = Window {
@@ -138,7 +141,7 @@ impl Window {
 pub struct Outgoing {
     window: Window,
     /// The limit on the amount in flight.
-    under_way_max: Window,
+    in_flight_max: Window,
     /// The unacknowledged items. Items sent on this connection come first, then other numbered
     /// items, then unnumbered items.
     kept: VecDeque<Item>,
@@ -163,7 +166,7 @@ impl Outgoing {
     pub const fn new(window: Window) -> Self {
         Self {
             window,
-            under_way_max: window.half().min(UNDER_WAY),
+            in_flight_max: window.half().min(IN_FLIGHT),
             kept: VecDeque::new(),
             sent: 0,
             sent_bytes: 0,
@@ -202,8 +205,14 @@ impl Outgoing {
 
     /// Returns the number of unacknowledged items sent over the current connection.
     #[must_use]
-    pub const fn under_way(&self) -> usize {
+    pub const fn in_flight(&self) -> usize {
         self.sent
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn under_way(&self) -> usize {
+        self.in_flight()
     }
 
     /// Returns the sequence number of the last item that was sent over the current connection or
@@ -251,12 +260,12 @@ impl Outgoing {
         let mut bytes = 0_usize;
         let mut count = 0;
         for item in self.kept.iter().skip(self.sent).take(limit.items.max(1)) {
-            let under_way = Window {
+            let in_flight = Window {
                 items: self.sent + count,
                 bytes: self.sent_bytes + bytes,
             };
             let more = bytes.saturating_add(item.weight());
-            if under_way.fills(self.under_way_max) || (count > 0 && more > limit.bytes) {
+            if in_flight.fills(self.in_flight_max) || (count > 0 && more > limit.bytes) {
                 break;
             }
             bytes = more;
@@ -337,7 +346,7 @@ impl Outgoing {
     /// Lifts the in-flight limit when the session closes, because no renewals need to get through
     /// any longer.
     pub(super) const fn close(&mut self) {
-        self.under_way_max = Window {
+        self.in_flight_max = Window {
             items: usize::MAX,
             bytes: usize::MAX,
         };
@@ -380,7 +389,8 @@ impl Outgoing {
     /// or an `Unwant` with the same order follows.
     fn merge(&mut self) {
         let mut is_kept = vec![true; self.kept.len()];
-        let mut said_later: BTreeSet<(TypeId, &ResourceKey, Option<Order>)> = BTreeSet::new();
+        let mut superseded_registers: BTreeSet<(TypeId, &ResourceKey, Option<Order>)> =
+            BTreeSet::new();
         for (index, item) in self.kept.iter().enumerate().skip(self.numbered).rev() {
             let (register, goes) = match &item.message {
                 Message::Recall { .. } => (None, true),
@@ -397,8 +407,8 @@ impl Outgoing {
                 | Message::Revoke { .. }
                 | Message::Unclaimed { .. } => continue,
             };
-            let is_last_word = said_later.insert((item.type_id, &item.key, register));
-            is_kept[index] = is_last_word || !goes;
+            let is_latest_update = superseded_registers.insert((item.type_id, &item.key, register));
+            is_kept[index] = is_latest_update || !goes;
         }
         let mut is_kept = is_kept.into_iter();
         let bytes = &mut self.bytes;

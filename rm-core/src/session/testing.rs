@@ -1,7 +1,7 @@
 //! Message fixtures for the session tests.
 
 use crate::credit::Opaque;
-use crate::id::{Class, LoanId, Order, Party, ResourceKey, Stamp, TypeId, Version};
+use crate::id::{Class, Incarnation, LoanId, Order, ResourceKey, Stamp, TypeId, Version};
 use crate::message::{Grant, Message, Want};
 use crate::time::Time;
 
@@ -56,7 +56,7 @@ fn order(seq: u64) -> Order {
     Order {
         class: Class::New,
         stamp: Stamp(seq),
-        party: Party::default(),
+        party: Incarnation::default(),
         seq,
     }
 }

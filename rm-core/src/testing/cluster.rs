@@ -24,16 +24,20 @@ use core::time::Duration;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-pub use self::ledgers::Books;
+#[doc(hidden)]
+pub use self::Ledgers as Books;
+pub use self::ledgers::Ledgers;
 pub use self::outcome::Outcome;
 use crate::effect::{Effect, Effects};
 use crate::error::{Denied, LostReason};
-use crate::id::{Boot, Class, GroupId, LoanId, NodeId, Note, Order, Party, PeerId, Stamp, Token};
+use crate::id::{
+    Boot, Class, GroupId, Incarnation, LoanId, NodeId, Note, Order, PeerId, Stamp, Token,
+};
 use crate::message::Message;
 use crate::owner::{Conversion, Owner, Request, Settings};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
-use crate::runtime::Patience;
+use crate::runtime::WaitMode;
 use crate::testing::any_key;
 use crate::testing::explore::Tree;
 use crate::time::Time;
@@ -74,7 +78,7 @@ pub enum Age {
 #[expect(clippy::exhaustive_structs, reason = "constructed by tests")]
 pub struct Options {
     /// How long the request may wait.
-    pub patience: Patience,
+    pub patience: WaitMode,
     /// The position of the request in the global request order.
     pub age: Age,
     /// The label reported to the requests that this request blocks.
@@ -142,7 +146,7 @@ pub struct Cluster<T: ResourceType> {
     tree: Tree,
     owners: Vec<Owner<T>>,
     capital: T::Credit,
-    under_way: VecDeque<Mail<T>>,
+    in_flight: VecDeque<Mail<T>>,
     entries: Vec<Entry>,
     granted: Vec<Asked>,
     /// The request for each sequence number, starting at 1.
@@ -160,7 +164,7 @@ impl<T: ResourceType> Cluster<T> {
         let loan = LoanId::default();
         let owners = (0..tree.len()).map(|node| {
             let settings = Settings::default().with_policy(policy);
-            let settings = Arc::new(settings.with_party(party(node), tree.name(node)));
+            let settings = Arc::new(settings.with_incarnation(incarnation(node), tree.name(node)));
             if node == ROOT {
                 return Owner::root(settings, capital.clone(), 1, 0, loan);
             }
@@ -174,7 +178,7 @@ impl<T: ResourceType> Cluster<T> {
             leaving: vec![0; tree.len()],
             tree,
             capital,
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             entries: Vec::new(),
             granted: Vec::new(),
             ordered: Vec::new(),
@@ -203,19 +207,19 @@ impl<T: ResourceType> Cluster<T> {
 
     /// Requests credit at `node` without waiting for holders or older requests.
     pub fn try_acquire(&mut self, node: usize, ask: T::Level) -> Asked {
-        let patience = Patience::Try;
+        let timeout = WaitMode::Try;
         let options = Options {
-            patience,
+            patience: timeout,
             ..Options::default()
         };
         self.request(node, ask, options)
     }
 
     /// Requests credit at `node` with a timeout.
-    pub fn acquire_within(&mut self, node: usize, ask: T::Level, patience: Duration) -> Asked {
-        let patience = Patience::AtMost(patience);
+    pub fn acquire_within(&mut self, node: usize, ask: T::Level, timeout: Duration) -> Asked {
+        let timeout = WaitMode::AtMost(timeout);
         let options = Options {
-            patience,
+            patience: timeout,
             ..Options::default()
         };
         self.request(node, ask, options)
@@ -229,11 +233,11 @@ impl<T: ResourceType> Cluster<T> {
     /// `false` for that request.
     pub fn request(&mut self, node: usize, ask: T::Level, options: Options) -> Asked {
         let Options {
-            patience,
+            patience: timeout,
             age,
             label,
             group,
-            gives_way,
+            gives_way: yields_within,
         } = options;
         let asked =
             Asked(u32::try_from(self.entries.len()).expect("the number of requests fits in a u32"));
@@ -241,11 +245,11 @@ impl<T: ResourceType> Cluster<T> {
         let mode = T::mode_name(&ask, &self.capital);
         let note = label.map(|label| Note::new(mode, &label, self.tree.name(node)));
         let request = Request {
-            try_only: patience == Patience::Try,
-            deadline: self.deadline(patience),
+            try_only: timeout == WaitMode::Try,
+            deadline: self.deadline(timeout),
             note,
             group,
-            gives_way,
+            gives_way: yields_within,
             ..Request::new(token(asked), order, ask)
         };
         self.entries.push(Entry {
@@ -260,10 +264,10 @@ impl<T: ResourceType> Cluster<T> {
         asked
     }
 
-    const fn deadline(&self, patience: Patience) -> Option<Time> {
-        match patience {
-            Patience::AtMost(patience) => Some(self.now.after(patience)),
-            Patience::Forever | Patience::Try => None,
+    const fn deadline(&self, timeout: WaitMode) -> Option<Time> {
+        match timeout {
+            WaitMode::AtMost(timeout) => Some(self.now.after(timeout)),
+            WaitMode::Forever | WaitMode::Try => None,
         }
     }
 
@@ -285,7 +289,7 @@ impl<T: ResourceType> Cluster<T> {
         Order {
             class,
             stamp: Stamp(stamp),
-            party: party(node),
+            party: incarnation(node),
             seq,
         }
     }
@@ -315,7 +319,7 @@ impl<T: ResourceType> Cluster<T> {
     ///
     /// Panics if the request is not held or is already converting.
     #[track_caller]
-    pub fn convert(&mut self, asked: Asked, to: T::Level, patience: Patience) {
+    pub fn convert(&mut self, asked: Asked, to: T::Level, timeout: WaitMode) {
         assert!(
             self.holds(asked),
             "cannot convert a request that is not held"
@@ -327,8 +331,8 @@ impl<T: ResourceType> Cluster<T> {
         let node = self.node(asked);
         let order = self.next_order(asked, node, Class::Convert, Age::Youngest);
         let conversion = Conversion {
-            try_only: patience == Patience::Try,
-            deadline: self.deadline(patience),
+            try_only: timeout == WaitMode::Try,
+            deadline: self.deadline(timeout),
             ..Conversion::new(token(asked), order, to)
         };
         self.entries[asked.0 as usize].conversion = Some(Outcome::Waits);
@@ -413,21 +417,34 @@ impl<T: ResourceType> Cluster<T> {
 
     /// Starts a graceful shutdown of a node. The shutdown is ordered after all earlier requests and
     /// before the next request.
-    pub fn wind_up(&mut self, node: usize) {
+    pub fn shut_down_gracefully(&mut self, node: usize) {
         let order = Order {
             class: Class::New,
             stamp: Stamp(self.ordered.len() as u64 * AGE_STEP + AGE_STEP / 2),
-            party: party(node),
+            party: incarnation(node),
             // No request uses this sequence number.
             seq: u64::MAX,
         };
-        self.input(node, |owner, now, fx| owner.wind_up(now, order, fx));
+        self.input(node, |owner, now, fx| {
+            owner.shut_down_gracefully(now, order, fx)
+        });
+    }
+
+    #[doc(hidden)]
+    pub fn wind_up(&mut self, node: usize) {
+        self.shut_down_gracefully(node)
     }
 
     /// Returns `true` if the node has completed its graceful shutdown and has nothing left.
     #[must_use]
+    pub fn is_shutdown_complete(&self, node: usize) -> bool {
+        self.owners[node].is_shutdown_complete()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
     pub fn is_wound_up(&self, node: usize) -> bool {
-        self.owners[node].is_wound_up()
+        self.is_shutdown_complete(node)
     }
 
     /// Writes the resource's value on behalf of an exclusive holder.
@@ -485,7 +502,7 @@ impl<T: ResourceType> Cluster<T> {
         let is_on_link = |mail: &Mail<T>| {
             (mail.from, mail.to) == (node, creditor) || (mail.from, mail.to) == (creditor, node)
         };
-        self.under_way.retain(|mail| !is_on_link(mail));
+        self.in_flight.retain(|mail| !is_on_link(mail));
         let mut fx = Effects::new();
         self.owners[node].on_creditor_down(self.now, LostReason::LeaseExpired, &mut fx);
         self.apply(node, &mut fx);
@@ -495,8 +512,8 @@ impl<T: ResourceType> Cluster<T> {
     }
 
     /// Advances the clock on all nodes.
-    pub fn advance(&mut self, span: Duration) {
-        self.now = self.now.after(span);
+    pub fn advance(&mut self, duration: Duration) {
+        self.now = self.now.after(duration);
         for node in 0..self.owners.len() {
             self.input(node, |owner, now, fx| owner.on_deadline(now, fx));
         }
@@ -510,7 +527,7 @@ impl<T: ResourceType> Cluster<T> {
     #[track_caller]
     pub fn deliver(&mut self, from: usize, to: usize) {
         let is_next = |mail: &Mail<T>| mail.from == from && mail.to == to;
-        let index = self.under_way.iter().position(is_next);
+        let index = self.in_flight.iter().position(is_next);
         let index = index.unwrap_or_else(|| panic!("no message is in flight from {from} to {to}"));
         self.arrive(index);
     }
@@ -518,7 +535,7 @@ impl<T: ResourceType> Cluster<T> {
     /// Delivers the messages that are currently in flight, but not the messages that they trigger.
     /// Returns the number delivered.
     pub fn deliver_all(&mut self) -> usize {
-        let count = self.under_way.len();
+        let count = self.in_flight.len();
         (0..count).for_each(|_| self.arrive(0));
         count
     }
@@ -531,7 +548,7 @@ impl<T: ResourceType> Cluster<T> {
     #[track_caller]
     pub fn settle(&mut self) -> usize {
         for count in 0..MESSAGES_MAX {
-            if self.under_way.is_empty() {
+            if self.in_flight.is_empty() {
                 return count;
             }
             self.arrive(0);
@@ -541,7 +558,7 @@ impl<T: ResourceType> Cluster<T> {
 
     fn arrive(&mut self, index: usize) {
         let mail = self
-            .under_way
+            .in_flight
             .remove(index)
             .expect("the message is in flight");
         let from = PeerId(mail.from as u64);
@@ -567,7 +584,7 @@ impl<T: ResourceType> Cluster<T> {
                 Effect::Lost { token, why } => self.on_lost(token, why),
                 Effect::Send { to, message } => {
                     let (from, to) = (node, to.0 as usize);
-                    self.under_way.push_back(Mail { from, to, message });
+                    self.in_flight.push_back(Mail { from, to, message });
                 }
                 Effect::Wanted { token, by } => {
                     // A graceful shutdown is not a request, so it has no entry in `ordered`.
@@ -624,9 +641,15 @@ impl<T: ResourceType> Cluster<T> {
 
     /// Returns the number of messages in flight from node `from` to node `to`.
     #[must_use]
-    pub fn under_way(&self, from: usize, to: usize) -> usize {
+    pub fn in_flight(&self, from: usize, to: usize) -> usize {
         let on_way = |mail: &&Mail<T>| (mail.from, mail.to) == (from, to);
-        self.under_way.iter().filter(on_way).count()
+        self.in_flight.iter().filter(on_way).count()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn under_way(&self, from: usize, to: usize) -> usize {
+        self.in_flight(from, to)
     }
 
     /// Returns `true` if the node still has credit that its creditor has recalled.
@@ -636,8 +659,8 @@ impl<T: ResourceType> Cluster<T> {
     }
 }
 
-const fn party(node: usize) -> Party {
-    Party {
+const fn incarnation(node: usize) -> Incarnation {
+    Incarnation {
         node: NodeId(node as u64),
         boot: Boot(0),
     }

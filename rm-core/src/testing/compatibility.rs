@@ -1,20 +1,23 @@
 //! Helpers for checking compatibility classes. Two holds in different classes conflict regardless
 //! of how much credit each has.
 
-use crate::credit::{Colour, Credit, Level};
+use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::resource::ResourceType;
 
 /// Returns the level that requests `ask` in the given compatibility class.
-pub(super) fn level<T: ResourceType>(ask: &T::Credit, colour: Option<Colour>) -> T::Level {
+pub(super) fn level<T: ResourceType>(
+    ask: &T::Credit,
+    class: Option<CompatibilityClass>,
+) -> T::Level {
     let level = T::Level::of(ask);
-    match colour {
-        Some(colour) => T::in_colour(level, colour),
+    match class {
+        Some(class) => T::in_colour(level, class),
         None => level,
     }
 }
 
 /// Returns `true` if two holds conflict because they are in different compatibility classes.
-pub(super) fn differ(one: Option<Colour>, other: Option<Colour>) -> bool {
+pub(super) fn differ(one: Option<CompatibilityClass>, other: Option<CompatibilityClass>) -> bool {
     one.is_some() && other.is_some() && one != other
 }
 
@@ -25,7 +28,7 @@ pub(super) fn differ(one: Option<Colour>, other: Option<Colour>) -> bool {
 /// change the class.
 pub(super) fn reckoned<T: ResourceType>(
     ask: &T::Level,
-    present: Option<Colour>,
+    present: Option<CompatibilityClass>,
     capital: &T::Credit,
 ) -> T::Level {
     let asked = T::colour_of(ask);
@@ -38,9 +41,9 @@ pub(super) fn reckoned<T: ResourceType>(
 
 /// Returns the compatibility class of a hold after it is reduced to `keep`.
 pub(super) fn kept<T: ResourceType>(
-    colour: Option<Colour>,
+    class: Option<CompatibilityClass>,
     keep: &T::Credit,
     capital: &T::Credit,
-) -> Option<Colour> {
-    colour.filter(|_| !keep.restrict(&T::coloured(capital)).is_empty())
+) -> Option<CompatibilityClass> {
+    class.filter(|_| !keep.restrict(&T::coloured(capital)).is_empty())
 }

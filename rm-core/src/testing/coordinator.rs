@@ -257,10 +257,15 @@ impl<T: Clone> Coordinator<T> {
 
     /// Heals a client's partition. Lost messages are not resent. The client's connection breaks,
     /// because it may have missed updates.
-    pub fn mend(&mut self, now: Time, client: usize) {
+    pub fn repair(&mut self, now: Time, client: usize) {
         if self.cut.remove(&client) {
             self.disconnect(now, client);
         }
+    }
+
+    #[doc(hidden)]
+    pub fn mend(&mut self, now: Time, client: usize) {
+        self.repair(now, client)
     }
 
     /// Starts an outage, during which the coordinator processes no requests.

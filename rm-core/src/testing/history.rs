@@ -18,7 +18,7 @@
 //! violation.
 //!
 //! **Compatibility classes.** If the type's modes have [compatibility
-//! classes](crate::resource::ResourceType::coloured), record each held amount as an [`InColour`].
+//! classes](crate::resource::ResourceType::coloured), record each held amount as an [`InClass`].
 //! Holds in different classes conflict regardless of their amounts.
 //!
 //! **Complexity.** The check sweeps over time in `n log n` steps for `n` records, multiplied by the
@@ -64,7 +64,7 @@ use thiserror::Error;
 
 use self::sweep::Hold;
 use super::compatibility::differ;
-use crate::credit::{Colour, Credit, InColour};
+use crate::credit::{CompatibilityClass, Credit, InClass};
 
 /// An event that a process observed for one of its requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +93,7 @@ pub trait Amount: Clone + Debug + PartialEq {
     fn credit(&self) -> &Self::Credit;
 
     /// Returns the compatibility class of the hold, if any.
-    fn colour(&self) -> Option<Colour>;
+    fn colour(&self) -> Option<CompatibilityClass>;
 }
 
 impl<C: Credit> Amount for C {
@@ -103,19 +103,19 @@ impl<C: Credit> Amount for C {
         self
     }
 
-    fn colour(&self) -> Option<Colour> {
+    fn colour(&self) -> Option<CompatibilityClass> {
         None
     }
 }
 
-impl<C: Credit> Amount for InColour<C> {
+impl<C: Credit> Amount for InClass<C> {
     type Credit = C;
 
     fn credit(&self) -> &C {
         &self.amount
     }
 
-    fn colour(&self) -> Option<Colour> {
+    fn colour(&self) -> Option<CompatibilityClass> {
         self.colour
     }
 }
@@ -268,7 +268,7 @@ fn read_request<'a, A: Amount>(
             let what = format!(
                 "{} was {} before the preceding record, or on another resource: the \
                  recording is invalid",
-                in_words(record),
+                describe(record),
                 record.what.name()
             );
             return Err(Violation {
@@ -306,11 +306,11 @@ fn out_of_turn<C>(record: &Record<C>, phase: Phase) -> Violation {
     };
     Violation {
         at: record.at,
-        what: format!("{} is {}, but {was}", in_words(record), record.what.name()),
+        what: format!("{} is {}, but {was}", describe(record), record.what.name()),
     }
 }
 
-fn in_words<C>(record: &Record<C>) -> String {
+fn describe<C>(record: &Record<C>) -> String {
     let Record {
         process,
         request,

@@ -25,7 +25,7 @@ use proptest::strategy::{Just, Strategy};
 use proptest::test_runner::{Config, RngSeed, TestCaseError, TestError, TestRunner};
 
 use self::bytes::{Codec, check_bytes};
-use self::compatibility::check_colours;
+use self::compatibility::check_classes;
 pub use self::level::check_level;
 use crate::credit::{Credit, Level, Malformed};
 use crate::resource::{Lending, ResourceType};
@@ -207,7 +207,7 @@ pub fn check_type<T: ResourceType>(
     let key = crate::testing::any_key();
     let capital = &resource_type.capital(&key);
     let strategy = strategy.boxed();
-    check_colours::<T>(capital, strategy.clone(), settings)?;
+    check_classes::<T>(capital, strategy.clone(), settings)?;
     let samples = samples(strategy, capital);
     check_amounts(
         "capital is always the same",
@@ -287,7 +287,7 @@ fn check_amounts<C: Credit>(
         law,
         samples,
         settings,
-        |(a, b, c)| as_told(holds(a, b, c)),
+        |(a, b, c)| to_result(holds(a, b, c)),
         |(a, b, c)| {
             let words = || law.split(|letter: char| !letter.is_alphanumeric());
             let named = [("a", a), ("b", b), ("c", c), ("capital", capital)];
@@ -309,14 +309,14 @@ fn check<S: Strategy>(
     settings: LawSettings,
     holds: impl Fn(&S::Value) -> bool,
 ) -> Result<(), BrokenLaw> {
-    let holds = |sample: &_| as_told(holds(sample));
+    let holds = |sample: &_| to_result(holds(sample));
     run(law, samples, settings, holds, |sample| {
         format!("{sample:?}")
     })
 }
 
 /// Converts a law's boolean result into a `Result` with a generic message.
-fn as_told(holds: bool) -> Result<(), String> {
+fn to_result(holds: bool) -> Result<(), String> {
     holds.then_some(()).ok_or_else(|| "it does not hold".into())
 }
 
@@ -327,7 +327,7 @@ fn run<S: Strategy>(
     samples: &S,
     settings: LawSettings,
     holds: impl Fn(&S::Value) -> Result<(), String>,
-    in_words: impl Fn(&S::Value) -> String,
+    describe: impl Fn(&S::Value) -> String,
 ) -> Result<(), BrokenLaw> {
     let config = Config {
         cases: settings.cases,
@@ -343,7 +343,7 @@ fn run<S: Strategy>(
     let counterexample = match outcome {
         Ok(()) => return Ok(()),
         Err(TestError::Abort(reason)) => format!("no samples: {reason}"),
-        Err(TestError::Fail(reason, sample)) => format!("{reason} for {}", in_words(&sample)),
+        Err(TestError::Fail(reason, sample)) => format!("{reason} for {}", describe(&sample)),
     };
     Err(BrokenLaw {
         law,
@@ -385,7 +385,7 @@ fn samples<C: Credit>(
 }
 
 /// Maximum length of the random byte strings that are decoded.
-const WILD_BYTES_MAX: usize = 64;
+const RANDOM_BYTES_MAX: usize = 64;
 
 /// A law over three amounts and the capital.
 type Law<C> = fn(&C, &C, &C, &C) -> bool;

@@ -23,14 +23,14 @@ pub(super) fn quietly<R>(act: impl FnOnce() -> R) -> R {
             }
         }));
     });
-    let _loud = Loud(IS_QUIET.replace(true));
+    let _loud = RestoreOutput(IS_QUIET.replace(true));
     act()
 }
 
 /// A guard that restores panic output, even if `act` unwinds.
-struct Loud(bool);
+struct RestoreOutput(bool);
 
-impl Drop for Loud {
+impl Drop for RestoreOutput {
     fn drop(&mut self) {
         IS_QUIET.set(self.0);
     }

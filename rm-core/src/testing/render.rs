@@ -2,7 +2,7 @@
 
 use core::fmt::{Debug, Write as _};
 
-use crate::credit::Colour;
+use crate::credit::CompatibilityClass;
 use crate::id::Order;
 use crate::message::{Message, Steps};
 use crate::value::Value;
@@ -26,7 +26,7 @@ pub(crate) fn of_message<C: Debug, L: Debug>(
         Message::Grant(grant) => format!(
             "Grant {:?}{} for {} v{}{}{}",
             grant.delta,
-            of_colour(grant.colour),
+            describe_class(grant.colour),
             name(&grant.order),
             grant.version.0,
             of_steps(&grant.steps, name),
@@ -37,11 +37,11 @@ pub(crate) fn of_message<C: Debug, L: Debug>(
         Message::Return {
             delta,
             value,
-            colour,
+            colour: class,
             ..
         } => {
-            let (colour, value) = (of_colour(*colour), of_value(value.as_deref()));
-            format!("Return {delta:?}{colour}{value}")
+            let (class, value) = (describe_class(*class), of_value(value.as_deref()));
+            format!("Return {delta:?}{class}{value}")
         }
         Message::Revoke { .. } => "Revoke".into(),
         Message::Unclaimed { epoch, why, .. } => format!("Unclaimed in {epoch}: {why:?}"),
@@ -68,8 +68,10 @@ fn of_steps<C: Debug>(steps: &Steps<C>, name: &dyn Fn(&Order) -> String) -> Stri
     })
 }
 
-fn of_colour(colour: Option<Colour>) -> String {
-    colour.map_or_else(String::new, |Colour(number)| format!(" of colour {number}"))
+fn describe_class(class: Option<CompatibilityClass>) -> String {
+    class.map_or_else(String::new, |CompatibilityClass(number)| {
+        format!(" of colour {number}")
+    })
 }
 
 /// Formats the value that a message carries, if any.

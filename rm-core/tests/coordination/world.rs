@@ -115,7 +115,7 @@ pub(crate) struct World {
     views: u32,
     next_fault: Time,
     /// The end time of each active fault, such as a partition, an outage or a slow network.
-    mend_at: Vec<(Time, Fault, usize)>,
+    repair_at: Vec<(Time, Fault, usize)>,
     events: u32,
     /// The lease with which nodes start.
     lease: Duration,
@@ -155,7 +155,7 @@ impl World {
             last_view: None,
             views: 0,
             next_fault: Time::ZERO,
-            mend_at: Vec::new(),
+            repair_at: Vec::new(),
             events: 0,
             lease: LEASE,
             lost: None,
@@ -179,8 +179,8 @@ impl World {
     /// Ends all faults, lets the cluster recover, and checks that every running node is a member
     /// and has the current view.
     pub(crate) fn heal(&mut self) -> Result<(), String> {
-        for (_, fault, node) in std::mem::take(&mut self.mend_at) {
-            self.mend(fault, node);
+        for (_, fault, node) in std::mem::take(&mut self.repair_at) {
+            self.repair(fault, node);
         }
         for node in 0..self.nodes.len() {
             self.nodes[node].paused_until = self.nodes[node].paused_until.min(self.now);
@@ -189,34 +189,34 @@ impl World {
             }
         }
         self.go_on(self.now.after(HEALED_AFTER), &[])?;
-        self.all_are_well()
+        self.check_all_members_healthy()
     }
 
     /// Takes the coordinator offline for long enough that members may be suspended, and checks that
     /// the view is unchanged afterward.
     pub(crate) fn outage(&mut self) -> Result<(), String> {
         self.go_on(self.now.after(3 * M), &[])?;
-        self.all_are_well()?;
+        self.check_all_members_healthy()?;
         let before = self.last_view.clone();
         self.coordinator.begin_outage();
-        let span = Duration::from_millis(500 + self.random.below(20_000));
+        let duration = Duration::from_millis(500 + self.random.below(20_000));
         for node in 0..self.nodes.len() {
             if self.random.percent(50) {
                 self.coordinator.disconnect(self.now, node);
             }
         }
-        let until = self.now.after(span);
+        let until = self.now.after(duration);
         self.go_on(until, &[])?;
         self.coordinator.end_outage();
         self.go_on(self.now.after(3 * M), &[])?;
-        self.all_are_well()?;
+        self.check_all_members_healthy()?;
         if self.last_view != before {
             return Err(format!("{before:?} became {:?}", self.last_view));
         }
         Ok(())
     }
 
-    fn all_are_well(&self) -> Result<(), String> {
+    fn check_all_members_healthy(&self) -> Result<(), String> {
         let view = self.last_view.as_ref().ok_or("there is no view")?;
         let mut regs = Vec::new();
         for (index, node) in self.nodes.iter().enumerate() {
@@ -250,14 +250,14 @@ impl World {
             }
             let (due, node) = self.next_due();
             let incoming = self.coordinator.next_at().unwrap_or(Time::MAX);
-            let mend = self.mend_at.iter().map(|it| it.0).min();
-            let mend = mend.unwrap_or(Time::MAX);
+            let repair = self.repair_at.iter().map(|it| it.0).min();
+            let repair = repair.unwrap_or(Time::MAX);
             let fault = if faults.is_empty() {
                 Time::MAX
             } else {
                 self.next_fault
             };
-            let next = due.min(incoming).min(mend).min(fault);
+            let next = due.min(incoming).min(repair).min(fault);
             if next > until {
                 self.now = until;
                 return Ok(());
@@ -265,8 +265,8 @@ impl World {
             self.now = self.now.max(next);
             if next == fault {
                 self.fault(faults);
-            } else if next == mend {
-                self.mend_next();
+            } else if next == repair {
+                self.repair_next();
             } else if next == incoming {
                 if let Some((client, delivery)) = self.coordinator.step() {
                     self.nodes[client].inbox.push_back(delivery);
@@ -407,24 +407,24 @@ impl World {
         let fault = faults[usize::try_from(which).expect("small")];
         let index = self.random.below(self.nodes.len() as u64);
         let index = usize::try_from(index).expect("small");
-        let span = Duration::from_millis(self.random.below(12_000));
-        let until = self.now.after(span);
+        let duration = Duration::from_millis(self.random.below(12_000));
+        let until = self.now.after(duration);
         let now = self.nodes[index].clock(self.now);
         match fault {
             Fault::CleanUp => self.clean_up(),
             Fault::Cut => {
                 self.coordinator.cut(index);
-                self.mend_at.push((until, fault, index));
+                self.repair_at.push((until, fault, index));
             }
             Fault::Disconnect => self.coordinator.disconnect(self.now, index),
             Fault::Kill => {
                 self.nodes[index].machine = None;
                 self.coordinator.forget(index);
-                self.mend_at.push((until, fault, index));
+                self.repair_at.push((until, fault, index));
             }
             Fault::Outage => {
                 self.coordinator.begin_outage();
-                self.mend_at.push((until, fault, index));
+                self.repair_at.push((until, fault, index));
             }
             Fault::Pause => {
                 let node = &mut self.nodes[index];
@@ -438,7 +438,7 @@ impl World {
                     patience: Duration::from_secs(6),
                     ..CALM
                 });
-                self.mend_at.push((until, fault, index));
+                self.repair_at.push((until, fault, index));
             }
             Fault::Drain | Fault::Leave | Fault::NewEpoch | Fault::Weight => {
                 self.command(fault, index, now);
@@ -481,17 +481,17 @@ impl World {
         }
     }
 
-    fn mend_next(&mut self) {
-        let due = self.mend_at.iter().position(|it| it.0 <= self.now);
+    fn repair_next(&mut self) {
+        let due = self.repair_at.iter().position(|it| it.0 <= self.now);
         if let Some(due) = due {
-            let (_, fault, node) = self.mend_at.swap_remove(due);
-            self.mend(fault, node);
+            let (_, fault, node) = self.repair_at.swap_remove(due);
+            self.repair(fault, node);
         }
     }
 
-    fn mend(&mut self, fault: Fault, node: usize) {
+    fn repair(&mut self, fault: Fault, node: usize) {
         match fault {
-            Fault::Cut => self.coordinator.mend(self.now, node),
+            Fault::Cut => self.coordinator.repair(self.now, node),
             Fault::Kill if self.nodes[node].machine.is_none() => self.start(node),
             Fault::Outage => self.coordinator.end_outage(),
             Fault::Slow => self.coordinator.set_network(CALM),

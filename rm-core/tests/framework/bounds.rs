@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rm_core::cluster::{Frozen, Lender};
 use rm_core::credit::Opaque;
-use rm_core::id::{Boot, NodeId, Party, PeerId, ResourceKey, Version};
+use rm_core::id::{Boot, Incarnation, NodeId, PeerId, ResourceKey, Version};
 use rm_core::inspect::{Answer, Query};
 use rm_core::message::{Message, Want};
 use rm_core::session::packet::{Body, Item};
@@ -49,18 +49,18 @@ fn read(net: &mut Net, node: usize, name: &str) {
 #[test]
 fn events_of_a_session_without_loans_visit_no_resource() {
     let net = crowded();
-    let stranger = PeerId(1_000_000);
+    let untrusted = PeerId(1_000_000);
     let root = net.domain(0);
-    assert_eq!(visits(|| root.on_debtor_silent(stranger)), 0);
-    assert_eq!(visits(|| root.on_debtor_heard(stranger)), 0);
-    assert_eq!(visits(|| root.on_debtor_down(stranger)), 0);
+    assert_eq!(visits(|| root.on_debtor_unresponsive(untrusted)), 0);
+    assert_eq!(visits(|| root.on_debtor_heard(untrusted)), 0);
+    assert_eq!(visits(|| root.on_debtor_down(untrusted)), 0);
 }
 
 #[test]
 fn unresponsive_debtor_event_visits_its_wants_but_not_its_loans() {
     let mut net = crowded();
     let (root, peer) = (net.domain(0).clone(), net.peer_of_debtor(1));
-    assert_eq!(visits(|| root.on_debtor_silent(peer)), 0);
+    assert_eq!(visits(|| root.on_debtor_unresponsive(peer)), 0);
     assert_eq!(visits(|| root.on_debtor_heard(peer)), 0);
     let lock = net.lock(2, "wanted");
     let mut reading = pin!(async { lock.read().await.expect("free") });
@@ -72,8 +72,8 @@ fn unresponsive_debtor_event_visits_its_wants_but_not_its_loans() {
     let mut writing = pin!(async { wanted.write().await.map(drop) });
     assert!(writing.as_mut().poll(&mut cx).is_pending());
     net.settle();
-    let looks = visits(|| root.on_debtor_silent(peer));
-    assert!((1..FEW).contains(&looks), "{looks}");
+    let probes = visits(|| root.on_debtor_unresponsive(peer));
+    assert!((1..FEW).contains(&probes), "{probes}");
 }
 
 #[test]
@@ -87,8 +87,8 @@ fn ending_a_session_visits_only_its_own_resources() {
         net.sweep();
     }
     let peer = net.peer_of_debtor(2);
-    let looks = visits(|| net.domain(0).on_debtor_down(peer));
-    assert!((1..FEW).contains(&looks), "{looks}");
+    let probes = visits(|| net.domain(0).on_debtor_down(peer));
+    assert!((1..FEW).contains(&probes), "{probes}");
     assert_eq!(
         net.domain(0).totals().loans,
         MANY as u64,
@@ -102,7 +102,7 @@ fn paginated_list_does_not_visit_all_resources_for_each_page() {
     let root = net.domain(0);
     let nobody = |_| (String::new(), NodeId::default());
     let mut names = Vec::new();
-    let looks = visits(|| {
+    let probes = visits(|| {
         let mut after = None;
         loop {
             let query = Query::List {
@@ -124,7 +124,7 @@ fn paginated_list_does_not_visit_all_resources_for_each_page() {
     });
     assert_eq!(names.len(), MANY);
     assert!(names.is_sorted());
-    assert!(looks < 10 * MANY, "{looks}");
+    assert!(probes < 10 * MANY, "{probes}");
 }
 
 #[test]
@@ -137,8 +137,8 @@ fn session_index_does_not_grow_with_returned_locks() {
         net.settle();
     }
     let peer = net.peer_of_debtor(2);
-    let looks = visits(|| net.domain(0).on_debtor_down(peer));
-    assert!(looks <= 64 * 18, "{looks}");
+    let probes = visits(|| net.domain(0).on_debtor_down(peer));
+    assert!(probes <= 64 * 18, "{probes}");
 }
 
 #[test]
@@ -155,8 +155,8 @@ fn client_waiting_for_a_release_visits_only_held_resources() {
     };
     let (client, root) = (net.domain(1), net.peer_of_creditor(1));
     assert!(client.is_held_over(root));
-    let looks = visits(|| assert!(client.is_held_over(root)));
-    assert!((1..FEW).contains(&looks), "{looks}");
+    let probes = visits(|| assert!(client.is_held_over(root)));
+    assert!((1..FEW).contains(&probes), "{probes}");
     drop(held);
     assert!(!client.is_held_over(root));
 }
@@ -164,7 +164,7 @@ fn client_waiting_for_a_release_visits_only_held_resources() {
 /// The work done by a joining member that takes over half of the locks.
 struct Joined {
     /// The maximum number of resources visited in a single step.
-    looks: usize,
+    probes: usize,
     /// The number of timer wakeups until all inherited loans are reclaimed.
     wakes: usize,
     /// Whether the member reported its borrowers while other nodes could still hold inherited
@@ -193,12 +193,15 @@ fn join(locks: u64) -> Joined {
         Arc::new(view.founded_in(1))
     };
     let frozen = |peer: PeerId| {
-        let party = Party {
+        let incarnation = Incarnation {
             node: NodeId(peer.0),
             boot: Boot(1),
         };
         let until = Time::ZERO.after(LEASE);
-        Some(Frozen { party, until })
+        Some(Frozen {
+            party: incarnation,
+            until,
+        })
     };
     let (mut old, mut new) = (Lender::new(from, &there), Lender::new(to, &joins));
     old.on_good_until(Time::ZERO, Time::MAX);
@@ -224,19 +227,19 @@ fn join(locks: u64) -> Joined {
     let both = view(2, &members);
     let _ = old.adopt(Time::ZERO, &both, &frozen);
     let _ = new.adopt(Time::ZERO, &both, &|_| None);
-    let (mut now, mut looks, mut wakes) = (Time::ZERO, 0, 0);
+    let (mut now, mut probes, mut wakes) = (Time::ZERO, 0, 0);
     let mut told_early = false;
-    while !(old.is_relieved() && new.is_relieved()) {
+    while !(old.is_handed_over() && new.is_handed_over()) {
         now = now.after(Duration::from_millis(1));
         old.on_tick(now);
         let has_told = report(&mut new, &mut old, [to, from], now);
         told_early |= has_told && now < Time::ZERO.after(LEASE);
         let step = visits(|| new.on_tick(now));
-        looks = looks.max(step);
+        probes = probes.max(step);
         let step = visits(|| {
             report(&mut old, &mut new, [from, to], now);
         });
-        looks = looks.max(step);
+        probes = probes.max(step);
     }
     assert!(
         joins.totals().loans > locks / 3,
@@ -251,7 +254,7 @@ fn join(locks: u64) -> Joined {
     while let Some(next) = next(&new) {
         now = now.max(next);
         fake_host.clock.set(now);
-        looks = looks.max(visits(|| new.on_tick(now)));
+        probes = probes.max(visits(|| new.on_tick(now)));
         let has_told = report(&mut new, &mut old, [to, from], now);
         told_early |= has_told && now < Time::ZERO.after(LEASE);
         joins.on_deadline(now);
@@ -259,7 +262,7 @@ fn join(locks: u64) -> Joined {
     }
     assert_eq!(joins.totals().loans, 0, "the unclaimed loans are reclaimed");
     Joined {
-        looks,
+        probes,
         wakes,
         told_early,
     }
@@ -296,9 +299,9 @@ fn member_reports_borrowers_only_after_inherited_loans_expire() {
 
 #[test]
 fn joining_member_opens_transferred_ledgers_in_batches() {
-    let Joined { looks, .. } = join(6_000);
+    let Joined { probes, .. } = join(6_000);
     // A step visits each of 256 resources several times.
-    assert!(looks < 2_000, "{looks} in one step");
+    assert!(probes < 2_000, "{probes} in one step");
 }
 
 #[test]

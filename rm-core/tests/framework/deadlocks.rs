@@ -5,7 +5,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use rm_core::deadlock::{EXAMINED_MAX, Look};
+use rm_core::deadlock::{EXAMINED_MAX, Probe};
 use rm_core::runtime::{AcquireError, BlockerKind, Transaction};
 use rm_rwlock::{OwnedReadGuard, OwnedWriteGuard, OwnedWriteRequest};
 
@@ -85,14 +85,14 @@ fn is_victim(request: &mut Pin<Box<OwnedWriteRequest>>) -> bool {
 fn opposite_lock_order_denies_the_younger_and_the_older_proceeds() {
     let mut net = star(2);
     let mut ring = ring(&mut net, 2);
-    net.look_around();
+    net.deliver_probes();
     assert_eq!(
-        net.looked(),
+        net.probes_sent(),
         0,
         "a request sends no probe during its first second"
     );
     net.advance(SECOND);
-    net.look_around();
+    net.deliver_probes();
     let (kept, mut request) = ring.remove(1);
     let Poll::Ready(Err(error)) = poll(request.as_mut()) else {
         panic!("the younger is denied");
@@ -114,7 +114,7 @@ fn cycle_is_found_after_a_second_with_four_messages_per_member() {
         let mut net = star(nodes);
         let mut ring = ring(&mut net, nodes);
         net.advance(SECOND);
-        net.look_around();
+        net.deliver_probes();
         let victims: Vec<_> = ring
             .iter_mut()
             .map(|(_, request)| is_victim(request))
@@ -123,8 +123,8 @@ fn cycle_is_found_after_a_second_with_four_messages_per_member() {
         assert_eq!(victims, youngest);
         // The probes of the other transactions stop at a younger transaction.
         let others = 2 * (nodes - 1);
-        println!("a cycle of {nodes}: {} messages", net.looked());
-        assert_eq!(net.looked() as usize, 4 * nodes + others, "of {nodes}");
+        println!("a cycle of {nodes}: {} messages", net.probes_sent());
+        assert_eq!(net.probes_sent() as usize, 4 * nodes + others, "of {nodes}");
     }
 }
 
@@ -140,9 +140,12 @@ fn waiter_outside_a_cycle_costs_two_messages_per_probe() {
             waits.push(ask(&mut net, node, "x", &transaction));
         }
         net.advance(SECOND);
-        net.look_around();
-        println!("{waiters} wait for one holder: {} messages", net.looked());
-        assert_eq!(net.looked() as usize, 2 * waiters);
+        net.deliver_probes();
+        println!(
+            "{waiters} wait for one holder: {} messages",
+            net.probes_sent()
+        );
+        assert_eq!(net.probes_sent() as usize, 2 * waiters);
         drop(held);
     }
 }
@@ -153,30 +156,30 @@ fn later_probe_finds_the_cycle_if_earlier_probes_are_lost() {
     let mut ring = ring(&mut net, 3);
     for pause in [1, 2] {
         net.advance(pause * SECOND);
-        net.lose_looks();
+        net.drop_probes();
     }
     net.advance(4 * SECOND);
-    net.look_around();
+    net.deliver_probes();
     assert!(is_victim(&mut ring[2].1));
 }
 
 #[test]
 fn no_request_is_denied_if_a_waiter_cancels_between_the_two_probes() {
     // Vary the number of probe messages that are delivered before the waiter cancels.
-    for looks in 0..12 {
+    for probes in 0..12 {
         let mut net = star(3);
         let mut ring = ring(&mut net, 3);
         net.advance(SECOND);
-        for _ in 0..looks {
-            net.look_once();
+        for _ in 0..probes {
+            net.deliver_probe();
         }
         let is_over = is_victim(&mut ring[2].1);
         let (held, request) = ring.remove(0);
         drop((request, held));
-        net.look_around();
+        net.deliver_probes();
         assert!(
             is_over || !is_victim(&mut ring[1].1),
-            "after {looks} probe messages"
+            "after {probes} probe messages"
         );
     }
 }
@@ -195,7 +198,7 @@ fn request_without_a_transaction_is_never_denied_and_closes_no_cycle() {
     assert!(poll(bystander.as_mut()).is_pending());
     for _ in 0..40 {
         net.advance(SECOND);
-        net.look_around();
+        net.deliver_probes();
     }
     assert!(!is_victim(&mut request) && !is_victim(&mut bystander));
     drop((held, theirs));
@@ -207,7 +210,7 @@ fn retried_transaction_keeps_its_age() {
     let mut ring_of_two = ring(&mut net, 2);
     let first = net.domain(1).transaction().label("first");
     net.advance(SECOND);
-    net.look_around();
+    net.deliver_probes();
     let (held, mut victim) = ring_of_two.remove(1);
     assert!(is_victim(&mut victim));
     drop((held, ring_of_two));
@@ -222,7 +225,7 @@ fn retried_transaction_keeps_its_age() {
     let mut old = ask(&mut net, 1, "y", &again);
     let mut young = ask(&mut net, 2, "x", &younger);
     net.advance(SECOND);
-    net.look_around();
+    net.deliver_probes();
     assert!(is_victim(&mut young) && !is_victim(&mut old));
     drop((kept, theirs));
 }
@@ -242,7 +245,7 @@ fn second_read_behind_a_waiting_writer_deadlocks_with_itself() {
     );
     net.settle();
     net.advance(SECOND);
-    net.look_around();
+    net.deliver_probes();
     let Poll::Ready(Err(AcquireError::WouldDeadlock { holders })) = poll(again.as_mut()) else {
         panic!("the reader and the writer wait for each other");
     };
@@ -268,7 +271,7 @@ fn request_for_a_lock_held_by_its_own_transaction_reports_that() {
     };
     let said =
         "deadlock: this transaction waits for rw-lock x, which it already holds; release it first";
-    assert_eq!((error.to_string().as_str(), net.looked()), (said, 0));
+    assert_eq!((error.to_string().as_str(), net.probes_sent()), (said, 0));
     drop(held);
 }
 
@@ -296,13 +299,13 @@ fn probe_visits_each_of_many_reader_transactions_once() {
         waits.push(ask(&mut net, node, names(node)[1], of));
     }
     net.advance(SECOND);
-    net.look_around();
+    net.deliver_probes();
     assert!(waits.iter_mut().any(is_victim));
     // Each probe visits each other transaction at most once, so no probe loops.
     assert!(
-        net.looked() <= (3 * READERS * READERS) as u64,
+        net.probes_sent() <= (3 * READERS * READERS) as u64,
         "{}",
-        net.looked()
+        net.probes_sent()
     );
 }
 
@@ -323,7 +326,7 @@ fn recalling_request_waits_behind_older_requests_at_the_debtor() {
     net.settle();
     let mut last = ask(&mut net, 1, "y", &oldest);
     net.advance(SECOND);
-    net.look_around();
+    net.deliver_probes();
     let victims = [&mut writer, &mut last].map(is_victim);
     assert_eq!(victims, [true, false], "{:?}", poll(again.as_mut()));
     drop((reader, theirs));
@@ -332,28 +335,28 @@ fn recalling_request_waits_behind_older_requests_at_the_debtor() {
 #[test]
 fn no_request_is_denied_if_a_waiter_cancels_after_the_probe_has_passed() {
     // The probe of the youngest transaction has passed the oldest one but has not returned yet.
-    for looks in 6..10 {
+    for probes in 6..10 {
         let mut net = star(3);
         let mut ring = ring(&mut net, 3);
         net.advance(SECOND);
-        for _ in 0..looks {
-            net.look_once();
+        for _ in 0..probes {
+            net.deliver_probe();
         }
         drop(ring.remove(0));
         // Deliver only probes, so that no other node sees the release.
-        while net.look_once() {}
-        assert!(!is_victim(&mut ring[1].1), "after {looks} probe messages");
+        while net.deliver_probe() {}
+        assert!(!is_victim(&mut ring[1].1), "after {probes} probe messages");
     }
 }
 
 /// Returns a genuine probe sent by `node`, whose request keeps waiting for a lock held by `holder`.
-fn probe_of(net: &mut Net, node: usize, holder: usize) -> (Look, impl Sized + use<>) {
+fn probe_of(net: &mut Net, node: usize, holder: usize) -> (Probe, impl Sized + use<>) {
     let name = format!("wanted-by-{node}");
     let [older, younger] = [holder, node].map(|node| net.domain(node).transaction());
     let held = write(net, holder, &name, &older);
     let request = ask(net, node, &name, &younger);
     net.advance(SECOND);
-    let probes = std::iter::from_fn(|| net.take_look());
+    let probes = std::iter::from_fn(|| net.take_probe());
     let mut probes: Vec<_> = probes.map(|(_, _, probe)| probe).collect();
     probes.retain(|probe| probe.at().key == net::key(&name));
     let probe = probes.pop().expect("the request has waited for a second");
@@ -372,23 +375,23 @@ fn assert_cycle_is_found_during_flood(creditors: &[usize], flooders: std::ops::R
         .collect();
     let mut ring = ring(&mut net, 2);
     net.advance(SECOND);
-    let genuine: Vec<_> = std::iter::from_fn(|| net.take_look()).collect();
+    let genuine: Vec<_> = std::iter::from_fn(|| net.take_probe()).collect();
     for (node, (probe, _)) in &probes {
         let (creditor, from) = (creditors[node - 1], net.peer_of_debtor(*node));
         for number in 0..u64::from(EXAMINED_MAX) + 1 {
             let number = number + 1_000;
-            let probe = Look {
+            let probe = Probe {
                 number,
                 ..probe.clone()
             };
-            net.domain(creditor).on_look(from, probe);
+            net.domain(creditor).on_probe(from, probe);
         }
     }
-    net.look_around();
+    net.deliver_probes();
     for (to, from, probe) in genuine {
-        net.domain(to).on_look(from, probe);
+        net.domain(to).on_probe(from, probe);
     }
-    net.look_around();
+    net.deliver_probes();
     assert!(is_victim(&mut ring[1].1));
 }
 

@@ -69,7 +69,7 @@ enum Debtor {
 
 /// The creditor's ledger, which records the debtor that has the unit as far as the creditor knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Book {
+enum Ledger {
     LentToA,
     LentToB,
     /// The creditor has reclaimed the unit, so another node may be using it now.
@@ -79,7 +79,7 @@ enum Book {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct World {
     now: u8,
-    book: Book,
+    ledger: Ledger,
     /// For each debtor, the time at which the creditor reclaims its credit.
     take_back: [u8; 2],
     /// For each debtor, the time until which it considers its lease valid.
@@ -92,27 +92,27 @@ struct World {
     b_wants: bool,
     /// The messages in flight, which can arrive in any order. Sorted so that equivalent states
     /// compare equal.
-    under_way: Vec<Mail>,
+    in_flight: Vec<Mail>,
 }
 
 impl World {
     fn new() -> Self {
         Self {
             now: 0,
-            book: Book::LentToA,
+            ledger: Ledger::LentToA,
             take_back: [LEASE; 2],
             trusted: [LEASE; 2],
             a_holds: true,
             b_has: None,
             is_confirmed: false,
             b_wants: true,
-            under_way: Vec::new(),
+            in_flight: Vec::new(),
         }
     }
 
     fn send(&mut self, mail: Mail) {
-        self.under_way.push(mail);
-        self.under_way.sort();
+        self.in_flight.push(mail);
+        self.in_flight.sort();
     }
 
     fn b_uses_it(&self, rule: Rule) -> bool {
@@ -129,7 +129,7 @@ impl World {
     fn has_two_holders(&self, rule: Rule) -> bool {
         let a_uses_it = self.a_holds && self.now < self.trusted[Debtor::A as usize];
         let b_uses_it = self.b_uses_it(rule);
-        a_uses_it && b_uses_it || self.book == Book::LentAgain && (a_uses_it || b_uses_it)
+        a_uses_it && b_uses_it || self.ledger == Ledger::LentAgain && (a_uses_it || b_uses_it)
     }
 
     /// Returns every successor state, with a description of the step that leads to it.
@@ -143,15 +143,15 @@ impl World {
         if self.now < END {
             add("the clock goes on".into(), &|world| {
                 world.now += 1;
-                let holder = match world.book {
-                    Book::LentToA => Debtor::A,
-                    Book::LentToB => Debtor::B,
-                    Book::LentAgain => return,
+                let holder = match world.ledger {
+                    Ledger::LentToA => Debtor::A,
+                    Ledger::LentToB => Debtor::B,
+                    Ledger::LentAgain => return,
                 };
                 // The debtor's lease expires no later than the creditor's wait, so the debtor has
                 // stopped using the unit by the time it is reclaimed.
                 if world.now >= world.take_back[holder as usize] {
-                    world.book = Book::LentAgain;
+                    world.ledger = Ledger::LentAgain;
                 }
             });
         }
@@ -163,16 +163,16 @@ impl World {
         }
         for of in [Debtor::A, Debtor::B] {
             let renew = Mail::Renew { of, sent: self.now };
-            let has_asked = self.under_way.iter().any(|mail| {
+            let has_asked = self.in_flight.iter().any(|mail| {
                 matches!(mail, Mail::Renew { of: other, .. } | Mail::Extended { of: other, .. } if *other == of)
             });
             if !has_asked && self.now < self.trusted[of as usize] {
                 add(format!("{of:?} renews"), &|world| world.send(renew));
             }
         }
-        for (index, &mail) in self.under_way.iter().enumerate() {
+        for (index, &mail) in self.in_flight.iter().enumerate() {
             add(format!("{mail:?} comes"), &|world| {
-                world.under_way.remove(index);
+                world.in_flight.remove(index);
                 world.take(mail, rule);
             });
         }
@@ -181,7 +181,7 @@ impl World {
 
     fn take(&mut self, mail: Mail, rule: Rule) {
         match mail {
-            Mail::Want if self.book == Book::LentToA => self.send(Mail::Recall),
+            Mail::Want if self.ledger == Ledger::LentToA => self.send(Mail::Recall),
             Mail::Recall => {
                 let left = self.trusted[Debtor::A as usize].saturating_sub(self.now);
                 if self.a_holds && left > 0 {
@@ -194,8 +194,8 @@ impl World {
                 let until = (rule == Rule::Remainder).then_some(self.now + left);
                 self.b_has = Some(until);
             }
-            Mail::Word if self.book == Book::LentToA => {
-                self.book = Book::LentToB;
+            Mail::Word if self.ledger == Ledger::LentToA => {
+                self.ledger = Ledger::LentToB;
                 self.send(Mail::Confirm);
             }
             Mail::Confirm => self.is_confirmed = true,

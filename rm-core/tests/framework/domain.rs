@@ -9,14 +9,14 @@ use std::time::Duration;
 use rm_core::credit::Opaque;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
-use rm_core::id::{Class, LoanId, Order, Party, PeerId, ResourceKey, Stamp, TypeId, Version};
+use rm_core::id::{Class, Incarnation, LoanId, Order, PeerId, ResourceKey, Stamp, TypeId, Version};
 use rm_core::message::{Grant, Message, Steps, Want};
 use rm_core::owner::Settings;
 use rm_core::policy::{Decision, Policy};
 use rm_core::resource::ResourceType;
 use rm_core::runtime::{
-    Acquire, AcquireError, Ask, Domain, DomainSettings, Handle, Held, Host, LeaseDeadline,
-    Obstacle, Patience, Role, Scope, WindUp, WindUpReport,
+    Acquire, AcquireError, Ask, Domain, DomainSettings, GracefulShutdown, Handle, Held, Host,
+    LeaseDeadline, Role, Scope, ShutdownBlockerKind, ShutdownReport, WaitMode,
 };
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
@@ -79,9 +79,9 @@ fn key(name: &str) -> ResourceKey {
     ResourceKey::new(name.as_bytes()).expect("a name")
 }
 
-fn ask(credit: RwCredit, patience: Patience) -> Ask<RwCredit> {
+fn ask(credit: RwCredit, wait_mode: WaitMode) -> Ask<RwCredit> {
     Ask {
-        patience,
+        patience: wait_mode,
         ..Ask::new(credit)
     }
 }
@@ -90,7 +90,7 @@ fn now_or_never<T: ResourceType<Credit = RwCredit, Level = RwCredit>>(
     handle: Handle<T>,
     credit: RwCredit,
 ) -> Option<Held<T, Handle<T>>> {
-    let mut acquire = pin!(Acquire::new(handle, ask(credit, Patience::Forever)));
+    let mut acquire = pin!(Acquire::new(handle, ask(credit, WaitMode::Forever)));
     match acquire
         .as_mut()
         .poll(&mut Context::from_waker(Waker::noop()))
@@ -294,7 +294,7 @@ fn timer_of_a_granted_request_is_removed_with_its_resource() {
     {
         let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
         let reader = now_or_never(lock.clone(), RwCredit::READ).expect("free");
-        let hour = Patience::AtMost(Duration::from_secs(3600));
+        let hour = WaitMode::AtMost(Duration::from_secs(3600));
         let all = *lock.capital();
         let mut writing = pin!(Acquire::new(lock, ask(all, hour)));
         let mut cx = Context::from_waker(Waker::noop());
@@ -314,7 +314,7 @@ fn deadline_expires_even_if_the_host_clock_lags_behind() {
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     let _reader = now_or_never(lock.clone(), RwCredit::READ).expect("free");
     let all = *lock.capital();
-    let second = Patience::AtMost(Duration::from_secs(1));
+    let second = WaitMode::AtMost(Duration::from_secs(1));
     let mut writing = pin!(Acquire::new(lock, ask(all, second)));
     let mut cx = Context::from_waker(Waker::noop());
     assert!(writing.as_mut().poll(&mut cx).is_pending());
@@ -363,7 +363,7 @@ fn debtor_over_its_cache_limit_returns_only_the_excess() {
 }
 
 /// Polls a graceful shutdown and returns its report if it has finished.
-fn report(end: &mut WindUp) -> Option<WindUpReport> {
+fn report(end: &mut GracefulShutdown) -> Option<ShutdownReport> {
     let mut cx = Context::from_waker(Waker::noop());
     match Pin::new(end).poll(&mut cx) {
         Poll::Ready(report) => Some(report),
@@ -378,11 +378,11 @@ fn graceful_shutdown_waits_for_holders_and_rejects_all_new_requests() {
     let (domain, _) = domain(ROOT, |_| {});
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     let held = now_or_never(lock.clone(), RwCredit::READ).expect("free");
-    let mut end = domain.wind_up(Scope::Everything, SOON);
+    let mut end = domain.shut_down_gracefully(Scope::Everything, SOON);
     assert_eq!(report(&mut end), None);
     let fresh: Handle<RwLockType> = domain.resource(&key("y")).expect("room");
     for lock in [lock, fresh] {
-        let mut acquire = pin!(Acquire::new(lock, ask(RwCredit::READ, Patience::Forever)));
+        let mut acquire = pin!(Acquire::new(lock, ask(RwCredit::READ, WaitMode::Forever)));
         let refused = acquire
             .as_mut()
             .poll(&mut Context::from_waker(Waker::noop()));
@@ -408,7 +408,7 @@ fn graceful_shutdown_wakes_its_caller_after_the_last_release() {
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     let held = now_or_never(lock.clone(), RwCredit::READ).expect("free");
     let last = now_or_never(lock, RwCredit::READ).expect("free");
-    let mut end = pin!(domain.wind_up(Scope::Type(RwLockType::ID), SOON));
+    let mut end = pin!(domain.shut_down_gracefully(Scope::Type(RwLockType::ID), SOON));
     let count = Arc::new(Count(AtomicU64::new(0)));
     let waker = Waker::from(Arc::clone(&count));
     let mut cx = Context::from_waker(&waker);
@@ -433,7 +433,7 @@ fn graceful_shutdown_that_times_out_reports_blockers_and_continues() {
         .expect("no protocol violation");
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     let held = Held::try_cached(lock, &RwCredit::READ, None, Some("backup")).expect("it is cached");
-    let mut end = domain.wind_up(Scope::Everything, SOON);
+    let mut end = domain.shut_down_gracefully(Scope::Everything, SOON);
     fake_host.clock.set(Time::from_nanos(6_000_000_000));
     domain.on_deadline(fake_host.now());
     let report = report(&mut end).expect("the shutdown timed out");
@@ -441,7 +441,7 @@ fn graceful_shutdown_that_times_out_reports_blockers_and_continues() {
     let [held_here] = &report.in_the_way[..] else {
         panic!("one holder: {report:?}");
     };
-    assert_eq!(held_here.what, Obstacle::Held);
+    assert_eq!(held_here.what, ShutdownBlockerKind::Held);
     assert_eq!(
         held_here.to_string(),
         "rw-lock x: held by here (read) \"backup\" for 6.0s"
@@ -463,7 +463,7 @@ fn graceful_shutdown_continues_after_its_future_is_dropped() {
         .expect("no protocol violation");
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     let held = now_or_never(lock, RwCredit::READ).expect("it is cached");
-    drop(domain.wind_up(Scope::Everything, SOON));
+    drop(domain.shut_down_gracefully(Scope::Everything, SOON));
     drop(held);
     let said = fake_host.said();
     assert!(matches!(
@@ -485,11 +485,11 @@ fn graceful_shutdown_of_one_type_or_resource_does_not_affect_others() {
     let mutual = |name| -> Handle<Mutual> { domain.resource(&key(name)).expect("room") };
     let (x, y) = (lock("x"), lock("y"));
     let one = Scope::Resource(RwLockType::ID, key("x"));
-    assert!(report(&mut domain.wind_up(one, SOON)).is_some());
+    assert!(report(&mut domain.shut_down_gracefully(one, SOON)).is_some());
     assert!(now_or_never(x, RwCredit::READ).is_none());
     assert!(now_or_never(y, RwCredit::READ).is_some());
     let held = now_or_never(lock("z"), RwCredit::READ).expect("free");
-    let mut end = domain.wind_up(Scope::Type(Mutual::ID), SOON);
+    let mut end = domain.shut_down_gracefully(Scope::Type(Mutual::ID), SOON);
     assert!(report(&mut end).expect("nothing is held").is_complete);
     assert!(now_or_never(mutual("x"), RwCredit::READ).is_none());
     assert!(held.is_valid() && now_or_never(lock("y"), RwCredit::READ).is_some());
@@ -500,12 +500,12 @@ fn immediate_shutdown_completes_a_graceful_shutdown() {
     let (domain, _) = domain(ROOT, |_| {});
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     let held = now_or_never(lock, RwCredit::READ).expect("free");
-    let mut end = domain.wind_up(Scope::Everything, SOON);
+    let mut end = domain.shut_down_gracefully(Scope::Everything, SOON);
     assert_eq!(report(&mut end), None);
     domain.shut_down();
     assert!(report(&mut end).is_some());
     assert!(!held.is_valid());
-    assert!(report(&mut domain.wind_up(Scope::Everything, SOON)).is_some());
+    assert!(report(&mut domain.shut_down_gracefully(Scope::Everything, SOON)).is_some());
 }
 
 /// The returns would not fit into a session's window if they were all sent together.
@@ -522,7 +522,7 @@ fn graceful_shutdown_returns_many_resources_in_batches() {
             .deliver(CREDITOR, grant(&number.to_string(), RwCredit::READ))
             .expect("no protocol violation");
     }
-    let mut end = domain.wind_up(Scope::Everything, SOON);
+    let mut end = domain.shut_down_gracefully(Scope::Everything, SOON);
     let first = fake_host.said().len();
     assert!((16_384..17_500).contains(&first), "{first} in one batch");
     assert_eq!(report(&mut end), None);
@@ -545,7 +545,7 @@ fn lent_of(name: &str, change: impl FnOnce(&mut DomainSettings)) -> (RwCredit, u
         order: Order {
             class: Class::New,
             stamp: Stamp(1),
-            party: Party::default(),
+            party: Incarnation::default(),
             seq: 1,
         },
         version: Version(1),

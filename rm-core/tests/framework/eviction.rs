@@ -141,7 +141,7 @@ fn events_of_unrelated_sessions_do_not_reset_the_idle_time() {
     // Short-lived clients connect to the debtor and disconnect without requesting the lock.
     for client in 1_000..1_030 {
         net.advance(Duration::from_secs(5));
-        net.domain(1).on_debtor_silent(PeerId(client));
+        net.domain(1).on_debtor_unresponsive(PeerId(client));
         net.domain(1).on_debtor_down(PeerId(client));
         sweeps(&mut net);
     }
@@ -383,7 +383,7 @@ fn unresponsive_debtor_with_a_loan_at_rest_gets_no_credit_until_it_responds() {
     read(&mut net, "x");
     sweeps(&mut net);
     let peer = net.peer_of_debtor(1);
-    net.domain(0).on_debtor_silent(peer);
+    net.domain(0).on_debtor_unresponsive(peer);
     let lock = net.lock(1, "x");
     let mut writing = pin!(async { lock.write().await.expect("granted").fence() });
     let mut cx = Context::from_waker(Waker::noop());
@@ -495,7 +495,7 @@ fn compact_ledger_keeps_the_amount_token_and_label_of_its_hold() {
         let (x, y) = (net.lock(1, "x"), net.lock(1, "y"));
         let reader = now(&mut net, x.read().label("report")).expect("free");
         let writer = now(&mut net, y.write().label("resize")).expect("free");
-        let booked = |name| {
+        let recorded = |name| {
             net.handle(1, name).with_owner(|owner| {
                 let (_, hold) = owner.holds().next().expect("it is held");
                 let label = hold.note.as_ref().expect("a note").label.clone();
@@ -504,10 +504,10 @@ fn compact_ledger_keeps_the_amount_token_and_label_of_its_hold() {
         };
         let all = *net.handle(1, "y").capital();
         assert_eq!(
-            booked("x"),
+            recorded("x"),
             (RwCredit::READ, reader.fence(), "report".into())
         );
-        assert_eq!(booked("y"), (all, writer.fence(), "resize".into()));
+        assert_eq!(recorded("y"), (all, writer.fence(), "resize".into()));
     }
 }
 

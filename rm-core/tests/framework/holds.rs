@@ -164,10 +164,10 @@ fn hold_merges_only_with_a_hold_of_the_same_resource() {
     let mut one = hold(&lock, UPGRADABLE);
     let part = one.split(&READ);
     assert_eq!((one.credit().intent, part.credit()), (1, READ));
-    let stranger = one
+    let untrusted = one
         .merge(hold(&other, READ))
         .expect_err("the hold belongs to another lock");
-    drop(stranger);
+    drop(untrusted);
     one.merge(part).expect("the hold belongs to the same lock");
     assert_eq!(one.credit(), UPGRADABLE);
     assert_eq!(domain.totals().holds, 1);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::cluster::{Adopted, Lender};
-use rm_core::id::{Boot, NodeId, Party};
+use rm_core::id::{Boot, Incarnation, NodeId};
 use rm_core::runtime::Domain;
 use rm_core::session::packet::Body;
 use rm_core::time::Time;
@@ -15,7 +15,7 @@ use crate::single_node;
 
 const LEASE: Duration = Duration::from_secs(15);
 const NOW: Time = Time::ZERO;
-const CLIENT: Party = Party {
+const CLIENT: Incarnation = Incarnation {
     node: NodeId(7),
     boot: Boot(7),
 };

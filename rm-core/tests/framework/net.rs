@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::credit::Credit as _;
-use rm_core::deadlock::Look;
+use rm_core::deadlock::Probe;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeNetwork;
-use rm_core::id::{Boot, NodeId, Party, PeerId, ResourceKey};
+use rm_core::id::{Boot, Incarnation, NodeId, PeerId, ResourceKey};
 use rm_core::owner::Settings;
 use rm_core::policy::Policy;
 use rm_core::runtime::{Domain, DomainSettings, Handle, Host, LeaseDeadline, Role};
@@ -27,7 +27,7 @@ use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
 
 /// The default lease deadline, which never expires.
-const FOR_EVER: Time = Time::MAX;
+const FOREVER: Time = Time::MAX;
 
 /// A tree of nodes. Node 0 is the root.
 #[derive(Debug)]
@@ -75,7 +75,7 @@ impl Net {
             let name = format!("node-{index}");
             let owner = Settings::default()
                 .with_policy(Policy::Exact)
-                .with_party(party(index), &name);
+                .with_incarnation(incarnation(index), &name);
             let mut settings = DomainSettings::new(&name, owner);
             change(index, &mut settings);
             let role = match index {
@@ -127,14 +127,14 @@ impl Net {
 
     /// Opens a session between a node and its creditor.
     pub fn join(&mut self, node: usize) {
-        self.join_until(node, FOR_EVER);
+        self.join_until(node, FOREVER);
     }
 
     pub fn join_until(&mut self, node: usize, deadline: Time) {
         let creditor = self.nodes[node].creditor.expect("the node is not the root");
         let (up, down) = self.network.connect(node, creditor);
-        self.network.introduce(up, party(creditor));
-        self.network.introduce(down, party(node));
+        self.network.introduce(up, incarnation(creditor));
+        self.network.introduce(down, incarnation(node));
         let session = Session {
             up,
             down,
@@ -181,8 +181,8 @@ impl Net {
         (sent.messages, sent.returns)
     }
 
-    pub fn advance(&self, span: Duration) {
-        self.network.clock.advance(span);
+    pub fn advance(&self, duration: Duration) {
+        self.network.clock.advance(duration);
         for node in &self.nodes {
             node.domain.on_deadline(self.now());
         }
@@ -214,37 +214,37 @@ impl Net {
     }
 
     /// Returns the number of deadlock probes sent so far.
-    pub fn looked(&self) -> u64 {
+    pub fn probes_sent(&self) -> u64 {
         self.network.sent().looks
     }
 
     /// Delivers the oldest probe. Returns `false` if no probe is in flight.
-    pub fn look_once(&mut self) -> bool {
-        let Some((peer, look)) = self.network.next_look() else {
+    pub fn deliver_probe(&mut self) -> bool {
+        let Some((peer, probe)) = self.network.next_probe() else {
             return false;
         };
         if let Some((to, from)) = self.network.address(peer) {
-            self.domain(to).on_look(from, look);
+            self.domain(to).on_probe(from, probe);
         }
         true
     }
 
     /// Removes the oldest probe from the network, and returns it with its receiver and session.
-    pub fn take_look(&mut self) -> Option<(usize, PeerId, Look)> {
-        let (peer, look) = self.network.next_look()?;
+    pub fn take_probe(&mut self) -> Option<(usize, PeerId, Probe)> {
+        let (peer, probe) = self.network.next_probe()?;
         let (to, from) = self.network.address(peer)?;
-        Some((to, from, look))
+        Some((to, from, probe))
     }
 
     /// Drops all probes in flight.
-    pub fn lose_looks(&mut self) {
-        self.network.lose_looks();
+    pub fn drop_probes(&mut self) {
+        self.network.drop_probes();
     }
 
     /// Delivers probes and messages until none is in flight.
-    pub fn look_around(&mut self) {
+    pub fn deliver_probes(&mut self) {
         self.settle();
-        while self.look_once() {
+        while self.deliver_probe() {
             self.settle();
         }
     }
@@ -301,8 +301,8 @@ impl Net {
     }
 }
 
-fn party(node: usize) -> Party {
-    Party {
+fn incarnation(node: usize) -> Incarnation {
+    Incarnation {
         node: NodeId::of_name(format!("node-{node}").as_bytes()),
         boot: Boot(1),
     }

@@ -8,7 +8,7 @@ use std::task::{Context, Waker};
 
 use rm_core::credit::Opaque;
 use rm_core::fake::FakeHost;
-use rm_core::id::{Class, LoanId, Order, Party, PeerId, ResourceKey, Stamp, Version};
+use rm_core::id::{Class, Incarnation, LoanId, Order, PeerId, ResourceKey, Stamp, Version};
 use rm_core::message::{Grant, Message, Steps};
 use rm_core::owner::Settings;
 use rm_core::resource::ResourceType as _;
@@ -55,7 +55,7 @@ pub(crate) fn order() -> Order {
     Order {
         class: Class::New,
         stamp: Stamp(0),
-        party: Party::default(),
+        party: Incarnation::default(),
         seq: 0,
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rm_core::credit::Opaque;
 use rm_core::error::LostReason;
-use rm_core::id::{NodeId, Party, PeerId, Stamp, TypeId, Version};
+use rm_core::id::{Incarnation, NodeId, PeerId, Stamp, TypeId, Version};
 use rm_core::inspect::{Answer, EntryKind, Query};
 use rm_core::message::{Message, Refusal, Want};
 use rm_core::policy::Policy;
@@ -75,7 +75,7 @@ async fn pauses(random: &mut fastrand::Rng) {
 }
 
 /// Polls a request a few times and cancels it if it has not been granted by then.
-async fn lose_patience<F: Future>(request: F, polls: u32) -> Option<F::Output> {
+async fn poll_then_cancel<F: Future>(request: F, polls: u32) -> Option<F::Output> {
     let mut request = pin!(request);
     let mut left = polls;
     poll_fn(|cx| match request.as_mut().poll(cx) {
@@ -133,7 +133,7 @@ async fn work(domain: Domain, usages: Usages, mut random: fastrand::Rng) {
             6 => {
                 let polls = random.u32(0..20);
                 let request = async { lock.write().await.map(drop).is_ok() };
-                lose_patience(request, polls).await;
+                poll_then_cancel(request, polls).await;
             }
             _ => drop(lock.try_write().await),
         }
@@ -346,15 +346,15 @@ fn relay_loans_are_lost_with_its_session_and_wants_are_resent_on_the_next() {
 #[test]
 fn relay_lease_validity_is_bounded_by_its_own_lease() {
     let mut net = Net::chain(2);
-    assert_eq!(net.domain(0).trusted_for(), None);
+    assert_eq!(net.domain(0).valid_for(), None);
     net.end(1);
-    assert_eq!(net.domain(1).trusted_for(), Some(Duration::ZERO));
+    assert_eq!(net.domain(1).valid_for(), Some(Duration::ZERO));
     let now = net.now();
     net.join_until(1, now.after(Duration::from_secs(15)));
     net.advance(Duration::from_secs(5));
-    assert_eq!(net.domain(1).trusted_for(), Some(Duration::from_secs(10)));
+    assert_eq!(net.domain(1).valid_for(), Some(Duration::from_secs(10)));
     net.advance(Duration::from_secs(11));
-    assert_eq!(net.domain(1).trusted_for(), Some(Duration::ZERO));
+    assert_eq!(net.domain(1).valid_for(), Some(Duration::ZERO));
 }
 
 #[test]
@@ -384,7 +384,7 @@ fn relay_refuses_wants_for_unknown_types() {
         order: rm_core::id::Order {
             class: rm_core::id::Class::New,
             stamp: Stamp(1),
-            party: Party::default(),
+            party: Incarnation::default(),
             seq: 1,
         },
         version: Version(1),

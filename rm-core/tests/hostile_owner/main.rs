@@ -21,10 +21,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::credit::{Colour, Credit};
+use rm_core::credit::{CompatibilityClass, Credit};
 use rm_core::effect::{Effect, Effects};
 use rm_core::event::Event;
-use rm_core::id::{Boot, Class, GroupId, LoanId, NodeId, Order, Party, PeerId, ResourceKey, Token};
+use rm_core::id::{
+    Boot, Class, GroupId, Incarnation, LoanId, NodeId, Order, PeerId, ResourceKey, Token,
+};
 use rm_core::message::{Blocker, BlockerKind, Grant, Message, Refusal, Step, Want};
 use rm_core::owner::{Conversion, Owner, Request, STEPS_MAX, Settings};
 use rm_core::policy::Policy;
@@ -47,8 +49,8 @@ const CALLERS: u32 = 5;
 const WANTS_MAX: usize = 3;
 const SHARES: u64 = 4;
 
-fn party(node: u64) -> Party {
-    Party {
+fn incarnation(node: u64) -> Incarnation {
+    Incarnation {
         node: NodeId(node),
         boot: Boot(0),
     }
@@ -71,7 +73,7 @@ enum Caller {
 #[derive(Clone, Copy)]
 enum Part {
     Debtor,
-    Gathering,
+    Recovering,
     Root,
 }
 
@@ -97,13 +99,13 @@ impl World {
             Policy::slice(2),
         ]);
         let mut settings = Settings::default().with_policy(policy);
-        settings.party = party(0);
+        settings.party = incarnation(0);
         settings.wants_per_debtor_max = WANTS_MAX;
         let settings = Arc::new(settings);
         let (capital, loan) = (capital(), LoanId::default());
         let owner = match part {
             Part::Debtor => Owner::debtor(settings, capital, 0, loan),
-            Part::Gathering => Owner::gathering(settings, capital, 1, 0, loan),
+            Part::Recovering => Owner::recovering(settings, capital, 1, 0, loan),
             Part::Root => Owner::root(settings, capital, 1, 0, loan),
         };
         Self {
@@ -195,7 +197,7 @@ impl World {
                 fence: random.fence(),
                 limit: random.fence(),
                 value: random.value(),
-                colour: random.one_in(3).then_some(Colour(1)),
+                colour: random.one_in(3).then_some(CompatibilityClass(1)),
             }),
             5 => Message::Limit {
                 loan,
@@ -210,7 +212,7 @@ impl World {
                 delta: random.credit(),
                 fence: random.fence(),
                 value: random.value(),
-                colour: random.one_in(3).then_some(Colour(1)),
+                colour: random.one_in(3).then_some(CompatibilityClass(1)),
             },
             9 => Message::Unwant { order },
             10 | 11 => moves::message(random, loan, self.epoch),
@@ -219,7 +221,7 @@ impl World {
                 version: random.version(),
                 level: random.credit(),
                 try_only: random.one_in(3),
-                deadline: random.one_in(3).then(|| random.span()),
+                deadline: random.one_in(3).then(|| random.duration()),
                 note: None,
             }),
         };
@@ -308,7 +310,7 @@ impl World {
 
     fn deadline(&mut self) -> Option<Time> {
         let has_one = self.random.one_in(3);
-        has_one.then(|| self.now.after(self.random.span()))
+        has_one.then(|| self.now.after(self.random.duration()))
     }
 
     fn acquire(&mut self, index: u32) -> Event<RwLockType> {
@@ -322,7 +324,7 @@ impl World {
             try_only: self.random.one_in(3),
             deadline: self.deadline(),
             group: self.random.one_in(3).then(|| GroupId(self.random.below(2))),
-            gives_way: self.random.one_in(3).then(|| self.random.span()),
+            gives_way: self.random.one_in(3).then(|| self.random.duration()),
             ..Request::new(token, order, ask)
         })
     }
@@ -332,7 +334,7 @@ impl World {
         (0..).find_map(|_| {
             let order = Order {
                 class,
-                party: party(0),
+                party: incarnation(0),
                 seq: self.random.below(8),
                 ..self.random.order()
             };
@@ -478,7 +480,7 @@ impl World {
         // A root must keep state that exists nowhere else.
         let is_valued = owner.value().is_some_and(|value| !value.bytes.is_empty());
         let is_settled =
-            !owner.is_silent() && !owner.has_claim() && owner.next_deadline().is_none();
+            !owner.is_inactive() && !owner.has_claim() && owner.next_deadline().is_none();
         let idle = idle && !is_valued && is_settled;
         if idle && (owner.is_root() || owner.borrowed().is_empty()) {
             assert!(
@@ -491,7 +493,7 @@ impl World {
 
 fn blockers(random: &mut Random) -> rm_core::message::Blockers {
     let blocker = Blocker {
-        party: party(1),
+        party: incarnation(1),
         kind: BlockerKind::Holder,
         note: None,
         value: None,
@@ -570,6 +572,6 @@ fn debtor_ledger_stays_consistent_under_arbitrary_messages() {
 fn recovering_root_ledger_stays_consistent_under_arbitrary_claims() {
     for seed in seeds() {
         let _replay = Replay(seed);
-        World::new(seed, Part::Gathering).run();
+        World::new(seed, Part::Recovering).run();
     }
 }

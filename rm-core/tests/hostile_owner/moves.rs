@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use rm_core::credit::{Colour, Credit as _};
+use rm_core::credit::{CompatibilityClass, Credit as _};
 use rm_core::error::LostReason;
 use rm_core::event::Event;
-use rm_core::id::{LoanId, Party, PeerId};
-use rm_core::ledger::{Inherited, Lessee, Opening};
+use rm_core::id::{Incarnation, LoanId, PeerId};
+use rm_core::ledger::{Inherited, LoanHolder, Opening};
 use rm_core::message::{Claim, Claimed, Message, Unclaimed};
 use rm_core::owner::Owner;
 use rm_core::testing::random::Random;
@@ -28,7 +28,7 @@ pub(crate) fn message(random: &mut Random, loan: LoanId, epoch: u32) -> Message<
             amount: random.credit(),
             fence: random.fence(),
             value: random.value(),
-            colour: random.one_in(5).then_some(Colour(1)),
+            colour: random.one_in(5).then_some(CompatibilityClass(1)),
         }),
         2 => Message::Claimed(Claimed {
             epoch,
@@ -67,7 +67,7 @@ pub(crate) fn driver(
             why: LostReason::LeaseExpired,
         },
         2 if !owner.is_root() => Event::View { epoch },
-        0 if owner.is_gathering() => Event::Activate {
+        0 if owner.is_recovering() => Event::Activate {
             epoch,
             opening: opening(random),
         },
@@ -82,12 +82,15 @@ fn opening(random: &mut Random) -> Opening<RwCredit> {
     if random.one_in(2) {
         return Opening::unknown(PeerId(ABSENT), capital());
     }
-    let lessees = [Lessee::Party(Party::default()), Lessee::Unknown];
+    let loan_holders = [
+        LoanHolder::Party(Incarnation::default()),
+        LoanHolder::Unknown,
+    ];
     let mut opening = Opening::free();
     for peer in 0..random.below(3) {
         opening.loans.push(Inherited {
             peer: PeerId(ABSENT + peer),
-            lessee: random.pick(&lessees),
+            lessee: random.pick(&loan_holders),
             credit: random.credit(),
             id: LoanId::default(),
             limit: random.fence(),

@@ -9,7 +9,7 @@ use rm_core::testing::random::Random;
 use rm_core::value::{VALUE_BYTES_MAX, Value, ValueState};
 use rm_rwlock::RwCredit;
 
-use super::{SHARES, capital, party};
+use super::{SHARES, capital, incarnation};
 
 /// Random inputs for an owner.
 pub(crate) trait Inputs {
@@ -35,7 +35,7 @@ pub(crate) trait Inputs {
     fn value(&mut self) -> Option<Arc<Value>>;
 
     /// Returns a duration, often an extreme one.
-    fn span(&mut self) -> Duration;
+    fn duration(&mut self) -> Duration;
 }
 
 impl Inputs for Random {
@@ -68,7 +68,7 @@ impl Inputs for Random {
         Order {
             class: self.pick(&[Class::Convert, Class::New, Class::New]),
             stamp: Stamp(self.below(6)),
-            party: party(self.below(3)),
+            party: incarnation(self.below(3)),
             seq: self.below(3),
         }
     }
@@ -92,7 +92,7 @@ impl Inputs for Random {
         (self.below(4) == 0).then(|| Arc::new(value))
     }
 
-    fn span(&mut self) -> Duration {
+    fn duration(&mut self) -> Duration {
         self.pick(&[
             Duration::ZERO,
             Duration::from_nanos(1),

@@ -20,25 +20,25 @@ impl World {
         if self.faults == Faults::Breaks || self.random.one_in(3) {
             return self.break_off();
         }
-        let span = self.random.below(2 * L);
+        let duration = self.random.below(2 * L);
         match self.random.below(4) {
             0 => {
                 let clock = match self.rules {
                     Rules::ClockStopsInPause => InPause::Stops,
                     _ => InPause::Runs,
                 };
-                self.debtor_process.pause(now, span, clock);
+                self.debtor_process.pause(now, duration, clock);
             }
-            1 => self.creditor_process.pause(now, span, InPause::Runs),
+            1 => self.creditor_process.pause(now, duration, InPause::Runs),
             2 => self.cut(),
             _ => {
                 let (up, down) = (self.random.one_in(2), self.random.one_in(2));
                 if let Some(connection) = self.connections.last_mut() {
                     if up {
-                        connection.up.stall(now + span / 2);
+                        connection.up.stall(now + duration / 2);
                     }
                     if down {
-                        connection.down.stall(now + span / 2);
+                        connection.down.stall(now + duration / 2);
                     }
                 }
             }
@@ -69,8 +69,8 @@ impl World {
     ///
     /// Does nothing while the debtor has no valid lease, because there is no session to resume.
     fn break_off(&mut self) {
-        let is_trusted = self.trusted.is_some();
-        let Some(connection) = self.connections.last_mut().filter(|_| is_trusted) else {
+        let is_valid = self.trusted.is_some();
+        let Some(connection) = self.connections.last_mut().filter(|_| is_valid) else {
             return;
         };
         for pipe in [&mut connection.up, &mut connection.down] {

@@ -42,7 +42,7 @@ use rm_core::id::{Boot, PeerId};
 use rm_core::session::packet::{Body, Hello};
 use rm_core::session::{
     Admission, CreditorConfig, CreditorSession, CreditorSessions, DebtorConfig, DebtorSession,
-    LeaseTerms, Membership, SessionEffect, SessionEffects, Ticket, VoidReason, Window,
+    LeaseTerms, Membership, SessionEffect, SessionEffects, TerminationReason, Ticket, Window,
 };
 use rm_core::testing::random::Random;
 use rm_core::time::Time;
@@ -89,7 +89,7 @@ struct World {
     /// The number of times a session was resumed on a new connection.
     resumed: usize,
     /// The lease deadline according to the deliberately broken rules, on the debtor's clock.
-    broken_trust: Option<Time>,
+    broken_validity: Option<Time>,
     creditors: BTreeMap<usize, CreditorSession>,
     /// The connection that each creditor session uses.
     used: BTreeMap<usize, usize>,
@@ -127,7 +127,7 @@ impl World {
             used: BTreeMap::new(),
             debtor: None,
             connect_at: Some(0),
-            broken_trust: None,
+            broken_validity: None,
             creditors: BTreeMap::new(),
             registry: CreditorSessions::new(1, 1_000),
             received: BTreeMap::new(),
@@ -147,7 +147,7 @@ impl World {
         for _ in 0..EVENTS_MAX {
             let (at, event) = self.next_event();
             if at > FAULTS_UNTIL + HEALED_FOR {
-                return self.check_healed();
+                return self.check_recovered();
             }
             assert!(at >= self.now, "{event:?} in the past");
             self.now = at;
@@ -222,7 +222,7 @@ impl World {
             }
             Event::Up(n) => self.arrive_up(n)?,
         }
-        self.take_back_by_broken_rules();
+        self.reclaim_by_broken_rules();
         Ok(())
     }
 
@@ -237,7 +237,7 @@ impl World {
             self.connections.push(Connection::default());
             return self.debtor_did(&mut fx);
         }
-        self.broken_trust = None;
+        self.broken_validity = None;
         self.connections.push(Connection::default());
         self.sessions += 1;
         let config = DebtorConfig {
@@ -271,7 +271,7 @@ impl World {
                 };
                 session.on_packet(local, body, &mut fx);
                 if let Some((sent, length)) = answer {
-                    self.trust_by_broken_rules(local, Time::from_nanos(sent), length);
+                    self.validity_by_broken_rules(local, Time::from_nanos(sent), length);
                 }
             }
             None => {
@@ -369,7 +369,7 @@ impl World {
 
     fn debtor_did(&mut self, fx: &mut SessionEffects) -> Verdict {
         let n = self.sessions - 1;
-        let mut is_silent = false;
+        let mut is_unresponsive = false;
         for effect in fx.drain() {
             match effect {
                 SessionEffect::Deliver(item) => {
@@ -382,7 +382,7 @@ impl World {
                     self.connect_at = Some(self.now + self.random.below(500) * MS);
                 }
                 SessionEffect::Resumed => self.resumed += 1,
-                SessionEffect::Silent => is_silent = true,
+                SessionEffect::Silent => is_unresponsive = true,
                 SessionEffect::Ended(why) => {
                     if self.faults != Faults::All {
                         return Err(format!("ended without a fault: {why}"));
@@ -393,7 +393,7 @@ impl World {
                         let local = self.debtor_local();
                         let debtor = self.debtor.as_mut().expect("the session just ended");
                         debtor.bye(local, "nothing held", &mut SessionEffects::new());
-                        self.broken_trust = None;
+                        self.broken_validity = None;
                     }
                 }
                 SessionEffect::JeopardyStarted { .. } => self.jeopardies += 1,
@@ -408,7 +408,7 @@ impl World {
                 | SessionEffect::Void(_) => {}
             }
         }
-        if is_silent && let Some(debtor) = &mut self.debtor {
+        if is_unresponsive && let Some(debtor) = &mut self.debtor {
             let mut fx = SessionEffects::new();
             debtor.on_disconnect(self.debtor_process.local(self.now), &mut fx);
             return self.debtor_did(&mut fx);
@@ -435,7 +435,7 @@ impl World {
                 pipe.send(self.now, body, &mut self.random);
             }
         }
-        let over = session.void_reason().is_some() && !trusts;
+        let over = session.termination_reason().is_some() && !trusts;
         if over && self.connect_at.is_none() {
             self.connect_at = Some(self.now + self.random.below(2_000) * MS);
         }
@@ -464,7 +464,10 @@ impl World {
         while let Some(body) = session.transmit(Membership::Good, Window::default()) {
             pipe.send(self.now, body, &mut self.random);
         }
-        if matches!(session.void_reason(), Some(VoidReason::TakenBack)) {
+        if matches!(
+            session.termination_reason(),
+            Some(TerminationReason::TakenBack)
+        ) {
             pipe.end_at = Some(self.now);
         }
         Ok(())
@@ -508,24 +511,24 @@ impl World {
             return Ok(());
         };
         let at = self.now / MS;
-        let is_trusted = self.trusts();
-        if is_trusted && self.taken_back.contains(&n) {
+        let is_valid = self.trusts();
+        if is_valid && self.taken_back.contains(&n) {
             return Err(format!(
                 "at {at} ms: the lease of session {n} is valid after its credit was reclaimed"
             ));
         }
-        if is_trusted && self.lost.contains(&n) {
+        if is_valid && self.lost.contains(&n) {
             return Err(format!(
                 "at {at} ms: the expired lease of session {n} became valid again"
             ));
         }
         if let Some(before) = self.trusted
-            && (before != n || !is_trusted)
+            && (before != n || !is_valid)
         {
             self.lost.insert(before);
         }
-        self.trusted = is_trusted.then_some(n);
-        let is_live = self.creditors.get(&n).is_some_and(|_| is_trusted);
+        self.trusted = is_valid.then_some(n);
+        let is_live = self.creditors.get(&n).is_some_and(|_| is_valid);
         if self.faults == Faults::None
             && is_live
             && !self.creditors[&n].may_lend(self.creditor_local())
@@ -535,7 +538,7 @@ impl World {
         Ok(())
     }
 
-    fn check_healed(&self) -> Verdict {
+    fn check_recovered(&self) -> Verdict {
         if !self.trusts() {
             return Err("the debtor has no valid lease after the faults stopped".to_owned());
         }

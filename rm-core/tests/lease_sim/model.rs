@@ -83,15 +83,15 @@ impl Process {
         scale(run, 1_000_000, self.rate) + 1 + self.stopped
     }
 
-    /// Pauses the process for `span`, unless it is paused already.
-    pub(crate) fn pause(&mut self, now: u64, span: u64, clock: InPause) {
+    /// Pauses the process for `duration`, unless it is paused already.
+    pub(crate) fn pause(&mut self, now: u64, duration: u64, clock: InPause) {
         if now < self.paused_until {
             return;
         }
-        self.paused_until = now + span;
+        self.paused_until = now + duration;
         if clock == InPause::Stops {
             self.frozen = now - self.stopped;
-            self.stopped += span;
+            self.stopped += duration;
         }
     }
 }

@@ -26,19 +26,19 @@ pub(crate) enum Rules {
 }
 
 impl World {
-    pub(crate) fn trust_by_broken_rules(&mut self, local: Time, sent: Time, length: Duration) {
-        let is_over = self.broken_trust.is_some_and(|until| local >= until);
+    pub(crate) fn validity_by_broken_rules(&mut self, local: Time, sent: Time, length: Duration) {
+        let is_over = self.broken_validity.is_some_and(|until| local >= until);
         let until = match self.rules {
-            Rules::DeadlineFromAck => local.after(LeaseTerms::trust(length)),
+            Rules::DeadlineFromAck => local.after(LeaseTerms::local_validity(length)),
             Rules::NoDriftMargin => sent.after(length.saturating_sub(GUARD)),
-            _ => sent.after(LeaseTerms::trust(length)),
+            _ => sent.after(LeaseTerms::local_validity(length)),
         };
         if !is_over || self.rules == Rules::NotSticky {
-            self.broken_trust = self.broken_trust.max(Some(until));
+            self.broken_validity = self.broken_validity.max(Some(until));
         }
     }
 
-    pub(crate) fn take_back_by_broken_rules(&mut self) {
+    pub(crate) fn reclaim_by_broken_rules(&mut self) {
         if self.rules == Rules::NoDriftMargin {
             let wait = LeaseTerms::default().length() + GUARD;
             let local = self.creditor_local();
@@ -54,12 +54,12 @@ impl World {
         let local = self.debtor_local();
         match self.rules {
             Rules::DeadlineFromAck | Rules::NoDriftMargin | Rules::NotSticky => {
-                self.broken_trust.is_some_and(|until| local < until)
+                self.broken_validity.is_some_and(|until| local < until)
             }
             Rules::AsTheyAre | Rules::BreakTakesBack | Rules::ClockStopsInPause => self
                 .debtor
                 .as_ref()
-                .is_some_and(|session| session.is_trusted(local)),
+                .is_some_and(|session| session.is_valid(local)),
         }
     }
 }

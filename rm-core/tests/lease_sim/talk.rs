@@ -2,7 +2,7 @@
 //! numbers.
 
 use rm_core::credit::Opaque;
-use rm_core::id::{Class, LoanId, Order, Party, ResourceKey, Stamp, TypeId};
+use rm_core::id::{Class, Incarnation, LoanId, Order, ResourceKey, Stamp, TypeId};
 use rm_core::message::Message;
 use rm_core::session::packet::Item;
 
@@ -11,7 +11,7 @@ pub(crate) fn upward(number: u64) -> Item {
     let order = Order {
         class: Class::New,
         stamp: Stamp(0),
-        party: Party::default(),
+        party: Incarnation::default(),
         seq: number,
     };
     item(Message::Unwant { order })

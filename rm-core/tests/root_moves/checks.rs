@@ -49,7 +49,7 @@ impl World {
         let last = self.root(self.last_epoch());
         let owner = self.lenders[last].owner.as_ref();
         let owner = owner.ok_or("the last root has no ledger")?;
-        if owner.is_gathering() {
+        if owner.is_recovering() {
             return Err("the last root never became active".into());
         }
         for (index, debtor) in self.debtors.iter().enumerate() {

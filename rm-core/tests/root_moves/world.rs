@@ -14,8 +14,10 @@ use rm_core::access::Access;
 use rm_core::credit::Credit as _;
 use rm_core::effect::{Effect, Effects};
 use rm_core::error::LostReason;
-use rm_core::id::{Boot, Class, LoanId, NodeId, Order, Party, PeerId, ResourceKey, Stamp, Token};
-use rm_core::ledger::{Book, Lessee, Opening};
+use rm_core::id::{
+    Boot, Class, Incarnation, LoanId, NodeId, Order, PeerId, ResourceKey, Stamp, Token,
+};
+use rm_core::ledger::{Ledger, LoanHolder, Opening};
 use rm_core::message::Message;
 use rm_core::owner::{Origin, Owner, Request, Settings};
 use rm_core::policy::Policy;
@@ -61,7 +63,7 @@ type Mail = (u32, Message<RwCredit>);
 #[derive(Clone, Debug, Hash)]
 struct Copy {
     version: u32,
-    book: Book<RwCredit>,
+    ledger: Ledger<RwCredit>,
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -136,9 +138,9 @@ pub(crate) enum Step {
     Die,
 }
 
-fn party(debtor: usize) -> Party {
+fn incarnation(debtor: usize) -> Incarnation {
     let node = NodeId(debtor as u64 + 1);
-    Party {
+    Incarnation {
         node,
         boot: Boot(0),
     }
@@ -210,7 +212,7 @@ impl World {
     }
 
     /// Returns `true` if the debtor may use credit from that loan, now or in the future.
-    fn is_trusted(&self, debtor: usize, loan: LoanId, epoch: u32) -> bool {
+    fn is_valid(&self, debtor: usize, loan: LoanId, epoch: u32) -> bool {
         let Debtor {
             owner, epoch: own, ..
         } = &self.debtors[debtor];
@@ -286,7 +288,7 @@ impl World {
             .reports
             .iter()
             .any(|(epoch, _)| *epoch == lender.epoch);
-        if owner.is_gathering() && (has_reported || !self.is_member(other, lender.epoch)) {
+        if owner.is_recovering() && (has_reported || !self.is_member(other, lender.epoch)) {
             steps.push(Step::Activate(index));
         }
         for (peer, _) in owner.loans() {
@@ -297,7 +299,7 @@ impl World {
             } else if peer.0 >= 1_000 {
                 let debtor = (peer.0 / 1_000) as usize - 1;
                 let loan = owner.loan_id(peer).expect("the loan has an ID");
-                !self.is_trusted(debtor, loan, lender.epoch)
+                !self.is_valid(debtor, loan, lender.epoch)
             } else {
                 false
             };
@@ -321,7 +323,7 @@ impl World {
                 let order = Order {
                     class: Class::New,
                     stamp: Stamp((debtor.next * PAIR + index) as u64 + 1),
-                    party: party(index),
+                    party: incarnation(index),
                     seq: debtor.next as u64,
                 };
                 debtor.next += 1;
@@ -399,7 +401,7 @@ impl World {
         let (_, peer) = self.peers(debtor, lender);
         let origin = Origin {
             peer,
-            party: party(debtor),
+            party: incarnation(debtor),
             epoch,
             may_have: Access::Exclusive,
         };
@@ -420,7 +422,7 @@ impl World {
             .expect("a message is queued");
         let origin = Origin {
             peer: self.peers(debtor, lender).0,
-            party: Party::default(),
+            party: Incarnation::default(),
             epoch,
             may_have: Access::Exclusive,
         };
@@ -445,13 +447,13 @@ impl World {
                 self.of_lender(index, &mut fx);
             } else {
                 let (settings, loan) = (settings(self.plan.policy), LoanId::default());
-                lender.owner = Some(Owner::gathering(settings, capital(), epoch, 0, loan));
+                lender.owner = Some(Owner::recovering(settings, capital(), epoch, 0, loan));
             }
-        } else if let Some(owner) = lender.owner.take().filter(|owner| !owner.is_gathering()) {
-            let who = |peer: PeerId| Lessee::Party(party((peer.0 % 10) as usize));
+        } else if let Some(owner) = lender.owner.take().filter(|owner| !owner.is_recovering()) {
+            let who = |peer: PeerId| LoanHolder::Party(incarnation((peer.0 % 10) as usize));
             lender.copy = Some(Copy {
                 version: lender.version,
-                book: owner.book(who),
+                ledger: owner.ledger(who),
             });
         }
         let lender = &mut self.lenders[index];
@@ -472,12 +474,12 @@ impl World {
         let opening = match best {
             Some(copy) => {
                 let mut count = 0;
-                Opening::of_book(copy.book, |loan| {
+                Opening::from_ledger(copy.ledger, |loan| {
                     count += 1;
-                    let Lessee::Party(party) = loan.lessee else {
+                    let LoanHolder::Party(incarnation) = loan.lessee else {
                         return UNKNOWN;
                     };
-                    PeerId(party.node.0 * 1_000 + 10 * u64::from(epoch) + count)
+                    PeerId(incarnation.node.0 * 1_000 + 10 * u64::from(epoch) + count)
                 })
             }
             None => Opening::unknown(UNKNOWN, capital()),

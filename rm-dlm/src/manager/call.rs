@@ -5,14 +5,14 @@ use core::num::NonZero;
 use core::time::Duration;
 
 use bitflags::bitflags;
-use rm_core::runtime::{Patience, Transaction};
+use rm_core::runtime::{Transaction, WaitMode};
 use thiserror::Error;
 
 use crate::mode::Mode;
 pub use crate::packet::{Callback, NAME_MAX};
 
 /// How long a `NOQUEUE | NOQUEUEBAST` request waits, so that the holders receive a blocking notice.
-const ASK_POLITELY: Duration = Duration::from_millis(50);
+const NOTIFY_TIMEOUT: Duration = Duration::from_millis(50);
 
 bitflags! {
     /// Flags for a call. The bit values match `libdlm.h`.
@@ -195,13 +195,13 @@ impl Call {
                 flags if flags.contains(Flags::ALTCW) => Some(Mode::Cw),
                 _ => None,
             },
-            patience: match self.flags {
+            wait_mode: match self.flags {
                 flags if flags.contains(Flags::NOQUEUE | Flags::NOQUEUEBAST) => {
-                    Patience::AtMost(ASK_POLITELY)
+                    WaitMode::AtMost(NOTIFY_TIMEOUT)
                 }
-                flags if flags.contains(Flags::NOQUEUE) => Patience::Try,
-                _ if has_timeout => Patience::AtMost(self.timeout),
-                _ => Patience::Forever,
+                flags if flags.contains(Flags::NOQUEUE) => WaitMode::Try,
+                _ if has_timeout => WaitMode::AtMost(self.timeout),
+                _ => WaitMode::Forever,
             },
             value: self.value.filter(|_| flags.contains(Flags::VALBLK)),
             number: if flags.intersects(Flags::NODLCKWT | Flags::NODLCKBLK) {
@@ -221,7 +221,7 @@ pub(super) struct ValidCall {
     pub(super) mode: Mode,
     /// The fallback mode, used if `mode` is not immediately available.
     pub(super) other: Option<Mode>,
-    pub(super) patience: Patience,
+    pub(super) wait_mode: WaitMode,
     /// The owner's value block, if `VALBLK` is set.
     pub(super) value: Option<Box<[u8]>>,
     /// The lock transaction's number, which is later resolved into `transaction`.

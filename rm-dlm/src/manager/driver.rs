@@ -7,7 +7,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use rm_core::runtime::{AcquireError, Patience};
+use rm_core::runtime::{AcquireError, WaitMode};
 use rm_core::value::Value;
 
 use super::call::{Flags, ValidCall};
@@ -23,7 +23,7 @@ use crate::mode::Mode;
 /// it.
 const HEAD_START: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// The flags that put a request at the head of the queue.
-const GOES_FIRST: Flags = Flags::HEADQUE.union(Flags::NOORDER);
+const HEAD_OF_QUEUE_FLAGS: Flags = Flags::HEADQUE.union(Flags::NOORDER);
 
 /// Acquires a lock, then executes its owner's calls until the lock is released or lost.
 ///
@@ -50,7 +50,7 @@ pub(super) async fn drive(lock: Arc<Lock>, request: ValidCall, label: String) {
                 }
                 if outcome.mode.is_none() {
                     lock.record_loss();
-                    let_go(guard, Release::Doubt);
+                    release_lock(guard, Release::Doubt);
                     return lock.decided(outcome);
                 }
                 lock.decided(outcome);
@@ -60,7 +60,7 @@ pub(super) async fn drive(lock: Arc<Lock>, request: ValidCall, label: String) {
                 }
             }
             LockEvent::Work(Work::Release(release)) => {
-                let flags = let_go(guard, release);
+                let flags = release_lock(guard, release);
                 return lock.decided(StepOutcome {
                     flags,
                     ..StepOutcome::of(None, Status::Unlocked)
@@ -70,7 +70,7 @@ pub(super) async fn drive(lock: Arc<Lock>, request: ValidCall, label: String) {
             LockEvent::Lost => {
                 lock.record_loss();
                 // The guard is still valid if only the lockspace was lost.
-                let_go(guard, Release::Doubt);
+                release_lock(guard, Release::Doubt);
                 return lock.lost();
             }
         }
@@ -116,10 +116,10 @@ async fn granted(
 
 /// Requests a new lock.
 async fn ask(resource: &DlmLock, request: &ValidCall, label: &str) -> Result<OwnedGuard, Status> {
-    let ask = |mode, patience| {
-        let asked = match patience {
-            Patience::Try => resource.try_lock_owned(mode),
-            Patience::AtMost(time) => resource.lock_owned(mode).timeout(time),
+    let ask = |mode, wait_mode| {
+        let asked = match wait_mode {
+            WaitMode::Try => resource.try_lock_owned(mode),
+            WaitMode::AtMost(time) => resource.lock_owned(mode).timeout(time),
             _ => resource.lock_owned(mode),
         };
         let asked = asked.label(label);
@@ -127,22 +127,22 @@ async fn ask(resource: &DlmLock, request: &ValidCall, label: &str) -> Result<Own
             Some(transaction) => asked.transaction(transaction),
             None => asked,
         };
-        if request.flags.contains(Flags::NOORDER) && patience == Patience::Try {
+        if request.flags.contains(Flags::NOORDER) && wait_mode == WaitMode::Try {
             // Also overtake waiting requests that were placed at the head of the queue.
             asked.priority(HEAD_START * 2)
-        } else if request.flags.intersects(GOES_FIRST) {
+        } else if request.flags.intersects(HEAD_OF_QUEUE_FLAGS) {
             asked.priority(HEAD_START)
         } else {
             asked
         }
     };
-    let tries_first = request.flags.contains(Flags::NOORDER) && request.patience != Patience::Try;
+    let tries_first = request.flags.contains(Flags::NOORDER) && request.wait_mode != WaitMode::Try;
     let asked = match request.other.or(tries_first.then_some(request.mode)) {
         Some(other) => {
-            let now = ask(request.mode, Patience::Try);
-            now.or(ask(other, request.patience)).await
+            let now = ask(request.mode, WaitMode::Try);
+            now.or(ask(other, request.wait_mode)).await
         }
-        None => ask(request.mode, request.patience).await,
+        None => ask(request.mode, request.wait_mode).await,
     };
     asked.map_err(|error| request.status(&error))
 }
@@ -177,7 +177,7 @@ async fn convert(
         };
     }
     let first = async {
-        if from == Mode::Nl && guard.is_valid() && request.flags.intersects(GOES_FIRST) {
+        if from == Mode::Nl && guard.is_valid() && request.flags.intersects(HEAD_OF_QUEUE_FLAGS) {
             // A conversion from NL queues with new requests, and only those can have a priority.
             *guard = ask(lock.resource(), request, label).await?;
             return Ok(());
@@ -208,10 +208,10 @@ async fn convert(
 }
 
 async fn change(guard: &mut OwnedGuard, request: &ValidCall) -> Result<(), Status> {
-    let mut change = async |mode, patience| {
-        let change = match patience {
-            Patience::Try => guard.try_convert(mode),
-            Patience::AtMost(time) => guard.convert(mode).timeout(time),
+    let mut change = async |mode, wait_mode| {
+        let change = match wait_mode {
+            WaitMode::Try => guard.try_convert(mode),
+            WaitMode::AtMost(time) => guard.convert(mode).timeout(time),
             _ => guard.convert(mode),
         };
         match &request.transaction {
@@ -220,17 +220,17 @@ async fn change(guard: &mut OwnedGuard, request: &ValidCall) -> Result<(), Statu
         }
     };
     let changed = match request.other {
-        Some(other) => match change(request.mode, Patience::Try).await {
-            Err(AcquireError::Busy { .. }) => change(other, request.patience).await,
+        Some(other) => match change(request.mode, WaitMode::Try).await {
+            Err(AcquireError::Busy { .. }) => change(other, request.wait_mode).await,
             changed => changed,
         },
-        None => change(request.mode, request.patience).await,
+        None => change(request.mode, request.wait_mode).await,
     };
     changed.map_err(|error| request.status(&error))
 }
 
 /// Releases a lock after updating its value block as specified by `release`.
-fn let_go(guard: OwnedGuard, release: Release) -> GrantFlags {
+fn release_lock(guard: OwnedGuard, release: Release) -> GrantFlags {
     match (Transfer::at_release(guard.mode()), release) {
         (Transfer::Write, Release::Write(value)) => write(&guard, &value),
         (Transfer::Write, Release::Doubt) => doubt(&guard),

@@ -30,7 +30,7 @@ use crate::mode::Mode;
 const TELL: Duration = Duration::from_millis(100);
 
 /// An incarnation number, which is part of every lock name in the lockspace.
-pub(super) type Incarnation = u64;
+pub(super) type IncarnationId = u64;
 
 /// An error from joining a lockspace.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -71,7 +71,14 @@ impl Presence {
     pub(super) async fn enter(
         lock: DlmLock,
         census: DlmLock,
-    ) -> Result<(Self, Incarnation, impl Future<Output = ()> + Send + 'static), AcquireError> {
+    ) -> Result<
+        (
+            Self,
+            IncarnationId,
+            impl Future<Output = ()> + Send + 'static,
+        ),
+        AcquireError,
+    > {
         let (guard, incarnation) = enter(&lock).await?;
         let census = CensusHold::acquire(census).await?;
         let presence = Self {
@@ -122,7 +129,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unpoisoned()
 }
 
-async fn enter(lock: &DlmLock) -> Result<(OwnedGuard, Incarnation), AcquireError> {
+async fn enter(lock: &DlmLock) -> Result<(OwnedGuard, IncarnationId), AcquireError> {
     loop {
         match lock.lock_owned(Mode::Ex).timeout(TELL).await {
             Ok(mut guard) => {
@@ -148,17 +155,17 @@ async fn enter(lock: &DlmLock) -> Result<(OwnedGuard, Incarnation), AcquireError
 /// Reads the incarnation number from the value block. The number is correct even if the value is
 /// possibly stale, because starting a later incarnation requires EX, which is granted only when the
 /// lockspace has no members.
-fn incarnation(guard: &OwnedGuard) -> Result<Option<Incarnation>, AcquireError> {
+fn incarnation(guard: &OwnedGuard) -> Result<Option<IncarnationId>, AcquireError> {
     let value = guard.value()?;
     let bytes = value.and_then(|value| (*value.bytes).try_into().ok());
-    Ok(bytes.map(Incarnation::from_be_bytes))
+    Ok(bytes.map(IncarnationId::from_be_bytes))
 }
 
 /// Restores the incarnation number whenever it is lost, until this node leaves or loses its
 /// membership.
 async fn restore_value(
     lock: DlmLock,
-    incarnation: Incarnation,
+    incarnation: IncarnationId,
     guard: Arc<OwnedGuard>,
     departure: Arc<Mutex<LeaveSignal>>,
     changes: Arc<EventCount>,

@@ -16,7 +16,7 @@ use thiserror::Error;
 use super::call::{CallError, LockId, NAME_MAX};
 use super::census::Census;
 use super::events::EventCount;
-use super::incarnation::{self, Incarnation, JoinError, Presence};
+use super::incarnation::{self, IncarnationId, JoinError, Presence};
 use super::lock::Lock;
 use super::session::{LockOwner, Owned, Session};
 use super::transactions::Transactions;
@@ -76,7 +76,7 @@ impl ManagerHost {
         exact_within: Duration,
         exact: impl FnOnce() -> Option<Duration>,
     ) -> Option<Duration> {
-        match self.domain.trusted_for() {
+        match self.domain.valid_for() {
             Some(bound) if bound <= exact_within => exact(),
             bound => bound,
         }
@@ -402,7 +402,7 @@ impl Lockspace {
 pub(super) struct Space {
     node: Arc<ManagerHost>,
     name: Box<[u8]>,
-    incarnation: Incarnation,
+    incarnation: IncarnationId,
     presence: Presence,
     ids: Mutex<LockIds>,
     /// Counts locks through its reference count. Each owned or orphan lock holds a clone.
@@ -429,7 +429,7 @@ impl Space {
     fn new(
         node: Arc<ManagerHost>,
         name: &[u8],
-        incarnation: Incarnation,
+        incarnation: IncarnationId,
         presence: Presence,
     ) -> Self {
         Self {

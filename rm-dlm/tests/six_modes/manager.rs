@@ -13,7 +13,7 @@ use rm_dlm::manager::{
 use rm_dlm::{DlmLock, Mode};
 
 /// A timeout that only a hung test reaches.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn manager() -> Manager {
     manager_of(&domain())
@@ -24,7 +24,7 @@ fn manager_of(domain: &Domain) -> Manager {
 }
 
 async fn space(manager: &Manager) -> Lockspace {
-    let space = tokio::time::timeout(PATIENCE, manager.join("vg0", Join::Any)).await;
+    let space = tokio::time::timeout(TIMEOUT, manager.join("vg0", Join::Any)).await;
     let space = space.expect("the join should not time out");
     space.expect("the request should not be blocked")
 }
@@ -53,7 +53,7 @@ async fn done(session: &Session, call: Call) -> Completion {
 }
 
 async fn outcome(session: &Session, id: LockId) -> Completion {
-    let outcome = tokio::time::timeout(PATIENCE, session.outcome(id));
+    let outcome = tokio::time::timeout(TIMEOUT, session.outcome(id));
     outcome.await.expect("every call should complete")
 }
 

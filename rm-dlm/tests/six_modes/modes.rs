@@ -135,21 +135,21 @@ fn pw_writes_value_and_modes_above_cr_read_it() {
         reader.value(),
         Err(AcquireError::BadRequest { .. })
     ));
-    let look = || {
-        let look = rm_dlm::doc::block_on(reader.read_value());
-        let value = look
+    let inspect = || {
+        let inspect = rm_dlm::doc::block_on(reader.read_value());
+        let value = inspect
             .expect("the read should not wait for the writer")
             .expect("written");
         (value.bytes.to_vec(), value.is_doubtful())
     };
     assert_eq!(
-        look(),
+        inspect(),
         (b"size=10".to_vec(), false),
         "while the writer holds the lock"
     );
     drop(writer);
     assert_eq!(
-        look(),
+        inspect(),
         (b"size=10".to_vec(), false),
         "after the writer released the lock"
     );

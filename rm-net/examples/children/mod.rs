@@ -12,7 +12,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// How long to wait for a line of output. It is generous to allow for slow machines.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Child processes and their output lines, merged in arrival order.
 pub(crate) struct Children {
@@ -53,7 +53,7 @@ impl Children {
     /// Returns the next line from any child that contains `part`, skipping other lines.
     pub(crate) fn next(&self, part: &str) -> Result<String, String> {
         loop {
-            let line = self.said.1.recv_timeout(PATIENCE);
+            let line = self.said.1.recv_timeout(TIMEOUT);
             let line = line.map_err(|_| format!("no process printed '{part}'"))?;
             if line.contains(part) {
                 return Ok(line);
@@ -70,7 +70,7 @@ impl Children {
     }
 
     /// Asks a child to exit gracefully by closing its standard input.
-    pub(crate) fn ask_to_end(&mut self, name: &str) {
+    pub(crate) fn request_exit(&mut self, name: &str) {
         let found = self.children.iter_mut().find(|(other, ..)| other == name);
         if let Some((_, _, stdin)) = found {
             *stdin = None;
@@ -98,7 +98,7 @@ impl Drop for Children {
 }
 
 /// Waits until standard input closes, which is the request to exit.
-pub(crate) async fn is_asked_to_end() {
+pub(crate) async fn wait_for_exit_request() {
     let mut nothing = tokio::io::stdin();
     // Ignore both the input and any read error.
     let _ = tokio::io::copy(&mut nothing, &mut tokio::io::sink()).await;

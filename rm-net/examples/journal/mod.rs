@@ -1,14 +1,14 @@
 //! A journal that allows concurrent appends, concurrent reads, or one exclusive truncation.
 
-use rm_core::credit::{Colour, InColour};
+use rm_core::credit::{CompatibilityClass, InClass};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
 use rm_types::Units;
 
 /// Append mode, which is compatible only with other appenders.
-pub(crate) const APPEND: InColour<Units> = InColour::new(Units(1), Colour(1));
+pub(crate) const APPEND: InClass<Units> = InClass::new(Units(1), CompatibilityClass(1));
 /// Read mode, which is compatible only with other readers.
-pub(crate) const READ: InColour<Units> = InColour::new(Units(1), Colour(2));
+pub(crate) const READ: InClass<Units> = InClass::new(Units(1), CompatibilityClass(2));
 
 /// A resource type for journals with a maximum number of concurrent users.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -18,14 +18,14 @@ pub(crate) struct Journal {
 
 impl Journal {
     /// Returns the exclusive level for truncation, which takes all units in any class.
-    pub(crate) const fn cut(&self) -> InColour<Units> {
-        InColour::any(Units(self.users))
+    pub(crate) const fn cut(&self) -> InClass<Units> {
+        InClass::any(Units(self.users))
     }
 }
 
 impl ResourceType for Journal {
     type Credit = Units;
-    type Level = InColour<Units>;
+    type Level = InClass<Units>;
     const ID: TypeId = TypeId(5_001);
     const NAME: &'static str = "journal";
 
@@ -37,17 +37,17 @@ impl ResourceType for Journal {
         *capital
     }
 
-    fn colour_of(ask: &InColour<Units>) -> Option<Colour> {
+    fn colour_of(ask: &InClass<Units>) -> Option<CompatibilityClass> {
         ask.colour
     }
 
-    fn in_colour(ask: InColour<Units>, colour: Colour) -> InColour<Units> {
-        InColour::new(ask.amount, colour)
+    fn in_colour(ask: InClass<Units>, class: CompatibilityClass) -> InClass<Units> {
+        InClass::new(ask.amount, class)
     }
 
-    fn mode_name(ask: &InColour<Units>, _capital: &Units) -> &'static str {
+    fn mode_name(ask: &InClass<Units>, _capital: &Units) -> &'static str {
         match ask.colour {
-            Some(Colour(1)) => "append",
+            Some(CompatibilityClass(1)) => "append",
             Some(_) => "read",
             None => "cut",
         }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use rm_core::id::BadName;
 use rm_core::inspect::{Answer, Query};
 use rm_core::resource::ResourceType;
-use rm_core::runtime::{Domain, Role, Scope, Totals, WindUpReport};
+use rm_core::runtime::{Domain, Role, Scope, ShutdownReport, Totals};
 use tokio::sync::watch;
 
 use crate::context::domain::{DomainLimits, start};
@@ -18,7 +18,8 @@ use crate::error::{ConnectError, InspectError};
 use crate::objects::operation::{OperationRequest, PendingBegins};
 #[cfg(feature = "txn")]
 use crate::objects::{
-    BadObject, CommitError, Fate, Object, ObjectClient, Snapshot, Transaction, TransactionId,
+    BadObject, CommitError, Object, ObjectClient, Snapshot, Transaction, TransactionId,
+    TransactionOutcome,
 };
 use crate::sys::executor::{Executor, Threads};
 use crate::sys::process_identity::host_name;
@@ -241,9 +242,9 @@ impl Client {
     ///
     /// Fails if no object server responds.
     #[cfg(feature = "txn")]
-    pub async fn outcome(&self, id: TransactionId) -> Result<Fate, CommitError> {
+    pub async fn outcome(&self, id: TransactionId) -> Result<TransactionOutcome, CommitError> {
         let objects = Arc::clone(&self.objects);
-        let asked = async move { objects.fate(id, None).await };
+        let asked = async move { objects.outcome(id, None).await };
         let asked = self.executor().run(asked).await;
         asked.unwrap_or_else(|error| Err(CommitError::not_run(self.executor(), &error)))
     }
@@ -256,9 +257,13 @@ impl Client {
     ///
     /// Fails if no thread is available to run the query.
     #[cfg(feature = "txn")]
-    pub async fn outcome_at(&self, node: &str, id: TransactionId) -> Result<Fate, CommitError> {
+    pub async fn outcome_at(
+        &self,
+        node: &str,
+        id: TransactionId,
+    ) -> Result<TransactionOutcome, CommitError> {
         let (objects, node) = (Arc::clone(&self.objects), node.to_owned());
-        let asked = async move { objects.fate(id, Some(&node)).await };
+        let asked = async move { objects.outcome(id, Some(&node)).await };
         let asked = self.context.executor.run(asked).await;
         asked.unwrap_or_else(|error| Err(CommitError::not_run(self.executor(), &error)))
     }
@@ -330,7 +335,7 @@ impl Client {
             .get(id)
             .ok_or(InspectError::Unavailable)?;
         self.context
-            .inquiries
+            .queries
             .ask(&self.context.executor, &peer, query, INSPECT_TIMEOUT)
             .await
     }
@@ -378,9 +383,12 @@ impl Client {
     ///
     /// The shutdown cannot be undone. This method is cancel safe: the shutdown continues if the
     /// future is dropped.
-    pub async fn wind_up(&self, within: Duration) -> WindUpReport {
+    pub async fn shut_down_gracefully(&self, within: Duration) -> ShutdownReport {
         let started = Instant::now();
-        let report = self.domain.wind_up(Scope::Everything, within).await;
+        let report = self
+            .domain
+            .shut_down_gracefully(Scope::Everything, within)
+            .await;
         if report.is_complete {
             // The query is sent after the returned credit, so its response confirms that all of the
             // credit has arrived. Without a connection, only lease expiry can reclaim the credit.
@@ -389,6 +397,11 @@ impl Client {
             drop(self.context.executor.within(left, answered).await);
         }
         report
+    }
+
+    #[doc(hidden)]
+    pub async fn wind_up(&self, within: Duration) -> ShutdownReport {
+        self.shut_down_gracefully(within).await
     }
 
     /// Disconnects and waits for the server to acknowledge it.
@@ -409,7 +422,7 @@ impl Client {
             self.pending_begins.settle(self).await;
             self.cluster.settle().await;
             drop(stop);
-            self.context.see_off(CLOSE_TIMEOUT).await;
+            self.context.wait_for_disconnect(CLOSE_TIMEOUT).await;
         };
         self.context.executor.process().confine(closed).await;
     }
@@ -531,7 +544,8 @@ impl ClientBuilder {
             ConnectError::NoThread { why }
         })?;
         let context = NodeContext::new(&name, executor);
-        self.transport.keep_fresh(&context.executor, &context.ended);
+        self.transport
+            .spawn_reloader(&context.executor, &context.ended);
         let limits = DomainLimits {
             value_bytes_max: self.value_bytes_max,
             ..DomainLimits::default()
@@ -570,7 +584,7 @@ impl ClientBuilder {
         match outcome {
             ClientPhase::Connected { .. } => {
                 let cluster = Arc::clone(&client.cluster);
-                let looked = executor.run(cluster.look_for_clusters()).await;
+                let looked = executor.run(cluster.check_clusters()).await;
                 looked.unwrap_or(Ok(())).map(|()| client)
             }
             ClientPhase::Connecting {

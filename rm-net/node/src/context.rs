@@ -26,8 +26,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rm_core::access::Allowance;
-use rm_core::deadlock::Look;
-use rm_core::id::{NodeId, Party, PeerId, ResourceKey, TypeId};
+use rm_core::deadlock::Probe;
+use rm_core::id::{Incarnation, NodeId, PeerId, ResourceKey, TypeId};
 use rm_core::message::{Message, Refusal};
 use rm_core::runtime::{Domain, Host, Quota};
 use rm_core::session::Ticket;
@@ -43,11 +43,11 @@ pub(crate) use self::object_service::{BoxFuture, ObjectService};
 use crate::context::access_rules::AccessRules;
 use crate::context::operator_state::OperatorState;
 use crate::context::peer_table::PeerTable;
-use crate::context::queries::Inquiries;
-use crate::peer::PARTING_MAX;
-use crate::peer::node_state::NodeStanding;
+use crate::context::queries::PendingQueries;
+use crate::peer::DISCONNECT_MAX;
+use crate::peer::node_state::SharedNodeState;
 use crate::peer::self_connections::SelfConnections;
-use crate::sys::clock::{look_at_clock, recent, stamp_now};
+use crate::sys::clock::{read_lease_clock, recent, stamp_now};
 use crate::sys::executor::Executor;
 use crate::sys::process_identity::fresh_ticket;
 use crate::sys::suspend::Suspendable;
@@ -65,12 +65,12 @@ const BUDGET_MAX: usize = 1_024;
 /// The peers to flush when this thread has finished processing a packet.
 struct DeferredFlushes {
     /// The context that is processing the packet. Flushes for other contexts are not deferred.
-    context: Party,
+    context: Incarnation,
     peers: SmallVec<[PeerId; 8]>,
 }
 
 thread_local! {
-    static GATHERED: RefCell<Option<DeferredFlushes>> = const { RefCell::new(None) };
+    static DEFERRED_FLUSHES: RefCell<Option<DeferredFlushes>> = const { RefCell::new(None) };
 }
 
 /// The host of one domain. Its tasks hold a strong reference to the context but only a weak one to
@@ -79,10 +79,10 @@ pub(crate) struct NodeContext {
     pub(crate) name: String,
     /// Runs the context's tasks.
     pub(crate) executor: Executor,
-    pub(crate) party: Party,
+    pub(crate) incarnation: Incarnation,
     /// The secret that proves this process incarnation's identity to creditors.
     pub(crate) ticket: Ticket,
-    pub(crate) standing: Arc<NodeStanding>,
+    pub(crate) node_state: Arc<SharedNodeState>,
     pub(crate) peers: PeerTable,
     /// Notified when the earliest deadline moves closer or the domain is dropped.
     pub(crate) timer: Notify,
@@ -106,7 +106,7 @@ pub(crate) struct NodeContext {
     #[cfg(feature = "objects")]
     pub(crate) objects: Arc<OnceLock<Arc<dyn ObjectService>>>,
     /// Pending queries to peers.
-    pub(crate) inquiries: Inquiries,
+    pub(crate) queries: PendingQueries,
     /// Quota for the pending wants of all debtors.
     pub(crate) wants: Mutex<Quota>,
     /// Counters for metrics.
@@ -152,16 +152,16 @@ impl NodeContext {
     fn build(name: &str, executor: Executor) -> Self {
         let ticket = fresh_ticket();
         let node = NodeId::of_name(name.as_bytes());
-        look_at_clock();
+        read_lease_clock();
         Self {
             name: name.into(),
             executor,
-            party: Party {
+            incarnation: Incarnation {
                 node,
                 boot: ticket.boot(),
             },
             ticket,
-            standing: Arc::default(),
+            node_state: Arc::default(),
             peers: PeerTable::default(),
             timer: Notify::new(),
             has_successor: AtomicBool::new(false),
@@ -173,7 +173,7 @@ impl NodeContext {
             self_connections: Arc::default(),
             #[cfg(feature = "objects")]
             objects: Arc::default(),
-            inquiries: Inquiries::default(),
+            queries: PendingQueries::default(),
             wants: Mutex::default(),
             #[cfg(feature = "metrics")]
             telemetry: Arc::default(),
@@ -182,18 +182,18 @@ impl NodeContext {
 
     /// Attaches the domain that this context serves. Must be called only once.
     pub(crate) fn serve(&self, domain: &Domain) {
-        let is_first = self.standing.domain.set(domain.downgrade()).is_ok();
+        let is_first = self.node_state.domain.set(domain.downgrade()).is_ok();
         debug_assert!(is_first, "a context has one domain");
     }
 
     /// Returns the domain, or `None` if it is no longer in use.
     pub(crate) fn domain(&self) -> Option<Domain> {
-        self.standing.domain()
+        self.node_state.domain()
     }
 
     /// Returns a handle to the domain that counts as a user of it.
     pub(crate) fn domain_in_use(&self) -> Option<Domain> {
-        self.standing.domain.get()?.upgrade_as_user()
+        self.node_state.domain.get()?.upgrade_as_user()
     }
 
     /// Returns the counts of this context and its domain, for metrics.
@@ -209,17 +209,17 @@ impl NodeContext {
 
     /// Defers this thread's flushes until the returned guard is dropped. Each peer is then flushed
     /// once.
-    pub(crate) fn gather(&self) -> Gathering<'_> {
-        Gathering::start(self)
+    pub(crate) fn gather(&self) -> PacketBatch<'_> {
+        PacketBatch::start(self)
     }
 
     /// Records that this thread must flush `to` later. Returns `false` if flushes are not being
     /// deferred for this context.
-    fn note_for_later(&self, to: PeerId) -> bool {
-        let noted = GATHERED.try_with(|gathered| {
+    fn defer_flush(&self, to: PeerId) -> bool {
+        let noted = DEFERRED_FLUSHES.try_with(|gathered| {
             let mut gathered = gathered.borrow_mut();
             let gathered = gathered.as_mut();
-            let gathered = gathered.filter(|gathered| gathered.context == self.party);
+            let gathered = gathered.filter(|gathered| gathered.context == self.incarnation);
             let Some(DeferredFlushes { peers, .. }) = gathered else {
                 return false;
             };
@@ -258,10 +258,10 @@ impl NodeContext {
 
     /// Waits up to `within` for the sessions to disconnect. Waits longer only if a disconnect from
     /// a creditor is in progress. Cancel safe.
-    pub(crate) async fn see_off(&self, within: Duration) {
+    pub(crate) async fn wait_for_disconnect(&self, within: Duration) {
         let ended = self.executor.within(within, self.ended.cancelled());
         if ended.await.is_none() && self.leaving.is_cancelled() {
-            let ended = self.executor.within(PARTING_MAX, self.ended.cancelled());
+            let ended = self.executor.within(DISCONNECT_MAX, self.ended.cancelled());
             ended.await;
         }
     }
@@ -271,7 +271,7 @@ impl NodeContext {
     pub(crate) fn has_claimed(&self) -> bool {
         let is_claiming = self.domain().is_some_and(|domain| domain.is_claiming());
         let mut peers = self.peers.all().into_iter();
-        !is_claiming && !peers.any(|peer| peer.has_claims_to_say())
+        !is_claiming && !peers.any(|peer| peer.has_unsent_claims())
     }
 
     /// Returns `true` if a session exists, whether or not it is currently connected.
@@ -283,28 +283,28 @@ impl NodeContext {
 /// A guard that defers flushes while a thread processes a packet. It flushes on drop, even after a
 /// panic.
 #[must_use]
-pub(crate) struct Gathering<'a> {
+pub(crate) struct PacketBatch<'a> {
     context: &'a NodeContext,
     /// The flushes that this thread was already deferring for another context.
     former: Option<DeferredFlushes>,
 }
 
-impl<'a> Gathering<'a> {
+impl<'a> PacketBatch<'a> {
     fn start(context: &'a NodeContext) -> Self {
         let gathered = DeferredFlushes {
-            context: context.party,
+            context: context.incarnation,
             peers: SmallVec::new(),
         };
         Self {
             context,
-            former: GATHERED.replace(Some(gathered)),
+            former: DEFERRED_FLUSHES.replace(Some(gathered)),
         }
     }
 }
 
-impl Drop for Gathering<'_> {
+impl Drop for PacketBatch<'_> {
     fn drop(&mut self) {
-        let gathered = GATHERED.replace(self.former.take());
+        let gathered = DEFERRED_FLUSHES.replace(self.former.take());
         let mut peers = gathered.map(|gathered| gathered.peers).unwrap_or_default();
         peers.sort_unstable();
         peers.dedup();
@@ -330,7 +330,7 @@ fn is_in_task() -> bool {
 
 impl Host for NodeContext {
     fn now(&self) -> Time {
-        look_at_clock()
+        read_lease_clock()
     }
 
     /// Returns a cached time that is no older than the last check by the [suspend
@@ -363,14 +363,14 @@ impl Host for NodeContext {
     }
 
     fn flush(&self, to: PeerId) {
-        if !self.note_for_later(to) {
+        if !self.defer_flush(to) {
             self.write_to(to);
         }
     }
 
-    fn look(&self, to: PeerId, look: Look) {
+    fn look(&self, to: PeerId, probe: Probe) {
         if let Some(peer) = self.peers.get(to) {
-            peer.say(Body::Look(Box::new(look)));
+            peer.say(Body::Look(Box::new(probe)));
         }
     }
 
@@ -409,7 +409,7 @@ impl Host for NodeContext {
         self.rules.generation()
     }
 
-    fn party(&self, peer: PeerId) -> Option<Party> {
+    fn party(&self, peer: PeerId) -> Option<Incarnation> {
         self.peers.party(peer)
     }
 
@@ -436,7 +436,7 @@ impl Host for NodeContext {
 
     fn may_block(&self) -> bool {
         // Not a `Once`, which a forked child may inherit in the locked state.
-        static IS_TOLD: AtomicBool = AtomicBool::new(false);
+        static HAS_WARNED: AtomicBool = AtomicBool::new(false);
         let present = tokio::runtime::Handle::try_current().ok();
         let Some(present) = present.filter(|_| is_in_task()) else {
             return true;
@@ -446,7 +446,7 @@ impl Host for NodeContext {
             return false;
         }
         // Relaxed: the flag guards no data.
-        if !IS_TOLD.swap(true, Ordering::Relaxed) {
+        if !HAS_WARNED.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 target: LOG_TARGET,
                 "`blocking` was called in an async task and blocks every other task on its \
@@ -465,9 +465,9 @@ impl Host for NodeContext {
 
 impl Suspendable for NodeContext {
     /// Wakes the domain's timer and all sessions.
-    fn look_at_time(&self) {
+    fn check_clock(&self) {
         self.timer.notify_one();
-        self.peers.all().iter().for_each(|peer| peer.look_at_time());
+        self.peers.all().iter().for_each(|peer| peer.check_clock());
     }
 }
 

@@ -28,7 +28,7 @@ use std::{fs, io};
 
 use rm_core::cluster::SavedLedgers;
 use rm_core::coordination::{EPOCH_MARGIN, Remembered};
-use rm_core::id::Party;
+use rm_core::id::Incarnation;
 use rm_core::session::lease::{LEASE_MAX, LEASE_MIN, LeaseTerms};
 use rm_process::FixedPath;
 use serde::{Deserialize, Serialize};
@@ -67,7 +67,7 @@ pub(crate) struct Store {
     borrowers: BorrowerList,
     /// The clients that may still hold loans from the previous process, or `None` if they are
     /// unknown.
-    former_borrowers: Option<BTreeSet<Party>>,
+    former_borrowers: Option<BTreeSet<Incarnation>>,
     /// The ledgers that the previous process saved, until the server starts to use them.
     ledgers: Option<SavedLedgers>,
 }
@@ -100,7 +100,7 @@ struct Inheritance {
     /// How long clients may still hold locks.
     trusted: Option<Duration>,
     /// The clients that may hold locks, or `None` if they are unknown.
-    borrowers: Option<BTreeSet<Party>>,
+    borrowers: Option<BTreeSet<Incarnation>>,
 }
 
 impl Inheritance {
@@ -211,7 +211,7 @@ impl Store {
 
     /// Returns the process incarnations that may still hold loans from the previous process, or
     /// `None` if they are unknown.
-    pub(crate) const fn former_borrowers(&self) -> Option<&BTreeSet<Party>> {
+    pub(crate) const fn former_borrowers(&self) -> Option<&BTreeSet<Incarnation>> {
         self.former_borrowers.as_ref()
     }
 
@@ -308,27 +308,27 @@ impl LoanNotes {
         }
     }
 
-    /// Records the start of a session with `party`. If this fails, nothing may be lent over that
-    /// session.
-    pub(crate) fn add_borrower(&mut self, party: Party) -> io::Result<()> {
+    /// Records the start of a session with `incarnation`. If this fails, nothing may be lent over
+    /// that session.
+    pub(crate) fn add_borrower(&mut self, incarnation: Incarnation) -> io::Result<()> {
         match self {
-            Self::Disk(store) => store.borrowers()?.add(party),
+            Self::Disk(store) => store.borrowers()?.add(incarnation),
             Self::Needless => Ok(()),
             Self::Closed => stopped(),
         }
     }
 
-    /// Records that a session with `party` has ended and that its loans have been returned.
-    pub(crate) fn remove_borrower(&mut self, party: Party) {
+    /// Records that a session with `incarnation` has ended and that its loans have been returned.
+    pub(crate) fn remove_borrower(&mut self, incarnation: Incarnation) {
         if let Some(borrowers) = self.borrowers() {
-            borrowers.remove(party);
+            borrowers.remove(incarnation);
         }
     }
 
-    /// Records that `party` has claimed all its loans from the previous process.
-    pub(crate) fn on_claims_said(&mut self, party: Party) {
+    /// Records that `incarnation` has claimed all its loans from the previous process.
+    pub(crate) fn on_claims_said(&mut self, incarnation: Incarnation) {
         if let Some(borrowers) = self.borrowers() {
-            borrowers.on_claims_said(party);
+            borrowers.on_claims_said(incarnation);
         }
     }
 

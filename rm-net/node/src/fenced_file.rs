@@ -4,7 +4,8 @@
 //! A fenced file consists of three files in one directory:
 //!
 //! * `NAME` holds the content. It is always complete, and any program may read it.
-//! * `NAME.fence` holds the high-water [`Mark`], which is the highest token that has written.
+//! * `NAME.fence` holds the high-water [`HighWaterMark`], which is the highest token that has
+//!   written.
 //! * `NAME.lock` is locked with `flock` while a writer checks its token and replaces the content.
 //!   It is never replaced, because a lock on a replaced file would not exclude other writers.
 //!
@@ -38,7 +39,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use rm_process::FixedPath;
-use rm_rwlock::fencing::{Mark, Refused};
+use rm_rwlock::fencing::{HighWaterMark, Refused};
 use thiserror::Error;
 
 use crate::sys::durable::{ExclusiveFlock, found, publish, stage};
@@ -158,9 +159,9 @@ impl FencedFile {
     ///
     /// Returns [`FencedFileError::Io`] if the mark cannot be read, or [`FencedFileError::Damaged`]
     /// if it is invalid.
-    pub fn mark(&self) -> Result<Mark, FencedFileError> {
+    pub fn mark(&self) -> Result<HighWaterMark, FencedFileError> {
         let Some(file) = found(File::open(&self.mark)).map_err(at(&self.mark))? else {
-            return Ok(Mark::NONE);
+            return Ok(HighWaterMark::NONE);
         };
         let mut text = String::new();
         // Read one extra byte to detect an oversized file.
@@ -171,7 +172,7 @@ impl FencedFile {
         }
         let digits = text.strip_suffix('\n').ok_or_else(|| self.damaged())?;
         let highest = digits.parse().map_err(|_| self.damaged())?;
-        Mark::stored(highest).map_err(|_| self.damaged())
+        HighWaterMark::stored(highest).map_err(|_| self.damaged())
     }
 
     fn replace(
@@ -190,7 +191,7 @@ impl FencedFile {
     /// Performs steps 2 to 4. The caller holds the lock and has checked the token.
     fn replace_locked(
         &self,
-        mark: Mark,
+        mark: HighWaterMark,
         content: Option<&[u8]>,
         reached: Hook<'_>,
     ) -> io::Result<()> {

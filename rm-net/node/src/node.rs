@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rm_core::access::Rules;
-use rm_core::runtime::{Domain, Role, Scope, Totals, WindUpReport};
+use rm_core::runtime::{Domain, Role, Scope, ShutdownReport, Totals};
 use rm_core::wait_histogram::Waits;
 use tokio::sync::watch;
 
@@ -91,8 +91,8 @@ impl Drop for Node {
 #[non_exhaustive]
 pub struct StopReport {
     /// Whether all credit had been returned, because every session had ended or a [graceful
-    /// shutdown](Node::wind_up) had completed. If so, the next start does not have to wait for
-    /// leases to expire.
+    /// shutdown](Node::shut_down_gracefully) had completed. If so, the next start does not have to
+    /// wait for leases to expire.
     pub is_clean: bool,
     /// The number of loans that were still outstanding.
     pub loans: u64,
@@ -122,7 +122,7 @@ impl Node {
 
     fn alone(types: &TypeList, name: &str, threads: Threads) -> Self {
         let context = NodeContext::new(name, Executor::for_standalone(threads));
-        context.standing.set_epoch(1);
+        context.node_state.set_epoch(1);
         let role = Role::Root {
             epoch: 1,
             grace: false,
@@ -133,8 +133,8 @@ impl Node {
         let maintained = Arc::clone(&context);
         maintenance::run(&context, move || {
             if let Some(domain) = maintained.domain().filter(Domain::needs_epoch) {
-                let next = maintained.standing.epoch() + 1;
-                maintained.standing.set_epoch(next);
+                let next = maintained.node_state.epoch() + 1;
+                maintained.node_state.set_epoch(next);
                 domain.on_epoch(next);
             }
         });
@@ -262,13 +262,21 @@ impl Node {
     ///
     /// This method is cancel safe: the shutdown continues if the future is dropped. In that case,
     /// however, the stop is clean only if no sessions remain.
-    pub async fn wind_up(&self, within: Duration) -> WindUpReport {
-        let report = self.domain.wind_up(Scope::Everything, within).await;
+    pub async fn shut_down_gracefully(&self, within: Duration) -> ShutdownReport {
+        let report = self
+            .domain
+            .shut_down_gracefully(Scope::Everything, within)
+            .await;
         if let Some(server) = self.server.as_ref().filter(|_| report.is_complete) {
             // Release pairs with the acquire in `Server::note_all_back`.
-            server.is_wound_up.store(true, Ordering::Release);
+            server.is_shutdown_complete.store(true, Ordering::Release);
         }
         report
+    }
+
+    #[doc(hidden)]
+    pub async fn wind_up(&self, within: Duration) -> ShutdownReport {
+        self.shut_down_gracefully(within).await
     }
 
     /// Stops the node. The node accepts no new sessions and disconnects all peers. If no credit is
@@ -286,7 +294,7 @@ impl Node {
     /// valid lease, provided that this happens within one second or that its threads keep running.
     /// Otherwise the creditor reclaims the credit when the relay's lease expires. Values that the
     /// relay's clients have written and still cache are then marked as possibly stale. To avoid
-    /// that, call [`wind_up`](Self::wind_up) first, which recalls them.
+    /// that, call [`shut_down_gracefully`](Self::shut_down_gracefully) first, which recalls them.
     ///
     /// In a forked child, this method does nothing and reports an unclean stop.
     pub async fn stop(&self) -> StopReport {
@@ -318,7 +326,7 @@ impl Node {
             };
         };
         let executor = &self.context.executor;
-        self.context.see_off(STOPPING).await;
+        self.context.wait_for_disconnect(STOPPING).await;
         self.close_objects().await;
         let server = Arc::clone(server);
         let close = move || server.close_store(ledgers.as_ref());
@@ -410,7 +418,7 @@ impl Node {
         let _ = executor.run(resigned).await;
         self.context.stopping.cancel();
         self.domain.shut_down();
-        self.context.see_off(STOPPING).await;
+        self.context.wait_for_disconnect(STOPPING).await;
         executor.within(STOPPING, member.recording_ended()).await;
         let _ = executor
             .spawn_blocking(move || member.write_ledgers())

@@ -13,8 +13,8 @@ use rm_core::command::{Command, Outcome};
 use rm_core::inspect::{Answer, Query};
 use rm_core::session::packet::{Body, Packet, Welcome};
 use rm_core::session::{
-    DebtorConfig, DebtorSession, EndReason, Refusal, SessionEffect, SessionEffects, VoidReason,
-    Window,
+    DebtorConfig, DebtorSession, EndReason, Refusal, SessionEffect, SessionEffects,
+    TerminationReason, Window,
 };
 use rm_wire::frame::PacketCodec;
 use tokio_util::codec::{Decoder as _, Encoder as _};
@@ -26,7 +26,7 @@ use crate::sys::process_identity::{fresh_ticket, host_name};
 use crate::transport::{self, Stream, Transport};
 
 /// How long to wait for a response.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// An operator borrows nothing, so it never sends sequenced messages.
 const WINDOW: Window = Window { items: 1, bytes: 1 };
 
@@ -81,8 +81,8 @@ impl Operator {
     /// # Errors
     ///
     /// Fails if the server does not respond in time or refuses the connection.
-    pub async fn connect(address: &str, patience: Duration) -> Result<Self, ConnectError> {
-        Self::connect_over(&Transport::default(), address, patience).await
+    pub async fn connect(address: &str, timeout: Duration) -> Result<Self, ConnectError> {
+        Self::connect_over(&Transport::default(), address, timeout).await
     }
 
     /// Connects to the server at `address` using `transport`, which can enable TLS or allow
@@ -95,7 +95,7 @@ impl Operator {
     pub async fn connect_over(
         transport: &Transport,
         address: &str,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Self, ConnectError> {
         let unreachable = |last: String| ConnectError::Unreachable {
             endpoints: address.into(),
@@ -106,12 +106,12 @@ impl Operator {
                 let decided = error.decided(address);
                 decided.unwrap_or_else(|| unreachable(error.to_string()))
             })?;
-            let mut operator = Self::over(address, stream, patience);
+            let mut operator = Self::over(address, stream, timeout);
             operator.until_welcome().await?;
             Ok(operator)
         };
-        let timed = tokio::time::timeout(patience, connected).await;
-        timed.unwrap_or_else(|_| Err(unreachable(format!("no answer within {patience:?}"))))
+        let timed = tokio::time::timeout(timeout, connected).await;
+        timed.unwrap_or_else(|_| Err(unreachable(format!("no answer within {timeout:?}"))))
     }
 
     /// Returns the name and the expiry time of the server's certificate, if it presented one.
@@ -119,7 +119,7 @@ impl Operator {
         self.stream.certificate()
     }
 
-    fn over(address: &str, stream: Stream, patience: Duration) -> Self {
+    fn over(address: &str, stream: Stream, timeout: Duration) -> Self {
         let now = BootClock::new().now();
         let ticket = fresh_ticket();
         let config = DebtorConfig {
@@ -130,7 +130,7 @@ impl Operator {
             reg: 0,
             capitals: Vec::new(),
             window: WINDOW,
-            patience,
+            patience: timeout,
         };
         Self {
             address: address.into(),
@@ -152,8 +152,8 @@ impl Operator {
                 let endpoint = self.address.clone();
                 return Err(ConnectError::Tls { endpoint, why });
             }
-            if let Some(VoidReason::Ended(EndReason::Refused(Refusal { code, text }))) =
-                self.session.void_reason()
+            if let Some(TerminationReason::Ended(EndReason::Refused(Refusal { code, text }))) =
+                self.session.termination_reason()
             {
                 return Err(ConnectError::Refused {
                     endpoint: self.address.clone(),
@@ -221,8 +221,8 @@ impl Operator {
                 }
             }
         };
-        let timed = tokio::time::timeout(PATIENCE, answered).await;
-        timed.unwrap_or(Err(InspectError::Timeout(PATIENCE)))
+        let timed = tokio::time::timeout(TIMEOUT, answered).await;
+        timed.unwrap_or(Err(InspectError::Timeout(TIMEOUT)))
     }
 
     /// Sends a command to the server and waits for its outcome. Dropping the future does not cancel
@@ -251,8 +251,8 @@ impl Operator {
                 }
             }
         };
-        let timed = tokio::time::timeout(PATIENCE, answered).await;
-        timed.unwrap_or(Err(InspectError::Timeout(PATIENCE)))
+        let timed = tokio::time::timeout(TIMEOUT, answered).await;
+        timed.unwrap_or(Err(InspectError::Timeout(TIMEOUT)))
     }
 
     /// Closes the connection, notifying the server if it is still reachable.
@@ -291,7 +291,7 @@ impl Operator {
             }
             let now = BootClock::new().now();
             let due = self.session.next_tick().map(|at| at.since(now));
-            let due = tokio::time::sleep(due.unwrap_or(PATIENCE));
+            let due = tokio::time::sleep(due.unwrap_or(TIMEOUT));
             tokio::select! {
                 read = self.stream.read_buf(&mut self.input) => if read? == 0 {
                     self.on_disconnect();

@@ -36,7 +36,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
 
 use bytes::BytesMut;
 use rm_core::access::Identity;
-use rm_core::id::{Party, PeerId};
+use rm_core::id::{Incarnation, PeerId};
 use rm_core::runtime::{LeaseDeadline, Quota};
 use rm_core::session::packet::{Body, Item, Packet};
 use rm_core::session::{Session, SessionEffect, SessionEffects, Window, WindowFull};
@@ -48,9 +48,9 @@ use tokio_util::codec::Decoder as _;
 use tokio_util::sync::CancellationToken;
 
 use crate::peer::connection::{Connection, PendingConnection};
-use crate::peer::node_state::NodeStanding;
+use crate::peer::node_state::SharedNodeState;
 use crate::sys::busy_poll;
-use crate::sys::clock::look_at_clock;
+use crate::sys::clock::read_lease_clock;
 
 pub(crate) mod connection;
 pub(crate) mod connection_limiter;
@@ -61,7 +61,7 @@ mod session_task;
 mod timer;
 mod writer;
 
-pub(crate) use self::session_task::PARTING_MAX;
+pub(crate) use self::session_task::DISCONNECT_MAX;
 
 /// Limit on the data that may await a peer's acknowledgment. Exceeding it means that the peer is
 /// not reading and that the queued messages cannot be merged. The window is large enough to grant
@@ -72,11 +72,11 @@ pub(crate) const WINDOW: Window = Window {
 };
 
 /// Maximum number of out-of-band queries and responses waiting to be written.
-const ASIDE_MAX: usize = 64;
+const OUT_OF_BAND_MAX: usize = 64;
 
 /// Maximum number of queries from one peer that are processed concurrently. Further queries are
 /// dropped and time out at the sender.
-const QUESTIONS_MAX: usize = 16;
+const QUERIES_MAX: usize = 16;
 
 /// The state of a session, including which connection it currently uses.
 struct SessionState {
@@ -97,10 +97,10 @@ enum NextConnection {
 
 /// A session and its current connection.
 pub(crate) struct Peer {
-    standing: Arc<NodeStanding>,
+    node_state: Arc<SharedNodeState>,
     pub(crate) id: PeerId,
     /// The process incarnation that the peer announced.
-    pub(crate) party: Party,
+    pub(crate) incarnation: Incarnation,
     /// The name that the peer announced.
     pub(crate) name: String,
     /// The peer's authenticated identity. All connections of a session have the same identity.
@@ -129,7 +129,7 @@ pub(crate) struct Peer {
     /// A single permit, which limits the peer to one command at a time.
     pub(crate) commands: Arc<Semaphore>,
     /// One permit for each query from the peer that may be processed concurrently.
-    pub(crate) questions: Arc<Semaphore>,
+    pub(crate) queries: Arc<Semaphore>,
     /// One permit for each hold check that may be in flight to the peer, which drops excess
     /// queries.
     pub(crate) hold_checks: Semaphore,
@@ -137,16 +137,16 @@ pub(crate) struct Peer {
 
 impl Peer {
     pub(crate) fn new(
-        standing: &Arc<NodeStanding>,
+        node_state: &Arc<SharedNodeState>,
         id: PeerId,
-        party: Party,
+        incarnation: Incarnation,
         (name, identity): (String, Identity),
         session: Session,
     ) -> Arc<Self> {
         Arc::new(Self {
-            standing: Arc::clone(standing),
+            node_state: Arc::clone(node_state),
             id,
-            party,
+            incarnation,
             name,
             identity,
             state: Mutex::new(SessionState {
@@ -167,8 +167,8 @@ impl Peer {
             over: CancellationToken::new(),
             wants: Mutex::default(),
             commands: Arc::new(Semaphore::new(1)),
-            questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
-            hold_checks: Semaphore::new(QUESTIONS_MAX * 3 / 4),
+            queries: Arc::new(Semaphore::new(QUERIES_MAX)),
+            hold_checks: Semaphore::new(QUERIES_MAX * 3 / 4),
         })
     }
 
@@ -234,7 +234,7 @@ impl Peer {
             return false;
         }
         let mut aside = self.aside();
-        let has_room = aside.len() < ASIDE_MAX;
+        let has_room = aside.len() < OUT_OF_BAND_MAX;
         if has_room {
             aside.push_back(body);
         }
@@ -252,7 +252,7 @@ impl Peer {
         connection: &Arc<Connection>,
         (codec, input, held): (&mut PacketCodec, &mut BytesMut, &mut Option<Box<Packet>>),
         handler: &mut dyn Handler,
-    ) -> Conduct {
+    ) -> ProtocolResult {
         // Relaxed: see `flush`.
         self.is_reading.store(true, Ordering::Relaxed);
         let mut fx = SessionEffects::new();
@@ -270,16 +270,16 @@ impl Peer {
                     break;
                 }
             };
-            if self.standing.has_to_adopt(packet.epoch)
+            if self.node_state.has_to_adopt(packet.epoch)
                 && !is_before_views(&packet, self.is_creditor())
             {
                 *held = Some(Box::new(packet));
                 break;
             }
-            let now = look_at_clock();
+            let now = read_lease_clock();
             handler.on_head(now, &packet);
-            if is_aside(&packet.body) {
-                conduct = handler.on_aside(packet.body).and(conduct);
+            if is_out_of_band(&packet.body) {
+                conduct = handler.on_out_of_band(packet.body).and(conduct);
                 continue;
             }
             if let Body::Data { items, .. } = &packet.body {
@@ -309,14 +309,14 @@ impl Peer {
 
     fn on_tick(&self, handler: &mut dyn Handler) {
         let mut fx = SessionEffects::new();
-        let now = look_at_clock();
+        let now = read_lease_clock();
         self.input(|state| state.session.on_tick(now, &mut fx));
         tell(handler)(now, &mut fx);
         self.flush();
     }
 
     /// Wakes the session's task so that it checks its deadlines.
-    pub(crate) fn look_at_time(&self) {
+    pub(crate) fn check_clock(&self) {
         self.changed.notify_one();
     }
 
@@ -327,7 +327,7 @@ impl Peer {
     pub(crate) fn bye(&self, reason: &str, f: impl FnMut(SessionEffect)) {
         {
             let mut state = self.state();
-            state.is_bye_early |= state.session.has_unheard();
+            state.is_bye_early |= state.session.has_unacknowledged();
         }
         self.act(
             |_, fx| fx.drain().for_each(f),
@@ -353,9 +353,9 @@ impl Peer {
     ) {
         let mut fx = SessionEffects::new();
         self.input(|state| {
-            input(&mut state.session, look_at_clock(), &mut fx);
+            input(&mut state.session, read_lease_clock(), &mut fx);
         });
-        on_effects(look_at_clock(), &mut fx);
+        on_effects(read_lease_clock(), &mut fx);
         self.flush();
         if let Some(connection) = self.connection() {
             connection.work.notify_one();
@@ -367,10 +367,10 @@ impl Peer {
         f(&mut state);
         // End the lease before any thread can write the final packet, which allows the creditor to
         // lend the credit again.
-        if state.session.is_void()
+        if state.session.is_terminated()
             && let Some(lease) = self.lease.get()
             // Check first, so that an expired lease is recorded as expired.
-            && lease.is_good(look_at_clock())
+            && lease.is_good(read_lease_clock())
         {
             lease.end();
         }
@@ -409,19 +409,19 @@ impl Peer {
         self.state().session.take_back_at()
     }
 
-    fn is_void(&self) -> bool {
-        self.state().session.is_void()
+    fn is_terminated(&self) -> bool {
+        self.state().session.is_terminated()
     }
 
     /// Returns `true` if any message is queued or unacknowledged.
-    pub(crate) fn has_unheard(&self) -> bool {
-        self.state().session.has_unheard()
+    pub(crate) fn has_unacknowledged(&self) -> bool {
+        self.state().session.has_unacknowledged()
     }
 
     /// Returns `true` if the creditor has not yet been told that all claims were sent, or is
     /// currently unreachable.
-    pub(crate) fn has_claims_to_say(&self) -> bool {
-        self.state().session.has_claims_to_say()
+    pub(crate) fn has_unsent_claims(&self) -> bool {
+        self.state().session.has_unsent_claims()
     }
 
     /// Returns `true` if a session exists, whether or not it is currently connected.
@@ -464,7 +464,7 @@ pub(crate) enum Extended {
 }
 
 /// The result of processing a peer's input. An error describes the protocol violation.
-pub(crate) type Conduct = Result<(), String>;
+pub(crate) type ProtocolResult = Result<(), String>;
 
 /// The receiver of a session's messages and events: a server, or a client's supervisor.
 pub(crate) trait Handler: Send {
@@ -475,17 +475,17 @@ pub(crate) trait Handler: Send {
     /// Called with the epoch and the clock readings of a packet, before its body is processed.
     fn on_head(&mut self, now: Time, packet: &Packet);
 
-    /// Processes an [out-of-band](is_aside) packet.
-    fn on_aside(&mut self, body: Body) -> Conduct;
+    /// Processes an [out-of-band](is_out_of_band) packet.
+    fn on_out_of_band(&mut self, body: Body) -> ProtocolResult;
 
     /// Drains and processes the effects of one input.
-    fn on_effects(&mut self, now: Time, fx: &mut SessionEffects) -> Conduct;
+    fn on_effects(&mut self, now: Time, fx: &mut SessionEffects) -> ProtocolResult;
 
     /// Called when the connection breaks without an orderly close.
     fn on_broken(&mut self, error: &io::Error);
 
     /// Called when the peer violates the protocol. The connection is closed afterwards.
-    fn on_offence(&mut self, _why: &str) {}
+    fn on_violation(&mut self, _why: &str) {}
 }
 
 /// Returns a callback that delivers effects not caused by a packet. Such effects cannot be protocol
@@ -496,7 +496,7 @@ fn tell(handler: &mut dyn Handler) -> impl FnOnce(Time, &mut SessionEffects) {
 
 /// Returns `true` if a packet is out-of-band, which means that it is for the node and bypasses the
 /// session's state machine.
-const fn is_aside(body: &Body) -> bool {
+const fn is_out_of_band(body: &Body) -> bool {
     matches!(
         body,
         Body::Command { .. }

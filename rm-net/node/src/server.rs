@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use rm_core::cluster::{Lender, Report};
-use rm_core::id::{Party, PeerId};
+use rm_core::id::{Incarnation, PeerId};
 use rm_core::inspect::NodeRole;
 use rm_core::runtime::Host as _;
 use rm_core::session::packet::Hello;
@@ -45,16 +45,16 @@ mod wants;
 
 pub(crate) use self::accept::accept;
 #[cfg(feature = "etcd")]
-pub(crate) use self::accept::{NoServer, why_no_member};
+pub(crate) use self::accept::{NoServer, non_membership_reason};
 pub(crate) use self::queries::totals_by_name;
 
 /// How long a new connection has to send its hello.
-const HELLO_PATIENCE: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of concurrent sessions per identity, including those that are only waiting for
 /// their lease to expire. The total limit is twice this number.
 pub(crate) const SESSIONS_MAX: usize = 16_384;
 /// How long to wait for `Bye` packets to be sent.
-const GOODBYE: Duration = Duration::from_millis(300);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The position of a listening node in the tree of creditors.
 #[derive(Debug)]
@@ -72,18 +72,18 @@ pub(crate) enum TreePosition {
         lender: Box<Lender>,
     },
     /// A relay. It borrows what it lends, so its own lease covers its loans if it crashes.
-    Middle { creditor: String },
+    Relay { creditor: String },
 }
 
 /// Overrides for a server's default limits.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ServerLimits {
     /// How long a new connection has to send its hello.
-    pub(crate) hello_patience: Option<Duration>,
+    pub(crate) hello_timeout: Option<Duration>,
     /// Maximum number of waiting wants across all sessions.
     pub(crate) wants_max: Option<u64>,
     /// This process's own incarnation, if the process takes no locks itself.
-    pub(crate) idle: Option<Party>,
+    pub(crate) idle: Option<Incarnation>,
 }
 
 /// The server part of a listening node: the state that it needs in addition to its context.
@@ -102,8 +102,8 @@ pub(crate) struct Server {
     lender_changed: Notify,
     /// Notified when another member acknowledges this member's borrowers, or when the view changes.
     listed: Notify,
-    idle: Option<Party>,
-    hello_patience: Duration,
+    idle: Option<Incarnation>,
+    hello_timeout: Duration,
     /// Maximum number of waiting wants across all sessions. Further wants are refused.
     wants_max: u64,
     /// Rate limiter for logging failed handshakes.
@@ -132,7 +132,7 @@ pub(crate) struct Server {
     sessions: Mutex<CreditorSessions>,
     /// Set when a graceful shutdown has completed. All credit has been returned, and no session
     /// will borrow any again.
-    pub(crate) is_wound_up: AtomicBool,
+    pub(crate) is_shutdown_complete: AtomicBool,
     /// Set while a blocking maintenance task is running. If the disk hangs, only one such task
     /// waits for it, instead of one more every second.
     is_maintained: Arc<AtomicBool>,
@@ -140,7 +140,7 @@ pub(crate) struct Server {
     quiet: Mutex<Quiet>,
     wrong_clocks: WrongClocks,
     /// Limits the number of concurrent queries that visit all resources.
-    long_questions: Semaphore,
+    long_queries: Semaphore,
     /// After a rule change, the deadline at which sessions are terminated if they have not returned
     /// forbidden credit.
     rules_settle_at: Mutex<Option<Time>>,
@@ -175,7 +175,7 @@ impl Server {
                 Some(lender),
                 coordinator,
             ),
-            TreePosition::Middle { creditor: above } => {
+            TreePosition::Relay { creditor: above } => {
                 let coordinator = format!("borrows from {above}");
                 creditor = Some(above);
                 (NodeRole::Relay, LoanNotes::Needless, None, coordinator)
@@ -192,7 +192,7 @@ impl Server {
             lender_changed: Notify::new(),
             listed: Notify::new(),
             idle: limits.idle,
-            hello_patience: limits.hello_patience.unwrap_or(HELLO_PATIENCE),
+            hello_timeout: limits.hello_timeout.unwrap_or(HELLO_TIMEOUT),
             wants_max: limits.wants_max.unwrap_or(wants::WANTS_MAX),
             refusals: RefusalLog::default(),
             unadmitted: RefusalLog::default(),
@@ -204,11 +204,11 @@ impl Server {
             creditor,
             notes: Mutex::new(notes),
             sessions: Mutex::new(sessions),
-            is_wound_up: AtomicBool::new(false),
+            is_shutdown_complete: AtomicBool::new(false),
             is_maintained: Arc::default(),
             quiet: Mutex::default(),
             wrong_clocks: WrongClocks::default(),
-            long_questions: Semaphore::new(queries::LONG_QUESTIONS_MAX),
+            long_queries: Semaphore::new(queries::LONG_QUERIES_MAX),
             rules_settle_at: Mutex::default(),
         })
     }
@@ -247,23 +247,23 @@ impl Server {
                 .iter()
                 .any(|peer| peer.is_connected())
             {
-                tokio::time::sleep(GOODBYE / 30).await;
+                tokio::time::sleep(DISCONNECT_TIMEOUT / 30).await;
             }
         };
-        let _ = tokio::time::timeout(GOODBYE, all_said).await;
+        let _ = tokio::time::timeout(DISCONNECT_TIMEOUT, all_said).await;
         self.context.ended.cancel();
     }
 
     /// Runs a session over this connection and any later ones, until the session is terminated.
     async fn run(self: Arc<Self>, mut pending: PendingConnection, hello: Hello, id: PeerId) {
         let session = CreditorSession::accept(self.context.now(), &self.config, &hello);
-        let party = session.party();
+        let incarnation = session.party();
         let name = String::from_utf8_lossy(&hello.name).into_owned();
         let known = (name, pending.identity.clone());
         let peer = Peer::new(
-            &self.context.standing,
+            &self.context.node_state,
             id,
-            party,
+            incarnation,
             known,
             Session::Creditor(session),
         );
@@ -277,7 +277,7 @@ impl Server {
             peer.dismiss();
         }
         pending.hello = Some(hello);
-        if !self.sessions().is_newest(party, id) {
+        if !self.sessions().is_newest(incarnation, id) {
             peer.supersede();
         }
         let mut events = ServerHandler {

@@ -146,8 +146,8 @@ fn count(told: &mut PublishedCounts, now: &Totals, jeopardies: u64) {
     counter!(names::RECALLS_RECEIVED_TOTAL.name).increment(received);
     let deadlocks = now.deadlocks.saturating_sub(before.deadlocks);
     counter!(names::DEADLOCKS_TOTAL.name).increment(deadlocks);
-    let looks = now.looks.saturating_sub(before.looks);
-    counter!(names::LOOKS_TOTAL.name).increment(looks);
+    let probes = now.looks.saturating_sub(before.looks);
+    counter!(names::PROBES_TOTAL.name).increment(probes);
     for why in LostReason::ALL {
         let new = now.losses.count(why) - before.losses.count(why);
         counter!(names::LOST_TOTAL.name, REASON => why.name()).increment(new);

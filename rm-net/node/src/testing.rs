@@ -19,9 +19,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 /// How long to wait for the server to start.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to check whether the server has started.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Number of start attempts, because another process may take the chosen ports first.
 const ATTEMPTS: u32 = 5;
 
@@ -181,14 +181,14 @@ impl Etcd {
     /// out.
     fn wait(&mut self) -> bool {
         let began = Instant::now();
-        while began.elapsed() < PATIENCE {
+        while began.elapsed() < TIMEOUT {
             if self.child.try_wait().expect("a child").is_some() {
                 return false;
             }
             if TcpStream::connect(self.endpoint()).is_ok() {
                 return true;
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
         false
     }

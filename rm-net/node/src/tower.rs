@@ -44,7 +44,7 @@ use tower_service::Service;
 /// Default time that a request waits for its lock.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// After a timeout, how long to spend finding out who blocked the request.
-const NAMING: Duration = Duration::from_millis(250);
+const BLOCKER_QUERY_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A type-erased error, as used by `tower` layers.
 pub type BoxError = Box<dyn Error + Send + Sync>;
@@ -176,8 +176,8 @@ where
     }
 }
 
-/// Acquires the lock. After a timeout, makes one `try` request, limited to [`NAMING`], because its
-/// error lists the blockers.
+/// Acquires the lock. After a timeout, makes one `try` request, limited to
+/// [`BLOCKER_QUERY_TIMEOUT`], because its error lists the blockers.
 async fn take(layer: &LockLayer, named: &Named, parts: &Parts) -> Result<AnyGuard, AcquireError> {
     let lock = RwLock::new(&layer.locks, named.name());
     let label = (layer.label)(parts);
@@ -193,7 +193,8 @@ async fn take(layer: &LockLayer, named: &Named, parts: &Parts) -> Result<AnyGuar
             }
             let outcome = match ask.await {
                 Err(late @ AcquireError::Timeout { .. }) => {
-                    let named = tokio::time::timeout(NAMING, again.into_future()).await;
+                    let named =
+                        tokio::time::timeout(BLOCKER_QUERY_TIMEOUT, again.into_future()).await;
                     named.unwrap_or(Err(late))
                 }
                 other => other,

@@ -180,12 +180,10 @@ async fn cycle_with_a_request_outside_any_transaction_has_no_victim() {
         .transaction(&transaction)
         .await
         .expect("free");
-    let patience = Duration::from_secs(4);
-    let (bystander, member) = (y.write().timeout(patience), b.rw_lock("x").write_owned());
-    let (bystander, member) = tokio::join!(
-        bystander,
-        member.transaction(&transaction).timeout(patience)
-    );
+    let timeout = Duration::from_secs(4);
+    let (bystander, member) = (y.write().timeout(timeout), b.rw_lock("x").write_owned());
+    let (bystander, member) =
+        tokio::join!(bystander, member.transaction(&transaction).timeout(timeout));
     assert!(
         matches!(bystander, Err(AcquireError::Timeout { .. })),
         "{bystander:?}"

@@ -39,14 +39,14 @@ async fn value_written_in_pw_is_readable_by_another_client() {
             .await
             .expect("PW is compatible with CR");
         writer.set_value([number]).expect("PW may write the value");
-        let look = within("the read does not wait for the writer", reader.read_value()).await;
-        let value = look
+        let inspect = within("the read does not wait for the writer", reader.read_value()).await;
+        let value = inspect
             .expect("the read succeeds")
             .expect("a value was written");
         assert_eq!((&*value.bytes, value.is_doubtful()), (&[number][..], false));
         drop(writer);
-        let look = within("the read completes", reader.read_value()).await;
-        let value = look
+        let inspect = within("the read completes", reader.read_value()).await;
+        let value = inspect
             .expect("there is no writer")
             .expect("a value was written");
         assert_eq!((&*value.bytes, value.is_doubtful()), (&[number][..], false));

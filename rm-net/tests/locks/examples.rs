@@ -6,7 +6,7 @@ use std::process::Command;
 use rm_test_support::built;
 
 /// Runs an example and returns its standard output.
-fn shown_by(name: &str) -> String {
+fn example_output(name: &str) -> String {
     let output = Command::new(built::example("rm-net", name)).output();
     let output = output.expect("the example runs");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -17,13 +17,13 @@ fn shown_by(name: &str) -> String {
 
 #[test]
 fn leader_election_survives_leader_failures() {
-    let said = shown_by("leader_election");
+    let said = example_output("leader_election");
     assert!(said.contains("their terms rose"), "{said}");
 }
 
 #[test]
 fn transfers_that_lock_in_any_order_lose_no_money() {
-    let said = shown_by("transfer");
+    let said = example_output("transfer");
     assert!(said.contains("in any order: "), "{said}");
     assert!(
         said.contains("0 denied"),
@@ -34,6 +34,6 @@ fn transfers_that_lock_in_any_order_lose_no_money() {
 
 #[test]
 fn instances_share_one_rate_limit() {
-    let said = shown_by("rate_limit");
+    let said = example_output("rate_limit");
     assert!(said.contains("120 calls of three instances"), "{said}");
 }

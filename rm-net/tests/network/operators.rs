@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use rm_core::command::{Action, Command, Force, LoanEnd, Outcome};
 use rm_core::error::LostReason;
 use rm_core::id::ResourceKey;
-use rm_core::inspect::{Answer, NodeRole, Query, Standing};
+use rm_core::inspect::{Answer, NodeRole, NodeState, Query};
 use rm_core::resource::ResourceType as _;
 use rm_net::{Client, Node, Operator};
 use rm_rwlock::{AcquireError, RwLockType, WriteError};
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Server {
     node: Node,
@@ -67,7 +67,7 @@ impl Server {
     }
 
     async fn operator(&self) -> Operator {
-        let operator = Operator::connect(&self.endpoint, PATIENCE).await;
+        let operator = Operator::connect(&self.endpoint, TIMEOUT).await;
         operator.expect("connected")
     }
 }
@@ -81,7 +81,7 @@ fn release(name: &str, force: Force) -> Action {
 }
 
 async fn within<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future)
+    tokio::time::timeout(TIMEOUT, future)
         .await
         .expect("no timeout")
 }
@@ -190,7 +190,7 @@ async fn drain_command_notifies_the_application_and_changes_node_state() {
     };
     assert_eq!(
         (view.role, view.standing),
-        (NodeRole::Standalone, Standing::Leaving)
+        (NodeRole::Standalone, NodeState::Leaving)
     );
 }
 

@@ -9,7 +9,7 @@ use rm_net::{Client, Node};
 use rm_rwlock::AcquireError;
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Cluster {
     server: Node,
@@ -51,7 +51,7 @@ impl Cluster {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(PATIENCE, wait)
+        tokio::time::timeout(TIMEOUT, wait)
             .await
             .unwrap_or_else(|_| panic!("timed out waiting until {what}"));
     }
@@ -91,7 +91,7 @@ async fn hundreds_of_concurrent_requests_are_all_granted() {
             drop(asked.await.expect("no panic").expect("granted"));
         }
     };
-    tokio::time::timeout(PATIENCE, all)
+    tokio::time::timeout(TIMEOUT, all)
         .await
         .expect("every request is granted");
 }
@@ -319,7 +319,7 @@ async fn several_tasks_may_wait_for_the_loss_of_one_guard() {
     tokio::task::yield_now().await;
     client.close().await;
     for told in waiting {
-        let told = tokio::time::timeout(PATIENCE, told).await.expect("woken");
+        let told = tokio::time::timeout(TIMEOUT, told).await.expect("woken");
         assert_eq!(told.expect("no panic"), rm_rwlock::LostReason::SessionEnded);
     }
 }
@@ -342,7 +342,7 @@ fn request_fails_if_its_runtime_has_shut_down() {
     }
     drop(home);
     for lock in &locks {
-        let asked = async { tokio::time::timeout(PATIENCE, lock.write()).await };
+        let asked = async { tokio::time::timeout(TIMEOUT, lock.write()).await };
         let ended = other.block_on(asked).expect("the request does not hang");
         assert_eq!(
             ended.expect_err("the runtime has shut down"),

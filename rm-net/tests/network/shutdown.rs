@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rm_core::runtime::Obstacle;
+use rm_core::runtime::ShutdownBlockerKind;
 use rm_net::Node;
 use rm_rwlock::AcquireError;
 use rm_test_support::net::{Cluster, within};
@@ -27,7 +27,7 @@ async fn graceful_client_shutdown_returns_all_credit() {
         3,
         "the client caches the locks"
     );
-    let report = within("the shutdown completes", client.wind_up(AMPLE)).await;
+    let report = within("the shutdown completes", client.shut_down_gracefully(AMPLE)).await;
     assert!(report.is_complete);
     // The credit is returned immediately, although the client is still connected and its lease is
     // valid.
@@ -44,21 +44,21 @@ async fn graceful_client_shutdown_waits_for_local_holder() {
     let cluster = Cluster::new(LONG).await;
     let client = cluster.client("a").await;
     let guard = client.rw_lock("x").write_owned().await.expect("free");
-    let report = client.wind_up(BRIEF).await;
+    let report = client.shut_down_gracefully(BRIEF).await;
     assert!(!report.is_complete);
     let [holder] = &report.in_the_way[..] else {
         panic!("expected one holder: {report:?}");
     };
     assert_eq!(
         (holder.what, &*holder.node, &*holder.mode),
-        (Obstacle::Held, "a", "write")
+        (ShutdownBlockerKind::Held, "a", "write")
     );
     assert!(
         guard.is_valid(),
         "shutdown must wait for the holder, not revoke it"
     );
     drop(guard);
-    let report = within("the shutdown completes", client.wind_up(AMPLE)).await;
+    let report = within("the shutdown completes", client.shut_down_gracefully(AMPLE)).await;
     assert!(report.is_complete);
     assert_eq!(cluster.server.totals().loans, 0);
 }
@@ -68,7 +68,11 @@ async fn server_stops_cleanly_after_graceful_shutdown_with_clients_connected() {
     let cluster = Cluster::new(LONG).await;
     let client = cluster.client("a").await;
     drop(client.rw_lock("x").write().await.expect("free"));
-    let report = within("the shutdown completes", cluster.server.wind_up(AMPLE)).await;
+    let report = within(
+        "the shutdown completes",
+        cluster.server.shut_down_gracefully(AMPLE),
+    )
+    .await;
     assert!(report.is_complete);
     let refused = client.rw_lock("x").read().await.map(drop);
     assert_eq!(refused, Err(AcquireError::ShuttingDown));
@@ -85,14 +89,14 @@ async fn graceful_server_shutdown_waits_for_remote_holder_and_names_its_client()
     let cluster = Cluster::new(LONG).await;
     let client = cluster.client("a").await;
     let guard = client.rw_lock("x").write_owned().await.expect("free");
-    let report = cluster.server.wind_up(BRIEF).await;
+    let report = cluster.server.shut_down_gracefully(BRIEF).await;
     assert!(!report.is_complete);
     let [lent] = &report.in_the_way[..] else {
         panic!("expected one loan: {report:?}");
     };
-    assert_eq!((lent.what, &*lent.node), (Obstacle::Lent, "a"));
+    assert_eq!((lent.what, &*lent.node), (ShutdownBlockerKind::Lent, "a"));
     assert!(guard.is_valid());
-    let end = cluster.server.wind_up(AMPLE);
+    let end = cluster.server.shut_down_gracefully(AMPLE);
     drop(guard);
     assert!(within("the shutdown completes", end).await.is_complete);
 }
@@ -102,7 +106,7 @@ async fn stop_is_not_clean_after_graceful_shutdown_times_out() {
     let cluster = Cluster::new(LONG).await;
     let client = cluster.client("a").await;
     let _guard = client.rw_lock("x").write_owned().await.expect("free");
-    assert!(!cluster.server.wind_up(BRIEF).await.is_complete);
+    assert!(!cluster.server.shut_down_gracefully(BRIEF).await.is_complete);
     let stopped = cluster.server.stop().await;
     assert_eq!((stopped.is_clean, stopped.loans), (false, 1));
 }

@@ -19,7 +19,7 @@ const LONG: Duration = Duration::from_secs(60);
 const SHORT: Duration = Duration::from_secs(2);
 
 /// Starts a relay that borrows from the node at `creditor`. Returns the relay and its address.
-async fn middle(name: &str, creditor: &str, lease: Duration) -> (Node, String) {
+async fn relay(name: &str, creditor: &str, lease: Duration) -> (Node, String) {
     let node = Node::builder()
         .name(name)
         .listen("127.0.0.1:0")
@@ -72,9 +72,9 @@ impl Usage {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_exclude_across_the_tree_and_all_credit_returns_to_the_root() {
     let cluster = Cluster::new(LONG).await;
-    let (left, left_at) = middle("left", &cluster.endpoint, LONG).await;
-    let (right, right_at) = middle("right", &cluster.endpoint, LONG).await;
-    let (low, low_at) = middle("low", &right_at, LONG).await;
+    let (left, left_at) = relay("left", &cluster.endpoint, LONG).await;
+    let (right, right_at) = relay("right", &cluster.endpoint, LONG).await;
+    let (low, low_at) = relay("low", &right_at, LONG).await;
     let mut clients = Vec::new();
     for (name, at) in [
         ("a", &cluster.endpoint),
@@ -118,7 +118,7 @@ async fn locks_exclude_across_the_tree_and_all_credit_returns_to_the_root() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ids_and_values_pass_through_a_relay() {
     let cluster = Cluster::new(LONG).await;
-    let (_middle, at) = middle("middle", &cluster.endpoint, LONG).await;
+    let (_relay, at) = relay("middle", &cluster.endpoint, LONG).await;
     let (near, far) = (cluster.client("near").await, connect(&at, "far").await);
     let (mut ids, rounds) = (std::collections::BTreeSet::new(), 20);
     for _ in 0..rounds {
@@ -139,10 +139,10 @@ async fn ids_and_values_pass_through_a_relay() {
 async fn partitioned_relay_and_its_clients_lose_locks_before_others_get_them() {
     let cluster = Cluster::new(SHORT).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (middle, at) = middle("middle", &proxy.endpoint, SHORT).await;
+    let (relay, at) = relay("middle", &proxy.endpoint, SHORT).await;
     let (low, other) = (connect(&at, "low").await, cluster.client("other").await);
     let guard = low.rw_lock("x").write_owned().await.expect("granted");
-    let own = middle.rw_lock("y").write_owned().await.expect("granted");
+    let own = relay.rw_lock("y").write_owned().await.expect("granted");
     proxy.set(Cable::Held);
     for (name, lost) in [("x", &guard), ("y", &own)] {
         let lock = other.rw_lock(name);
@@ -166,7 +166,7 @@ async fn partitioned_relay_and_its_clients_lose_locks_before_others_get_them() {
 async fn guard_below_relay_is_not_valid_beyond_the_relays_lease() {
     // The relay offers a one-minute lease, but its own lease is two seconds.
     let cluster = Cluster::new(SHORT).await;
-    let (_middle, at) = middle("middle", &cluster.endpoint, LONG).await;
+    let (_relay, at) = relay("middle", &cluster.endpoint, LONG).await;
     let low = connect(&at, "low").await;
     let guard = low.rw_lock("x").write_owned().await.expect("granted");
     let started = std::time::Instant::now();
@@ -174,7 +174,7 @@ async fn guard_below_relay_is_not_valid_beyond_the_relays_lease() {
     while started.elapsed() < SHORT * 2 {
         let left = guard.valid_for().expect("the lease is renewed");
         assert!(left < SHORT, "{left:?}");
-        tokio::time::sleep(rm_test_support::net::LOOK).await;
+        tokio::time::sleep(rm_test_support::net::POLL_INTERVAL).await;
     }
     assert_no_panics();
 }
@@ -183,14 +183,11 @@ async fn guard_below_relay_is_not_valid_beyond_the_relays_lease() {
 async fn broken_upstream_connection_of_relay_does_not_affect_its_clients() {
     let cluster = Cluster::new(LONG).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (middle, at) = middle("middle", &proxy.endpoint, LONG).await;
+    let (relay, at) = relay("middle", &proxy.endpoint, LONG).await;
     let (low, other) = (connect(&at, "low").await, cluster.client("other").await);
     let guard = low.rw_lock("x").read_owned().await.expect("granted");
     proxy.set(Cable::Cut);
-    until("the relay detects the disconnect", || {
-        !middle.is_connected()
-    })
-    .await;
+    until("the relay detects the disconnect", || !relay.is_connected()).await;
     let lock = other.rw_lock("x");
     let waits = tokio::spawn(lock.write_owned().into_future());
     cluster
@@ -201,7 +198,7 @@ async fn broken_upstream_connection_of_relay_does_not_affect_its_clients() {
     assert!(guard.is_valid() && low.is_connected() && late.is_connected());
     assert!(!waits.is_finished());
     proxy.set(Cable::Good);
-    until("the relay reconnects", || middle.is_connected()).await;
+    until("the relay reconnects", || relay.is_connected()).await;
     assert!(guard.is_valid() && low.is_connected());
     drop(guard);
     let granted = within("the waiter gets the lock", waits)
@@ -217,14 +214,11 @@ async fn broken_upstream_connection_of_relay_does_not_affect_its_clients() {
 async fn disconnected_relay_promises_no_more_than_its_remaining_lease() {
     let cluster = Cluster::new(SHORT).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (middle, at) = middle("middle", &proxy.endpoint, LONG).await;
+    let (relay, at) = relay("middle", &proxy.endpoint, LONG).await;
     let low = connect(&at, "low").await;
     let guard = low.rw_lock("x").write_owned().await.expect("granted");
     proxy.set(Cable::Cut);
-    until("the relay detects the disconnect", || {
-        !middle.is_connected()
-    })
-    .await;
+    until("the relay detects the disconnect", || !relay.is_connected()).await;
     let late = Client::builder().endpoint(&at).connect().await;
     drop(late);
     let other = cluster.client("other").await.rw_lock("x");
@@ -237,10 +231,10 @@ async fn disconnected_relay_promises_no_more_than_its_remaining_lease() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopping_relay_does_not_return_credit_that_its_clients_use() {
     let cluster = Cluster::new(SHORT).await;
-    let (middle, at) = middle("middle", &cluster.endpoint, SHORT).await;
+    let (relay, at) = relay("middle", &cluster.endpoint, SHORT).await;
     let (low, other) = (connect(&at, "low").await, cluster.client("other").await);
     let guard = low.rw_lock("x").write_owned().await.expect("granted");
-    assert!(!middle.stop().await.is_clean);
+    assert!(!relay.stop().await.is_clean);
     let lock = other.rw_lock("x");
     let granted = within("another client gets the lock", lock.write().into_future()).await;
     drop(granted.expect("granted"));
@@ -251,7 +245,7 @@ async fn stopping_relay_does_not_return_credit_that_its_clients_use() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_client_below_relay_blocks_others_for_at_most_its_lease() {
     let cluster = Cluster::new(SHORT).await;
-    let (middle, at) = middle("middle", &cluster.endpoint, SHORT).await;
+    let (relay, at) = relay("middle", &cluster.endpoint, SHORT).await;
     let proxy = Proxy::to(&at).await;
     let (low, other) = (
         connect(&proxy.endpoint, "low").await,
@@ -263,15 +257,15 @@ async fn lost_client_below_relay_blocks_others_for_at_most_its_lease() {
     let granted = within("another client gets the lock", lock.write().into_future()).await;
     drop(granted.expect("granted"));
     assert!(!guard.is_valid(), "two writers hold the lock");
-    assert!(middle.is_connected(), "the relay should be unaffected");
+    assert!(relay.is_connected(), "the relay should be unaffected");
     assert_no_panics();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_fails_over_to_the_next_relay() {
     let cluster = Cluster::new(SHORT).await;
-    let (first, first_at) = middle("first", &cluster.endpoint, SHORT).await;
-    let (second, second_at) = middle("second", &cluster.endpoint, SHORT).await;
+    let (first, first_at) = relay("first", &cluster.endpoint, SHORT).await;
+    let (second, second_at) = relay("second", &cluster.endpoint, SHORT).await;
     let client = Client::builder().endpoint(&first_at).endpoint(&second_at);
     let client = client.connect().await.expect("connected");
     let lock = client.rw_lock("x");
@@ -300,7 +294,7 @@ async fn client_fails_over_to_the_next_relay() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn query_to_the_root_shows_holders_below_a_relay() {
     let cluster = Cluster::new(LONG).await;
-    let (_middle, at) = middle("middle", &cluster.endpoint, LONG).await;
+    let (_relay, at) = relay("middle", &cluster.endpoint, LONG).await;
     let (low, other) = (connect(&at, "low").await, cluster.client("other").await);
     let lock = low.rw_lock("x");
     let _guard = lock.write().label("deep").await.expect("granted");

@@ -14,7 +14,7 @@ use rm_net::etcd::{
     State,
 };
 use rm_net::testing::Etcd;
-use rm_test_support::pki::{Authority, Good, Pki};
+use rm_test_support::pki::{CertificateAuthority, Good, Pki};
 use rm_test_support::proxy::{Cable, Proxy};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 const LEASE: Duration = Duration::from_secs(6);
 const M: Duration = Duration::from_millis(1_600);
 /// The timeout for every wait in these tests.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Node {
     handle: EtcdHandle,
@@ -46,7 +46,7 @@ impl Node {
     }
 
     async fn until(&mut self, what: &str, is_so: impl FnMut(&State) -> bool) -> State {
-        let state = timeout(PATIENCE, self.states.wait_for(is_so)).await;
+        let state = timeout(TIMEOUT, self.states.wait_for(is_so)).await;
         match state.map(|state| state.map(|state| state.clone())) {
             Ok(state) => state.expect("the driver runs"),
             Err(_) => panic!("{what}: still {:?}", *self.states.borrow()),
@@ -447,8 +447,8 @@ async fn invalid_token_triggers_new_login_and_wrong_password_is_reported() {
 
 /// Creates a certificate authority, and issues a server and a client certificate.
 fn certificates() -> Pki {
-    let (pki, authority) = (Pki::new(), Authority::new("ca"));
-    pki.trust("ca.pem", &[&authority]);
+    let (pki, authority) = (Pki::new(), CertificateAuthority::new("ca"));
+    pki.local_validity("ca.pem", &[&authority]);
     for file in ["server", "client"] {
         pki.issue(file, &authority, &["localhost", "127.0.0.1"], Good::Long);
     }
@@ -486,10 +486,10 @@ async fn mutual_tls_works_and_untrusted_certificates_are_reported() {
 
     let theirs = certificates();
     let mut strange = client_tls(&theirs);
-    let stranger = config(&etcd.endpoint())
+    let untrusted = config(&etcd.endpoint())
         .with_tls(strange.clone())
         .expect("TLS");
-    let mut b = Node::start(stranger, "b");
+    let mut b = Node::start(untrusted, "b");
     let problem = b
         .until("a problem is reported", |it| it.problem.is_some())
         .await
@@ -517,8 +517,8 @@ async fn idle_nodes_send_about_four_writes_per_membership_lease() {
     let counted = || etcd.metric("grpc_server_handled_total{");
     let (before, began) = (counted(), now());
     sleep(5 * M).await;
-    let (requests, span) = (counted() - before, now().since(began));
-    let rate = requests / span.as_secs_f64();
+    let (requests, duration) = (counted() - before, now().since(began));
+    let rate = requests / duration.as_secs_f64();
     let expected = 4.0 * nodes.len() as f64 / M.as_secs_f64();
     println!(
         "{} nodes: {rate:.1} requests per second, including {expected:.1} heartbeats",

@@ -15,7 +15,7 @@ use rm_net::{Client, Node};
 use rm_rwlock::{LostReason, OwnedWriteGuard};
 use rm_test_support::net::process::Process;
 use rm_test_support::net::{
-    Cluster, LOOK, Raw, assert_no_panics, connect, credit, hello, item, now, until, within,
+    Cluster, POLL_INTERVAL, Raw, assert_no_panics, connect, credit, hello, item, now, until, within,
 };
 use rm_test_support::proxy::{Cable, Proxy};
 use tokio::task::JoinHandle;
@@ -50,7 +50,7 @@ async fn watch(guard: &OwnedWriteGuard) -> Loss {
             }
             loss.last_valid = at;
             loss.deadline = loss.deadline.max(at.after(left));
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     within("the guard is lost", lost).await;
@@ -98,7 +98,7 @@ async fn a_holder_is_cut_off(cable: Cable) {
         // The holder could not report the loss, so the server waited a full lease from when it
         // received the last renewal. The holder counted from the earlier time at which it sent that
         // renewal.
-        let since_sent = LeaseTerms::wait(LEASE) - LeaseTerms::trust(LEASE);
+        let since_sent = LeaseTerms::wait(LEASE) - LeaseTerms::local_validity(LEASE);
         assert!(granted >= loss.deadline.after(since_sent));
     }
     assert!(theirs.fence() > guard.fence());
@@ -291,7 +291,7 @@ async fn holder_reconnects_to_restarted_server_within_a_second() {
     let next = next.expect("started");
     let back = async {
         while !client.is_connected() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     let back = tokio::time::timeout(Duration::from_secs(1), back).await;
@@ -359,7 +359,7 @@ async fn server_restarted_after_a_crash_waits_for_earlier_leases() {
 }
 
 /// Returns `true` if the last entry in a server's borrower list is a removal.
-fn is_off_the_list(dir: &std::path::Path) -> bool {
+fn last_borrower_change_is_removal(dir: &std::path::Path) -> bool {
     let list = std::fs::read_to_string(dir.join("borrowers"));
     list.is_ok_and(|list| {
         let last = list.lines().last();
@@ -378,7 +378,7 @@ async fn crashed_server_grants_again_once_all_borrowers_have_claimed() {
     // This client disconnects cleanly, so the restarted server must not wait for it.
     connect(&endpoint, "b").await.close().await;
     until("the client is removed from the borrower list", || {
-        is_off_the_list(dir.path())
+        last_borrower_change_is_removal(dir.path())
     })
     .await;
     first.signal(rustix::process::Signal::KILL);
@@ -463,7 +463,7 @@ async fn crashed_server_without_borrowers_grants_immediately() {
     drop(client.rw_lock("x").write().await.expect("free"));
     client.close().await;
     until("the client is removed from the borrower list", || {
-        is_off_the_list(dir.path())
+        last_borrower_change_is_removal(dir.path())
     })
     .await;
     first.signal(rustix::process::Signal::KILL);

@@ -12,7 +12,8 @@ use rm_core::session::packet::{Body, Hello};
 use rm_net::Client;
 use rm_rwlock::RwLock;
 use rm_test_support::net::{
-    Cluster, LOOK, Raw, all, assert_no_panics, connect, hello, item, now, until, want, within,
+    Cluster, POLL_INTERVAL, Raw, all, assert_no_panics, connect, hello, item, now, until, want,
+    within,
 };
 use rm_test_support::proxy::{Cable, Proxy};
 
@@ -420,7 +421,7 @@ async fn holder_keeps_its_lock_until_the_deadline_if_server_forgot_the_session()
     let started = last_valid;
     while guard.is_valid() {
         last_valid = now();
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     assert!(last_valid.since(started) > SHORT / 2, "lost too early");
     let (again, next) = within("the next session", server).await.expect("no panic");

@@ -4,16 +4,16 @@
 use std::future::IntoFuture as _;
 use std::time::Duration;
 
-use rm_net::objects::{CommitError, Fate};
+use rm_net::objects::{CommitError, TransactionOutcome};
 use rm_net::{Client, Node};
 
-use crate::servers::{Homes, address, jam, until};
+use crate::servers::{ObjectServers, address, block_database_writes, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_on_a_copy_of_another_servers_directory_joins_no_transaction() {
-    let mut homes = Homes::start().await;
-    homes.stop("n2").await;
-    let dir = homes.dir.path().to_owned();
+    let mut servers = ObjectServers::start().await;
+    servers.stop("n2").await;
+    let dir = servers.dir.path().to_owned();
     for file in ["objects.db", "objects.db-wal"] {
         let copied = std::fs::copy(dir.join("n1").join(file), dir.join("n2").join(file));
         assert!(copied.is_ok() || file.ends_with("-wal"), "{copied:?}");
@@ -21,7 +21,7 @@ async fn server_on_a_copy_of_another_servers_directory_joins_no_transaction() {
     let copy = Node::builder().name("n2").listen(address(&dir, "n2"));
     let copy = copy.data_dir(dir.join("n2")).renamed_from("n1");
     let _copy = copy.start().await.expect("started");
-    let client = homes.client().await;
+    let client = servers.client().await;
     let [ann, ben] = ["n1:ann", "n2:ben"].map(|name| client.object(name).expect("a name"));
     let both = client.transaction().put(&ann, b"1").put(&ben, b"2");
     let refused = both.timeout(Duration::from_millis(500)).await;
@@ -38,9 +38,9 @@ async fn server_on_a_copy_of_another_servers_directory_joins_no_transaction() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transactions_waiting_for_an_unavailable_server_share_one_connection() {
-    let mut homes = Homes::start().await;
-    let client = homes.client().await;
-    homes.stop("n2").await;
+    let mut servers = ObjectServers::start().await;
+    let client = servers.client().await;
+    servers.stop("n2").await;
     let mut waiting = tokio::task::JoinSet::new();
     for number in 0..50 {
         let [here, there] =
@@ -48,40 +48,40 @@ async fn transactions_waiting_for_an_unavailable_server_share_one_connection() {
         let both = client.transaction().put(&here, b"1").put(&there, b"2");
         waiting.spawn(both.timeout(Duration::from_secs(30)).into_future());
     }
-    homes.start_one("n2").await;
+    servers.start_one("n2").await;
     for done in waiting.join_all().await {
         done.expect("committed");
     }
     // Expect the listener and the connections that it accepted from the other object server and
     // from the client.
     let sockets = std::fs::read_to_string("/proc/net/unix").expect("Linux lists its Unix sockets");
-    let path = homes.dir.path().join("n2.sock").display().to_string();
+    let path = servers.dir.path().join("n2.sock").display().to_string();
     let open = sockets.lines().filter(|line| line.ends_with(&path)).count();
     assert!((2..=4).contains(&open), "{open} sockets");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_with_failing_disk_never_denies_a_commit() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let own = client.object("n1:own").expect("a name");
     let put = client.transaction().put(&own, b"1").await;
     let id = put.expect("committed").id;
-    let _jam = jam(homes.dir.path(), "n1");
+    let _jam = block_database_writes(servers.dir.path(), "n1");
     let other = client.transaction().put(&own, b"2").await;
     other.expect_err("the disk rejects writes");
     assert_ne!(
         client.outcome(id).await,
-        Ok(Fate::NotDone),
+        Ok(TransactionOutcome::NotDone),
         "the transaction was committed"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transactions_waiting_for_one_server_do_not_block_others() {
-    let mut homes = Homes::start().await;
-    let client = homes.client().await;
-    homes.stop("n2").await;
+    let mut servers = ObjectServers::start().await;
+    let client = servers.client().await;
+    servers.stop("n2").await;
     let mut waiting = Vec::new();
     for number in 0..5_000 {
         let [a, b] = ["n1:a", "n2:b"].map(|name| client.object(&format!("{name}{number}")));
@@ -103,20 +103,20 @@ async fn transactions_waiting_for_one_server_do_not_block_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renamed_server_no_longer_serves_its_former_name() {
-    let mut homes = Homes::start().await;
-    let client = homes.client().await;
+    let mut servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let [one, new, old] =
         ["n1:one", "n9:new", "n2:old"].map(|name| client.object(name).expect("a name"));
     let first = client.transaction().put(&one, b"1").put(&old, b"1").await;
     first.expect("both servers are running");
 
-    homes.stop("n2").await;
-    let dir = homes.dir.path().to_owned();
+    servers.stop("n2").await;
+    let dir = servers.dir.path().to_owned();
     let renamed = Node::builder().name("n9").listen(address(&dir, "n2"));
     let renamed = renamed
         .data_dir(dir.join("n2"))
         .renamed_from("n2")
-        .other_home("n1", address(&dir, "n1"));
+        .object_server("n1", address(&dir, "n1"));
     let _renamed = renamed.start().await.expect("started");
     let is_known = async || {
         client
@@ -137,13 +137,16 @@ async fn renamed_server_no_longer_serves_its_former_name() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transaction_reported_as_not_done_cannot_commit_after_a_restart() {
-    let mut homes = Homes::start().await;
-    let client = homes.client().await;
+    let mut servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let own = client.object("n1:own").expect("a name");
     let late = client.transaction().put(&own, b"1");
-    assert_eq!(client.outcome(late.id()).await, Ok(Fate::NotDone));
-    homes.stop("n1").await;
-    homes.start_one("n1").await;
+    assert_eq!(
+        client.outcome(late.id()).await,
+        Ok(TransactionOutcome::NotDone)
+    );
+    servers.stop("n1").await;
+    servers.start_one("n1").await;
     let refused = late.await;
     assert!(
         refused.is_err(),
@@ -161,8 +164,8 @@ async fn wrong_server_at_a_peer_address_is_named_in_the_error() {
         let builder = Node::builder().name(name).listen(at(name));
         builder.data_dir(dir.path().join(name)).objects()
     };
-    let exchanged = builder("n1").other_home("n2", at("n3"));
-    let exchanged = exchanged.other_home("n3", at("n2"));
+    let exchanged = builder("n1").object_server("n2", at("n3"));
+    let exchanged = exchanged.object_server("n3", at("n2"));
     let _n1 = exchanged.start().await.expect("started");
     let _n2 = builder("n2").start().await.expect("started");
     let _n3 = builder("n3").start().await.expect("started");
@@ -179,12 +182,12 @@ async fn wrong_server_at_a_peer_address_is_named_in_the_error() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_with_deleted_database_reports_it_and_rejects_writes() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let own = client.object("n1:own").expect("a name");
     let first = client.transaction().put(&own, b"1").await;
     first.expect("committed");
-    let file = homes.dir.path().join("n1").join("objects.db");
+    let file = servers.dir.path().join("n1").join("objects.db");
     std::fs::remove_file(file).expect("the database exists");
     let lost = client.transaction().put(&own, b"2").await;
     let Err(CommitError::Unavailable { text, .. }) = &lost else {

@@ -13,7 +13,7 @@ use rm_net::{Client, Node, Operator};
 use rm_rwlock::RwLockType;
 use rm_test_support::proxy::Cable;
 
-use crate::servers::{Homes, Proxied, address, until};
+use crate::servers::{ObjectServers, Proxied, address, until};
 
 fn write(client: &Client, node: &str) -> Transaction {
     let object = Object::new(node, b"x").expect("a name");
@@ -30,8 +30,8 @@ fn assert_fenced<T: std::fmt::Debug>(result: &Result<T, CommitError>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_that_shares_the_loan_fences_its_predecessor() {
-    let homes = Homes::start().await;
-    let (holder, writer) = (homes.client().await, homes.client().await);
+    let servers = ObjectServers::start().await;
+    let (holder, writer) = (servers.client().await, servers.client().await);
     let lock = holder.rw_lock("v");
     // Later rounds take the cached path, which issues tokens without the ledger.
     for _ in 0..3 {
@@ -48,8 +48,8 @@ async fn a_successor_that_shares_the_loan_fences_its_predecessor() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reading_successor_fences_its_predecessor() {
-    let homes = Homes::start().await;
-    let (first, second) = (homes.client().await, homes.client().await);
+    let servers = ObjectServers::start().await;
+    let (first, second) = (servers.client().await, servers.client().await);
     let token = first.rw_lock("v").write().await.expect("granted").fence();
     let _reader = second.rw_lock("v").read_owned().await.expect("granted");
     assert_fenced(&write(&first, "n2").under("v", token).await);
@@ -57,8 +57,8 @@ async fn a_reading_successor_fences_its_predecessor() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_that_has_released_the_lock_fences_its_predecessor() {
-    let homes = Homes::start().await;
-    let (first, second) = (homes.client().await, homes.client().await);
+    let servers = ObjectServers::start().await;
+    let (first, second) = (servers.client().await, servers.client().await);
     let token = first.rw_lock("v").write().await.expect("granted").fence();
     drop(second.rw_lock("v").write().await.expect("granted"));
     assert_fenced(&write(&first, "n2").under("v", token).await);
@@ -66,8 +66,8 @@ async fn a_successor_that_has_released_the_lock_fences_its_predecessor() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shared_holds_are_confirmed_alongside_an_exclusive_one() {
-    let homes = Homes::start().await;
-    let (client, other) = (homes.client().await, homes.client().await);
+    let servers = ObjectServers::start().await;
+    let (client, other) = (servers.client().await, servers.client().await);
     let (volume, cluster) = (client.rw_lock("v"), client.rw_lock("cluster"));
     let exclusive = volume.write().await.expect("granted");
     for _ in 0..3 {
@@ -93,10 +93,10 @@ async fn shared_holds_are_confirmed_alongside_an_exclusive_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_that_is_released_while_the_transaction_waits_fences_it() {
-    let mut homes = Homes::start().await;
-    let client = homes.client().await;
+    let mut servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let guard = client.rw_lock("v").write_owned().await.expect("granted");
-    homes.stop("n2").await;
+    servers.stop("n2").await;
     let there = client.object("n2:x").expect("a name");
     let waiting = write(&client, "n1").put(&there, b"1").under_guard(&guard);
     let waiting = tokio::spawn(waiting.timeout(Duration::from_secs(60)).into_future());
@@ -107,7 +107,7 @@ async fn a_lock_that_is_released_while_the_transaction_waits_fences_it() {
         .await
         .expect("committed");
     drop(guard);
-    homes.start_one("n2").await;
+    servers.start_one("n2").await;
     assert_fenced(&waiting.await.expect("no panic"));
 }
 
@@ -191,10 +191,10 @@ async fn a_hard_release_fences_a_holder_that_has_not_noticed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hold_behind_a_relay_is_checked_at_the_root() {
-    let homes = Homes::start().await;
+    let servers = ObjectServers::start().await;
     let (root, relay) = (
-        address(homes.dir.path(), "n1"),
-        address(homes.dir.path(), "relay"),
+        address(servers.dir.path(), "n1"),
+        address(servers.dir.path(), "relay"),
     );
     let started = Node::builder()
         .name("relay")
@@ -204,7 +204,7 @@ async fn a_hold_behind_a_relay_is_checked_at_the_root() {
         .await;
     let _relay = started.expect("started");
     let behind = Client::connect(&relay).await.expect("connected");
-    let direct = homes.client().await;
+    let direct = servers.client().await;
     let guard = behind.rw_lock("v").write_owned().await.expect("granted");
     write(&direct, "n1")
         .under_guard(&guard)
@@ -218,7 +218,7 @@ async fn a_hold_behind_a_relay_is_checked_at_the_root() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_of_another_lock_service_is_still_accepted() {
-    let (objects, locks) = (Homes::start().await, Homes::start().await);
+    let (objects, locks) = (ObjectServers::start().await, ObjectServers::start().await);
     let (writer, holder) = (objects.client().await, locks.client().await);
     let guard = holder.rw_lock("v").write_owned().await.expect("granted");
     write(&writer, "n1")
@@ -250,8 +250,8 @@ async fn confirming_a_hold_needs_no_right_to_inspect() {
 #[cfg(feature = "dlm")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_of_two_types_with_one_name_have_separate_marks() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let (six_modes, rw_lock) = (client.dlm_lock("v"), client.rw_lock("v"));
     let exclusive = six_modes.lock(rm_dlm::Mode::Ex).await.expect("granted");
     drop(rw_lock.write().await.expect("granted"));
@@ -282,8 +282,8 @@ async fn locks_of_two_types_with_one_name_have_separate_marks() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writers_of_separate_byte_ranges_do_not_fence_each_other() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let file = client.byte_range("v");
     let earlier = file.write(0..10).await.expect("granted");
     let later = file.write(10..20).await.expect("granted");
@@ -299,8 +299,8 @@ async fn writers_of_separate_byte_ranges_do_not_fence_each_other() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn raised_marks_reject_an_unconfirmable_token() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let guard = client.rw_lock("v").write_owned().await.expect("granted");
     client
         .raise_marks([Hold::of(&guard)], ["n1", "n2"])
@@ -311,8 +311,8 @@ async fn raised_marks_reject_an_unconfirmable_token() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn resetting_a_mark_admits_lower_tokens_again() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
     write(&client, "n1").under("v", 9).await.expect("committed");
     client
         .reset_mark("n1", RwLockType::ID, "v", "test")
@@ -338,8 +338,8 @@ async fn resetting_a_mark_needs_the_right_to_operate() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_that_no_server_can_issue_is_refused() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let ended = write(&client, "n1").under("v", u64::MAX).await;
     assert!(
         matches!(ended, Err(CommitError::Invalid { .. })),

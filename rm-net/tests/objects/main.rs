@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use self::servers::{Homes, address, jam};
+use self::servers::{ObjectServers, address, block_database_writes};
 use rm_net::objects::operation::BeginError;
 use rm_net::objects::{Change, CommitError, Participant, Rejected};
 use rm_net::{Client, Node};
@@ -21,15 +21,15 @@ mod write_ahead_log;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn objects_on_two_servers_change_atomically_and_survive_a_restart() {
-    let mut homes = Homes::start().await;
-    let client = homes.client().await;
+    let mut servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let [ann, ben] = ["n1:ann", "n2:ben"].map(|name| client.object(name).expect("a name"));
     let put = client.transaction().put(&ann, b"70").put(&ben, b"130");
     let committed = put.await.expect("committed");
 
     for name in ["n1", "n2"] {
-        homes.stop(name).await;
-        homes.start_one(name).await;
+        servers.stop(name).await;
+        servers.start_one(name).await;
     }
     let seen = client.snapshot([&ann, &ben]).await.expect("read");
     let values: Vec<_> = seen.iter().map(|seen| seen.value.as_deref()).collect();
@@ -39,8 +39,8 @@ async fn objects_on_two_servers_change_atomically_and_survive_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn version_mismatch_changes_nothing_on_any_server() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let [ann, ben] = ["n1:ann", "n2:ben"].map(|name| client.object(name).expect("a name"));
     let first = client
         .transaction()
@@ -62,8 +62,8 @@ async fn version_mismatch_changes_nothing_on_any_server() {
 async fn concurrent_transfers_in_both_directions_conserve_money() {
     const MOVERS: usize = 8;
     const MOVES: usize = 25;
-    let homes = Homes::start().await;
-    let client = homes.client().await;
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let [ann, ben] = ["n1:ann", "n2:ben"].map(|name| client.object(name).expect("a name"));
     let open = client.transaction().put(&ann, b"1000").put(&ben, b"1000");
     open.await.expect("committed");
@@ -113,8 +113,8 @@ const VALUE: usize = 262_144;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn maximum_size_transaction_commits_and_larger_one_is_rejected() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let object = |node: &str, number: usize| {
         let key = format!("{node}:{number:0>252}");
         client.object(&key).expect("a name")
@@ -131,7 +131,7 @@ async fn maximum_size_transaction_commits_and_larger_one_is_rejected() {
     fill(1).await.expect("committed");
     let ann = client.object("n1:ann").expect("a name");
     let many = (0..1_025).map(|number| client.object(&format!("n2:{number}")).expect("a name"));
-    let homes = (0..65).map(|number| client.object(&format!("h{number}:x")).expect("a name"));
+    let servers = (0..65).map(|number| client.object(&format!("h{number}:x")).expect("a name"));
     let too_large = [
         (fill(2).put(&ann, b"1"), "524288"),
         (client.transaction().put(&ann, vec![0; VALUE + 1]), "262144"),
@@ -140,7 +140,7 @@ async fn maximum_size_transaction_commits_and_larger_one_is_rejected() {
             "1024",
         ),
         (
-            homes.fold(fill(2), |put, object| put.put(&object, b"")),
+            servers.fold(fill(2), |put, object| put.put(&object, b"")),
             "64",
         ),
     ];
@@ -157,8 +157,8 @@ async fn maximum_size_transaction_commits_and_larger_one_is_rejected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_larger_than_one_response_is_rejected_with_the_limit() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let all = (0..129).map(|number| client.object(&format!("n1:{number}")).expect("a name"));
     let all: Vec<_> = all.collect();
     for object in &all {
@@ -179,10 +179,10 @@ async fn read_larger_than_one_response_is_rejected_with_the_limit() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unavailable_server_is_named_and_nothing_changes() {
-    let mut homes = Homes::start().await;
-    let client = homes.client().await;
+    let mut servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let [ann, ben] = ["n1:ann", "n2:ben"].map(|name| client.object(name).expect("a name"));
-    homes.stop("n2").await;
+    servers.stop("n2").await;
     let change = client.transaction().put(&ann, b"1").put(&ben, b"2");
     let change = change.timeout(Duration::from_millis(300)).await;
     let Err(CommitError::Unavailable { text }) = change else {
@@ -195,8 +195,8 @@ async fn unavailable_server_is_named_and_nothing_changes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stale_lock_holder_changes_nothing() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let ann = client.object("n1:ann").expect("a name");
     let change = |token| {
         client
@@ -236,20 +236,23 @@ async fn server_without_objects_suggests_the_flag() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conflicting_operation_fails_immediately_and_names_the_running_one() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
-    let first = client.operation("set option").alone("vol/v0").journal("n1");
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
+    let first = client
+        .operation("set option")
+        .exclusive("vol/v0")
+        .journal("n1");
     let first = first.await.expect("no operation is running");
     first
         .phase("commit")
         .await
         .expect("the operation holds the volume");
 
-    let other = homes.client().await;
+    let other = servers.client().await;
     let second = other
         .operation("delete volume")
-        .alone("vol/v0")
-        .beside("cluster");
+        .exclusive("vol/v0")
+        .shared("cluster");
     let busy = second
         .journal("n1")
         .await
@@ -264,7 +267,7 @@ async fn conflicting_operation_fails_immediately_and_names_the_running_one() {
         .expect("the operation held the volume until the end");
     let third = other
         .operation("delete volume")
-        .alone("vol/v0")
+        .exclusive("vol/v0")
         .journal("n1");
     third
         .await
@@ -276,9 +279,9 @@ async fn conflicting_operation_fails_immediately_and_names_the_running_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unfinished_operation_must_be_acknowledged_before_the_next_begins() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
-    let begin = || client.operation("create").alone("vol/v0").journal("n2");
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
+    let begin = || client.operation("create").exclusive("vol/v0").journal("n2");
     let dead = begin().await.expect("no operation is running");
     dead.phase("half done")
         .await
@@ -308,12 +311,12 @@ async fn unfinished_operation_must_be_acknowledged_before_the_next_begins() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expired_operation_changes_nothing_and_blocks_no_other() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let volume = client.object("n1:volumes/v0").expect("a name");
     let short = client
         .operation("slow")
-        .alone("vol/v0")
+        .exclusive("vol/v0")
         .limit(Duration::from_millis(50));
     let short = short.await.expect("no operation is running");
     let tokens = short.tokens();
@@ -327,7 +330,7 @@ async fn expired_operation_changes_nothing_and_blocks_no_other() {
 
     let next = client
         .operation("next")
-        .alone("vol/v0")
+        .exclusive("vol/v0")
         .await
         .expect("the entity is free");
     let put = client
@@ -347,12 +350,12 @@ async fn expired_operation_changes_nothing_and_blocks_no_other() {
 
 /// Custom storage that rejects the value `bad`, and fails the first `failures` writes.
 #[derive(Clone, Default)]
-struct Shelf {
+struct FlakyStorage {
     has: Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>,
     failures: Arc<AtomicUsize>,
 }
 
-impl Participant for Shelf {
+impl Participant for FlakyStorage {
     fn check(&self, changes: &[Change<'_>]) -> Result<(), Rejected> {
         let is_bad = |change: &Change<'_>| change.value == Some(b"bad");
         match changes.iter().any(is_bad) {
@@ -384,12 +387,12 @@ impl Participant for Shelf {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn custom_participant_applies_changes_and_can_abort_the_transaction() {
     let dir = tempfile::tempdir().expect("a directory");
-    let shelf = Shelf::default();
+    let shelf = FlakyStorage::default();
     shelf.failures.store(2, Ordering::SeqCst);
     let builder = |name: &str, other: &str| {
         let builder = Node::builder().name(name).listen(address(dir.path(), name));
         let builder = builder.data_dir(dir.path().join(name));
-        builder.other_home(other, address(dir.path(), other))
+        builder.object_server(other, address(dir.path(), other))
     };
     let n1 = builder("n1", "n2").start().await.expect("started");
     let n2 = builder("n2", "n1").participant("shelf/", shelf.clone());
@@ -397,22 +400,22 @@ async fn custom_participant_applies_changes_and_can_abort_the_transaction() {
     let client = Client::connect(&address(dir.path(), "n1"))
         .await
         .expect("connected");
-    let [index, book] =
+    let [index, ledger] =
         ["n1:index", "n2:shelf/book"].map(|name| client.object(name).expect("a name"));
 
     let bad = client
         .transaction()
         .put(&index, b"1")
-        .put(&book, b"bad")
+        .put(&ledger, b"bad")
         .await;
     let Err(CommitError::Rejected { text }) = bad else {
         panic!("{bad:?}");
     };
     assert_eq!(text, "the shelf takes nothing bad");
-    let good = client.transaction().put(&index, b"1").put(&book, b"good");
+    let good = client.transaction().put(&index, b"1").put(&ledger, b"good");
     good.await.expect("committed");
     // A read waits until the change has been applied, although the first attempts fail.
-    let seen = client.snapshot([&index, &book]).await.expect("read");
+    let seen = client.snapshot([&index, &ledger]).await.expect("read");
     assert!(seen.iter().all(|seen| seen.version > 0));
     let has = shelf.has.lock().expect("not poisoned").clone();
     assert_eq!(
@@ -426,7 +429,7 @@ async fn custom_participant_applies_changes_and_can_abort_the_transaction() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn participant_applies_committed_change_despite_server_disk_failure() {
     let dir = tempfile::tempdir().expect("a directory");
-    let shelf = Shelf::default();
+    let shelf = FlakyStorage::default();
     shelf.failures.store(1, Ordering::SeqCst);
     let builder = Node::builder().name("n1").listen(address(dir.path(), "n1"));
     let builder = builder.data_dir(dir.path().join("n1"));
@@ -435,19 +438,20 @@ async fn participant_applies_committed_change_despite_server_disk_failure() {
     let client = Client::connect(&address(dir.path(), "n1"))
         .await
         .expect("connected");
-    let [own, book] = ["n1:own", "n1:shelf/book"].map(|name| client.object(name).expect("a name"));
+    let [own, ledger] =
+        ["n1:own", "n1:shelf/book"].map(|name| client.object(name).expect("a name"));
     client
         .transaction()
-        .put(&book, b"good")
+        .put(&ledger, b"good")
         .await
         .expect("committed");
     // The change has not been applied yet. The disk failure makes the object server reload its
     // state from disk.
-    let jammed = jam(dir.path(), "n1");
+    let jammed = block_database_writes(dir.path(), "n1");
     let refused = client.transaction().put(&own, b"1").await;
     refused.expect_err("the disk rejects writes");
     drop(jammed);
-    let seen = client.snapshot([&book]).await.expect("read");
+    let seen = client.snapshot([&ledger]).await.expect("read");
     assert_eq!(seen[0].value.as_deref(), Some(&b"good"[..]));
     let has = shelf.has.lock().expect("not poisoned").clone();
     assert_eq!(
@@ -459,10 +463,10 @@ async fn participant_applies_committed_change_despite_server_disk_failure() {
 
 #[tokio::test]
 async fn an_operation_is_over_as_soon_as_a_lock_is_lost() {
-    let homes = Homes::start().await;
-    let client = Client::builder().endpoint(address(homes.dir.path(), "n1"));
+    let servers = ObjectServers::start().await;
+    let client = Client::builder().endpoint(address(servers.dir.path(), "n1"));
     let client = client.without_thread().connect().await.expect("connected");
-    let operation = client.operation("work").alone("vol/v0").await;
+    let operation = client.operation("work").exclusive("vol/v0").await;
     let operation = operation.expect("the entity is free");
     // The client's tasks run on this thread, so each yield lets them react without a timer.
     let is_over = async || {

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use rm_core::access::{Action, Rule, Rules};
 use rm_net::Client;
-use rm_net::objects::{CommitError, Fate, Object};
+use rm_net::objects::{CommitError, Object, TransactionOutcome};
 use rm_test_support::proxy::Cable;
 use tokio::task::JoinSet;
 
-use crate::servers::{Homes, Proxied, until};
+use crate::servers::{ObjectServers, Proxied, until};
 
 /// Connects through the proxy, and then stops all answers from reaching the client.
 async fn deaf_client(server: &Proxied, object: &Object) -> Client {
@@ -72,8 +72,8 @@ async fn an_addition_whose_answer_is_lost_is_applied_once_and_returns_its_sum() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_hundred_concurrent_additions_need_five_hundred_transactions() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let object = client.object("n2:x").expect("a name");
     let add = |_| {
         let add = client.transaction().add(&object, 1);
@@ -90,8 +90,8 @@ async fn five_hundred_concurrent_additions_need_five_hundred_transactions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_participant_remembers_a_commit_after_later_transactions() {
-    let mut homes = Homes::start().await;
-    let client = homes.client().await;
+    let mut servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let [here, there] = ["n1:x", "n2:x"].map(|name| client.object(name).expect("a name"));
     let put = || client.transaction().put(&here, b"1").put(&there, b"1");
     let first = put().await.expect("committed");
@@ -99,21 +99,24 @@ async fn a_participant_remembers_a_commit_after_later_transactions() {
         put().await.expect("committed");
     }
     client.snapshot([&there]).await.expect("applied");
-    homes.stop("n1").await;
-    let fate = client.outcome_at("n2", first.id).await;
-    assert_eq!(fate, Ok(Fate::Committed(first.version)));
+    servers.stop("n1").await;
+    let outcome = client.outcome_at("n2", first.id).await;
+    assert_eq!(outcome, Ok(TransactionOutcome::Committed(first.version)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_uninvolved_server_does_not_deny_a_commit() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let object = client.object("n1:x").expect("a name");
     let committed = client
         .transaction()
         .put(&object, b"1")
         .await
         .expect("committed");
-    let fate = client.outcome_at("n2", committed.id).await;
-    assert_eq!(fate, Ok(Fate::Committed(committed.version)));
+    let outcome = client.outcome_at("n2", committed.id).await;
+    assert_eq!(
+        outcome,
+        Ok(TransactionOutcome::Committed(committed.version))
+    );
 }

@@ -9,7 +9,7 @@ use rm_test_support::proxy::Proxy;
 use tempfile::TempDir;
 
 /// Two object servers, `n1` and `n2`, that are configured as each other's peers.
-pub(crate) struct Homes {
+pub(crate) struct ObjectServers {
     pub(crate) dir: TempDir,
     nodes: BTreeMap<&'static str, Node>,
 }
@@ -18,17 +18,17 @@ pub(crate) fn address(dir: &Path, name: &str) -> String {
     format!("unix:{}", dir.join(format!("{name}.sock")).display())
 }
 
-impl Homes {
+impl ObjectServers {
     pub(crate) async fn start() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let mut homes = Self {
+        let mut servers = Self {
             dir,
             nodes: BTreeMap::new(),
         };
         for name in ["n1", "n2"] {
-            homes.start_one(name).await;
+            servers.start_one(name).await;
         }
-        homes
+        servers
     }
 
     pub(crate) async fn start_one(&mut self, name: &'static str) {
@@ -37,7 +37,7 @@ impl Homes {
         let builder = Node::builder().name(name).listen(address(dir, name));
         let builder = builder.data_dir(dir.join(name)).objects();
         let builder = others.fold(builder, |builder, other| {
-            builder.other_home(other, address(dir, other))
+            builder.object_server(other, address(dir, other))
         });
         let node = builder.start().await.expect("started");
         self.nodes.insert(name, node);
@@ -96,7 +96,7 @@ pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
 }
 
 /// Makes all writes to an object server's database fail until the returned connection is dropped.
-pub(crate) fn jam(dir: &Path, name: &str) -> rusqlite::Connection {
+pub(crate) fn block_database_writes(dir: &Path, name: &str) -> rusqlite::Connection {
     let file = dir.join(name).join("objects.db");
     let database = rusqlite::Connection::open(file).expect("opened");
     database.execute_batch("BEGIN IMMEDIATE").expect("locked");

@@ -4,16 +4,16 @@ use std::fs::OpenOptions;
 
 use rm_net::objects::CommitError;
 
-use crate::servers::{Homes, until};
+use crate::servers::{ObjectServers, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_reader_stops_writes_at_the_limit_and_the_log_shrinks_when_it_ends() {
-    let homes = Homes::start().await;
-    let client = homes.client().await;
+    let servers = ObjectServers::start().await;
+    let client = servers.client().await;
     let own = client.object("n1:own").expect("a name");
     let put = async || client.transaction().put(&own, b"1").await;
     put().await.expect("committed");
-    let dir = homes.dir.path().join("n1");
+    let dir = servers.dir.path().join("n1");
     let reader = rusqlite::Connection::open(dir.join("objects.db")).expect("opened");
     reader.execute_batch("BEGIN").expect("begun");
     let read = reader.query_row("SELECT count(*) FROM objects", [], |_| Ok(()));

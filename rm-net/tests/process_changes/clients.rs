@@ -86,7 +86,7 @@ fn a_child_that_closes_an_inherited_client_leaves_the_session_open() {
         let guard = wait(client.rw_lock("lock").write_owned()).expect("free");
 
         in_child((), |()| {
-            assert!(!wait(client.wind_up(TIMEOUT)).is_complete);
+            assert!(!wait(client.shut_down_gracefully(TIMEOUT)).is_complete);
             wait(client.close());
             client.domain().shut_down();
         });
@@ -288,7 +288,14 @@ fn a_child_never_waits_for_a_mutex_that_was_locked_at_the_fork() {
                 assert_eq!(guard.release_reason(), None);
                 assert_inherited(wait(lock.read()));
                 assert_eq!(client.totals().holds, 0);
-                assert!(!wait(client.domain().wind_up(Scope::Everything, TIMEOUT)).is_complete);
+                assert!(
+                    !wait(
+                        client
+                            .domain()
+                            .shut_down_gracefully(Scope::Everything, TIMEOUT)
+                    )
+                    .is_complete
+                );
                 wait(resource.leaving());
                 resource.return_spare();
                 resource.close();

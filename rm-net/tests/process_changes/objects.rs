@@ -50,7 +50,7 @@ fn a_transaction_in_flight_commits_in_the_parent_and_is_unknown_in_the_child() {
 fn an_inherited_operation_is_over_in_the_child_only() {
     isolated(|| {
         let server = TestServer::with(NodeBuilder::objects);
-        let request = server.client().operation("resize").alone("volume");
+        let request = server.client().operation("resize").exclusive("volume");
         let operation = wait(request.journal("n1")).expect("the operation begins");
 
         let operation = in_child(operation, |operation| {
@@ -61,7 +61,7 @@ fn an_inherited_operation_is_over_in_the_child_only() {
         });
 
         wait(operation.phase("next")).expect("the operation continues");
-        let second = wait(server.client().operation("delete").alone("volume"));
+        let second = wait(server.client().operation("delete").exclusive("volume"));
         assert!(matches!(second, Err(BeginError::Busy { .. })));
     });
 }

@@ -80,7 +80,7 @@ fn a_client_reconnects_to_the_same_relative_socket_after_chdir() {
                 .data_dir(dir.join("data"));
             let server = wait(builder.start()).expect("the server starts");
             let client = wait(Client::connect("unix:socket")).expect("the client connects");
-            assert!(wait(server.wind_up(Duration::from_secs(5))).is_complete);
+            assert!(wait(server.shut_down_gracefully(Duration::from_secs(5))).is_complete);
             wait(server.stop());
             until("the client is disconnected", || !client.is_connected());
             until("the socket is removed", || !dir.join("socket").exists());
@@ -128,11 +128,14 @@ fn a_server_removes_its_relative_socket_after_chdir() {
 fn relative_tls_files_are_reloaded_from_their_directory_after_chdir() {
     use rm_net::{TlsConfig, TlsFiles};
 
-    use rm_test_support::pki::{Authority, Pki};
+    use rm_test_support::pki::{CertificateAuthority, Pki};
 
     isolated(|| {
         let pki = Pki::new();
-        let (old, new) = (Authority::new("old"), Authority::new("new"));
+        let (old, new) = (
+            CertificateAuthority::new("old"),
+            CertificateAuthority::new("new"),
+        );
         pki.trust("ca.pem", &[&old]);
         set_current_dir(pki.path("")).expect("entered");
         let config = TlsConfig::load(TlsFiles::default().ca("ca.pem")).expect("loaded");

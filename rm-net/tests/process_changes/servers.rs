@@ -64,7 +64,7 @@ fn a_child_that_stops_an_inherited_server_leaves_it_running() {
 
         in_child((), |()| {
             assert!(!server.node.is_connected());
-            assert!(!wait(server.node.wind_up(TIMEOUT)).is_complete);
+            assert!(!wait(server.node.shut_down_gracefully(TIMEOUT)).is_complete);
             assert!(!wait(server.node.stop()).is_clean);
         });
 

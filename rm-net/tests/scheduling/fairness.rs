@@ -51,7 +51,7 @@ const READER: Turns = Turns {
 /// Adjusts `turns` for the contender at `index`. Each contender gets a different hold time, less
 /// than twice the base, so that they do not synchronize behind the measured client and all release
 /// together.
-fn out_of_step(turns: Turns, index: u32) -> Turns {
+fn with_staggered_hold(turns: Turns, index: u32) -> Turns {
     Turns {
         hold: turns.hold + turns.hold * (index % 8) / 9,
         ..turns
@@ -60,7 +60,7 @@ fn out_of_step(turns: Turns, index: u32) -> Turns {
 
 /// Starts `count` processes that keep acquiring the lock.
 async fn flood_of_processes(cluster: &Cluster, count: u32, turns: Turns) -> Vec<Process> {
-    let start = |index| Process::flood(&cluster.endpoint, out_of_step(turns, index));
+    let start = |index| Process::flood(&cluster.endpoint, with_staggered_hold(turns, index));
     let mut processes: Vec<_> = (0..count).map(start).collect();
     for process in &mut processes {
         let _: u32 = process.heard("goes").await;
@@ -74,7 +74,7 @@ struct Tasks(Vec<JoinHandle<()>>);
 impl Tasks {
     fn start(lock: &RwLock, count: u32, turns: Turns) -> Self {
         let start = |index| {
-            let (lock, turns) = (lock.clone(), out_of_step(turns, index));
+            let (lock, turns) = (lock.clone(), with_staggered_hold(turns, index));
             tokio::spawn(async move { turns.go_on(&lock).await })
         };
         Self((0..count).map(start).collect())

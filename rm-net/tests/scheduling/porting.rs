@@ -19,10 +19,10 @@ use tokio::time::timeout;
 const SHORT: Duration = Duration::from_millis(5);
 
 /// A timeout that only a hang can exceed.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Polls a future once, within the current task's cooperative budget.
-fn look<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
+fn inspect<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
     future.poll(&mut Context::from_waker(Waker::noop()))
 }
 
@@ -107,7 +107,7 @@ async fn requests_work_with_future_combinators() {
         .map(|guard| guard.map(|guard| guard.fence()));
     assert!(fence.await.is_ok());
     let polled = pin!(locks[1].read());
-    assert!(matches!(look(polled), Poll::Ready(Ok(_))));
+    assert!(matches!(inspect(polled), Poll::Ready(Ok(_))));
 }
 
 #[tokio::test]
@@ -158,12 +158,12 @@ async fn request_keeps_its_place_when_the_task_budget_is_exhausted() {
     let held = lock.write().await.expect("free");
     while tokio::task::coop::consume_budget().now_or_never().is_some() {}
     let mut first = pin!(lock.write().into_future());
-    assert!(look(first.as_mut()).is_pending());
+    assert!(inspect(first.as_mut()).is_pending());
     let mut second = pin!(lock.write().into_future());
-    assert!(look(second.as_mut()).is_pending());
+    assert!(inspect(second.as_mut()).is_pending());
     drop(held);
     assert!(
-        timeout(PATIENCE, first)
+        timeout(TIMEOUT, first)
             .await
             .expect("the first request is granted next")
             .is_ok()
@@ -177,7 +177,7 @@ async fn dropping_a_request_that_yielded_for_budget_frees_the_lock() {
     drop(lock.write().await.expect("free"));
     while tokio::task::coop::consume_budget().now_or_never().is_some() {}
     let mut request = Box::pin(lock.write().into_future());
-    while look(request.as_mut()).is_ready() {
+    while inspect(request.as_mut()).is_ready() {
         request = Box::pin(lock.write().into_future());
     }
     drop(request);

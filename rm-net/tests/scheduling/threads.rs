@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rm_core::runtime::block_on;
 use rm_net::{Client, Node};
 use rm_rwlock::{AcquireError, OwnedWriteGuard};
-use rm_test_support::net::{Cluster, PATIENCE, connect};
+use rm_test_support::net::{Cluster, TIMEOUT, connect};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 
@@ -53,15 +53,15 @@ async fn tasks_that_block_all_threads_of_a_runtime_for_longer_than_the_lease_kee
 
 /// Asserts that a blocking request of one client times out while the other client holds the lock,
 /// and succeeds after the release.
-fn assert_that_a_blocked_thread_is_told_in_time(clients: &[Client; 2]) {
+fn assert_blocking_request_times_out(clients: &[Client; 2]) {
     let [held, wanted] = clients.each_ref().map(|client| client.rw_lock("x"));
     let held = held.write().blocking().expect("free");
     let began = Instant::now();
     let outcome = wanted.write().timeout(SHORT).blocking();
     assert!(matches!(outcome, Err(AcquireError::Timeout { .. })));
-    assert!((SHORT..PATIENCE).contains(&began.elapsed()));
+    assert!((SHORT..TIMEOUT).contains(&began.elapsed()));
     drop(held);
-    let later = wanted.write().timeout(PATIENCE).blocking();
+    let later = wanted.write().timeout(TIMEOUT).blocking();
     assert!(later.is_ok_and(|guard| guard.is_valid()));
 }
 
@@ -70,14 +70,14 @@ fn blocking_request_times_out_without_a_running_runtime() {
     let runtime = one_thread();
     let cluster = runtime.block_on(Cluster::new(LEASE));
     let clients = ["a", "b"].map(|name| runtime.block_on(cluster.client(name)));
-    assert_that_a_blocked_thread_is_told_in_time(&clients);
+    assert_blocking_request_times_out(&clients);
 }
 
 #[tokio::test]
 async fn blocking_request_times_out_on_a_single_threaded_runtime() {
     let cluster = Cluster::new(LEASE).await;
     let clients = [cluster.client("a").await, cluster.client("b").await];
-    assert_that_a_blocked_thread_is_told_in_time(&clients);
+    assert_blocking_request_times_out(&clients);
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn static_client_outlives_the_runtime_that_created_it() {
     });
     for name in ["x", "y"] {
         let lock = CLIENT.get().expect("made").rw_lock(name);
-        let asked = async { tokio::time::timeout(PATIENCE, lock.write()).await };
+        let asked = async { tokio::time::timeout(TIMEOUT, lock.write()).await };
         let outcome = one_thread().block_on(asked).expect("served");
         assert!(outcome.expect("free").is_valid());
     }
@@ -118,7 +118,7 @@ fn static_node_times_out_requests_with_or_without_a_runtime() {
     one_thread().block_on(async { drop(NODE.rw_lock("x").write().await) });
     let lock = NODE.rw_lock("x");
     let _held = lock.write().blocking().expect("free");
-    let asked = async { tokio::time::timeout(PATIENCE, lock.write().timeout(SHORT)).await };
+    let asked = async { tokio::time::timeout(TIMEOUT, lock.write().timeout(SHORT)).await };
     let outcomes = [
         one_thread().block_on(asked).expect("ended"),
         lock.write().timeout(SHORT).blocking(),
@@ -154,7 +154,7 @@ fn thread_local_guard_is_released_when_the_thread_exits() {
     thread_local! {
         static KEPT: RefCell<Option<(OwnedWriteGuard, Client)>> = const { RefCell::new(None) };
     }
-    let cluster = one_thread().block_on(Cluster::new(PATIENCE));
+    let cluster = one_thread().block_on(Cluster::new(TIMEOUT));
     let other = block_on(connect(&cluster.endpoint, "other"));
     let lock = other.rw_lock("x");
     let endpoint = cluster.endpoint.clone();
@@ -170,7 +170,7 @@ fn thread_local_guard_is_released_when_the_thread_exits() {
         KEPT.set(Some((guard, client)));
     });
     told.recv().expect("the holder has the lock");
-    let granted = lock.write().timeout(PATIENCE).blocking();
+    let granted = lock.write().timeout(TIMEOUT).blocking();
     assert!(granted.is_ok_and(|guard| guard.is_valid()));
     holder.join().expect("the thread does not panic");
 }

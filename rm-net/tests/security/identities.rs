@@ -6,7 +6,7 @@ use rm_core::session::packet::RefuseCode;
 use rm_net::{Client, ConnectError, TlsConfig, TlsFiles};
 use rm_rwlock::AcquireError;
 use rm_test_support::net::{Cluster, LEASE, within};
-use rm_test_support::pki::{Authority, Good, Pki};
+use rm_test_support::pki::{CertificateAuthority, Good, Pki};
 
 fn allow(who: &str, what: Action) -> Rule {
     Rule::new([who], [what]).expect("a rule")
@@ -14,7 +14,7 @@ fn allow(who: &str, what: Action) -> Rule {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificate_identity_determines_write_access() {
-    let (pki, authority) = (Pki::new(), Authority::new("first"));
+    let (pki, authority) = (Pki::new(), CertificateAuthority::new("first"));
     pki.trust("ca.pem", &[&authority]);
     pki.issue("server", &authority, &["127.0.0.1"], Good::Long);
     for name in ["writer", "reader", "stranger"] {

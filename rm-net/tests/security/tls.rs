@@ -7,7 +7,7 @@ use rm_core::inspect::{Answer, Query};
 use rm_core::session::packet::{Body, RefuseCode};
 use rm_net::{Client, ConnectError, Operator, StartError, TlsConfig, TlsFiles, Transport};
 use rm_test_support::net::{Cluster, Raw, assert_no_panics, until, within};
-use rm_test_support::pki::{Authority, Good, Pki};
+use rm_test_support::pki::{CertificateAuthority, Good, Pki};
 use rm_test_support::proxy::{Cable, Proxy};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
@@ -19,7 +19,7 @@ const HERE: [&str; 2] = ["127.0.0.1", "localhost"];
 /// A server with TLS, and the files of one client.
 struct Secured {
     pki: Pki,
-    authority: Authority,
+    authority: CertificateAuthority,
     config: TlsConfig,
     cluster: Cluster,
 }
@@ -30,14 +30,14 @@ impl Secured {
     }
 
     async fn for_hosts(hosts: &[&str]) -> Self {
-        let (pki, authority) = (Pki::new(), Authority::new("first"));
+        let (pki, authority) = (Pki::new(), CertificateAuthority::new("first"));
         pki.trust("ca.pem", &[&authority]);
         pki.issue("server", &authority, hosts, Good::Long);
         pki.issue("client", &authority, &["spiffe://test/client"], Good::Long);
         let config = TlsConfig::load(server_files(&pki)).expect("loaded");
         let tls = config.clone();
-        let patience = Duration::from_secs(2);
-        let cluster = Cluster::with(LEASE, |node| node.tls(tls).hello_patience(patience)).await;
+        let timeout = Duration::from_secs(2);
+        let cluster = Cluster::with(LEASE, |node| node.tls(tls).hello_timeout(timeout)).await;
         Self {
             pki,
             authority,
@@ -127,8 +127,8 @@ async fn operator_is_authenticated_by_its_certificate() {
     let config = TlsConfig::load(secured.client_files()).expect("loaded");
     let transport = Transport::default().tls(config);
     let endpoint = &secured.cluster.endpoint;
-    let patience = Duration::from_secs(5);
-    let mut operator = Operator::connect_over(&transport, endpoint, patience)
+    let timeout = Duration::from_secs(5);
+    let mut operator = Operator::connect_over(&transport, endpoint, timeout)
         .await
         .expect("the operator is accepted");
     let health = operator.ask(Query::Health).await.expect("answered");
@@ -139,7 +139,7 @@ async fn operator_is_authenticated_by_its_certificate() {
     operator.close().await;
     let nobody = TlsConfig::load(TlsFiles::default().ca(secured.pki.path("ca.pem")));
     let transport = Transport::default().tls(nobody.expect("loaded"));
-    match Operator::connect_over(&transport, endpoint, patience).await {
+    match Operator::connect_over(&transport, endpoint, timeout).await {
         Err(ConnectError::Tls { why, .. }) => assert!(why.contains("--tls-cert"), "{why}"),
         other => panic!("{other:?}"),
     }
@@ -149,8 +149,8 @@ async fn operator_is_authenticated_by_its_certificate() {
 async fn rejected_client_learns_what_is_wrong_with_its_certificate() {
     let secured = Secured::new().await;
     let pki = &secured.pki;
-    let stranger = Authority::new("stranger");
-    pki.issue("strange", &stranger, &["spiffe://test/client"], Good::Long);
+    let untrusted = CertificateAuthority::new("stranger");
+    pki.issue("strange", &untrusted, &["spiffe://test/client"], Good::Long);
     pki.issue(
         "old",
         &secured.authority,
@@ -163,7 +163,7 @@ async fn rejected_client_learns_what_is_wrong_with_its_certificate() {
         &["spiffe://test/client"],
         Good::From2100,
     );
-    pki.trust("stranger.pem", &[&stranger]);
+    pki.trust("stranger.pem", &[&untrusted]);
     let nobody = TlsFiles::default().ca(pki.path("ca.pem"));
     let elsewhere = TlsFiles::default().ca(pki.path("stranger.pem"));
     for (files, parts) in [
@@ -306,7 +306,7 @@ async fn certificates_change_under_load_and_no_lock_is_lost() {
     });
     // Rotate the CA: trust both CAs for a while, reissue all certificates from the new one, and
     // then remove the old one.
-    let next = Authority::new("second");
+    let next = CertificateAuthority::new("second");
     let pki = &secured.pki;
     let reload = || {
         secured.config.reload().expect("reloaded");
@@ -340,7 +340,7 @@ async fn reloading_invalid_files_changes_nothing() {
     secured.pki.write("server.key", "-----BEGIN NONSENSE-----");
     let error = secured.config.reload().expect_err("no key");
     assert!(error.to_string().contains("server.key"), "{error}");
-    let other = Authority::new("other");
+    let other = CertificateAuthority::new("other");
     secured.pki.issue("other", &other, &HERE, Good::Long);
     let key = std::fs::read_to_string(secured.pki.path("other.key")).expect("read");
     secured.pki.write("server.key", &key);
@@ -364,7 +364,7 @@ async fn removing_a_ca_keeps_existing_sessions_and_rejects_new_ones() {
         .await
         .expect("connected");
     let held = client.rw_lock("x").write_owned().await.expect("granted");
-    let next = Authority::new("second");
+    let next = CertificateAuthority::new("second");
     secured.pki.trust("ca.pem", &[&next]);
     secured.config.reload().expect("reloaded");
     drop(
@@ -384,7 +384,7 @@ async fn removing_a_ca_keeps_existing_sessions_and_rejects_new_ones() {
 #[tokio::test(flavor = "multi_thread")]
 async fn non_loopback_listener_requires_client_authentication() {
     let pki = Pki::new();
-    let authority = Authority::new("first");
+    let authority = CertificateAuthority::new("first");
     pki.trust("ca.pem", &[&authority]);
     pki.issue("server", &authority, &HERE, Good::Long);
     let files = TlsFiles::default().identity(pki.path("server.pem"), pki.path("server.key"));

@@ -16,8 +16,8 @@ use rm_net::Operator;
 use rm_net::clock::stamp_now;
 use rm_net::frame::{FIRST_FRAME_BYTES_MAX, FRAME_BYTES_MAX};
 use rm_test_support::net::{
-    Cluster, LOOK, PATIENCE, all, credit, give_back, hello, item, order, undisturbed, until, want,
-    within,
+    Cluster, POLL_INTERVAL, TIMEOUT, all, credit, give_back, hello, item, order, undisturbed,
+    until, want, within,
 };
 use tokio::io::AsyncWriteExt as _;
 
@@ -198,7 +198,7 @@ mod before_hello {
         assert!(within("the wait ends", waiting).await.expect("no panic"));
 
         say(Body::Renew { sent: 1, heard: 0 }).await;
-        let operator = Operator::connect(&cluster.endpoint, PATIENCE).await;
+        let operator = Operator::connect(&cluster.endpoint, TIMEOUT).await;
         let mut operator = operator.expect("connected");
         let is_named = async {
             loop {
@@ -238,7 +238,7 @@ mod before_hello {
                 .collect();
             let all_ended = async {
                 while !flooding.iter().all(std::thread::JoinHandle::is_finished) {
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             };
             within("their connections end", all_ended).await;

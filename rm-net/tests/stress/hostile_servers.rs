@@ -8,7 +8,7 @@ use rm_core::message::{Message, Want};
 use rm_core::session::packet::{Body, RefuseCode};
 use rm_net::{Client, ConnectError};
 use rm_test_support::net::{
-    PATIENCE, Raw, all, assert_no_panics, count_panics, credit, grant, item, text, until, welcome,
+    Raw, TIMEOUT, all, assert_no_panics, count_panics, credit, grant, item, text, until, welcome,
     within,
 };
 use tokio::io::AsyncWriteExt as _;
@@ -103,7 +103,7 @@ async fn refusal_is_reported_immediately() {
     .await;
     let client = Client::builder()
         .endpoint(&endpoint)
-        .connect_timeout(2 * PATIENCE);
+        .connect_timeout(2 * TIMEOUT);
     let refused = within("an error", client.connect()).await;
     let Err(ConnectError::Refused { code, text, .. }) = refused else {
         panic!("not refused: {refused:?}");
@@ -124,7 +124,7 @@ async fn next_endpoint_is_tried_after_a_refusal() {
     .await;
     let good = rm_test_support::net::Cluster::new(LEASE).await;
     let both = Client::builder().endpoint(&unwilling);
-    let both = both.endpoint(&good.endpoint).connect_timeout(PATIENCE);
+    let both = both.endpoint(&good.endpoint).connect_timeout(TIMEOUT);
     let client = both.connect().await.expect("the second endpoint works");
     drop(client.rw_lock("x").write().await.expect("granted"));
 }
@@ -158,7 +158,7 @@ async fn connecting_times_out_if_no_renewal_is_answered_despite_a_long_lease() {
     .await;
     let client = Client::builder()
         .endpoint(&endpoint)
-        .connect_timeout(PATIENCE / 4);
+        .connect_timeout(TIMEOUT / 4);
     let error = text(within("an error", client.connect()).await);
     assert!(error.contains("did not answer in time"), "{error}");
 }
@@ -172,7 +172,7 @@ async fn next_endpoint_is_tried_if_no_renewal_is_answered() {
     .await;
     let good = rm_test_support::net::Cluster::new(LEASE).await;
     let client = Client::builder().endpoint(&mute).endpoint(&good.endpoint);
-    let client = client.connect_timeout(PATIENCE).connect().await;
+    let client = client.connect_timeout(TIMEOUT).connect().await;
     let client = client.expect("the second endpoint works");
     drop(client.rw_lock("x").write().await.expect("granted"));
 }
@@ -189,8 +189,8 @@ async fn grant_above_the_capital_is_rejected() {
     .await;
     let client = Client::connect(&endpoint).await.expect("connected");
     let lock = client.rw_lock("x");
-    let patience = Duration::from_secs(1);
-    lock.read().timeout(patience).await.expect_err("no credit");
+    let timeout = Duration::from_secs(1);
+    lock.read().timeout(timeout).await.expect_err("no credit");
     assert_no_panics();
 }
 
@@ -205,10 +205,10 @@ async fn maximum_fencing_counter_is_handled_safely() {
     .await;
     let client = Client::connect(&endpoint).await.expect("connected");
     let lock = client.rw_lock("x");
-    let patience = Duration::from_millis(500);
+    let timeout = Duration::from_millis(500);
     // No fencing token is left for a writer.
     lock.write()
-        .timeout(patience)
+        .timeout(timeout)
         .await
         .expect_err("no token is left");
     let guard = lock.read().await.expect("a reader needs no new token");

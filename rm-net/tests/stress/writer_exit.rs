@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rm_net::{Client, Node};
 use rm_test_support::net::process::{self, Process};
-use rm_test_support::net::{Cluster, LOOK, assert_no_panics, connect, until, within};
+use rm_test_support::net::{Cluster, POLL_INTERVAL, assert_no_panics, connect, until, within};
 use rm_test_support::proxy::{Cable, Proxy};
 use tokio::task::JoinSet;
 
@@ -36,10 +36,10 @@ async fn sure(server: &Node, count: usize) -> usize {
     read.into_iter().filter(|is_sure| *is_sure).count()
 }
 
-async fn nobody_is_left(server: &Node) {
+async fn no_session_is_left(server: &Node) {
     let is_left = async {
         while server.status().sessions > 0 {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     let gone = tokio::time::timeout(process::MANY, is_left).await;
@@ -65,7 +65,7 @@ async fn values_survive_dropping_the_client() {
         let client = cluster.client("writer").await;
         write(&client, count).await;
         drop(client);
-        nobody_is_left(&cluster.server).await;
+        no_session_is_left(&cluster.server).await;
         assert_eq!(sure(&cluster.server, count).await, count);
     }
     assert_no_panics();
@@ -77,7 +77,7 @@ async fn values_survive_a_graceful_client_shutdown() {
         let cluster = Cluster::new(LONG).await;
         let client = cluster.client("writer").await;
         write(&client, count).await;
-        assert!(client.wind_up(LONG).await.is_complete);
+        assert!(client.shut_down_gracefully(LONG).await.is_complete);
         assert_eq!(sure(&cluster.server, count).await, count);
     }
     assert_no_panics();
@@ -101,9 +101,9 @@ async fn values_survive_stopping_a_relay() {
         let client = connect(&below, "writer").await;
         write(&client, count).await;
         client.close().await;
-        nobody_is_left(&relay).await;
+        no_session_is_left(&relay).await;
         relay.stop().await;
-        nobody_is_left(&cluster.server).await;
+        no_session_is_left(&cluster.server).await;
         assert_eq!(sure(&cluster.server, count).await, count);
     }
     assert_no_panics();
@@ -126,7 +126,7 @@ async fn values_survive_a_runtime_that_shuts_down_before_its_client() {
         client
     });
     let client = within("the runtime has ended", ended).await;
-    nobody_is_left(&cluster.server).await;
+    no_session_is_left(&cluster.server).await;
     assert_eq!(sure(&cluster.server, count).await, count);
     drop(client);
 }
@@ -139,7 +139,7 @@ async fn values_survive_process_exit() {
         let cluster = Cluster::new(LONG).await;
         let mut writer = Process::writer(&cluster.endpoint, count, closes);
         writer.ended_within(process::MANY).await;
-        nobody_is_left(&cluster.server).await;
+        no_session_is_left(&cluster.server).await;
         assert_eq!(sure(&cluster.server, count).await, count);
     }
     assert_no_panics();
@@ -151,7 +151,7 @@ async fn process_that_exits_right_after_its_last_use_leaves_no_lock_behind() {
     for _ in 0..50 {
         let mut passer_by = Process::passer_by(&cluster.endpoint);
         passer_by.ended_within(process::MANY).await;
-        nobody_is_left(&cluster.server).await;
+        no_session_is_left(&cluster.server).await;
     }
 }
 
@@ -167,12 +167,12 @@ async fn values_survive_closing_the_client_while_disconnected() {
         !client.is_connected()
     })
     .await;
-    let mend = async {
+    let repair = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
         proxy.set(Cable::Good);
     };
-    tokio::join!(client.close(), mend);
-    nobody_is_left(&cluster.server).await;
+    tokio::join!(client.close(), repair);
+    no_session_is_left(&cluster.server).await;
     assert_eq!(sure(&cluster.server, count).await, count);
 }
 
@@ -197,7 +197,7 @@ async fn values_survive_closing_the_client_while_the_link_is_stalled() {
         proxy.set(Cable::Good);
     };
     tokio::join!(client.close(), pause);
-    nobody_is_left(&cluster.server).await;
+    no_session_is_left(&cluster.server).await;
     let mut sure = 0;
     for n in 0..COUNT {
         let lock = cluster.server.rw_lock(format!("v/{n}"));

@@ -7,15 +7,15 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use rm_core::cluster::{
-    BorrowerChange, BorrowerChanges, KeptBorrowers, Report, ReportedBook, ReportedPast,
+    BorrowerChange, BorrowerChanges, KeptBorrowers, Report, ReportedLedger, ReportedPast,
 };
-use rm_core::credit::{Colour, Opaque};
-use rm_core::deadlock::{Link, Look};
+use rm_core::credit::{CompatibilityClass, Opaque};
+use rm_core::deadlock::{Link, Probe};
 use rm_core::id::{
-    Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version,
+    Boot, Class, Incarnation, LoanId, NodeId, Note, Order, ResourceKey, Stamp, TypeId, Version,
 };
 use rm_core::inspect::{Answer, Entry, EntryKind, Query, ResourceView, StatusView, Summary};
-use rm_core::ledger::{Book, BookLoan, Lessee};
+use rm_core::ledger::{Ledger, LedgerLoan, LoanHolder};
 use rm_core::message::{
     Blocker, BlockerKind, Blockers, Claim, Claimed, Grant, Message, Refusal, Step, Steps,
     Unclaimed, Want,
@@ -31,7 +31,7 @@ mod queries;
 
 use self::operators::{command, outcome};
 use self::queries::{answer, query};
-use super::limits::{BLOCKERS_MAX, CAPITAL_BYTES_MAX, LEASE_MAX, SPAN_MAX};
+use super::limits::{BLOCKERS_MAX, CAPITAL_BYTES_MAX, DURATION_MAX, LEASE_MAX};
 
 pub(crate) fn packet() -> impl Strategy<Value = Packet> {
     (any::<u32>(), any::<[u64; 2]>(), body()).prop_map(|(epoch, [stamp, wall], body)| Packet {
@@ -68,11 +68,12 @@ fn body() -> impl Strategy<Value = Body> {
         hello().prop_map(Body::Hello),
         (any::<u64>(), query()).prop_map(|(id, query)| Body::Inspect { id, query }),
         (any::<u64>(), answer()).prop_map(|(id, answer)| Body::Inspected { id, answer }),
-        look().prop_map(|look| Body::Look(Box::new(look))),
+        probe().prop_map(|probe| Body::Look(Box::new(probe))),
         (refuse_code(), text()).prop_map(|(code, text)| Body::Refuse { code, text }),
         any::<(u64, u64)>().prop_map(|(sent, heard)| Body::Renew { sent, heard }),
         any::<u32>().prop_map(|epoch| Body::ClaimsSaid { epoch }),
-        (any::<u64>(), span(LEASE_MAX)).prop_map(|(sent, length)| Body::RenewAck { sent, length }),
+        (any::<u64>(), duration(LEASE_MAX))
+            .prop_map(|(sent, length)| Body::RenewAck { sent, length }),
         members().prop_map(Body::View),
         report().prop_map(Body::Report),
         any::<(u32, u64, u32, bool, Option<u64>)>().prop_map(
@@ -90,7 +91,7 @@ fn body() -> impl Strategy<Value = Body> {
     ]
 }
 
-fn look() -> impl Strategy<Value = Look> {
+fn probe() -> impl Strategy<Value = Probe> {
     let waits = (option::of(order()), order(), key(), note());
     let link = (any::<(u64, bool, u32)>(), waits).prop_map(
         |((given_back, is_older, type_id), (transaction, request, key, note))| Link {
@@ -106,7 +107,7 @@ fn look() -> impl Strategy<Value = Look> {
     let rest = (credit(), order(), option::of(order()));
     let numbers = any::<(u64, Option<u32>)>();
     (numbers, vec(link, 1..4), rest).prop_map(|((number, again), path, (level, want, behind))| {
-        Look {
+        Probe {
             number,
             path,
             again,
@@ -149,7 +150,7 @@ fn members() -> impl Strategy<Value = Arc<View>> {
 fn report() -> impl Strategy<Value = Report> {
     let past = (
         members(),
-        option::of(span(SPAN_MAX)),
+        option::of(duration(DURATION_MAX)),
         vec(any::<u32>(), 0..3),
     );
     let past = past.prop_map(|(view, remaining, types)| ReportedPast {
@@ -159,38 +160,49 @@ fn report() -> impl Strategy<Value = Report> {
     });
     let numbers = any::<(u32, u64, u32, bool)>();
     let lists = (any::<bool>(), vec(kept(), 0..3), option::of(changes()));
-    (numbers, vec(past, 0..3), vec(reported_book(), 0..3), lists).prop_map(
-        |((epoch, reg, part, is_last), past, books, (keeps_borrowers, kept, borrowers))| Report {
-            epoch,
-            reg,
-            part,
-            is_last,
-            past,
-            books,
-            keeps_borrowers,
-            kept,
-            borrowers,
-        },
+    (
+        numbers,
+        vec(past, 0..3),
+        vec(reported_ledger(), 0..3),
+        lists,
     )
+        .prop_map(
+            |((epoch, reg, part, is_last), past, ledgers, (keeps_borrowers, kept, borrowers))| {
+                Report {
+                    epoch,
+                    reg,
+                    part,
+                    is_last,
+                    past,
+                    books: ledgers,
+                    keeps_borrowers,
+                    kept,
+                    borrowers,
+                }
+            },
+        )
 }
 
 fn kept() -> impl Strategy<Value = KeptBorrowers> {
     let root = any::<(u64, u64)>();
-    (root, any::<bool>(), vec(party(), 0..4)).prop_map(|((node, reg), is_complete, parties)| {
-        KeptBorrowers {
+    (root, any::<bool>(), vec(incarnation(), 0..4)).prop_map(
+        |((node, reg), is_complete, incarnations)| KeptBorrowers {
             of: RootId {
                 node: NodeId(node),
                 reg,
             },
             is_complete,
-            parties,
-        }
-    })
+            parties: incarnations,
+        },
+    )
 }
 
 fn changes() -> impl Strategy<Value = BorrowerChanges> {
-    let change = (party(), any::<bool>());
-    let change = change.prop_map(|(party, is_gone)| BorrowerChange { party, is_gone });
+    let change = (incarnation(), any::<bool>());
+    let change = change.prop_map(|(incarnation, is_gone)| BorrowerChange {
+        party: incarnation,
+        is_gone,
+    });
     (any::<u32>(), any::<u64>(), vec(change, 0..4)).prop_map(|(first, initial, changes)| {
         BorrowerChanges {
             first: first.into(),
@@ -200,36 +212,37 @@ fn changes() -> impl Strategy<Value = BorrowerChanges> {
     })
 }
 
-fn reported_book() -> impl Strategy<Value = ReportedBook> {
-    let lessee = option::of(party()).prop_map(|party| party.map_or(Lessee::Unknown, Lessee::Party));
-    let lent = (lessee, credit(), loan(), any::<u64>());
-    let lent = lent.prop_map(|(lessee, credit, id, limit)| BookLoan {
-        lessee,
+fn reported_ledger() -> impl Strategy<Value = ReportedLedger> {
+    let holder = option::of(incarnation())
+        .prop_map(|incarnation| incarnation.map_or(LoanHolder::Unknown, LoanHolder::Party));
+    let lent = (holder, credit(), loan(), any::<u64>());
+    let lent = lent.prop_map(|(holder, credit, id, limit)| LedgerLoan {
+        lessee: holder,
         credit,
         id,
         limit,
     });
-    let loans = vec((lent, span(SPAN_MAX)), 0..4);
+    let loans = vec((lent, duration(DURATION_MAX)), 0..4);
     let root = any::<(u64, u64)>().prop_map(|(node, reg)| RootId {
         node: NodeId(node),
         reg,
     });
-    let rest = (any::<u64>(), loan(), value(), colour(), vec(order(), 0..3));
+    let rest = (any::<u64>(), loan(), value(), class(), vec(order(), 0..3));
     let head = (any::<u32>(), key(), any::<u32>(), vec(root, 0..3));
     (head, loans, rest).prop_map(|((type_id, key, version, given), loans, rest)| {
-        let (fence, last_loan, value, colour, waiting) = rest;
+        let (fence, last_loan, value, class, waiting) = rest;
         let (loans, remaining) = loans.into_iter().unzip();
-        ReportedBook {
+        ReportedLedger {
             type_id: TypeId(type_id),
             key,
             version,
             given,
-            book: Book {
+            book: Ledger {
                 loans,
                 fence,
                 last_loan,
                 value,
-                colour,
+                colour: class,
                 waiting,
             },
             remaining,
@@ -260,7 +273,7 @@ fn hello() -> impl Strategy<Value = Hello> {
 
 fn welcome() -> impl Strategy<Value = Welcome> {
     let numbers = any::<(u32, u64, u64, u64)>();
-    (name(), numbers, span(LEASE_MAX)).prop_map(|(name, numbers, lease)| {
+    (name(), numbers, duration(LEASE_MAX)).prop_map(|(name, numbers, lease)| {
         let (version, boot, reg, next_expected) = numbers;
         Welcome {
             version,
@@ -315,13 +328,13 @@ fn message() -> impl Strategy<Value = Message<Opaque>> {
         grant().prop_map(Message::Grant),
         (loan(), any::<u64>()).prop_map(|(loan, limit)| Message::Limit { loan, limit }),
         (loan(), steps()).prop_map(|(loan, steps)| Message::Recall { loan, steps }),
-        (loan(), credit(), any::<u64>(), value(), colour()).prop_map(
-            |(loan, delta, fence, value, colour)| Message::Return {
+        (loan(), credit(), any::<u64>(), value(), class()).prop_map(
+            |(loan, delta, fence, value, class)| Message::Return {
                 loan,
                 delta,
                 fence,
                 value,
-                colour,
+                colour: class,
             }
         ),
         (loan(), text()).prop_map(|(loan, reason)| Message::Revoke {
@@ -340,9 +353,9 @@ fn message() -> impl Strategy<Value = Message<Opaque>> {
 
 fn grant() -> impl Strategy<Value = Grant<Opaque>> {
     let numbers = any::<(u64, u64, u64)>();
-    let known = (value(), colour());
+    let known = (value(), class());
     (loan(), order(), credit(), steps(), numbers, known).prop_map(
-        |(loan, order, delta, steps, (version, fence, limit), (value, colour))| Grant {
+        |(loan, order, delta, steps, (version, fence, limit), (value, class))| Grant {
             loan,
             order,
             version: Version(version),
@@ -351,21 +364,21 @@ fn grant() -> impl Strategy<Value = Grant<Opaque>> {
             fence,
             limit,
             value,
-            colour,
+            colour: class,
         },
     )
 }
 
 fn claim() -> impl Strategy<Value = Claim<Opaque>> {
     let numbers = any::<(u32, u64)>();
-    (loan(), credit(), numbers, value(), colour()).prop_map(
-        |(loan, amount, (epoch, fence), value, colour)| Claim {
+    (loan(), credit(), numbers, value(), class()).prop_map(
+        |(loan, amount, (epoch, fence), value, class)| Claim {
             epoch,
             loan,
             amount,
             fence,
             value,
-            colour,
+            colour: class,
         },
     )
 }
@@ -388,8 +401,8 @@ fn unclaimed() -> impl Strategy<Value = Unclaimed> {
     prop_oneof![Just(Unclaimed::Again), Just(Unclaimed::Refused)]
 }
 
-fn colour() -> impl Strategy<Value = Option<Colour>> {
-    option::of(any::<u8>().prop_map(Colour))
+fn class() -> impl Strategy<Value = Option<CompatibilityClass>> {
+    option::of(any::<u8>().prop_map(CompatibilityClass))
 }
 
 fn value() -> impl Strategy<Value = Option<Arc<Value>>> {
@@ -405,7 +418,7 @@ fn value() -> impl Strategy<Value = Option<Arc<Value>>> {
 }
 
 fn want() -> impl Strategy<Value = Want<Opaque>> {
-    let deadline = option::of(span(SPAN_MAX));
+    let deadline = option::of(duration(DURATION_MAX));
     (
         order(),
         any::<u64>(),
@@ -444,12 +457,15 @@ fn blockers() -> impl Strategy<Value = Blockers> {
         Just(BlockerKind::Silent),
         Just(BlockerKind::Rule),
     ];
-    let blocker = (party(), kind, note(), value()).prop_map(|(party, kind, note, value)| Blocker {
-        party,
-        kind,
-        note,
-        value,
-    });
+    let blocker =
+        (incarnation(), kind, note(), value()).prop_map(|(incarnation, kind, note, value)| {
+            Blocker {
+                party: incarnation,
+                kind,
+                note,
+                value,
+            }
+        });
     vec(blocker, 0..=BLOCKERS_MAX).prop_map(Into::into)
 }
 
@@ -466,16 +482,18 @@ fn refusal() -> impl Strategy<Value = Refusal> {
 
 fn order() -> impl Strategy<Value = Order> {
     let class = prop_oneof![Just(Class::Convert), Just(Class::New)];
-    (class, any::<u64>(), party(), any::<u64>()).prop_map(|(class, stamp, party, seq)| Order {
-        class,
-        stamp: Stamp(stamp),
-        party,
-        seq,
-    })
+    (class, any::<u64>(), incarnation(), any::<u64>()).prop_map(
+        |(class, stamp, incarnation, seq)| Order {
+            class,
+            stamp: Stamp(stamp),
+            party: incarnation,
+            seq,
+        },
+    )
 }
 
-fn party() -> impl Strategy<Value = Party> {
-    any::<(u64, u64)>().prop_map(|(node, boot)| Party {
+fn incarnation() -> impl Strategy<Value = Incarnation> {
+    any::<(u64, u64)>().prop_map(|(node, boot)| Incarnation {
         node: NodeId(node),
         boot: Boot(boot),
     })
@@ -487,7 +505,8 @@ fn loan() -> impl Strategy<Value = LoanId> {
 
 fn note() -> impl Strategy<Value = Option<Arc<Note>>> {
     let trace = (any::<u128>(), any::<u64>(), any::<u8>());
-    let trace = trace.prop_map(|(trace, span, flags)| TraceContext::new(trace, span, flags));
+    let trace =
+        trace.prop_map(|(trace, duration, flags)| TraceContext::new(trace, duration, flags));
     let texts = (text(), text(), text());
     option::of((texts, trace, option::of(order())).prop_map(
         |((mode, label, node), trace, transaction)| {
@@ -516,6 +535,6 @@ fn text() -> impl Strategy<Value = String> {
     vec(any::<char>(), 0..40).prop_map(|characters| characters.into_iter().collect())
 }
 
-fn span(max: Duration) -> impl Strategy<Value = Duration> {
+fn duration(max: Duration) -> impl Strategy<Value = Duration> {
     (0..=max.as_nanos() as u64).prop_map(Duration::from_nanos)
 }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use rm_core::cluster::{
-    BorrowerChange, BorrowerChanges, DOUBTED_TYPES_MAX, KeptBorrowers, Report, ReportedBook,
+    BorrowerChange, BorrowerChanges, DOUBTED_TYPES_MAX, KeptBorrowers, Report, ReportedLedger,
     ReportedPast,
 };
-use rm_core::credit::{Colour, Opaque};
-use rm_core::id::{Boot, NodeId, Party, TypeId};
-use rm_core::ledger::{Book, BookLoan, Lessee};
+use rm_core::credit::{CompatibilityClass, Opaque};
+use rm_core::id::{Boot, Incarnation, NodeId, TypeId};
+use rm_core::ledger::{Ledger, LedgerLoan, LoanHolder};
 use rm_core::view::{Member, MemberState, RootId, View};
 
 use super::limits::{self, CREDIT_BYTES_MAX};
@@ -56,7 +56,7 @@ pub(super) fn view_in(view: pb::View) -> Result<Arc<View>, WireError> {
 
 pub(super) fn report_out(report: &Report) -> Result<pb::Report, WireError> {
     limits::count("Report.past", report.past.len(), limits::PAST_MAX)?;
-    limits::count("Report.books", report.books.len(), limits::PART_BOOKS_MAX)?;
+    limits::count("Report.books", report.books.len(), limits::PART_LEDGERS_MAX)?;
     let past = |past: &ReportedPast| pb::Past {
         view: Some(view_out(&past.view)),
         remaining_nanos: past.remaining.map(message_out::nanos),
@@ -73,7 +73,7 @@ pub(super) fn report_out(report: &Report) -> Result<pb::Report, WireError> {
         books: report
             .books
             .iter()
-            .map(book_out)
+            .map(ledger_out)
             .collect::<Result<_, _>>()?,
         keeps_borrowers: report.keeps_borrowers,
         kept: report.kept.iter().map(kept_out).collect::<Result<_, _>>()?,
@@ -81,15 +81,15 @@ pub(super) fn report_out(report: &Report) -> Result<pb::Report, WireError> {
     })
 }
 
-const fn run_out(party: Party) -> pb::Run {
+const fn run_out(incarnation: Incarnation) -> pb::Run {
     pb::Run {
-        node: party.node.0,
-        boot: party.boot.0,
+        node: incarnation.node.0,
+        boot: incarnation.boot.0,
     }
 }
 
-const fn run_in(run: pb::Run) -> Party {
-    Party {
+const fn run_in(run: pb::Run) -> Incarnation {
+    Incarnation {
         node: NodeId(run.node),
         boot: Boot(run.boot),
     }
@@ -168,7 +168,7 @@ pub(super) fn report_in(report: pb::Report) -> Result<Report, WireError> {
             view: view_in(message_in::required("Past.view", past.view)?)?,
             remaining: past
                 .remaining_nanos
-                .map(|nanos| message_in::span("Past.remaining", nanos))
+                .map(|nanos| message_in::duration("Past.remaining", nanos))
                 .transpose()?,
         })
     };
@@ -185,7 +185,7 @@ pub(super) fn report_in(report: pb::Report) -> Result<Report, WireError> {
         books: report
             .books
             .into_iter()
-            .map(book_in)
+            .map(ledger_in)
             .collect::<Result<_, _>>()?,
         keeps_borrowers: report.keeps_borrowers,
         kept: report
@@ -202,108 +202,120 @@ pub(super) fn report_in(report: pb::Report) -> Result<Report, WireError> {
 /// # Errors
 ///
 /// Fails if the ledger exceeds a limit of the wire format.
-pub fn append_book(book: &ReportedBook, out: &mut Vec<u8>) -> Result<(), WireError> {
-    out.extend(book_out(book)?.encode_length_delimited_to_vec());
+pub fn append_ledger(ledger: &ReportedLedger, out: &mut Vec<u8>) -> Result<(), WireError> {
+    out.extend(ledger_out(ledger)?.encode_length_delimited_to_vec());
     Ok(())
 }
 
-/// Decodes a ledger written by [`append_book`] from the front of `bytes`, and advances `bytes` past
-/// it.
+/// Decodes a ledger written by [`append_ledger`] from the front of `bytes`, and advances `bytes`
+/// past it.
 ///
 /// # Errors
 ///
 /// Fails if the bytes are not a valid ledger.
-pub fn take_book(bytes: &mut &[u8]) -> Result<ReportedBook, WireError> {
-    let book = pb::Book::decode_length_delimited(bytes);
-    book_in(book.map_err(|error| WireError::Malformed {
+pub fn take_ledger(bytes: &mut &[u8]) -> Result<ReportedLedger, WireError> {
+    let ledger = pb::Book::decode_length_delimited(bytes);
+    ledger_in(ledger.map_err(|error| WireError::Malformed {
         detail: error.to_string(),
     })?)
 }
 
-fn book_out(reported: &ReportedBook) -> Result<pb::Book, WireError> {
-    let book = &reported.book;
+fn ledger_out(reported: &ReportedLedger) -> Result<pb::Book, WireError> {
+    let ledger = &reported.book;
     limits::count("Book.given", reported.given.len(), limits::MEMBERS_MAX)?;
-    limits::count("Book.loans", book.loans.len(), limits::BOOK_LOANS_MAX)?;
-    limits::count("Book.waiting", book.waiting.len(), limits::BOOK_WAITING_MAX)?;
+    limits::count("Book.loans", ledger.loans.len(), limits::LEDGER_LOANS_MAX)?;
+    limits::count(
+        "Book.waiting",
+        ledger.waiting.len(),
+        limits::LEDGER_WAITING_MAX,
+    )?;
     let root = |root: &RootId| pb::Root {
         node: root.node.0,
         reg: root.reg,
     };
-    let loan = |(loan, remaining): (&BookLoan<Opaque>, &Duration)| {
+    let loan = |(loan, remaining): (&LedgerLoan<Opaque>, &Duration)| {
         let credit = &loan.credit.0;
         limits::length("BookLoan.credit", credit.len(), 0, CREDIT_BYTES_MAX)?;
-        let party = match loan.lessee {
-            Lessee::Party(party) => party,
-            Lessee::Unknown => Party::default(),
+        let incarnation = match loan.lessee {
+            LoanHolder::Party(incarnation) => incarnation,
+            LoanHolder::Unknown => Incarnation::default(),
         };
         Ok(pb::BookLoan {
-            is_unknown: loan.lessee == Lessee::Unknown,
-            node: party.node.0,
-            boot: party.boot.0,
+            is_unknown: loan.lessee == LoanHolder::Unknown,
+            node: incarnation.node.0,
+            boot: incarnation.boot.0,
             credit: Bytes::copy_from_slice(credit),
             loan: message_out::loan(loan.id),
             limit: loan.limit,
             remaining_nanos: message_out::nanos(*remaining),
         })
     };
-    let loans = book.loans.iter().zip(&reported.remaining).map(loan);
+    let loans = ledger.loans.iter().zip(&reported.remaining).map(loan);
     Ok(pb::Book {
         type_id: reported.type_id.0,
         key: Bytes::copy_from_slice(reported.key.as_bytes()),
         version: reported.version,
         given: reported.given.iter().map(root).collect(),
         loans: loans.collect::<Result<_, _>>()?,
-        fence: book.fence,
-        last_loan: message_out::loan(book.last_loan),
-        value: message_out::value(book.value.as_deref())?,
-        colour: book.colour.map(|colour| u32::from(colour.0)),
-        waiting: book.waiting.iter().filter_map(message_out::order).collect(),
+        fence: ledger.fence,
+        last_loan: message_out::loan(ledger.last_loan),
+        value: message_out::value(ledger.value.as_deref())?,
+        colour: ledger.colour.map(|class| u32::from(class.0)),
+        waiting: ledger
+            .waiting
+            .iter()
+            .filter_map(message_out::order)
+            .collect(),
     })
 }
 
-fn book_in(book: pb::Book) -> Result<ReportedBook, WireError> {
+fn ledger_in(ledger: pb::Book) -> Result<ReportedLedger, WireError> {
     let root = |root: pb::Root| RootId {
         node: NodeId(root.node),
         reg: root.reg,
     };
-    let mut remaining = Vec::with_capacity(book.loans.len());
+    let mut remaining = Vec::with_capacity(ledger.loans.len());
     let loan = |loan: pb::BookLoan| {
-        remaining.push(message_in::span(
+        remaining.push(message_in::duration(
             "BookLoan.remaining",
             loan.remaining_nanos,
         )?);
-        let party = Party {
+        let incarnation = Incarnation {
             node: NodeId(loan.node),
             boot: Boot(loan.boot),
         };
-        Ok(BookLoan {
+        Ok(LedgerLoan {
             lessee: if loan.is_unknown {
-                Lessee::Unknown
+                LoanHolder::Unknown
             } else {
-                Lessee::Party(party)
+                LoanHolder::Party(incarnation)
             },
             credit: message_in::credit("BookLoan.credit", &loan.credit)?,
             id: message_in::loan("BookLoan.loan", loan.loan)?,
             limit: loan.limit,
         })
     };
-    let loans = book.loans.into_iter().map(loan).collect::<Result<_, _>>()?;
-    let waiting = book.waiting.into_iter();
+    let loans = ledger
+        .loans
+        .into_iter()
+        .map(loan)
+        .collect::<Result<_, _>>()?;
+    let waiting = ledger.waiting.into_iter();
     let waiting = waiting.map(|order| message_in::order("Book.waiting", Some(order)));
-    Ok(ReportedBook {
-        type_id: TypeId(book.type_id),
-        key: message_in::key("Book.key", &book.key)?,
-        version: book.version,
-        given: book.given.into_iter().map(root).collect(),
-        book: Book {
+    Ok(ReportedLedger {
+        type_id: TypeId(ledger.type_id),
+        key: message_in::key("Book.key", &ledger.key)?,
+        version: ledger.version,
+        given: ledger.given.into_iter().map(root).collect(),
+        book: Ledger {
             loans,
-            fence: book.fence,
-            last_loan: message_in::loan("Book.last_loan", book.last_loan)?,
-            value: message_in::value(book.value)?,
-            colour: book
+            fence: ledger.fence,
+            last_loan: message_in::loan("Book.last_loan", ledger.last_loan)?,
+            value: message_in::value(ledger.value)?,
+            colour: ledger
                 .colour
                 .and_then(|number| u8::try_from(number).ok())
-                .map(Colour),
+                .map(CompatibilityClass),
             waiting: waiting.collect::<Result<_, _>>()?,
         },
         remaining,

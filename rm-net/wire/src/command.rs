@@ -17,7 +17,7 @@ pub(super) fn command_out(id: u64, command: &Command) -> pb::Command {
     let action = match &command.action {
         Action::Drain { node, within } => Some(Out::Drain(pb::DrainAction {
             node: message_out::text(node),
-            within_nanos: message_out::span(*within),
+            within_nanos: message_out::duration(*within),
         })),
         Action::Release {
             type_id,
@@ -44,7 +44,7 @@ pub(super) fn command_in(command: pb::Command) -> Result<Command, WireError> {
     let action = match command.action {
         Some(In::Drain(drain)) => Action::Drain {
             node: message_in::text("DrainAction.node", drain.node)?,
-            within: message_in::span("DrainAction.within", drain.within_nanos)?,
+            within: message_in::duration("DrainAction.within", drain.within_nanos)?,
         },
         Some(In::Release(release)) => Action::Release {
             type_id: TypeId(release.type_id),
@@ -137,12 +137,12 @@ fn released_out(released: &Released) -> pb::ReleasedLoan {
     pb::ReleasedLoan {
         node: message_out::text(&released.node),
         end: end.into(),
-        believed_nanos: message_out::span(believed),
+        believed_nanos: message_out::duration(believed),
     }
 }
 
 fn released_in(loan: pb::ReleasedLoan) -> Result<Released, WireError> {
-    let believed_for = message_in::span("ReleasedLoan.believed", loan.believed_nanos)?;
+    let believed_for = message_in::duration("ReleasedLoan.believed", loan.believed_nanos)?;
     let end = match pb::LoanEnd::try_from(loan.end) {
         Ok(pb::LoanEnd::Returned) => LoanEnd::Returned,
         Ok(pb::LoanEnd::Silent) => LoanEnd::Silent {

@@ -7,16 +7,18 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use rm_core::credit::{Colour, Opaque};
+use rm_core::credit::{CompatibilityClass, Opaque};
 use rm_core::id::{
-    Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version,
+    Boot, Class, Incarnation, LoanId, NodeId, Note, Order, ResourceKey, Stamp, TypeId, Version,
 };
 use rm_core::message::{Grant, Message, Step, Steps, Want};
 use rm_core::session::packet::{Body, Item, Packet};
 use smallvec::SmallVec;
 
 use super::fast_encode::WALL_KEY;
-use super::limits::{CREDIT_BYTES_MAX, ITEMS_MAX, LEASE_MAX, NOTE_BYTES_MAX, SPAN_MAX, STEPS_MAX};
+use super::limits::{
+    CREDIT_BYTES_MAX, DURATION_MAX, ITEMS_MAX, LEASE_MAX, NOTE_BYTES_MAX, STEPS_MAX,
+};
 
 /// The encoded form of a note, and the decoded note.
 type KnownNote = (Box<[u8]>, Arc<Note>);
@@ -92,14 +94,14 @@ fn item(mut fields: FieldReader<'_>) -> Option<Item> {
             let loan = loan(&mut it, 1)?;
             let delta = credit(&mut it, 2)?;
             let fence = it.number(3)?;
-            let colour = colour(&mut it, 5)?;
+            let class = class(&mut it, 5)?;
             it.end()?;
             Message::Return {
                 loan,
                 delta,
                 fence,
                 value: None,
-                colour,
+                colour: class,
             }
         }
         6 => {
@@ -129,8 +131,8 @@ fn want(mut it: FieldReader<'_>) -> Option<Want<Opaque>> {
         try_only: it.flag(4)?,
         deadline: match it.optional(5)? {
             Some(nanos) => {
-                let span = core::time::Duration::from_nanos(nanos);
-                Some(Some(span).filter(|&span| span <= SPAN_MAX)?)
+                let duration = core::time::Duration::from_nanos(nanos);
+                Some(Some(duration).filter(|&duration| duration <= DURATION_MAX)?)
             }
             None => None,
         },
@@ -150,7 +152,7 @@ fn grant(mut it: FieldReader<'_>) -> Option<Grant<Opaque>> {
         fence: it.number(6)?,
         limit: it.number(7)?,
         value: None,
-        colour: colour(&mut it, 9)?,
+        colour: class(&mut it, 9)?,
     };
     it.end()?;
     Some(grant)
@@ -181,7 +183,7 @@ fn order(fields: &mut FieldReader<'_>, field: u8) -> Option<Order> {
             Class::New
         },
         stamp: Stamp(it.fixed(2)?),
-        party: Party {
+        party: Incarnation {
             node: NodeId(it.fixed(3)?),
             boot: Boot(it.fixed(4)?),
         },
@@ -231,9 +233,9 @@ fn credit(fields: &mut FieldReader<'_>, field: u8) -> Option<Opaque> {
 }
 
 /// Reads an optional compatibility class. An out-of-range value is left to the generated decoder.
-fn colour(fields: &mut FieldReader<'_>, field: u8) -> Option<Option<Colour>> {
+fn class(fields: &mut FieldReader<'_>, field: u8) -> Option<Option<CompatibilityClass>> {
     Some(match fields.optional(field)? {
-        Some(number) => Some(Colour(number.try_into().ok()?)),
+        Some(number) => Some(CompatibilityClass(number.try_into().ok()?)),
         None => None,
     })
 }

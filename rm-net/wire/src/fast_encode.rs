@@ -7,12 +7,14 @@
 
 use core::time::Duration;
 
-use rm_core::credit::{Colour, Opaque};
+use rm_core::credit::{CompatibilityClass, Opaque};
 use rm_core::id::{Class, LoanId, Note, Order};
 use rm_core::message::{Grant, Message, Step, Want};
 use rm_core::session::packet::{Body, Item, Packet};
 
-use super::limits::{CREDIT_BYTES_MAX, ITEMS_MAX, LEASE_MAX, NOTE_BYTES_MAX, SPAN_MAX, STEPS_MAX};
+use super::limits::{
+    CREDIT_BYTES_MAX, DURATION_MAX, ITEMS_MAX, LEASE_MAX, NOTE_BYTES_MAX, STEPS_MAX,
+};
 
 /// The key of `wall_nanos` (field 16), which is the only two-byte key that this encoder writes.
 pub(super) const WALL_KEY: [u8; 2] = [0x81, 0x01];
@@ -82,7 +84,7 @@ fn item(out: &mut Vec<u8>, item: &Item) -> Written {
             loan(out, 1, *of)?;
             credit(out, 2, delta)?;
             number(out, 3, *fence);
-            colour(out, 5, *mark);
+            class(out, 5, *mark);
             Ok(())
         }),
         Message::Recall {
@@ -102,7 +104,7 @@ fn want(out: &mut Vec<u8>, want: &Want<Opaque>) -> Written {
     credit(out, 3, &want.level)?;
     flag(out, 4, want.try_only);
     if let Some(left) = want.deadline {
-        check(left <= SPAN_MAX)?;
+        check(left <= DURATION_MAX)?;
         optional(out, 5, nanos(left));
     }
     note(out, 6, want.note.as_deref())
@@ -117,7 +119,7 @@ fn grant(out: &mut Vec<u8>, grant: &Grant<Opaque>) -> Written {
     steps(out, 5, &grant.steps)?;
     number(out, 6, grant.fence);
     number(out, 7, grant.limit);
-    colour(out, 9, grant.colour);
+    class(out, 9, grant.colour);
     Ok(())
 }
 
@@ -174,9 +176,9 @@ fn credit(out: &mut Vec<u8>, field: u8, credit: &Opaque) -> Written {
     Ok(())
 }
 
-fn colour(out: &mut Vec<u8>, field: u8, colour: Option<Colour>) {
-    if let Some(colour) = colour {
-        optional(out, field, colour.0.into());
+fn class(out: &mut Vec<u8>, field: u8, class: Option<CompatibilityClass>) {
+    if let Some(class) = class {
+        optional(out, field, class.0.into());
     }
 }
 
@@ -184,10 +186,10 @@ const fn check(is_usual: bool) -> Written {
     if is_usual { Ok(()) } else { Err(Unusual) }
 }
 
-/// Converts a duration to nanoseconds. Valid durations are at most [`SPAN_MAX`], and a `u64` holds
-/// 584 years.
-fn nanos(span: Duration) -> u64 {
-    u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
+/// Converts a duration to nanoseconds. Valid durations are at most [`DURATION_MAX`], and a `u64`
+/// holds 584 years.
+fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Writes a nested message. One byte is reserved for the length prefix, which is almost always

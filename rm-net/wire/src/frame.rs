@@ -166,12 +166,12 @@ impl Decoder for PacketCodec {
             if buffer.len() < HEAD_BYTES + bytes {
                 return Ok(None);
             }
-            if let Some(packet) = crate::decode_usual(&buffer[HEAD_BYTES..HEAD_BYTES + bytes]) {
+            if let Some(packet) = crate::decode_fast(&buffer[HEAD_BYTES..HEAD_BYTES + bytes]) {
                 buffer.advance(HEAD_BYTES + bytes);
                 return Ok(Some(packet));
             }
             buffer.advance(HEAD_BYTES);
-            match crate::decode_by_schema(buffer.split_to(bytes).freeze()) {
+            match crate::decode_generated(buffer.split_to(bytes).freeze()) {
                 Err(WireError::UnknownBody { .. }) if self.is_on_session() => self.skipped += 1,
                 packet => return Ok(Some(packet?)),
             }
@@ -224,7 +224,7 @@ impl Encoder<&Packet> for PacketCodec {
     /// further packets can still be encoded.
     fn encode(&mut self, packet: &Packet, buffer: &mut BytesMut) -> Result<(), FrameError> {
         self.scratch.clear();
-        if crate::append_usual(packet, &mut self.scratch) && self.scratch.len() <= FRAME_BYTES_MAX {
+        if crate::append_fast(packet, &mut self.scratch) && self.scratch.len() <= FRAME_BYTES_MAX {
             buffer.put_u32(self.scratch.len() as u32);
             buffer.extend_from_slice(&self.scratch);
             self.scratch.shrink_to(SCRATCH_BYTES);

@@ -57,7 +57,7 @@ pub(super) fn hold_query_out(id: u64, query: &HoldQuery) -> Result<pb::Inspect, 
     })
 }
 
-pub(super) fn question_in(question: pb::Inspect) -> Result<Body, WireError> {
+pub(super) fn inspect_in(question: pb::Inspect) -> Result<Body, WireError> {
     let id = question.id;
     Ok(match (query_in(question.query)?, question.hold) {
         (Query::Show { type_id, key }, Some(token)) => {
@@ -214,7 +214,7 @@ fn entry_out(entry: &Entry) -> Result<pb::Entry, WireError> {
         node_id: entry.node_id.0,
         mode: message_out::text(&entry.mode),
         label: message_out::text(&entry.label),
-        age_nanos: message_out::span(entry.age),
+        age_nanos: message_out::duration(entry.age),
         order: entry.order.as_ref().and_then(message_out::order),
         fence: entry.fence,
         loan: entry.loan.and_then(message_out::loan),
@@ -222,7 +222,7 @@ fn entry_out(entry: &Entry) -> Result<pb::Entry, WireError> {
         via: message_out::text(&entry.via),
         behind: orders_out("Entry.behind", &entry.behind)?,
         wanted_by: orders_out("Entry.wanted_by", &entry.wanted_by)?,
-        lease_left_nanos: entry.lease_left.map(message_out::span),
+        lease_left_nanos: entry.lease_left.map(message_out::duration),
     })
 }
 
@@ -257,14 +257,14 @@ fn entry_in(entry: pb::Entry) -> Result<Entry, WireError> {
         None => None,
     };
     let lease_left = entry.lease_left_nanos;
-    let lease_left = lease_left.map(|nanos| message_in::span("Entry.lease_left", nanos));
+    let lease_left = lease_left.map(|nanos| message_in::duration("Entry.lease_left", nanos));
     Ok(Entry {
         kind,
         node: message_in::text("Entry.node", entry.node)?,
         node_id: NodeId(entry.node_id),
         mode: message_in::text("Entry.mode", entry.mode)?,
         label: message_in::text("Entry.label", entry.label)?,
-        age: message_in::span("Entry.age", entry.age_nanos)?,
+        age: message_in::duration("Entry.age", entry.age_nanos)?,
         order,
         fence: entry.fence,
         loan,
@@ -287,14 +287,14 @@ fn status_out(status: &StatusView) -> Result<pb::StatusAnswer, WireError> {
         software: message_out::text(&status.software),
         coordinator: message_out::text(&status.coordinator),
         epoch: status.epoch,
-        lease_nanos: message_out::span(status.lease),
-        uptime_nanos: message_out::span(status.uptime),
-        grace_nanos: message_out::span(status.grace),
+        lease_nanos: message_out::duration(status.lease),
+        uptime_nanos: message_out::duration(status.uptime),
+        grace_nanos: message_out::duration(status.grace),
         sessions: status.sessions,
         resources: status.resources,
         counters: status.counters.iter().map(counter).collect(),
         role: members::role_out(status.role),
-        standing: members::standing_out(status.standing),
+        standing: members::node_state_out(status.standing),
         view_epoch: status.view_epoch,
         members: status.members,
         coordinator_connected: status.is_coordinator_connected,
@@ -313,9 +313,9 @@ fn status_in(status: pb::StatusAnswer) -> Result<StatusView, WireError> {
         software: message_in::text("StatusAnswer.software", status.software)?,
         coordinator: message_in::text("StatusAnswer.coordinator", status.coordinator)?,
         epoch: status.epoch,
-        lease: message_in::span("StatusAnswer.lease", status.lease_nanos)?,
-        uptime: message_in::span("StatusAnswer.uptime", status.uptime_nanos)?,
-        grace: message_in::span("StatusAnswer.grace", status.grace_nanos)?,
+        lease: message_in::duration("StatusAnswer.lease", status.lease_nanos)?,
+        uptime: message_in::duration("StatusAnswer.uptime", status.uptime_nanos)?,
+        grace: message_in::duration("StatusAnswer.grace", status.grace_nanos)?,
         sessions: status.sessions,
         resources: status.resources,
         counters: status
@@ -324,7 +324,7 @@ fn status_in(status: pb::StatusAnswer) -> Result<StatusView, WireError> {
             .map(counter)
             .collect::<Result<_, _>>()?,
         role: members::role_in("StatusAnswer.role", status.role)?,
-        standing: members::standing_in("StatusAnswer.standing", status.standing)?,
+        standing: members::node_state_in("StatusAnswer.standing", status.standing)?,
         view_epoch: status.view_epoch,
         members: status.members,
         is_coordinator_connected: status.coordinator_connected,

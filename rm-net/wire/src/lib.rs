@@ -95,7 +95,7 @@ mod probe;
 #[cfg(test)]
 mod tests;
 
-pub use self::cluster::{append_book, take_book};
+pub use self::cluster::{append_ledger, take_ledger};
 pub use self::error::WireError;
 
 use self::generated as pb;
@@ -126,7 +126,7 @@ use self::generated as pb;
 /// Fails if the packet exceeds one of the [`limits`]. In that case, `out` is unchanged.
 pub fn encode(packet: &Packet, out: &mut BytesMut) -> Result<(), WireError> {
     let mut usual = Vec::new();
-    if append_usual(packet, &mut usual) {
+    if append_fast(packet, &mut usual) {
         out.extend_from_slice(&usual);
         return Ok(());
     }
@@ -145,30 +145,30 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) -> Result<(), WireError> {
 /// Fails if the bytes are not a valid packet. After [`WireError::UnknownBody`], the caller may
 /// continue with the next packet. Any other error means that the peer has violated the protocol.
 pub fn decode(bytes: Bytes) -> Result<Packet, WireError> {
-    if let Some(packet) = decode_usual(&bytes) {
+    if let Some(packet) = decode_fast(&bytes) {
         return Ok(packet);
     }
-    decode_by_schema(bytes)
+    decode_generated(bytes)
 }
 
 /// Decodes `bytes` with the fast decoder. Returns `None` if the generated decoder is needed.
-pub(crate) fn decode_usual(bytes: &[u8]) -> Option<Packet> {
+pub(crate) fn decode_fast(bytes: &[u8]) -> Option<Packet> {
     fast_decode::packet(bytes)
 }
 
 /// Appends `packet` to `out` with the fast encoder. Returns `false` if the generated encoder is
 /// needed.
-pub(crate) fn append_usual(packet: &Packet, out: &mut Vec<u8>) -> bool {
+pub(crate) fn append_fast(packet: &Packet, out: &mut Vec<u8>) -> bool {
     fast_encode::append(packet, out)
 }
 
 /// Like [`decode`], but always uses the generated decoder.
-pub(crate) fn decode_by_schema(bytes: Bytes) -> Result<Packet, WireError> {
-    let later_body = scan::check(&bytes)?;
+pub(crate) fn decode_generated(bytes: Bytes) -> Result<Packet, WireError> {
+    let unknown_body = scan::check(&bytes)?;
     let message = pb::Packet::decode(bytes).map_err(|error| WireError::Malformed {
         detail: error.to_string(),
     })?;
-    packet_in::packet(message, later_body)
+    packet_in::packet(message, unknown_body)
 }
 
 /// Splits `packet` into an equivalent sequence of packets, each with at most [`limits::ITEMS_MAX`]

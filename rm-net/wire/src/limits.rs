@@ -5,10 +5,16 @@
 
 use core::time::Duration;
 
-pub use rm_core::cluster::{BOOK_LOANS_MAX, PART_BOOKS_MAX, PAST_MAX, RUNS_MAX};
+#[doc(hidden)]
+pub use self::LEDGER_LOANS_MAX as BOOK_LOANS_MAX;
+#[doc(hidden)]
+pub use self::LEDGER_WAITING_MAX as BOOK_WAITING_MAX;
+#[doc(hidden)]
+pub use self::PART_LEDGERS_MAX as PART_BOOKS_MAX;
+pub use rm_core::cluster::{LEDGER_LOANS_MAX, PART_LEDGERS_MAX, PAST_MAX, RUNS_MAX};
 pub use rm_core::id::{NAME_BYTES_MAX, NOTE_BYTES_MAX};
 pub use rm_core::inspect::{EDGES_MAX, ENTRIES_MAX, LIST_MAX, TOP_MAX};
-pub use rm_core::ledger::BOOK_WAITING_MAX;
+pub use rm_core::ledger::LEDGER_WAITING_MAX;
 pub use rm_core::message::BLOCKERS_MAX;
 pub use rm_core::session::packet::CAPITAL_BYTES_MAX;
 pub use rm_core::value::VALUE_BYTES_MAX;
@@ -36,7 +42,10 @@ pub const LEASE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Maximum value of any other duration: 100 years. The encoder clamps longer durations to this
 /// value.
-pub const SPAN_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+pub const DURATION_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+
+#[doc(hidden)]
+pub use self::DURATION_MAX as SPAN_MAX;
 
 pub(super) const fn count(field: &'static str, count: usize, max: usize) -> Result<(), WireError> {
     if count <= max {
@@ -72,18 +81,18 @@ pub(super) const fn credit(field: &'static str, bytes: &[u8]) -> Result<(), Wire
     length(field, bytes.len(), 0, CREDIT_BYTES_MAX)
 }
 
-pub(super) fn span(
+pub(super) fn duration(
     field: &'static str,
-    span: Duration,
+    duration: Duration,
     min: Duration,
     max: Duration,
 ) -> Result<(), WireError> {
-    if (min..=max).contains(&span) {
+    if (min..=max).contains(&duration) {
         Ok(())
     } else {
         Err(WireError::Span {
             field,
-            span,
+            span: duration,
             min,
             max,
         })
@@ -93,7 +102,7 @@ pub(super) fn span(
 /// Checks a cluster's lease duration. Zero is invalid, because every session would expire
 /// immediately.
 pub(super) fn lease(field: &'static str, lease: Duration) -> Result<(), WireError> {
-    span(field, lease, Duration::from_nanos(1), LEASE_MAX)
+    duration(field, lease, Duration::from_nanos(1), LEASE_MAX)
 }
 
 /// Checks that the sequence numbers of `items` items, starting at `first`, do not overflow.

@@ -1,7 +1,7 @@
 //! Encoding and decoding of a node's reports about its cluster and its machine.
 
 use rm_core::inspect::{
-    CoordinatorView, DataDirView, HealthView, MembersView, NodeRole, Standing, WARNINGS_MAX,
+    CoordinatorView, DataDirView, HealthView, MembersView, NodeRole, NodeState, WARNINGS_MAX,
 };
 use rm_core::view::{ADDRESS_BYTES_MAX, MEMBERS_MAX};
 
@@ -13,40 +13,40 @@ pub(super) fn members_out(view: &MembersView) -> Result<pb::MembersAnswer, WireE
         node: message_out::text(&view.node),
         reg: view.reg,
         role: role_out(view.role),
-        standing: standing_out(view.standing),
+        standing: node_state_out(view.standing),
         view: view.view.as_deref().map(cluster::view_out),
         missing: view
             .missing
             .iter()
             .map(|name| message_out::text(name))
             .collect(),
-        good_for_nanos: view.good_for.map(message_out::span),
+        good_for_nanos: view.good_for.map(message_out::duration),
         coordinator: Some(coordinator_out(&view.coordinator)?),
-        grace_nanos: message_out::span(view.grace),
+        grace_nanos: message_out::duration(view.grace),
         creditor: message_out::text(&view.creditor),
     })
 }
 
 pub(super) fn members_in(view: pb::MembersAnswer) -> Result<MembersView, WireError> {
     let missing = |name| message_in::text("MembersAnswer.missing", name);
-    let span = |nanos| message_in::span("MembersAnswer.good_for", nanos);
+    let duration = |nanos| message_in::duration("MembersAnswer.good_for", nanos);
     Ok(MembersView {
         node: message_in::text("MembersAnswer.node", view.node)?,
         reg: view.reg,
         role: role_in("MembersAnswer.role", view.role)?,
-        standing: standing_in("MembersAnswer.standing", view.standing)?,
+        standing: node_state_in("MembersAnswer.standing", view.standing)?,
         view: view.view.map(cluster::view_in).transpose()?,
         missing: view
             .missing
             .into_iter()
             .map(missing)
             .collect::<Result<_, _>>()?,
-        good_for: view.good_for_nanos.map(span).transpose()?,
+        good_for: view.good_for_nanos.map(duration).transpose()?,
         coordinator: coordinator_in(message_in::required(
             "MembersAnswer.coordinator",
             view.coordinator,
         )?)?,
-        grace: message_in::span("MembersAnswer.grace", view.grace_nanos)?,
+        grace: message_in::duration("MembersAnswer.grace", view.grace_nanos)?,
         creditor: message_in::text("MembersAnswer.creditor", view.creditor)?,
     })
 }
@@ -67,7 +67,7 @@ fn coordinator_out(view: &CoordinatorView) -> Result<pb::CoordinatorState, WireE
         connected: view.is_connected,
         last_error: message_out::text(&view.last_error),
         version: message_out::text(&view.version),
-        latency_nanos: message_out::span(view.latency),
+        latency_nanos: message_out::duration(view.latency),
         warnings: view
             .warnings
             .iter()
@@ -83,7 +83,7 @@ fn coordinator_in(state: pb::CoordinatorState) -> Result<CoordinatorView, WireEr
         is_connected: state.connected,
         last_error: message_in::text("CoordinatorState.last_error", state.last_error)?,
         version: message_in::text("CoordinatorState.version", state.version)?,
-        latency: message_in::span("CoordinatorState.latency", state.latency_nanos)?,
+        latency: message_in::duration("CoordinatorState.latency", state.latency_nanos)?,
         warnings: state
             .warnings
             .into_iter()
@@ -161,25 +161,25 @@ pub(super) fn role_in(field: &'static str, value: i32) -> Result<NodeRole, WireE
     }
 }
 
-pub(super) fn standing_out(standing: Standing) -> i32 {
-    let standing = match standing {
-        Standing::Active => pb::Standing::Active,
-        Standing::Gathering => pb::Standing::Gathering,
-        Standing::Suspended => pb::Standing::Suspended,
-        Standing::Leaving => pb::Standing::Leaving,
-        Standing::Outside => pb::Standing::Outside,
+pub(super) fn node_state_out(node_state: NodeState) -> i32 {
+    let node_state = match node_state {
+        NodeState::Active => pb::Standing::Active,
+        NodeState::Gathering => pb::Standing::Gathering,
+        NodeState::Suspended => pb::Standing::Suspended,
+        NodeState::Leaving => pb::Standing::Leaving,
+        NodeState::Outside => pb::Standing::Outside,
     };
-    standing.into()
+    node_state.into()
 }
 
-pub(super) fn standing_in(field: &'static str, value: i32) -> Result<Standing, WireError> {
+pub(super) fn node_state_in(field: &'static str, value: i32) -> Result<NodeState, WireError> {
     match pb::Standing::try_from(value) {
         // Versions that predate clusters leave this field unspecified.
-        Ok(pb::Standing::Active | pb::Standing::Unspecified) => Ok(Standing::Active),
-        Ok(pb::Standing::Gathering) => Ok(Standing::Gathering),
-        Ok(pb::Standing::Suspended) => Ok(Standing::Suspended),
-        Ok(pb::Standing::Leaving) => Ok(Standing::Leaving),
-        Ok(pb::Standing::Outside) => Ok(Standing::Outside),
+        Ok(pb::Standing::Active | pb::Standing::Unspecified) => Ok(NodeState::Active),
+        Ok(pb::Standing::Gathering) => Ok(NodeState::Gathering),
+        Ok(pb::Standing::Suspended) => Ok(NodeState::Suspended),
+        Ok(pb::Standing::Leaving) => Ok(NodeState::Leaving),
+        Ok(pb::Standing::Outside) => Ok(NodeState::Outside),
         Err(_) => Err(message_in::unknown(field, value)),
     }
 }

@@ -6,9 +6,9 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rm_core::credit::{Colour, Opaque};
+use rm_core::credit::{CompatibilityClass, Opaque};
 use rm_core::id::{
-    Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version,
+    Boot, Class, Incarnation, LoanId, NodeId, Note, Order, ResourceKey, Stamp, TypeId, Version,
 };
 use rm_core::message::{
     BLOCKER_VALUE_MAX, Blocker, BlockerKind, Blockers, Claim, Claimed, Grant, Message,
@@ -20,7 +20,7 @@ use rm_core::value::{Value, ValueState};
 use smallvec::SmallVec;
 
 use super::limits::{
-    self, CAPITAL_BYTES_MAX, NOTE_BYTES_MAX, SPAN_MAX, TEXT_BYTES_MAX, VALUE_BYTES_MAX,
+    self, CAPITAL_BYTES_MAX, DURATION_MAX, NOTE_BYTES_MAX, TEXT_BYTES_MAX, VALUE_BYTES_MAX,
 };
 use super::{WireError, generated as pb};
 
@@ -42,10 +42,10 @@ fn own_capital(bytes: &Bytes) -> Result<Box<Opaque>, WireError> {
 
 /// Decodes a compatibility class. An out-of-range value becomes `None`, and a receiver that
 /// requires a class then rejects the message.
-fn colour(number: Option<u32>) -> Option<Colour> {
+fn class(number: Option<u32>) -> Option<CompatibilityClass> {
     number
         .and_then(|number| u8::try_from(number).ok())
-        .map(Colour)
+        .map(CompatibilityClass)
 }
 
 #[expect(clippy::too_many_lines, reason = "one arm for each message")]
@@ -59,7 +59,7 @@ fn message(message: pb::item::Message) -> Result<Message<Opaque>, WireError> {
             try_only: want.try_only,
             deadline: want
                 .deadline_nanos
-                .map(|nanos| span("Want.deadline", nanos))
+                .map(|nanos| duration("Want.deadline", nanos))
                 .transpose()?,
             note: note(want.note)?,
         }),
@@ -72,14 +72,14 @@ fn message(message: pb::item::Message) -> Result<Message<Opaque>, WireError> {
             fence: grant.fence,
             limit: grant.limit,
             value: value(grant.value)?,
-            colour: colour(grant.colour),
+            colour: class(grant.colour),
         }),
         In::Return(it) => Message::Return {
             loan: loan("Return.loan", it.loan)?,
             delta: credit("Return.delta", &it.delta)?,
             fence: it.fence,
             value: value(it.value)?,
-            colour: colour(it.colour),
+            colour: class(it.colour),
         },
         In::Recall(recall) => Message::Recall {
             loan: loan("Recall.loan", recall.loan)?,
@@ -111,7 +111,7 @@ fn message(message: pb::item::Message) -> Result<Message<Opaque>, WireError> {
             amount: credit("Claim.amount", &claim.amount)?,
             fence: claim.fence,
             value: value(claim.value)?,
-            colour: colour(claim.colour),
+            colour: class(claim.colour),
         }),
         In::Claimed(claimed) => Message::Claimed(Claimed {
             epoch: claimed.epoch,
@@ -189,7 +189,7 @@ fn blockers(blockers: Vec<pb::Blocker>) -> Result<Blockers, WireError> {
             }
         };
         Ok(Blocker {
-            party: Party {
+            party: Incarnation {
                 node: NodeId(blocker.node),
                 boot: Boot(blocker.boot),
             },
@@ -224,7 +224,7 @@ pub(super) fn order(field: &'static str, order: Option<pb::Order>) -> Result<Ord
     Ok(Order {
         class,
         stamp: Stamp(order.stamp),
-        party: Party {
+        party: Incarnation {
             node: NodeId(order.node),
             boot: Boot(order.boot),
         },
@@ -273,10 +273,10 @@ pub(super) fn text(field: &'static str, text: String) -> Result<String, WireErro
     Ok(text)
 }
 
-pub(super) fn span(field: &'static str, nanos: u64) -> Result<Duration, WireError> {
-    let span = Duration::from_nanos(nanos);
-    limits::span(field, span, Duration::ZERO, SPAN_MAX)?;
-    Ok(span)
+pub(super) fn duration(field: &'static str, nanos: u64) -> Result<Duration, WireError> {
+    let duration = Duration::from_nanos(nanos);
+    limits::duration(field, duration, Duration::ZERO, DURATION_MAX)?;
+    Ok(duration)
 }
 
 pub(super) fn required<T>(field: &'static str, value: Option<T>) -> Result<T, WireError> {

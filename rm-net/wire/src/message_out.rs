@@ -11,7 +11,7 @@ use rm_core::session::packet::Item;
 use rm_core::value::Value;
 
 use super::limits::{
-    self, BLOCKERS_MAX, CAPITAL_BYTES_MAX, NOTE_BYTES_MAX, SPAN_MAX, STEPS_MAX, TEXT_BYTES_MAX,
+    self, BLOCKERS_MAX, CAPITAL_BYTES_MAX, DURATION_MAX, NOTE_BYTES_MAX, STEPS_MAX, TEXT_BYTES_MAX,
     VALUE_BYTES_MAX,
 };
 use super::{WireError, generated as pb};
@@ -49,7 +49,7 @@ fn message(message: &Message<Opaque>) -> Result<pb::item::Message, WireError> {
             amount: credit("Claim.amount", &claim.amount)?,
             fence: claim.fence,
             value: value(claim.value.as_deref())?,
-            colour: claim.colour.map(|colour| colour.0.into()),
+            colour: claim.colour.map(|class| class.0.into()),
         }),
         Message::Claimed(claimed) => Out::Claimed(pb::Claimed {
             epoch: claimed.epoch,
@@ -79,7 +79,7 @@ fn message(message: &Message<Opaque>) -> Result<pb::item::Message, WireError> {
             fence: grant.fence,
             limit: grant.limit,
             value: value(grant.value.as_deref())?,
-            colour: grant.colour.map(|colour| colour.0.into()),
+            colour: grant.colour.map(|class| class.0.into()),
         }),
         Message::Limit { loan: of, limit } => Out::Limit(pb::Limit {
             loan: loan(*of),
@@ -97,13 +97,13 @@ fn message(message: &Message<Opaque>) -> Result<pb::item::Message, WireError> {
             delta,
             fence,
             value: known,
-            colour,
+            colour: class,
         } => Out::Return(pb::Return {
             loan: loan(*of),
             delta: credit("Return.delta", delta)?,
             fence: *fence,
             value: value(known.as_deref())?,
-            colour: colour.map(|colour| colour.0.into()),
+            colour: class.map(|class| class.0.into()),
         }),
         Message::Revoke { loan: of, reason } => Out::Revoke(pb::Revoke {
             loan: loan(*of),
@@ -120,7 +120,7 @@ fn message(message: &Message<Opaque>) -> Result<pb::item::Message, WireError> {
             version: want.version.0,
             level: credit("Want.level", &want.level)?,
             try_only: want.try_only,
-            deadline_nanos: want.deadline.map(span),
+            deadline_nanos: want.deadline.map(duration),
             note: note(want.note.as_ref())?,
         }),
     })
@@ -255,12 +255,12 @@ pub(super) fn cut(text: &str, max: usize) -> String {
     text[..end].into()
 }
 
-/// Converts a duration to nanoseconds, clamped to [`SPAN_MAX`].
-pub(super) fn span(span: Duration) -> u64 {
-    nanos(span.min(SPAN_MAX))
+/// Converts a duration to nanoseconds, clamped to [`DURATION_MAX`].
+pub(super) fn duration(duration: Duration) -> u64 {
+    nanos(duration.min(DURATION_MAX))
 }
 
 /// Converts a validated duration to nanoseconds. A `u64` holds 584 years, so the result fits.
-pub(super) fn nanos(span: Duration) -> u64 {
-    u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
+pub(super) fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -13,11 +13,11 @@ use super::limits::{self, LEASE_MAX};
 use super::message_in::{item, text, unknown};
 use super::{WireError, cluster, command, generated as pb, inspect, probe};
 
-/// Converts a packet. If it has no known body, `later_body` is the field number of its unknown
+/// Converts a packet. If it has no known body, `unknown_body` is the field number of its unknown
 /// body, if any, which must come from a newer version.
-pub(super) fn packet(packet: pb::Packet, later_body: Option<u32>) -> Result<Packet, WireError> {
+pub(super) fn packet(packet: pb::Packet, unknown_body: Option<u32>) -> Result<Packet, WireError> {
     let Some(it) = packet.body else {
-        return Err(match later_body {
+        return Err(match unknown_body {
             Some(field) => WireError::UnknownBody { field },
             None => WireError::Missing {
                 field: "Packet.body",
@@ -50,7 +50,7 @@ fn body(body: pb::packet::Body) -> Result<Body, WireError> {
         In::ClaimsSaid(said) => Body::ClaimsSaid { epoch: said.epoch },
         In::RenewAck(ack) => {
             let length = Duration::from_nanos(ack.length_nanos);
-            limits::span("RenewAck.length", length, Duration::ZERO, LEASE_MAX)?;
+            limits::duration("RenewAck.length", length, Duration::ZERO, LEASE_MAX)?;
             Body::RenewAck {
                 sent: ack.sent,
                 length,
@@ -76,8 +76,8 @@ fn body(body: pb::packet::Body) -> Result<Body, WireError> {
             id: it.id,
             outcome: command::outcome_in(it.outcome)?,
         },
-        In::Inspect(it) => inspect::question_in(it)?,
-        In::Look(it) => Body::Look(Box::new(probe::look_in(it)?)),
+        In::Inspect(it) => inspect::inspect_in(it)?,
+        In::Look(it) => Body::Look(Box::new(probe::probe_in(it)?)),
         In::View(view) => Body::View(cluster::view_in(view)?),
         In::Report(report) => Body::Report(cluster::report_in(report)?),
         In::ReportAck(ack) => Body::ReportAck {

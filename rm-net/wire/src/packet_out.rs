@@ -42,7 +42,7 @@ fn body(body: &Body) -> Result<pb::packet::Body, WireError> {
         Body::CheckHold { id, query } => Out::Inspect(inspect::hold_query_out(*id, query)?),
         Body::Inspect { id, query } => Out::Inspect(inspect::query_out(*id, query)?),
         Body::Inspected { id, answer } => Out::Inspected(inspect::answer_out(*id, answer)?),
-        Body::Look(it) => Out::Look(probe::look_out(it)?),
+        Body::Look(it) => Out::Look(probe::probe_out(it)?),
         Body::Refuse { code, text: why } => Out::Refuse(pb::Refuse {
             code: refuse_code(*code).into(),
             text: text(why),
@@ -52,7 +52,7 @@ fn body(body: &Body) -> Result<pb::packet::Body, WireError> {
             heard: *heard,
         }),
         Body::RenewAck { sent, length } => {
-            limits::span("RenewAck.length", *length, Duration::ZERO, LEASE_MAX)?;
+            limits::duration("RenewAck.length", *length, Duration::ZERO, LEASE_MAX)?;
             Out::RenewAck(pb::RenewAck {
                 sent: *sent,
                 length_nanos: nanos(*length),

@@ -1,20 +1,20 @@
 //! Converts deadlock probes between the core types and the generated structs.
 
 use rm_core::credit::Opaque;
-use rm_core::deadlock::{Link, Look, PATH_MAX};
+use rm_core::deadlock::{Link, PATH_MAX, Probe};
 use rm_core::id::TypeId;
 
 use super::{WireError, generated as pb, limits, message_in, message_out};
 
-pub(super) fn look_out(look: &Look) -> Result<pb::Look, WireError> {
-    limits::length("Look.path", look.path.len(), 1, PATH_MAX)?;
+pub(super) fn probe_out(probe: &Probe) -> Result<pb::Look, WireError> {
+    limits::length("Look.path", probe.path.len(), 1, PATH_MAX)?;
     Ok(pb::Look {
-        number: look.number,
-        path: look.path.iter().map(link_out).collect::<Result<_, _>>()?,
-        again: look.again,
-        level: level_out(&look.level)?,
-        want: message_out::order(&look.want),
-        behind: look.behind.as_ref().and_then(message_out::order),
+        number: probe.number,
+        path: probe.path.iter().map(link_out).collect::<Result<_, _>>()?,
+        again: probe.again,
+        level: level_out(&probe.level)?,
+        want: message_out::order(&probe.want),
+        behind: probe.behind.as_ref().and_then(message_out::order),
     })
 }
 
@@ -35,21 +35,21 @@ fn link_out(link: &Link) -> Result<pb::Link, WireError> {
     })
 }
 
-pub(super) fn look_in(look: pb::Look) -> Result<Look, WireError> {
-    limits::length("Look.path", look.path.len(), 1, PATH_MAX)?;
-    let behind = look
+pub(super) fn probe_in(probe: pb::Look) -> Result<Probe, WireError> {
+    limits::length("Look.path", probe.path.len(), 1, PATH_MAX)?;
+    let behind = probe
         .behind
         .map(|order| message_in::order("Look.behind", Some(order)));
-    Ok(Look {
-        number: look.number,
-        path: look
+    Ok(Probe {
+        number: probe.number,
+        path: probe
             .path
             .into_iter()
             .map(link_in)
             .collect::<Result<_, _>>()?,
-        again: look.again,
-        level: message_in::credit("Look.level", &look.level)?,
-        want: message_in::order("Look.want", look.want)?,
+        again: probe.again,
+        level: message_in::credit("Look.level", &probe.level)?,
+        want: message_in::order("Look.want", probe.want)?,
         behind: behind.transpose()?,
     })
 }

@@ -8,8 +8,9 @@ use rm_core::session::packet::CAPITALS_MAX;
 
 use super::WireError;
 use super::limits::{
-    BLOCKERS_MAX, BOOK_LOANS_MAX, BOOK_WAITING_MAX, COUNTERS_MAX, EDGES_MAX, ENTRIES_MAX,
-    ITEMS_MAX, LIST_MAX, MEMBERS_MAX, PART_BOOKS_MAX, PAST_MAX, RUNS_MAX, STEPS_MAX, TOP_MAX,
+    BLOCKERS_MAX, COUNTERS_MAX, EDGES_MAX, ENTRIES_MAX, ITEMS_MAX, LEDGER_LOANS_MAX,
+    LEDGER_WAITING_MAX, LIST_MAX, MEMBERS_MAX, PART_LEDGERS_MAX, PAST_MAX, RUNS_MAX, STEPS_MAX,
+    TOP_MAX,
 };
 use crate::list_scan::{FIELDS_MAX, Field, next_field, walk};
 
@@ -22,24 +23,24 @@ const PACKET: &[Field] = &[
     Field::new("Packet.view", 13, 1, MEMBERS),
     Field::new("Packet.report", 14, 1, REPORT),
     Field::new("Packet.commanded", 33, 1, COMMANDED),
-    Field::new("Packet.look", 35, 1, LOOK),
+    Field::new("Packet.look", 35, 1, PROBE),
 ];
-const LOOK: &[Field] = &[Field::new("Look.path", 2, PATH_MAX, &[])];
+const PROBE: &[Field] = &[Field::new("Look.path", 2, PATH_MAX, &[])];
 const HELLO: &[Field] = &[Field::new("Hello.capitals", 8, CAPITALS_MAX, &[])];
 const MEMBERS: &[Field] = &[Field::new("View.members", 4, MEMBERS_MAX, &[])];
 const REPORT: &[Field] = &[
     Field::new("Report.past", 5, PAST_MAX, PAST),
-    Field::new("Report.books", 6, PART_BOOKS_MAX, BOOK),
+    Field::new("Report.books", 6, PART_LEDGERS_MAX, LEDGER),
     Field::new("Report.kept", 8, MEMBERS_MAX, KEPT),
     Field::new("Report.borrowers", 9, 1, CHANGES),
 ];
 const KEPT: &[Field] = &[Field::new("KeptBorrowers.runs", 3, RUNS_MAX, &[])];
 const CHANGES: &[Field] = &[Field::new("BorrowerChanges.changes", 3, RUNS_MAX, &[])];
 const PAST: &[Field] = &[Field::new("Past.view", 1, 1, MEMBERS)];
-const BOOK: &[Field] = &[
+const LEDGER: &[Field] = &[
     Field::new("Book.given", 4, MEMBERS_MAX, &[]),
-    Field::new("Book.loans", 5, BOOK_LOANS_MAX, &[]),
-    Field::new("Book.waiting", 10, BOOK_WAITING_MAX, &[]),
+    Field::new("Book.loans", 5, LEDGER_LOANS_MAX, &[]),
+    Field::new("Book.waiting", 10, LEDGER_WAITING_MAX, &[]),
 ];
 const DATA: &[Field] = &[Field::new("Data.items", 3, ITEMS_MAX, ITEM)];
 const ITEM: &[Field] = &[

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use rm_core::credit::{Colour, Opaque};
-use rm_core::deadlock::{Link, Look};
+use rm_core::credit::{CompatibilityClass, Opaque};
+use rm_core::deadlock::{Link, Probe};
 use rm_core::id::{
-    Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version,
+    Boot, Class, Incarnation, LoanId, NodeId, Note, Order, ResourceKey, Stamp, TypeId, Version,
 };
 use rm_core::inspect::{Answer, Query};
 use rm_core::message::{Message, Want};
@@ -18,7 +18,7 @@ use rm_core::session::packet::{Body, Hello, Item, Packet, Welcome};
 use rm_core::value::{Value, ValueState};
 
 use super::limits::{
-    CREDIT_BYTES_MAX, LEASE_MAX, NAME_BYTES_MAX, SPAN_MAX, TEXT_BYTES_MAX, VALUE_BYTES_MAX,
+    CREDIT_BYTES_MAX, DURATION_MAX, LEASE_MAX, NAME_BYTES_MAX, TEXT_BYTES_MAX, VALUE_BYTES_MAX,
 };
 use super::*;
 
@@ -34,14 +34,14 @@ proptest! {
 
     #[test]
     fn arbitrary_bytes_are_handled_safely(bytes in vec(any::<u8>(), 0..600)) {
-        answer_is_sound(bytes)?;
+        check_decoding(bytes)?;
     }
 
     #[test]
     fn truncated_packet_is_handled_safely(packet in arbitrary::packet(), cut in any::<prop::sample::Index>()) {
         let mut bytes = encoded(&packet).to_vec();
         bytes.truncate(cut.index(bytes.len() + 1));
-        answer_is_sound(bytes)?;
+        check_decoding(bytes)?;
     }
 
     #[test]
@@ -56,16 +56,16 @@ proptest! {
                 bytes[at] ^= 1_u8 << bit;
             }
         }
-        answer_is_sound(bytes)?;
+        check_decoding(bytes)?;
     }
 }
 
 /// Checks that decoding does not panic, that both decoders agree, and that any decoded packet can
 /// be encoded again.
-fn answer_is_sound(bytes: Vec<u8>) -> Result<(), TestCaseError> {
+fn check_decoding(bytes: Vec<u8>) -> Result<(), TestCaseError> {
     let bytes = Bytes::from(bytes);
-    if let Some(packet) = decode_usual(&bytes) {
-        prop_assert_eq!(decode_by_schema(bytes.clone()), Ok(packet));
+    if let Some(packet) = decode_fast(&bytes) {
+        prop_assert_eq!(decode_generated(bytes.clone()), Ok(packet));
     }
     if let Ok(packet) = decode(bytes) {
         prop_assert_eq!(decode(encoded(&packet)), Ok(packet));
@@ -227,7 +227,7 @@ fn overlong_deadline_is_clamped_on_encode() {
     };
     far.deadline = Some(Duration::MAX);
     let bytes = encoded(&data(vec![item(b"k", Message::Want(far.clone()))]));
-    far.deadline = Some(SPAN_MAX);
+    far.deadline = Some(DURATION_MAX);
     assert_eq!(
         decode(bytes),
         Ok(data(vec![item(b"k", Message::Want(far))]))
@@ -386,8 +386,8 @@ fn unknown_field_is_ignored_at_any_level() {
     let unwant = field(9, &[order, unknown.clone()].concat());
     let item = field(3, &[field(2, b"k"), unwant, unknown.clone()].concat());
     let data = field(3, &[item, unknown.clone()].concat());
-    let later_body = field(40, b"");
-    let bytes = [unknown, data, later_body].concat();
+    let unknown_body = field(40, b"");
+    let bytes = [unknown, data, unknown_body].concat();
     let Body::Data { items, .. } = decode(bytes.into()).unwrap().body else {
         panic!("expected a data packet");
     };
@@ -474,7 +474,7 @@ fn want() -> Message<Opaque> {
         order: Order {
             class: Class::Convert,
             stamp: Stamp(4),
-            party: Party {
+            party: Incarnation {
                 node: NodeId(5),
                 boot: Boot(6),
             },

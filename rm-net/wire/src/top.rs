@@ -27,7 +27,7 @@ pub(super) fn top_out(view: &TopView) -> Result<pb::TopAnswer, WireError> {
     limits::count("TopAnswer.waits", view.waits.len(), TOP_MAX as usize)?;
     Ok(pb::TopAnswer {
         node: message_out::text(&view.node),
-        uptime_nanos: message_out::span(view.uptime),
+        uptime_nanos: message_out::duration(view.uptime),
         hot: view.hot.iter().map(hot_out).collect(),
         waits: view.waits.iter().map(wait_out).collect(),
         omitted: view.omitted,
@@ -37,7 +37,7 @@ pub(super) fn top_out(view: &TopView) -> Result<pb::TopAnswer, WireError> {
 pub(super) fn top_in(view: pb::TopAnswer) -> Result<TopView, WireError> {
     Ok(TopView {
         node: message_in::text("TopAnswer.node", view.node)?,
-        uptime: message_in::span("TopAnswer.uptime", view.uptime_nanos)?,
+        uptime: message_in::duration("TopAnswer.uptime", view.uptime_nanos)?,
         hot: view.hot.into_iter().map(hot_in).collect::<Result<_, _>>()?,
         waits: view
             .waits
@@ -79,7 +79,7 @@ fn wait_out(wait: &LongWait) -> pb::LongWait {
         via: message_out::text(&wait.via),
         mode: message_out::text(&wait.mode),
         label: message_out::text(&wait.label),
-        age_nanos: message_out::span(wait.age),
+        age_nanos: message_out::duration(wait.age),
         order: message_out::order(&wait.order),
         transaction: wait.transaction.as_ref().and_then(message_out::order),
     }
@@ -97,7 +97,7 @@ fn wait_in(wait: pb::LongWait) -> Result<LongWait, WireError> {
         via: message_in::text("LongWait.via", wait.via)?,
         mode: message_in::text("LongWait.mode", wait.mode)?,
         label: message_in::text("LongWait.label", wait.label)?,
-        age: message_in::span("LongWait.age", wait.age_nanos)?,
+        age: message_in::duration("LongWait.age", wait.age_nanos)?,
         order: message_in::order("LongWait.order", wait.order)?,
         transaction: transaction.transpose()?,
     })

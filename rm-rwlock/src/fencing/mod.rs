@@ -2,8 +2,8 @@
 //!
 //! A guard's token ([`Guard::fence`]) is higher than the token of every conflicting hold that ended
 //! before it began. The token alone protects nothing. The store that the lock protects must keep a
-//! high-water [`Mark`], which is the highest token that has written, and compare each token with
-//! it:
+//! high-water [`HighWaterMark`], which is the highest token that has written, and compare each
+//! token with it:
 //!
 //! * A **write** is rejected if its token is lower than the mark. Otherwise the mark is set to the
 //!   token, atomically with the write. An equal token is accepted, because it comes from the same
@@ -23,9 +23,9 @@
 //! # Examples
 //!
 //! ```
-//! use rm_rwlock::fencing::{Mark, Refused};
+//! use rm_rwlock::fencing::{HighWaterMark, Refused};
 //!
-//! let mark = Mark::NONE.admit_write(101)?;
+//! let mark = HighWaterMark::NONE.admit_write(101)?;
 //! let mark = mark.admit_write(105)?; // the next holder
 //! assert_eq!(mark.admit_write(105), Ok(mark)); // the same hold writes again
 //! // The first holder's token is now stale.
@@ -41,7 +41,7 @@
 //! | SQL databases | [`sql`]: a table of marks, and a statement that checks and raises a mark |
 //! | key-value and object stores | [`store`]: a retry loop around the store's compare-and-set |
 //! | files | `FencedFile` in `rm-net`: a file that is replaced atomically |
-//! | your own store | [`Mark`] |
+//! | your own store | [`HighWaterMark`] |
 //!
 //! [`Guard::fence`]: crate::Guard::fence
 
@@ -65,20 +65,23 @@ pub const fn is_exclusive(token: u64) -> bool {
 /// # Examples
 ///
 /// ```
-/// use rm_rwlock::fencing::Mark;
+/// use rm_rwlock::fencing::HighWaterMark;
 ///
-/// let mark = Mark::NONE.admit_write(7)?;
+/// let mark = HighWaterMark::NONE.admit_write(7)?;
 /// let saved = mark.highest(); // store this atomically with the data
 ///
-/// let mark = Mark::stored(saved)?;
+/// let mark = HighWaterMark::stored(saved)?;
 /// assert!(mark.admit_write(5).is_err());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[must_use = "stale writes are accepted unless the new mark is stored"]
-pub struct Mark(u64);
+pub struct HighWaterMark(u64);
 
-impl Mark {
+#[doc(hidden)]
+pub use self::HighWaterMark as Mark;
+
+impl HighWaterMark {
     /// The mark of a store that has never been written to.
     pub const NONE: Self = Self(0);
 
@@ -173,7 +176,7 @@ pub enum Refused {
 #[error(
     "the stored mark {found} is even, but writers have odd tokens, so it is corrupt or a \
      reader's token was stored; set it to {} and find the code that writes without \
-     `Mark::admit_write`", found.saturating_add(1)
+     `HighWaterMark::admit_write`", found.saturating_add(1)
 )]
 #[non_exhaustive]
 pub struct BadMark {

@@ -15,8 +15,8 @@
 #![cfg_attr(not(doctest), doc = include_str!("sql_example.md"))]
 //!
 //! **Reading.** To read under a lock, query the mark ([`Statements::mark`]) in the same transaction
-//! and snapshot as the data, and check it with [`Mark::admit_read`]. If there is no row, nothing
-//! has been written ([`Mark::NONE`]). A read does not change the mark.
+//! and snapshot as the data, and check it with [`HighWaterMark::admit_read`]. If there is no row,
+//! nothing has been written ([`HighWaterMark::NONE`]). A read does not change the mark.
 //!
 //! **A single row.** If the lock protects a single row, you can store the mark in that row, in a
 //! column `fence BIGINT NOT NULL DEFAULT 0`. One statement then does both the check and the write.
@@ -32,8 +32,8 @@
 //! **Never delete** a row of `rm_fence`, or a protected row that stores its own mark. Without the
 //! mark, stale writes are accepted again. Keep the row and flag it as deleted instead.
 //!
-//! [`Mark::admit_read`]: super::Mark::admit_read
-//! [`Mark::NONE`]: super::Mark::NONE
+//! [`HighWaterMark::admit_read`]: super::HighWaterMark::admit_read
+//! [`HighWaterMark::NONE`]: super::HighWaterMark::NONE
 
 use thiserror::Error;
 
@@ -62,8 +62,9 @@ pub struct Statements {
     /// For SQLite and PostgreSQL, the parameters are the lock name and the token. For MySQL, they
     /// are the token, the lock name, and the token again.
     pub admit_write: &'static str,
-    /// Selects a lock's mark, to be passed to [`Mark::stored`](super::Mark::stored). It returns no
-    /// row if the lock is not registered. The parameter is the lock name.
+    /// Selects a lock's mark, to be passed to
+    /// [`HighWaterMark::stored`](super::HighWaterMark::stored). It returns no row if the lock is
+    /// not registered. The parameter is the lock name.
     pub mark: &'static str,
 }
 

@@ -2,10 +2,10 @@
 //! conditional writes.
 //!
 //! Such a store replaces an object only if its version (an etag, generation or revision) has not
-//! changed since it was read. That is enough for fencing. Read the object and its [`Mark`], check
-//! the token, and conditionally write the value and the mark together. If another write intervened,
-//! retry. You implement [`CompareAndSet`] for your store, and the functions in this module run the
-//! loop. [`asynchronous`] provides the same for async stores.
+//! changed since it was read. That is enough for fencing. Read the object and its
+//! [`HighWaterMark`], check the token, and conditionally write the value and the mark together. If
+//! another write intervened, retry. You implement [`CompareAndSet`] for your store, and the
+//! functions in this module run the loop. [`asynchronous`] provides the same for async stores.
 //!
 //! Only writes by *other* holds cause a retry. They are rare, because the lock excludes all other
 //! valid writers. The loop therefore never waits, and fails after [`ATTEMPTS_MAX`] attempts.
@@ -28,11 +28,11 @@
 //! # Examples
 //!
 //! ```
-//! use rm_rwlock::fencing::{Mark, store::{CompareAndSet, Stored, Swap, fenced_get, fenced_put}};
+//! use rm_rwlock::fencing::{HighWaterMark, store::{CompareAndSet, Stored, Swap, fenced_get, fenced_put}};
 //!
 //! /// One key of a store that counts the writes to it.
 //! #[derive(Default)]
-//! struct Key { revision: u64, content: Option<(Mark, String)> }
+//! struct Key { revision: u64, content: Option<(HighWaterMark, String)> }
 //!
 //! impl CompareAndSet for Key {
 //!     type Value = String;
@@ -45,7 +45,7 @@
 //!         Ok(stored.map(|(mark, value)| Stored { mark, value, version }))
 //!     }
 //!
-//!     fn replace(&mut self, found: Option<&u64>, mark: Mark, value: &String) -> Result<Swap, Self::Error> {
+//!     fn replace(&mut self, found: Option<&u64>, mark: HighWaterMark, value: &String) -> Result<Swap, Self::Error> {
 //!         if found.copied().unwrap_or(0) != self.revision {
 //!             return Ok(Swap::Changed);
 //!         }
@@ -68,7 +68,7 @@ mod tests;
 
 use thiserror::Error;
 
-use super::{BadMark, Mark, Refused};
+use super::{BadMark, HighWaterMark, Refused};
 
 /// Maximum number of attempts that a write makes when other writes keep intervening.
 pub const ATTEMPTS_MAX: u32 = 16;
@@ -100,7 +100,7 @@ pub trait CompareAndSet {
     fn replace(
         &mut self,
         found: Option<&Self::Version>,
-        mark: Mark,
+        mark: HighWaterMark,
         value: &Self::Value,
     ) -> Result<Swap, Self::Error>;
 
@@ -132,7 +132,7 @@ pub type Loaded<S> = Result<
 )]
 pub struct Stored<T, V> {
     /// The highest token that has written the object.
-    pub mark: Mark,
+    pub mark: HighWaterMark,
     /// The object's content.
     pub value: T,
     /// The object's version.
@@ -240,9 +240,9 @@ pub fn fenced_update<S: CompareAndSet>(
     Err(FencedError::Contended)
 }
 
-/// Returns the object's mark, or `Mark::NONE` if the object does not exist.
-fn mark<T, V>(stored: Option<&Stored<T, V>>) -> Mark {
-    stored.map_or(Mark::NONE, |stored| stored.mark)
+/// Returns the object's mark, or `HighWaterMark::NONE` if the object does not exist.
+fn mark<T, V>(stored: Option<&Stored<T, V>>) -> HighWaterMark {
+    stored.map_or(HighWaterMark::NONE, |stored| stored.mark)
 }
 
 /// The prefix that identifies sealed content and its format version.
@@ -251,7 +251,7 @@ const MAGIC: [u8; 4] = *b"rmf1";
 /// Combines a mark and a value into one byte string, for stores that cannot keep the mark
 /// separately. The format is `rmf1`, the mark as eight big-endian bytes, and then the value.
 #[must_use]
-pub fn seal(mark: Mark, value: &[u8]) -> Vec<u8> {
+pub fn seal(mark: HighWaterMark, value: &[u8]) -> Vec<u8> {
     [&MAGIC[..], &mark.highest().to_be_bytes(), value].concat()
 }
 
@@ -260,11 +260,11 @@ pub fn seal(mark: Mark, value: &[u8]) -> Vec<u8> {
 /// # Errors
 ///
 /// Returns an [`UnsealError`] if the content was not produced by [`seal`].
-pub fn unseal(content: &[u8]) -> Result<(Mark, &[u8]), UnsealError> {
+pub fn unseal(content: &[u8]) -> Result<(HighWaterMark, &[u8]), UnsealError> {
     let sealed = content.strip_prefix(&MAGIC);
     let sealed = sealed.and_then(<[u8]>::split_first_chunk);
     let (mark, value) = sealed.ok_or(UnsealError::NotSealed)?;
-    let mark = Mark::stored(u64::from_be_bytes(*mark)).map_err(UnsealError::BadMark)?;
+    let mark = HighWaterMark::stored(u64::from_be_bytes(*mark)).map_err(UnsealError::BadMark)?;
     Ok((mark, value))
 }
 

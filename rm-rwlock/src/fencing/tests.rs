@@ -40,7 +40,7 @@ fn event() -> impl Strategy<Value = Event> {
 fn run(events: &[Event]) -> Result<(), TestCaseError> {
     let mut clock = 3_600_000_u64 << 32;
     let mut holds: Vec<(Kind, u64)> = Vec::new();
-    let (mut mark, mut last_writer) = (Mark::NONE, 0);
+    let (mut mark, mut last_writer) = (HighWaterMark::NONE, 0);
     for event in events {
         match *event {
             Event::Begin(kind) => {
@@ -82,7 +82,7 @@ proptest! {
 
     #[test]
     fn a_shared_hold_never_writes(mark in 0_u64..100, token in any::<u64>()) {
-        let mark = Mark::stored(mark | 1).expect("odd");
+        let mark = HighWaterMark::stored(mark | 1).expect("odd");
         let token = token & !1;
         prop_assert_eq!(mark.admit_write(token), Err(Refused::NotExclusive { token }));
     }
@@ -90,13 +90,13 @@ proptest! {
 
 #[test]
 fn the_same_hold_may_write_again() {
-    let mark = Mark::NONE.admit_write(7).expect("first");
+    let mark = HighWaterMark::NONE.admit_write(7).expect("first");
     assert_eq!(mark.admit_write(7), Ok(mark));
 }
 
 #[test]
 fn stale_writer_learns_the_later_token() {
-    let mark = Mark::NONE.admit_write(7).expect("first");
+    let mark = HighWaterMark::NONE.admit_write(7).expect("first");
     let refused = mark.admit_write(5).expect_err("late");
     assert_eq!(refused, Refused::Late { token: 5, mark: 7 });
     assert!(refused.to_string().contains("take the lock again"));
@@ -104,12 +104,15 @@ fn stale_writer_learns_the_later_token() {
 
 #[test]
 fn mark_round_trips_through_storage() {
-    for mark in [Mark::NONE, Mark::NONE.admit_write(u64::MAX).expect("first")] {
-        assert_eq!(Mark::stored(mark.highest()), Ok(mark));
+    for mark in [
+        HighWaterMark::NONE,
+        HighWaterMark::NONE.admit_write(u64::MAX).expect("first"),
+    ] {
+        assert_eq!(HighWaterMark::stored(mark.highest()), Ok(mark));
     }
 }
 
 #[test]
 fn even_mark_is_invalid() {
-    assert_eq!(Mark::stored(8), Err(BadMark { found: 8 }));
+    assert_eq!(HighWaterMark::stored(8), Err(BadMark { found: 8 }));
 }

@@ -21,7 +21,7 @@ pub(super) type Whole<T, M> = <M as Opens>::Borrow<T>;
     message = "this data is open for writing",
     note = "use `Opened::map_mut` or `Opened::filter_map_mut` to borrow a part of it"
 )]
-pub trait Looks: Deref + Sized {
+pub trait Inspects: Deref + Sized {
     /// A shared borrow of a part of the data.
     type Part<U: ?Sized>: Deref<Target = U>;
 
@@ -51,7 +51,7 @@ pub trait Changes: DerefMut + Sized {
     ) -> Result<Self::Part<U>, Self>;
 }
 
-impl<T: ?Sized, P: ?Sized> Looks for OwnedRwLockReadGuard<T, P> {
+impl<T: ?Sized, P: ?Sized> Inspects for OwnedRwLockReadGuard<T, P> {
     type Part<U: ?Sized> = OwnedRwLockReadGuard<T, U>;
 
     fn part<U: ?Sized>(self, find: impl FnOnce(&P) -> Option<&U>) -> Result<Self::Part<U>, Self> {

@@ -1,7 +1,7 @@
 //! Errors for guarded data that cannot be opened even though its lock was acquired.
 
 use rm_core::error::LostReason;
-use rm_core::id::{Note, Party};
+use rm_core::id::{Incarnation, Note};
 use rm_core::message::{Blocker, BlockerKind};
 use rm_core::runtime::{AcquireError, ResourceRef};
 use thiserror::Error;
@@ -43,7 +43,7 @@ impl From<OpenRefused> for AcquireError {
             OpenRefused::InUse => {
                 let label = "a lost guard that is still in use";
                 let blocker = Blocker {
-                    party: Party::default(),
+                    party: Incarnation::default(),
                     kind: BlockerKind::Holder,
                     note: Some(Note::new("", label, "this process")),
                     value: None,

@@ -10,7 +10,7 @@ use rm_core::sync::{AtomicU64, Ordering};
 use rm_process::ProcessBound;
 use tokio::sync::OwnedMutexGuard;
 
-use super::borrow::{Changes, Looks, Whole};
+use super::borrow::{Changes, Inspects, Whole};
 use super::error::{OpenError, OpenRefused};
 use super::opening::OpenUpgrade;
 use crate::credit::{RwCredit, RwLockType};
@@ -61,7 +61,7 @@ pub type OwnedOpenWrite<T, B = Whole<T, Write>> = Opened<T, Write, Handle<RwLock
 pub type Alone<T> = OwnedMutexGuard<T>;
 /// The borrow type for reading a part `U` of the data `T`, as in
 /// `OpenRead<'_, str, PartOf<Config, str>>`.
-pub type PartOf<T, U> = <Whole<T, Read> as Looks>::Part<U>;
+pub type PartOf<T, U> = <Whole<T, Read> as Inspects>::Part<U>;
 /// The borrow type for writing a part `U` of the data `T`, as in
 /// `OpenWrite<'_, str, PartOfMut<Config, str>>`.
 pub type PartOfMut<T, U> = <Whole<T, Write> as Changes>::Part<U>;
@@ -175,7 +175,7 @@ where
     T: ?Sized,
     M: Mode,
     R: ResourceRef<RwLockType>,
-    B: Looks<Target = T>,
+    B: Inspects<Target = T>,
 {
     /// Narrows read access to a part of the data. The lock stays held.
     ///

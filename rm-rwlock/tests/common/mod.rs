@@ -13,7 +13,7 @@ use rm_core::credit::Opaque;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
 use rm_core::id::{
-    Boot, Class, LoanId, NodeId, Note, Order, Party, PeerId, ResourceKey, Stamp, Version,
+    Boot, Class, Incarnation, LoanId, NodeId, Note, Order, PeerId, ResourceKey, Stamp, Version,
 };
 use rm_core::message::{Grant, Message, Steps};
 use rm_core::owner::Settings;
@@ -39,7 +39,7 @@ impl World {
     pub(crate) const ORDER: Order = Order {
         class: Class::New,
         stamp: Stamp(0),
-        party: Party {
+        party: Incarnation {
             node: NodeId(0),
             boot: Boot(0),
         },

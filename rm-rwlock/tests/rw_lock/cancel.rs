@@ -15,7 +15,7 @@ use crate::common::{World, step};
 
 /// Drops the request that `ask` creates at each of these three points, and checks that the lock is
 /// free afterward.
-fn nothing_stays<I: IntoFuture>(world: &World, ask: impl Fn(&RwLock) -> I) {
+fn assert_cancellation_leaves_no_state<I: IntoFuture>(world: &World, ask: impl Fn(&RwLock) -> I) {
     let lock = world.lock("x");
     drop(ask(&lock).into_future());
     assert!(lock.try_write_cached().is_some(), "before the first poll");
@@ -38,24 +38,24 @@ fn nothing_stays<I: IntoFuture>(world: &World, ask: impl Fn(&RwLock) -> I) {
 
 #[test]
 fn dropped_read_request_leaves_no_state() {
-    nothing_stays(&World::root(), RwLock::read_owned);
+    assert_cancellation_leaves_no_state(&World::root(), RwLock::read_owned);
 }
 
 #[test]
 fn dropped_upgradable_read_request_leaves_no_state() {
-    nothing_stays(&World::root(), RwLock::upgradable_read_owned);
+    assert_cancellation_leaves_no_state(&World::root(), RwLock::upgradable_read_owned);
 }
 
 #[test]
 fn dropped_write_request_leaves_no_state() {
-    nothing_stays(&World::root(), RwLock::write_owned);
+    assert_cancellation_leaves_no_state(&World::root(), RwLock::write_owned);
 }
 
 #[test]
 fn dropped_lock_all_request_leaves_no_state() {
     let world = World::root();
     let names = || [Named::read("a"), Named::write("x"), Named::write("z")];
-    nothing_stays(&world, |_| lock_all(&world.domain, names()));
+    assert_cancellation_leaves_no_state(&world, |_| lock_all(&world.domain, names()));
     assert!(world.lock("a").try_write_cached().is_some());
     assert!(world.lock("z").try_write_cached().is_some());
 }
@@ -65,7 +65,7 @@ fn dropped_guarded_data_request_leaves_no_state() {
     let world = World::root();
     let data = Guarded::new(world.lock("x"), 0);
     let open = |data: Guarded<i32>| async move { data.write().await.map(drop) };
-    nothing_stays(&world, |_| open(data.clone()));
+    assert_cancellation_leaves_no_state(&world, |_| open(data.clone()));
 }
 
 #[test]

@@ -188,11 +188,11 @@ fn guarded_data_can_be_unsized() {
 
 #[test]
 fn exclusive_data_need_not_be_sync() {
-    const fn goes_to_threads<T: Send + Sync + Clone>(_: &T) {}
+    const fn assert_send_sync_clone<T: Send + Sync + Clone>(_: &T) {}
     const fn is_sent<T: Send>(_: &T) {}
     let world = World::root();
     let data = Exclusive::new(world.lock("x"), Cell::new(1));
-    goes_to_threads(&data);
+    assert_send_sync_clone(&data);
     let open = step(data.write()).ready().expect("free");
     is_sent(&open);
     open.set(2);

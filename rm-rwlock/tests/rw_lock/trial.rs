@@ -9,14 +9,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use rm_core::testing::trial::{Failure, Fault, Node, Passed, Stage, Trial};
-use rm_rwlock::fencing::Mark;
+use rm_rwlock::fencing::HighWaterMark;
 use rm_rwlock::{AcquireError, LostReason, RwLock, RwLockType};
 
 /// A stored number, its fencing high-water mark, and the number of acknowledged additions.
 #[derive(Default)]
 struct Store {
     number: Cell<u32>,
-    mark: Cell<Mark>,
+    mark: Cell<HighWaterMark>,
     confirmed: Cell<u32>,
 }
 
@@ -28,7 +28,7 @@ enum Care {
     /// Takes the lock and writes.
     Lock,
     /// Also checks its guard just before writing.
-    Look,
+    Inspect,
     /// Passes the fencing token with the write, so the store rejects it once a later holder has
     /// written.
     FenceOfWrite,
@@ -50,7 +50,7 @@ impl Store {
 async fn add_one(node: &Node, lock: &RwLock, store: &Store, care: Care) {
     let writer = match care {
         Care::None => None,
-        Care::Lock | Care::Look | Care::FenceOfWrite | Care::Fence => match lock.write().await {
+        Care::Lock | Care::Inspect | Care::FenceOfWrite | Care::Fence => match lock.write().await {
             Ok(writer) => Some(writer),
             Err(_) => return,
         },
@@ -62,7 +62,7 @@ async fn add_one(node: &Node, lock: &RwLock, store: &Store, care: Care) {
     }
     let number = store.number.get();
     node.step().await;
-    if care == Care::Look && writer.is_some_and(|writer| !writer.is_valid()) {
+    if care == Care::Inspect && writer.is_some_and(|writer| !writer.is_valid()) {
         return;
     }
     node.step().await; // the write is in flight
@@ -126,7 +126,7 @@ fn unfenced_section_passes_without_faults_and_fails_after_a_pause() {
 
 #[test]
 fn checking_the_guard_before_a_slow_write_is_not_enough() {
-    let failure = failure(trial().faults([Fault::Pause]).run(additions(Care::Look)));
+    let failure = failure(trial().faults([Fault::Pause]).run(additions(Care::Inspect)));
     assert!(failure.what.contains("an update was lost"), "{failure}");
 }
 

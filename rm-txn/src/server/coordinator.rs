@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::participant::{Guest, GuestState};
-use super::{Home, HomeTransition, Locker, Reminder};
-use crate::id::{Attempt, HomeId, PartId, TransactionId, Version};
+use super::{Locker, ObjectServer, Reminder, ServerTransition};
+use crate::id::{Attempt, PartId, ServerId, TransactionId, Version};
 use crate::message::{Effect, Say};
 use crate::storage::{Applied, CommitRecord, Known, Storage};
 use crate::transaction::{Outcome, Part, Refusal, Request, Seen};
@@ -19,9 +19,9 @@ pub(super) struct Running {
     /// Whether this is an ordered attempt, which locks one server at a time and waits in each
     /// queue.
     is_in_order: bool,
-    asked: BTreeSet<HomeId>,
+    asked: BTreeSet<ServerId>,
     /// The servers that have granted all locks, with the version and the values that each reported.
-    pub(super) locked: BTreeMap<HomeId, (Version, Vec<Seen>)>,
+    pub(super) locked: BTreeMap<ServerId, (Version, Vec<Seen>)>,
     /// The coordinator's own part with its sums, once its objects are locked.
     own: Option<Arc<Part>>,
     /// The most recent blocking transaction.
@@ -34,15 +34,15 @@ impl Running {
     }
 
     /// Returns the servers that have not yet granted the locks that were requested from them.
-    pub(super) fn unanswered(&self) -> impl Iterator<Item = HomeId> {
+    pub(super) fn unanswered(&self) -> impl Iterator<Item = ServerId> {
         let asked = self.asked.iter().copied();
-        asked.filter(|home| !self.locked.contains_key(home))
+        asked.filter(|server| !self.locked.contains_key(server))
     }
 
     /// Returns the servers from which to request locks next.
-    fn due(&self, own: HomeId) -> Vec<HomeId> {
-        let homes = self.request.parts.keys().copied();
-        let mut open = homes.filter(|home| !self.locked.contains_key(home));
+    fn due(&self, own: ServerId) -> Vec<ServerId> {
+        let servers = self.request.parts.keys().copied();
+        let mut open = servers.filter(|server| !self.locked.contains_key(server));
         let due: Vec<_> = if self.is_in_order {
             open.next().into_iter().collect()
         } else if self.request.parts.contains_key(&own) && !self.locked.contains_key(&own) {
@@ -53,23 +53,23 @@ impl Running {
             open.collect()
         };
         due.into_iter()
-            .filter(|home| !self.asked.contains(home))
+            .filter(|server| !self.asked.contains(server))
             .collect()
     }
 
-    /// Sends lock requests to `homes`, except this server.
-    pub(super) fn say_locks(
+    /// Sends lock requests to `servers`, except this server.
+    pub(super) fn send_lock_requests(
         &self,
-        home: &Home,
-        homes: impl Iterator<Item = HomeId>,
+        server: &ObjectServer,
+        servers: impl Iterator<Item = ServerId>,
         effects: &mut Vec<Effect>,
     ) {
-        for to in homes.filter(|to| *to != home.id) {
+        for to in servers.filter(|to| *to != server.id) {
             let say = Say::Lock {
                 part: Arc::clone(&self.request.parts[&to]),
                 is_in_order: self.is_in_order,
             };
-            effects.push(home.send(to, self.request.id, self.attempt, say));
+            effects.push(server.send(to, self.request.id, self.attempt, say));
         }
     }
 }
@@ -77,7 +77,7 @@ impl Running {
 /// The state of a transaction as known to its coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "these are all possible states")]
-pub enum Standing {
+pub enum CommitState {
     /// The transaction is not decided yet.
     Running,
     /// The transaction has ended with this outcome.
@@ -86,7 +86,7 @@ pub enum Standing {
     Unknown,
 }
 
-impl Home {
+impl ObjectServer {
     /// Returns `true` if this server coordinates `transaction` and has not decided it yet.
     #[must_use]
     pub fn is_running(&self, transaction: TransactionId) -> bool {
@@ -102,9 +102,9 @@ impl Home {
     }
 
     /// Returns the state of a transaction that this server coordinates.
-    pub fn standing(&self, transaction: TransactionId, storage: &impl Storage) -> Standing {
+    pub fn commit_state(&self, transaction: TransactionId, storage: &impl Storage) -> CommitState {
         if self.is_running(transaction) {
-            return Standing::Running;
+            return CommitState::Running;
         }
         let ended = match storage.outcome(transaction) {
             Known::Committed(version, sums) => Some(Outcome::Committed(version, sums)),
@@ -112,16 +112,16 @@ impl Home {
             Known::Refused => Some(Outcome::Refused(Refusal::Withdrawn { by: None })),
             Known::Nothing => self.refusals.outcome(transaction),
         };
-        ended.map_or(Standing::Unknown, Standing::Ended)
+        ended.map_or(CommitState::Unknown, CommitState::Ended)
     }
 
     /// Returns the servers that have not responded to an undecided transaction's lock requests.
     /// Returns an empty list if the transaction is known to be blocked by another one.
-    pub fn silent(&self, transaction: TransactionId) -> Vec<HomeId> {
+    pub fn silent(&self, transaction: TransactionId) -> Vec<ServerId> {
         let running = self.running.get(&transaction);
         let running = running.filter(|running| running.behind.is_none());
-        let silent = running.into_iter().flat_map(Running::unanswered);
-        silent.filter(|home| *home != self.id).collect()
+        let unresponsive = running.into_iter().flat_map(Running::unanswered);
+        unresponsive.filter(|server| *server != self.id).collect()
     }
 
     /// Returns `true` if the attempt is committed and some participant has not acknowledged it yet.
@@ -131,7 +131,7 @@ impl Home {
     }
 
     /// Sends the commit message to the participants that have not acknowledged it.
-    pub(super) fn say_commit(&self, record: &CommitRecord, effects: &mut Vec<Effect>) {
+    pub(super) fn send_commit(&self, record: &CommitRecord, effects: &mut Vec<Effect>) {
         let version = record.version;
         for to in &record.owed {
             let say = Say::Commit { version };
@@ -147,21 +147,21 @@ impl Home {
     }
 }
 
-impl<S: Storage> HomeTransition<'_, S> {
+impl<S: Storage> ServerTransition<'_, S> {
     pub(super) fn run(&mut self, request: Request) {
         let transaction = request.id;
-        match self.home.standing(transaction, self.storage) {
+        match self.server.commit_state(transaction, self.storage) {
             // The client has reconnected, and may have missed the confirmation request.
-            Standing::Running if self.home.running[&transaction].has_all_locks() => {
+            CommitState::Running if self.server.running[&transaction].has_all_locks() => {
                 self.advance(transaction);
             }
-            Standing::Running => {}
-            Standing::Ended(outcome) => self.tell(transaction, outcome),
-            Standing::Unknown if self.home.running.len() >= self.home.limits.pending_max => {
-                self.home.refusals.add(transaction, Refusal::TooMany);
+            CommitState::Running => {}
+            CommitState::Ended(outcome) => self.tell(transaction, outcome),
+            CommitState::Unknown if self.server.running.len() >= self.server.limits.pending_max => {
+                self.server.refusals.add(transaction, Refusal::TooMany);
                 self.tell(transaction, Outcome::Refused(Refusal::TooMany));
             }
-            Standing::Unknown => self.begin(Arc::new(request), false),
+            CommitState::Unknown => self.begin(Arc::new(request), false),
         }
     }
 
@@ -175,11 +175,13 @@ impl<S: Storage> HomeTransition<'_, S> {
     /// Begins an attempt.
     fn begin(&mut self, request: Arc<Request>, is_in_order: bool) {
         let transaction = request.id;
-        let attempt = self.home.next;
-        self.home.next.number += 1;
-        let homes = request.parts.keys();
-        self.home.open.extend(homes.map(|home| (*home, attempt)));
-        if request.parts.keys().any(|home| *home != self.home.id) {
+        let attempt = self.server.next;
+        self.server.next.number += 1;
+        let servers = request.parts.keys();
+        self.server
+            .open
+            .extend(servers.map(|server| (*server, attempt)));
+        if request.parts.keys().any(|server| *server != self.server.id) {
             let reminder = Reminder::Lock(transaction, attempt);
             self.effects.push(Effect::Remind(reminder));
         }
@@ -192,15 +194,15 @@ impl<S: Storage> HomeTransition<'_, S> {
             own: None,
             behind: None,
         };
-        self.home.running.insert(transaction, running);
+        self.server.running.insert(transaction, running);
         self.advance(transaction);
     }
 
     /// Takes the next step of a transaction, which is to request more locks, request a
     /// confirmation, or commit.
     fn advance(&mut self, transaction: TransactionId) {
-        let own = self.home.id;
-        let Some(running) = self.home.running.get_mut(&transaction) else {
+        let own = self.server.id;
+        let Some(running) = self.server.running.get_mut(&transaction) else {
             return;
         };
         if running.has_all_locks() && running.request.needs_confirmation {
@@ -215,8 +217,8 @@ impl<S: Storage> HomeTransition<'_, S> {
         }
         let due = running.due(own);
         running.asked.extend(&due);
-        let running = &self.home.running[&transaction];
-        running.say_locks(self.home, due.iter().copied(), self.effects);
+        let running = &self.server.running[&transaction];
+        running.send_lock_requests(self.server, due.iter().copied(), self.effects);
         if due.contains(&own) {
             self.ask_own(transaction);
         }
@@ -224,13 +226,13 @@ impl<S: Storage> HomeTransition<'_, S> {
 
     /// Requests the locks for the coordinator's own part.
     fn ask_own(&mut self, transaction: TransactionId) {
-        let id = self.home.own_part(transaction);
-        let running = self.home.running.get_mut(&transaction);
+        let id = self.server.own_part(transaction);
+        let running = self.server.running.get_mut(&transaction);
         let running = running.expect("the transaction is running");
-        let part = &running.request.parts[&self.home.id];
+        let part = &running.request.parts[&self.server.id];
         let wanted = part.wanted(|key| self.storage.version(key));
-        let obstacles = self.home.locks.obstacles(&wanted);
-        if let Some(first) = obstacles.first {
+        let blockers = self.server.locks.blockers(&wanted);
+        if let Some(first) = blockers.first {
             running.behind = first.transaction();
             if running.request.is_impatient {
                 let by = running.behind;
@@ -242,11 +244,11 @@ impl<S: Storage> HomeTransition<'_, S> {
 
     /// Continues a transaction after the coordinator's own objects have been locked.
     pub(super) fn on_own_locks(&mut self, id: PartId) {
-        let Some(running) = self.home.running.get(&id.transaction) else {
+        let Some(running) = self.server.running.get(&id.transaction) else {
             return;
         };
         let attempt = running.attempt;
-        let part = Arc::clone(&running.request.parts[&self.home.id]);
+        let part = Arc::clone(&running.request.parts[&self.server.id]);
         if let Some(verdict) = self.check((id, attempt), &part) {
             self.on_own_checked((id.transaction, attempt), verdict);
         }
@@ -261,7 +263,7 @@ impl<S: Storage> HomeTransition<'_, S> {
             return;
         };
         let request = Arc::clone(&running.request);
-        let (own, version) = (self.home.id, self.home.version);
+        let (own, version) = (self.server.id, self.server.version);
         match verdict.and_then(|()| self.evaluate(&request.parts[&own])) {
             Ok((part, seen)) => {
                 if let Some(running) = self.present((transaction, attempt)) {
@@ -275,21 +277,21 @@ impl<S: Storage> HomeTransition<'_, S> {
 
     /// Commits an attempt that was waiting for its client.
     pub(super) fn confirm(&mut self, of: (TransactionId, Attempt)) {
-        if self.home.awaits_confirmation(of.0) == Some(of.1) {
+        if self.server.awaits_confirmation(of.0) == Some(of.1) {
             self.decide(of.0);
         }
     }
 
     /// Ends an attempt that was waiting for its client, without refusing the transaction.
     pub(super) fn unconfirmed(&mut self, of: (TransactionId, Attempt)) {
-        if self.home.awaits_confirmation(of.0) == Some(of.1) {
+        if self.server.awaits_confirmation(of.0) == Some(of.1) {
             self.give_up(of.0);
         }
     }
 
     /// Commits a transaction whose objects are locked at all servers. This is the commit point.
     fn decide(&mut self, transaction: TransactionId) {
-        let running = self.home.running.remove(&transaction);
+        let running = self.server.running.remove(&transaction);
         let running = running.expect("a transaction is decided only once");
         let Running {
             request,
@@ -298,24 +300,24 @@ impl<S: Storage> HomeTransition<'_, S> {
             own: own_part,
             ..
         } = running;
-        let own = self.home.id;
-        let others = request.parts.iter().filter(|(home, _)| **home != own);
+        let own = self.server.id;
+        let others = request.parts.iter().filter(|(server, _)| **server != own);
         let (writers, readers): (Vec<_>, Vec<_>) = others.partition(|(_, part)| part.is_write());
         let is_read = request.parts.values().all(|part| !part.is_write());
         let versions = locked.values().map(|(version, _)| *version);
-        let version = versions.fold(self.home.version, Version::max) + 1;
+        let version = versions.fold(self.server.version, Version::max) + 1;
         let record = CommitRecord {
             attempt,
             transaction,
             version,
-            owed: writers.iter().map(|(home, _)| **home).collect(),
+            owed: writers.iter().map(|(server, _)| **server).collect(),
         };
         let mut applied = Applied::Now;
         let mut seen: Vec<_> = locked.into_values().flat_map(|(_, seen)| seen).collect();
         if is_read {
             self.tell(transaction, Outcome::Read(seen));
         } else {
-            self.home.version = version;
+            self.server.version = version;
             // A sum has no version yet. Values that a writing transaction reads are not reported.
             seen.retain(|seen| seen.version == 0 && seen.value.is_some());
             seen.iter_mut().for_each(|sum| sum.version = version);
@@ -324,29 +326,29 @@ impl<S: Storage> HomeTransition<'_, S> {
                 .commit(&record, &own_part.unwrap_or_default(), &seen);
             self.tell(transaction, Outcome::Committed(version, seen));
         }
-        for home in request
+        for server in request
             .parts
             .keys()
-            .filter(|home| !record.owed.contains(home))
+            .filter(|server| !record.owed.contains(server))
         {
-            self.home.open.remove(&(*home, attempt));
+            self.server.open.remove(&(*server, attempt));
         }
         if !record.owed.is_empty() {
             self.effects.push(Effect::Remind(Reminder::Commit(attempt)));
-            self.home.say_commit(&record, self.effects);
-            self.home.commits.insert(attempt, record);
+            self.server.send_commit(&record, self.effects);
+            self.server.commits.insert(attempt, record);
         }
         // Read-only participants have nothing to apply, so they are unlocked without an
         // acknowledgment.
-        for (home, _) in readers {
-            self.send(*home, transaction, attempt, Say::Unlock);
+        for (server, _) in readers {
+            self.send(*server, transaction, attempt, Say::Unlock);
         }
-        let id = self.home.own_part(transaction);
+        let id = self.server.own_part(transaction);
         match applied {
             Applied::Now => self.release(Locker::Part(id)),
             Applied::Later => {
                 let state = GuestState::Applying;
-                self.home.guests.insert(id, Guest { attempt, state });
+                self.server.guests.insert(id, Guest { attempt, state });
             }
         }
     }
@@ -354,34 +356,34 @@ impl<S: Storage> HomeTransition<'_, S> {
     /// Aborts the current attempt, and unlocks its objects at every server that received a lock
     /// request.
     fn give_up(&mut self, transaction: TransactionId) -> Option<Running> {
-        let running = self.home.running.remove(&transaction)?;
-        for home in running.request.parts.keys() {
-            self.home.open.remove(&(*home, running.attempt));
+        let running = self.server.running.remove(&transaction)?;
+        for server in running.request.parts.keys() {
+            self.server.open.remove(&(*server, running.attempt));
         }
-        for home in &running.asked {
-            if *home != self.home.id {
-                self.send(*home, transaction, running.attempt, Say::Unlock);
+        for server in &running.asked {
+            if *server != self.server.id {
+                self.send(*server, transaction, running.attempt, Say::Unlock);
             }
         }
-        self.release(Locker::Part(self.home.own_part(transaction)));
+        self.release(Locker::Part(self.server.own_part(transaction)));
         Some(running)
     }
 
     fn refuse(&mut self, transaction: TransactionId, refusal: Refusal) {
         if self.give_up(transaction).is_some() {
-            self.home.refusals.add(transaction, refusal.clone());
+            self.server.refusals.add(transaction, refusal.clone());
             self.tell(transaction, Outcome::Refused(refusal));
         }
     }
 
     pub(super) fn withdraw(&mut self, transaction: TransactionId) {
-        let running = self.home.running.get(&transaction);
+        let running = self.server.running.get(&transaction);
         if let Some(by) = running.map(|running| running.behind) {
             self.refuse(transaction, Refusal::Withdrawn { by });
-        } else if self.home.standing(transaction, self.storage) == Standing::Unknown {
+        } else if self.server.commit_state(transaction, self.storage) == CommitState::Unknown {
             // Record the refusal, so that a request that the withdrawal overtook cannot commit.
             let refusal = Refusal::Withdrawn { by: None };
-            self.home.refusals.add(transaction, refusal);
+            self.server.refusals.add(transaction, refusal);
         }
     }
 
@@ -390,13 +392,13 @@ impl<S: Storage> HomeTransition<'_, S> {
         &mut self,
         (transaction, attempt): (TransactionId, Attempt),
     ) -> Option<&mut Running> {
-        let running = self.home.running.get_mut(&transaction);
+        let running = self.server.running.get_mut(&transaction);
         running.filter(|running| running.attempt == attempt)
     }
 
     pub(super) fn on_locked(
         &mut self,
-        from: HomeId,
+        from: ServerId,
         of: (TransactionId, Attempt),
         said: (Version, Vec<Seen>),
     ) {
@@ -407,11 +409,11 @@ impl<S: Storage> HomeTransition<'_, S> {
             }
             let seen = running.locked.values().flat_map(|(_, seen)| seen);
             let bytes = seen.map(Seen::bytes).sum();
-            match self.home.limits.check_read(bytes) {
+            match self.server.limits.check_read(bytes) {
                 Ok(()) => self.advance(of.0),
                 Err(refusal) => self.refuse(of.0, refusal),
             }
-        } else if !self.home.is_committed(of) {
+        } else if !self.server.is_committed(of) {
             self.send(from, of.0, of.1, Say::Unlock);
         }
     }
@@ -443,24 +445,24 @@ impl<S: Storage> HomeTransition<'_, S> {
         }
     }
 
-    pub(super) fn on_done(&mut self, from: HomeId, attempt: Attempt) {
-        let Some(record) = self.home.commits.get_mut(&attempt) else {
+    pub(super) fn on_done(&mut self, from: ServerId, attempt: Attempt) {
+        let Some(record) = self.server.commits.get_mut(&attempt) else {
             return;
         };
         if record.owed.remove(&from) {
             self.storage.strike(attempt, &record.owed);
-            self.home.open.remove(&(from, attempt));
+            self.server.open.remove(&(from, attempt));
         }
         if record.owed.is_empty() {
-            self.home.commits.remove(&attempt);
+            self.server.commits.remove(&attempt);
         }
     }
 
-    pub(super) fn on_ask(&mut self, from: HomeId, transaction: TransactionId, attempt: Attempt) {
+    pub(super) fn on_ask(&mut self, from: ServerId, transaction: TransactionId, attempt: Attempt) {
         if self.present((transaction, attempt)).is_some() {
             return;
         }
-        let record = self.home.commits.get(&attempt);
+        let record = self.server.commits.get(&attempt);
         let say = match record.filter(|record| record.transaction == transaction) {
             Some(record) => Say::Commit {
                 version: record.version,

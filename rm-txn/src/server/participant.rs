@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use super::{HomeTransition, Locker, Reminder};
-use crate::id::{Attempt, HomeId, PartId, TransactionId, Version};
+use super::{Locker, Reminder, ServerTransition};
+use crate::id::{Attempt, PartId, ServerId, TransactionId, Version};
 use crate::locks::Wanted;
 use crate::message::{Effect, Say};
 use crate::storage::{Applied, Storage};
@@ -48,26 +48,26 @@ impl GuestState {
     }
 }
 
-impl<S: Storage> HomeTransition<'_, S> {
+impl<S: Storage> ServerTransition<'_, S> {
     /// Records that all attempts of `coordinator` below `over` have ended, and discards their
     /// completed parts.
-    pub(super) fn on_over(&mut self, coordinator: HomeId, over: Attempt) {
-        let known = self.home.over.entry(coordinator).or_default();
+    pub(super) fn on_over(&mut self, coordinator: ServerId, over: Attempt) {
+        let known = self.server.over.entry(coordinator).or_default();
         if *known >= over {
             return;
         }
         *known = over;
         let mut is_any = false;
-        while let Some(&(home, attempt, transaction)) = self
-            .home
+        while let Some(&(server, attempt, transaction)) = self
+            .server
             .done
             .range((coordinator, Attempt::default(), FIRST)..)
             .next()
-            && home == coordinator
+            && server == coordinator
             && attempt < over
         {
-            self.home.done.remove(&(home, attempt, transaction));
-            self.home.guests.remove(&PartId {
+            self.server.done.remove(&(server, attempt, transaction));
+            self.server.guests.remove(&PartId {
                 coordinator,
                 transaction,
             });
@@ -84,10 +84,10 @@ impl<S: Storage> HomeTransition<'_, S> {
         attempt: Attempt,
         (part, is_in_order): (Arc<Part>, bool),
     ) {
-        if attempt < self.home.over[&id.coordinator] {
+        if attempt < self.server.over[&id.coordinator] {
             return;
         }
-        if let Some(guest) = self.home.guests.get(&id) {
+        if let Some(guest) = self.server.guests.get(&id) {
             if guest.attempt >= attempt || guest.state.is_decided() {
                 if guest.attempt == attempt {
                     self.answer_again(id, &part);
@@ -98,12 +98,12 @@ impl<S: Storage> HomeTransition<'_, S> {
             // earlier attempt go first.
             self.forget(id);
         }
-        if self.home.guests.len() - self.home.done.len() >= self.home.limits.pending_max {
+        if self.server.guests.len() - self.server.done.len() >= self.server.limits.pending_max {
             let say = Say::Refused(Refusal::TooMany);
             return self.send(id.coordinator, id.transaction, attempt, say);
         }
         let wanted = part.wanted(|key| self.storage.version(key));
-        if let Some((by, may_wait)) = self.obstacle(&wanted) {
+        if let Some((by, may_wait)) = self.first_blocker(&wanted) {
             let say = if is_in_order || may_wait {
                 Say::Queued { by }
             } else {
@@ -116,7 +116,7 @@ impl<S: Storage> HomeTransition<'_, S> {
             }
         }
         let state = GuestState::Waiting(part);
-        self.home.guests.insert(id, Guest { attempt, state });
+        self.server.guests.insert(id, Guest { attempt, state });
         self.effects
             .push(Effect::Remind(Reminder::Ask(id, attempt)));
         self.ask(Locker::Part(id), wanted);
@@ -125,23 +125,23 @@ impl<S: Storage> HomeTransition<'_, S> {
     /// Returns the first blocker of a new part, and whether the part may wait although it holds
     /// locks at other servers. It may wait if all holders are only applying their changes and no
     /// other request is queued. Returns `None` if nothing blocks the part.
-    fn obstacle(&self, wanted: &Wanted) -> Option<(Option<TransactionId>, bool)> {
-        let obstacles = self.home.locks.obstacles(wanted);
-        let first = obstacles.first?;
+    fn first_blocker(&self, wanted: &Wanted) -> Option<(Option<TransactionId>, bool)> {
+        let blockers = self.server.locks.blockers(wanted);
+        let first = blockers.first?;
         let is_applying = |owner: &Locker| match owner {
             Locker::Part(id) => {
-                let guest = self.home.guests.get(id);
+                let guest = self.server.guests.get(id);
                 guest.is_some_and(|guest| guest.state == GuestState::Applying)
             }
             Locker::Read(_) => false,
         };
-        let may_wait = !obstacles.is_queued && obstacles.holders.iter().all(is_applying);
+        let may_wait = !blockers.is_queued && blockers.holders.iter().all(is_applying);
         Some((first.transaction(), may_wait))
     }
 
     /// Responds to a duplicate lock request.
     fn answer_again(&mut self, id: PartId, part: &Arc<Part>) {
-        let guest = &self.home.guests[&id];
+        let guest = &self.server.guests[&id];
         let attempt = guest.attempt;
         let say = match guest.state {
             GuestState::Waiting(_) => return,
@@ -156,7 +156,7 @@ impl<S: Storage> HomeTransition<'_, S> {
 
     const fn locked(&self, seen: Vec<Seen>) -> Say {
         Say::Locked {
-            version: self.home.version,
+            version: self.server.version,
             seen,
         }
     }
@@ -166,7 +166,7 @@ impl<S: Storage> HomeTransition<'_, S> {
         let Some(Guest {
             attempt,
             state: GuestState::Waiting(part),
-        }) = self.home.guests.get(&id)
+        }) = self.server.guests.get(&id)
         else {
             return;
         };
@@ -183,7 +183,7 @@ impl<S: Storage> HomeTransition<'_, S> {
     ) {
         // Ignore a result for an earlier attempt. The current attempt may still be waiting for its
         // locks.
-        let guest = self.home.guests.get(&id);
+        let guest = self.server.guests.get(&id);
         let Some(guest) = guest.filter(|guest| guest.attempt == attempt) else {
             return;
         };
@@ -193,7 +193,7 @@ impl<S: Storage> HomeTransition<'_, S> {
         let say = match verdict.and_then(|()| self.evaluate(part)) {
             Ok((part, seen)) => {
                 let state = GuestState::Prepared;
-                self.home.guests.insert(id, Guest { attempt, state });
+                self.server.guests.insert(id, Guest { attempt, state });
                 self.storage.prepare(id, attempt, &part);
                 self.locked(seen)
             }
@@ -207,7 +207,7 @@ impl<S: Storage> HomeTransition<'_, S> {
 
     /// Aborts an undecided part and releases its locks.
     fn forget(&mut self, id: PartId) {
-        let guest = self.home.guests.remove(&id);
+        let guest = self.server.guests.remove(&id);
         if guest.is_some_and(|guest| guest.state == GuestState::Prepared) {
             self.storage.abandon(id);
         }
@@ -215,11 +215,11 @@ impl<S: Storage> HomeTransition<'_, S> {
     }
 
     pub(super) fn on_commit(&mut self, id: PartId, attempt: Attempt, version: Version) {
-        let guest = self.home.guests.get_mut(&id);
+        let guest = self.server.guests.get_mut(&id);
         let prepared =
             guest.filter(|guest| guest.attempt == attempt && guest.state == GuestState::Prepared);
         if let Some(guest) = prepared {
-            self.home.version = self.home.version.max(version);
+            self.server.version = self.server.version.max(version);
             match self.storage.apply(id, version) {
                 Applied::Now => {
                     guest.state = GuestState::Done;
@@ -232,7 +232,7 @@ impl<S: Storage> HomeTransition<'_, S> {
     }
 
     pub(super) fn on_unlock(&mut self, id: PartId, attempt: Attempt) {
-        let guest = self.home.guests.get(&id);
+        let guest = self.server.guests.get(&id);
         if guest.is_some_and(|guest| guest.attempt <= attempt && !guest.state.is_decided()) {
             self.forget(id);
         }
@@ -240,7 +240,7 @@ impl<S: Storage> HomeTransition<'_, S> {
 
     /// Completes a committed part after the storage has applied its changes.
     pub(super) fn on_applied(&mut self, id: PartId) {
-        let guest = self.home.guests.get_mut(&id);
+        let guest = self.server.guests.get_mut(&id);
         let Some(guest) = guest.filter(|guest| guest.state == GuestState::Applying) else {
             return;
         };
@@ -252,10 +252,10 @@ impl<S: Storage> HomeTransition<'_, S> {
 
     /// Marks an applied part as done and releases its locks.
     fn on_done_here(&mut self, id: PartId, attempt: Attempt) {
-        if id.coordinator == self.home.id {
-            self.home.guests.remove(&id);
+        if id.coordinator == self.server.id {
+            self.server.guests.remove(&id);
         } else {
-            (self.home.done).insert((id.coordinator, attempt, id.transaction));
+            (self.server.done).insert((id.coordinator, attempt, id.transaction));
         }
         self.release(Locker::Part(id));
     }

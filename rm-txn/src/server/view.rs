@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::participant::GuestState;
-use super::{Home, Locker};
-use crate::id::{Attempt, HomeId, Key, TransactionId};
+use super::{Locker, ObjectServer};
+use crate::id::{Attempt, Key, ServerId, TransactionId};
 
 /// A transaction that is in flight at an object server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,13 +16,13 @@ pub struct PendingView {
     /// The transaction's current attempt.
     pub attempt: Attempt,
     /// The transaction coordinator.
-    pub coordinator: HomeId,
+    pub coordinator: ServerId,
     /// The transaction's state at this server.
     pub role: Role,
     /// The keys of the transaction's objects at this server.
     pub keys: Vec<Key>,
     /// The servers that have not responded yet.
-    pub waits_for: BTreeSet<HomeId>,
+    pub waits_for: BTreeSet<ServerId>,
     /// The most recent blocking transaction.
     pub behind: Option<TransactionId>,
     /// The label that the client set, or an empty string if this server does not know it.
@@ -48,7 +48,7 @@ pub enum Role {
     Applying,
 }
 
-impl Home {
+impl ObjectServer {
     /// Returns the number of transactions in flight at this server.
     #[must_use]
     pub fn pending_count(&self) -> usize {
@@ -57,7 +57,7 @@ impl Home {
 
     /// Returns the coordinator of `transaction` if this server has an undecided part of it.
     #[must_use]
-    pub fn coordinator_of(&self, transaction: TransactionId) -> Option<HomeId> {
+    pub fn coordinator_of(&self, transaction: TransactionId) -> Option<ServerId> {
         let mut guests = self.guests.iter();
         let open =
             guests.find(|(id, guest)| id.transaction == transaction && !guest.state.is_decided());
@@ -99,7 +99,7 @@ impl Home {
         &self,
         transaction: TransactionId,
         attempt: Attempt,
-        coordinator: HomeId,
+        coordinator: ServerId,
         role: Role,
     ) -> PendingView {
         let id = crate::PartId {

@@ -4,20 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rm_txn::{
-    Applied, Attempt, Checked, CommitRecord, HomeId, Key, Known, Operation, Part, PartId,
-    PartRecord, PartState, Records, Seen, Storage, TransactionId, Value, Version,
+    Applied, Attempt, Checked, CommitRecord, Key, Known, Operation, Part, PartId, PartRecord,
+    PartState, Records, Seen, ServerId, Storage, TransactionId, Value, Version,
 };
 
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Disk {
-    id: Option<HomeId>,
+    id: Option<ServerId>,
     /// The transactions that changed its objects, in order.
     pub(crate) log: Vec<TransactionId>,
     objects: BTreeMap<Key, (Version, Option<Value>)>,
     parts: BTreeMap<PartId, (Attempt, PartState)>,
     commits: BTreeMap<Attempt, CommitRecord>,
     pub(crate) outcomes: BTreeMap<TransactionId, (Version, Vec<Seen>)>,
-    over: BTreeMap<HomeId, Attempt>,
+    over: BTreeMap<ServerId, Attempt>,
     version: Version,
     last_deletion: Version,
     /// Whether changes are applied in a separate step.
@@ -31,7 +31,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    pub(crate) fn new(id: HomeId, is_slow: bool) -> Self {
+    pub(crate) fn new(id: ServerId, is_slow: bool) -> Self {
         Self {
             id: Some(id),
             is_slow,
@@ -53,7 +53,7 @@ impl Disk {
             over: self
                 .over
                 .iter()
-                .map(|(home, attempt)| (*home, *attempt))
+                .map(|(server, attempt)| (*server, *attempt))
                 .collect(),
         }
     }
@@ -165,7 +165,7 @@ impl Storage for Disk {
         }
     }
 
-    fn strike(&mut self, attempt: Attempt, owed: &BTreeSet<HomeId>) {
+    fn strike(&mut self, attempt: Attempt, owed: &BTreeSet<ServerId>) {
         if owed.is_empty() {
             self.commits.remove(&attempt);
         } else if let Some(record) = self.commits.get_mut(&attempt) {
@@ -173,7 +173,7 @@ impl Storage for Disk {
         }
     }
 
-    fn pass(&mut self, coordinator: HomeId, over: Attempt) {
+    fn pass(&mut self, coordinator: ServerId, over: Attempt) {
         self.parts.retain(|id, (attempt, state)| {
             id.coordinator != coordinator || *attempt >= over || *state != PartState::Done
         });

@@ -39,16 +39,16 @@ const CALM: Budget = Budget {
     failed_writes: 0,
 };
 
-/// Returns a transaction that writes at all of `homes`. The first server is the coordinator.
-fn writes(homes: &[usize]) -> Plan {
-    let does = homes.iter().map(|home| (*home, Does::Write));
-    (homes[0], does.collect())
+/// Returns a transaction that writes at all of `servers`. The first server is the coordinator.
+fn writes(servers: &[usize]) -> Plan {
+    let does = servers.iter().map(|server| (*server, Does::Write));
+    (servers[0], does.collect())
 }
 
-fn scenario(name: &'static str, homes: usize, transactions: Vec<Plan>) -> Scenario {
+fn scenario(name: &'static str, servers: usize, transactions: Vec<Plan>) -> Scenario {
     Scenario {
         name,
-        homes,
+        servers,
         transactions,
         ..Scenario::default()
     }

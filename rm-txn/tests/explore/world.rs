@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use rm_txn::{
-    Effect, Home, HomeId, Input, Key, Limits, Message, Operation, Outcome, Part, ReadRound,
-    Reminder, Request, Say, Step, TransactionId,
+    Effect, Input, Key, Limits, Message, ObjectServer, Operation, Outcome, Part, ReadRound,
+    Reminder, Request, Say, ServerId, Step, TransactionId,
 };
 use xxhash_rust::xxh3::Xxh3;
 
@@ -51,7 +51,7 @@ pub(crate) type Plan = (usize, Vec<(usize, Does)>);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Scenario {
     pub(crate) name: &'static str,
-    pub(crate) homes: usize,
+    pub(crate) servers: usize,
     pub(crate) transactions: Vec<Plan>,
     pub(crate) budget: Budget,
     /// The two servers whose objects a client reads as a snapshot.
@@ -77,7 +77,7 @@ enum Told {
 
 #[derive(Clone, Debug, Hash)]
 struct Node {
-    home: Home,
+    server: ObjectServer,
     disk: Disk,
     run: u64,
     reminders: BTreeSet<Reminder>,
@@ -111,8 +111,8 @@ fn print_of(value: &impl Hash) -> u128 {
     hasher.digest128()
 }
 
-fn home_id(home: usize) -> HomeId {
-    HomeId(home as u128 + 1)
+fn server_id(server: usize) -> ServerId {
+    ServerId(server as u128 + 1)
 }
 
 fn object() -> Key {
@@ -131,11 +131,11 @@ type Push<'a> = dyn FnMut(String, World) + 'a;
 
 impl World {
     pub(crate) fn new(scenario: &Scenario) -> Self {
-        let nodes = (0..scenario.homes).map(|home| {
-            let disk = Disk::new(home_id(home), scenario.is_slow);
+        let nodes = (0..scenario.servers).map(|server| {
+            let disk = Disk::new(server_id(server), scenario.is_slow);
             let started = (Limits::default(), disk.records());
             let node = Node {
-                home: Home::new(home_id(home), 1, started, &disk, &mut Vec::new()),
+                server: ObjectServer::new(server_id(server), 1, started, &disk, &mut Vec::new()),
                 disk,
                 run: 1,
                 reminders: BTreeSet::new(),
@@ -207,11 +207,11 @@ impl World {
         for index in 0..self.net.len() {
             self.message_steps(index, &name, push);
         }
-        for home in 0..self.nodes.len() {
-            if self.nodes[home].1.failed.is_some() {
-                self.recovery_steps(home, &name, push);
+        for server in 0..self.nodes.len() {
+            if self.nodes[server].1.failed.is_some() {
+                self.recovery_steps(server, &name, push);
             } else {
-                self.home_steps(scenario, home, &name, push);
+                self.server_steps(scenario, server, &name, push);
             }
         }
         if let Some((first, second)) = scenario.reads {
@@ -286,8 +286,8 @@ impl World {
         );
     }
 
-    fn is_running(&self, home: usize, transaction: usize) -> bool {
-        let mut pending = self.nodes[home].1.home.pending();
+    fn is_running(&self, server: usize, transaction: usize) -> bool {
+        let mut pending = self.nodes[server].1.server.pending();
         pending.any(|view| {
             view.transaction == id_of(transaction) && view.role == rm_txn::Role::Collecting
         })
@@ -311,7 +311,7 @@ impl World {
             )
         };
         let deliver = |world: &mut Self| {
-            let from = home_id(from);
+            let from = server_id(from);
             let message = message.clone();
             world.input(to, Input::Message { from, message });
         };
@@ -325,7 +325,7 @@ impl World {
         if self.left.failed_writes > 0 && self.nodes[to].1.failed.is_none() {
             let mut failed = next.clone();
             failed.left.failed_writes -= 1;
-            let (from, message) = (home_id(from), message.clone());
+            let (from, message) = (server_id(from), message.clone());
             if failed.deliver_and_fail(to, Input::Message { from, message }) {
                 push(
                     name(&|| format!("{}, and its write fails", words())),
@@ -346,30 +346,30 @@ impl World {
         }
     }
 
-    fn home_steps(
+    fn server_steps(
         &self,
         scenario: &Scenario,
-        home: usize,
+        server: usize,
         name: &dyn Fn(&dyn Fn() -> String) -> String,
         push: &mut Push<'_>,
     ) {
-        let node = &self.nodes[home].1;
+        let node = &self.nodes[server].1;
         for id in &node.disk.to_apply {
             let mut next = self.clone();
-            next.input(home, Input::Applied(*id));
+            next.input(server, Input::Applied(*id));
             push(
-                name(&|| format!("{home}: the changes of {id:?} are applied")),
+                name(&|| format!("{server}: the changes of {id:?} are applied")),
                 next,
             );
         }
         for (id, attempt) in &node.disk.to_check {
             let mut next = self.clone();
-            next.change(home, |node| {
+            next.change(server, |node| {
                 node.disk.to_check.remove(&(*id, *attempt));
             });
             let (id, attempt, verdict) = (*id, *attempt, Ok(()));
             next.input(
-                home,
+                server,
                 Input::Checked {
                     id,
                     attempt,
@@ -377,33 +377,33 @@ impl World {
                 },
             );
             push(
-                name(&|| format!("{home}: {id:?} {attempt} passes its check")),
+                name(&|| format!("{server}: {id:?} {attempt} passes its check")),
                 next,
             );
         }
         for reminder in &node.reminders {
             let mut next = self.clone();
-            if next.remind(scenario, home, *reminder) {
-                push(name(&|| format!("{home} resends: {reminder:?}")), next);
+            if next.remind(scenario, server, *reminder) {
+                push(name(&|| format!("{server} resends: {reminder:?}")), next);
             }
         }
         if self.left.crashes > 0 {
             let mut next = self.clone();
             next.left.crashes -= 1;
-            next.restart(home);
+            next.restart(server);
             push(
-                name(&|| format!("{home} crashes and restarts")),
+                name(&|| format!("{server} crashes and restarts")),
                 next.clone(),
             );
-            next.net.retain(|(_, envelope)| envelope.from != home);
+            next.net.retain(|(_, envelope)| envelope.from != server);
             push(
-                name(&|| format!("{home} crashes, and its outgoing messages are lost")),
+                name(&|| format!("{server} crashes, and its outgoing messages are lost")),
                 next.clone(),
             );
-            next.net.retain(|(_, envelope)| envelope.to != home);
+            next.net.retain(|(_, envelope)| envelope.to != server);
             push(
                 name(&|| {
-                    format!("{home} crashes, and its incoming and outgoing messages are lost")
+                    format!("{server} crashes, and its incoming and outgoing messages are lost")
                 }),
                 next,
             );
@@ -426,7 +426,7 @@ impl World {
         };
         let parts = does
             .iter()
-            .map(|(home, does)| (home_id(*home), Arc::new(part(does))));
+            .map(|(server, does)| (server_id(*server), Arc::new(part(does))));
         let request = Request {
             id: id_of(transaction),
             parts: parts.collect(),
@@ -437,19 +437,19 @@ impl World {
     }
 
     /// Passes an input to a server and executes the resulting effects.
-    fn input(&mut self, home: usize, input: Input) {
-        for effect in self.effects(home, input) {
-            self.carry_out(home, effect);
+    fn input(&mut self, server: usize, input: Input) {
+        for effect in self.effects(server, input) {
+            self.carry_out(server, effect);
         }
     }
 
-    fn effects(&mut self, home: usize, input: Input) -> Vec<Effect> {
-        if self.nodes[home].1.failed.is_some() {
-            return self.effects_after_failure(home, input);
+    fn effects(&mut self, server: usize, input: Input) -> Vec<Effect> {
+        if self.nodes[server].1.failed.is_some() {
+            return self.effects_after_failure(server, input);
         }
         let mut effects = Vec::new();
-        self.change(home, |node| {
-            node.home.input(input, &mut node.disk, &mut effects);
+        self.change(server, |node| {
+            node.server.input(input, &mut node.disk, &mut effects);
             let new = effects.iter().filter_map(|effect| match effect {
                 Effect::Remind(reminder) => Some(*reminder),
                 _ => None,
@@ -459,25 +459,25 @@ impl World {
         effects
     }
 
-    fn change(&mut self, home: usize, f: impl FnOnce(&mut Node)) {
-        let (print, node) = &mut self.nodes[home];
+    fn change(&mut self, server: usize, f: impl FnOnce(&mut Node)) {
+        let (print, node) = &mut self.nodes[server];
         let node = Rc::make_mut(node);
         f(node);
         let Node {
-            home, reminders, ..
+            server, reminders, ..
         } = node;
-        reminders.retain(|reminder| home.remind(*reminder, &mut Vec::new()));
+        reminders.retain(|reminder| server.remind(*reminder, &mut Vec::new()));
         *print = print_of(node);
     }
 
-    fn carry_out(&mut self, home: usize, effect: Effect) {
+    fn carry_out(&mut self, server: usize, effect: Effect) {
         match effect {
             // `Queued` is only diagnostic in these scenarios, so the model drops it.
             Effect::Send { message, .. } if matches!(message.say, Say::Queued { .. }) => {}
             Effect::Send { to, message } => {
                 self.attempts = self.attempts.max(message.attempt.number);
                 let envelope = Envelope {
-                    from: home,
+                    from: server,
                     to: to.0 as usize - 1,
                     message,
                 };
@@ -489,7 +489,7 @@ impl World {
                 transaction,
                 outcome,
             } => {
-                let run = self.nodes[home].1.run;
+                let run = self.nodes[server].1.run;
                 let told = &mut self.told[transaction.stamp as usize - 1];
                 let news = match outcome {
                     Outcome::Committed(..) => Told::Committed,
@@ -510,40 +510,40 @@ impl World {
     /// Resends a message, unless another message about the same attempt is in flight. A query for
     /// the outcome is answered immediately, because the answer never changes. Returns `true` if
     /// anything was sent.
-    fn remind(&mut self, scenario: &Scenario, home: usize, reminder: Reminder) -> bool {
+    fn remind(&mut self, scenario: &Scenario, server: usize, reminder: Reminder) -> bool {
         let mut effects = Vec::new();
-        self.nodes[home].1.home.remind(reminder, &mut effects);
+        self.nodes[server].1.server.remind(reminder, &mut effects);
         let mut is_any = false;
         for effect in effects {
             let Effect::Send { to, message } = &effect else {
                 continue;
             };
             let to = to.0 as usize - 1;
-            let is_question = message.say == Say::Ask;
-            let is_held = !is_question || scenario.is_patient;
-            if is_held && self.is_under_way([home, to], message) {
+            let is_query = message.say == Say::Ask;
+            let is_held = !is_query || scenario.is_patient;
+            if is_held && self.is_in_flight([server, to], message) {
                 continue;
             }
             is_any = true;
-            if !is_question {
-                self.carry_out(home, effect);
+            if !is_query {
+                self.carry_out(server, effect);
                 continue;
             }
-            let question = Input::Message {
-                from: home_id(home),
+            let query = Input::Message {
+                from: server_id(server),
                 message: message.clone(),
             };
-            for answer in self.effects(to, question) {
+            for answer in self.effects(to, query) {
                 if let Effect::Send { message, .. } = answer {
-                    let from = home_id(to);
-                    self.input(home, Input::Message { from, message });
+                    let from = server_id(to);
+                    self.input(server, Input::Message { from, message });
                 }
             }
         }
         is_any
     }
 
-    fn is_under_way(&self, between: [usize; 2], message: &Message) -> bool {
+    fn is_in_flight(&self, between: [usize; 2], message: &Message) -> bool {
         self.net.iter().any(|(_, envelope)| {
             let Envelope {
                 from,
@@ -556,13 +556,19 @@ impl World {
         })
     }
 
-    fn restart(&mut self, home: usize) {
-        self.change(home, |node| {
+    fn restart(&mut self, server: usize) {
+        self.change(server, |node| {
             node.run += 1;
             node.disk.to_check.clear();
             let started = (Limits::default(), node.disk.records());
             let mut effects = Vec::new();
-            node.home = Home::new(home_id(home), node.run, started, &node.disk, &mut effects);
+            node.server = ObjectServer::new(
+                server_id(server),
+                node.run,
+                started,
+                &node.disk,
+                &mut effects,
+            );
             let reminders = effects.into_iter().filter_map(|effect| match effect {
                 Effect::Remind(reminder) => Some(reminder),
                 _ => None,

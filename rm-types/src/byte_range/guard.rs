@@ -6,7 +6,7 @@
 use core::ops::{RangeBounds, RangeInclusive};
 
 use rm_core::credit::Credit;
-use rm_core::runtime::{AcquireError, Handle, Held, Patience, Resource, ResourceRef};
+use rm_core::runtime::{AcquireError, Handle, Held, Resource, ResourceRef, WaitMode};
 use thiserror::Error;
 
 use super::credit::{ByteRangeType, ByteSpan, RangeCredit, span};
@@ -182,7 +182,7 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
     ///   range.
     pub async fn upgrade(&mut self, part: impl RangeBounds<u64>) -> Result<(), AcquireError> {
         let part = self.part(&part);
-        self.convert(part, Patience::Forever).await
+        self.convert(part, WaitMode::Forever).await
     }
 
     /// Like [`upgrade`](Self::upgrade), but fails instead of waiting for other readers of `part`.
@@ -193,20 +193,20 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
     /// [`upgrade`](Self::upgrade).
     pub async fn try_upgrade(&mut self, part: impl RangeBounds<u64>) -> Result<(), AcquireError> {
         let part = self.part(&part);
-        self.convert(part, Patience::Try).await
+        self.convert(part, WaitMode::Try).await
     }
 
     async fn convert(
         &mut self,
         part: Result<ByteSpan, BadRange>,
-        patience: Patience,
+        wait_mode: WaitMode,
     ) -> Result<(), AcquireError> {
         let part = part.map_err(|_| AcquireError::BadRequest {
             why: "the part to upgrade must be non-empty and within the guard's range",
         })?;
         let more = RangeCredit::of(part, self.shares(Mode::Write));
         let to = self.credit.sup(&more);
-        self.held.convert(to.clone()).patience(patience).await?;
+        self.held.convert(to.clone()).wait_mode(wait_mode).await?;
         self.credit = to;
         Ok(())
     }

@@ -28,7 +28,7 @@ mod guard;
 use core::ops::RangeBounds;
 
 use rm_core::id::ResourceKey;
-use rm_core::runtime::{AcquireError, Domain, Handle, Held, Patience, Resource};
+use rm_core::runtime::{AcquireError, Domain, Handle, Held, Resource, WaitMode};
 
 pub use self::credit::{
     ByteRangeType, CACHED_PIECES_MAX, GUARDS_MAX, PIECES_MAX, RangeCredit, SHARES,
@@ -99,7 +99,7 @@ impl ByteRange {
         &self,
         range: impl RangeBounds<u64>,
     ) -> Request<ByteRangeType, Borrowed<'_>, GuardRef<'_>> {
-        Request::new(self.ask(&range, Mode::Read), Patience::Forever)
+        Request::new(self.ask(&range, Mode::Read), WaitMode::Forever)
     }
 
     /// Acquires a range of bytes for writing. See [`read`](Self::read) for options and
@@ -113,7 +113,7 @@ impl ByteRange {
         &self,
         range: impl RangeBounds<u64>,
     ) -> Request<ByteRangeType, Borrowed<'_>, GuardRef<'_>> {
-        Request::new(self.ask(&range, Mode::Write), Patience::Forever)
+        Request::new(self.ask(&range, Mode::Write), WaitMode::Forever)
     }
 
     /// Tries to acquire the lock for reading, without waiting for a holder or an older request.
@@ -129,7 +129,7 @@ impl ByteRange {
         &self,
         range: impl RangeBounds<u64>,
     ) -> Request<ByteRangeType, Borrowed<'_>, GuardRef<'_>> {
-        Request::new(self.ask(&range, Mode::Read), Patience::Try)
+        Request::new(self.ask(&range, Mode::Read), WaitMode::Try)
     }
 
     /// Tries to acquire a range for writing, without waiting for a holder or an older request. See
@@ -143,7 +143,7 @@ impl ByteRange {
         &self,
         range: impl RangeBounds<u64>,
     ) -> Request<ByteRangeType, Borrowed<'_>, GuardRef<'_>> {
-        Request::new(self.ask(&range, Mode::Write), Patience::Try)
+        Request::new(self.ask(&range, Mode::Write), WaitMode::Try)
     }
 
     /// Acquires a range for reading if it is available from this node's cache. It never sends a
@@ -171,7 +171,7 @@ impl ByteRange {
         &self,
         range: impl RangeBounds<u64>,
     ) -> Request<ByteRangeType, Handle<ByteRangeType>, OwnedGuard> {
-        self.owned(&range, Mode::Read, Patience::Forever)
+        self.owned(&range, Mode::Read, WaitMode::Forever)
     }
 
     /// Like [`write`](Self::write), but the guard owns a handle to the lock instead of borrowing
@@ -185,7 +185,7 @@ impl ByteRange {
         &self,
         range: impl RangeBounds<u64>,
     ) -> Request<ByteRangeType, Handle<ByteRangeType>, OwnedGuard> {
-        self.owned(&range, Mode::Write, Patience::Forever)
+        self.owned(&range, Mode::Write, WaitMode::Forever)
     }
 
     /// Like [`try_read`](Self::try_read), but the guard owns a handle to the lock instead of
@@ -199,7 +199,7 @@ impl ByteRange {
         &self,
         range: impl RangeBounds<u64>,
     ) -> Request<ByteRangeType, Handle<ByteRangeType>, OwnedGuard> {
-        self.owned(&range, Mode::Read, Patience::Try)
+        self.owned(&range, Mode::Read, WaitMode::Try)
     }
 
     /// Like [`try_write`](Self::try_write), but the guard owns a handle to the lock instead of
@@ -213,7 +213,7 @@ impl ByteRange {
         &self,
         range: impl RangeBounds<u64>,
     ) -> Request<ByteRangeType, Handle<ByteRangeType>, OwnedGuard> {
-        self.owned(&range, Mode::Write, Patience::Try)
+        self.owned(&range, Mode::Write, WaitMode::Try)
     }
 
     /// Returns the lock's name, or `None` if the handle is invalid (see [`new`](Self::new)).
@@ -249,12 +249,12 @@ impl ByteRange {
         &self,
         range: &impl RangeBounds<u64>,
         mode: Mode,
-        patience: Patience,
+        wait_mode: WaitMode,
     ) -> Request<ByteRangeType, Handle<ByteRangeType>, OwnedGuard> {
         let ask = self.ask(range, mode);
         Request::new(
             ask.and_then(|(_, ask)| Ok((self.resource.clone()?, ask))),
-            patience,
+            wait_mode,
         )
     }
 

@@ -21,7 +21,7 @@
 mod credit;
 
 use rm_core::id::ResourceKey;
-use rm_core::runtime::{AcquireError, Domain, Handle, Held, Patience, Resource, ResourceRef};
+use rm_core::runtime::{AcquireError, Domain, Handle, Held, Resource, ResourceRef, WaitMode};
 
 pub use self::credit::{Count, IdRangeType, Ids, RANGES_MAX};
 use crate::request::{Outcome, Request, sealed};
@@ -81,7 +81,7 @@ impl IdRange {
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
     pub fn take(&self, count: u64) -> Request<IdRangeType, &Resource<IdRangeType>, Ids> {
-        Request::new(self.ask(count), Patience::Forever)
+        Request::new(self.ask(count), WaitMode::Forever)
     }
 
     /// Takes one identifier. See [`take`](Self::take).

@@ -18,7 +18,7 @@
 mod credit;
 mod permit;
 
-use rm_core::runtime::{AcquireError, Domain, Handle, Held, Patience, Resource};
+use rm_core::runtime::{AcquireError, Domain, Handle, Held, Resource, WaitMode};
 use thiserror::Error;
 
 pub use self::credit::{SemaphoreType, Units};
@@ -107,7 +107,7 @@ impl Semaphore {
         &self,
         units: u64,
     ) -> Request<SemaphoreType, &Resource<SemaphoreType>, PermitRef<'_>> {
-        Request::new(self.ask(units), Patience::Forever)
+        Request::new(self.ask(units), WaitMode::Forever)
     }
 
     /// Tries to acquire `units` units without waiting for a holder or an older request.
@@ -123,7 +123,7 @@ impl Semaphore {
         &self,
         units: u64,
     ) -> Request<SemaphoreType, &Resource<SemaphoreType>, PermitRef<'_>> {
-        Request::new(self.ask(units), Patience::Try)
+        Request::new(self.ask(units), WaitMode::Try)
     }
 
     /// Acquires `units` units if they are available from this node's cache. It never sends a
@@ -146,7 +146,7 @@ impl Semaphore {
         &self,
         units: u64,
     ) -> Request<SemaphoreType, Handle<SemaphoreType>, OwnedPermit> {
-        Request::new(self.ask_owned(units), Patience::Forever)
+        Request::new(self.ask_owned(units), WaitMode::Forever)
     }
 
     /// Like [`try_acquire`](Self::try_acquire), but the permit owns a handle to the semaphore
@@ -160,7 +160,7 @@ impl Semaphore {
         &self,
         units: u64,
     ) -> Request<SemaphoreType, Handle<SemaphoreType>, OwnedPermit> {
-        Request::new(self.ask_owned(units), Patience::Try)
+        Request::new(self.ask_owned(units), WaitMode::Try)
     }
 
     /// Acquires `units` units without a permit. This node holds them until you call
@@ -176,7 +176,7 @@ impl Semaphore {
         &self,
         units: u64,
     ) -> Request<SemaphoreType, &Resource<SemaphoreType>, Consumed> {
-        Request::new(self.ask(units), Patience::Forever)
+        Request::new(self.ask(units), WaitMode::Forever)
     }
 
     /// Like [`consume`](Self::consume), but fails instead of waiting. See
@@ -190,7 +190,7 @@ impl Semaphore {
         &self,
         units: u64,
     ) -> Request<SemaphoreType, &Resource<SemaphoreType>, Consumed> {
-        Request::new(self.ask(units), Patience::Try)
+        Request::new(self.ask(units), WaitMode::Try)
     }
 
     /// Releases units that any task on this node has consumed or [forgotten](Permit::forget).

@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use journal::{APPEND, Journal, READ};
 use rm_core::policy::Policy;
-use rm_core::testing::simulate::{Clients, Failure, Simulation, Span, Tree};
+use rm_core::testing::simulate::{Clients, DurationRange, Failure, Simulation, Tree};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -30,16 +30,16 @@ fn many_nodes_append_read_and_truncate() -> Result<(), Failure> {
             let clients = Clients::everywhere()
                 .each(2)
                 .rounds(6)
-                .thinking(Span::between(MS, 20 * MS))
-                .holding(Span::between(MS / 10, 4 * MS))
+                .thinking(DurationRange::between(MS, 20 * MS))
+                .holding(DurationRange::between(MS / 10, 4 * MS))
                 .asking(any)
                 .trying(10)
-                .cancelling(10, Span::between(MS / 10, 20 * MS))
+                .cancelling(10, DurationRange::between(MS / 10, 20 * MS))
                 .returning_spare(10)
                 .converting(30, move |random, _| any(random));
             Simulation::new(&journal, tree.clone())
                 .policy(policy)
-                .delay(Span::heavy_tail(MS / 10, 100 * MS))
+                .delay(DurationRange::heavy_tail(MS / 10, 100 * MS))
                 .clients(clients)
                 .run()?;
         }

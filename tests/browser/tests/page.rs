@@ -11,13 +11,13 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rm_test_support::cli::{Daemon, http};
-use rm_test_support::process::{ChildGuard, PATIENCE, Running};
+use rm_test_support::process::{ChildGuard, Running, TIMEOUT};
 use tempfile::TempDir;
 use thirtyfour::Key;
 use thirtyfour::prelude::*;
 
 /// The interval at which the page is polled for the expected content.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A name that would run a script if the page interpreted it as markup.
 const HOSTILE: &str = "<img src=x onerror=\"document.title='owned'\">";
 
@@ -95,10 +95,10 @@ impl Browser {
                 if wanted(&text) {
                     return text;
                 }
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        match tokio::time::timeout(PATIENCE, look).await {
+        match tokio::time::timeout(TIMEOUT, look).await {
             Ok(text) => text,
             Err(_) => panic!("#{id} still shows {:?}", self.text(id).await),
         }
@@ -210,7 +210,7 @@ async fn wait_chain_continues_through_a_holder_that_is_waiting() {
     let _last = daemon.hold(&["--label", "backup", "b"], "exec sleep 600");
     let rmctl = rm_test_support::cli::RMCTL.as_str();
     let inner = format!("exec {rmctl} lock --label move b -- true");
-    let _middle = daemon.hold(&["--label", "move", "a"], &inner);
+    let _relay = daemon.hold(&["--label", "move", "a"], &inner);
     let _first = waiter(&daemon, "report", "a");
     browser
         .driver

@@ -45,7 +45,7 @@ const CACHED: usize = 2_000;
 /// The pause after a failed attempt to connect.
 const RECONNECT: Duration = Duration::from_millis(50);
 /// Interval at which a careful holder checks its guard.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The arguments of a client process.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ClientArgs {
@@ -175,7 +175,7 @@ async fn fill_cache(shared: Arc<Shared>, stopped: watch::Receiver<bool>) {
         tokio::select! {
             // Ignore the outcome. The other tasks test the lock guarantees.
             outcome = async { lock.read().await.map(drop) } => drop(outcome),
-            () = told_to_stop(stopped.clone()) => return,
+            () = stop_requested(stopped.clone()) => return,
         }
     }
 }
@@ -191,7 +191,7 @@ fn stdin_closed() -> watch::Receiver<bool> {
     rx
 }
 
-async fn told_to_stop(mut stopped: watch::Receiver<bool>) {
+async fn stop_requested(mut stopped: watch::Receiver<bool>) {
     // If the sender was dropped, stop as well.
     let _ = stopped.wait_for(|stopped| *stopped).await;
 }
@@ -209,7 +209,7 @@ async fn connect(args: &ClientArgs, stopped: &watch::Receiver<bool>) -> Option<C
                 Ok(client) => return Some(client),
                 Err(error) => eprintln!("not connected yet: {error}"),
             },
-            () = told_to_stop(stopped.clone()) => return None,
+            () = stop_requested(stopped.clone()) => return None,
         }
         sleep(RECONNECT).await;
     }
@@ -222,7 +222,7 @@ impl Worker {
             self.take(turn).await;
             tokio::select! {
                 () = sleep(self.draw_rest()) => {}
-                () = told_to_stop(self.stopped.clone()) => {}
+                () = stop_requested(self.stopped.clone()) => {}
             }
         }
     }
@@ -243,14 +243,14 @@ impl Worker {
     /// Runs one turn (an acquire, hold and release) through the library.
     async fn acquire(&self, turn: Turn) {
         let lock = self.shared.client().rw_lock(lock_name(turn.lock));
-        let stop = told_to_stop(self.stopped.clone());
+        let stop = stop_requested(self.stopped.clone());
         match turn.mode {
             Mode::Read => tokio::select! {
-                answer = lock.read().timeout(turn.patience) => self.use_guard(turn, answer).await,
+                answer = lock.read().timeout(turn.timeout) => self.use_guard(turn, answer).await,
                 () = stop => self.give_up(turn),
             },
             Mode::Write => tokio::select! {
-                answer = lock.write().timeout(turn.patience) => self.use_guard(turn, answer).await,
+                answer = lock.write().timeout(turn.timeout) => self.use_guard(turn, answer).await,
                 () = stop => self.give_up(turn),
             },
         }
@@ -276,7 +276,7 @@ impl Worker {
         };
         let token = guard.fence();
         self.record(now(), turn, Event::Granted { token });
-        if !self.look(turn, &guard) {
+        if !self.check(turn, &guard) {
             return self.lost(turn, &guard).await;
         }
         if turn.interface != Interface::Polling {
@@ -289,7 +289,7 @@ impl Worker {
         if let Some(count) = count {
             self.leave(turn, &guard, count).await;
         }
-        if self.shared.args.ignore_loss && !self.look(turn, &guard) {
+        if self.shared.args.ignore_loss && !self.check(turn, &guard) {
             unreachable!("a holder that ignores losses never observes one");
         }
         self.give_back(turn, guard).await;
@@ -318,13 +318,13 @@ impl Worker {
                 return self.record(now(), turn, Event::Lost { cause });
             }
             () = sleep(turn.hold) => {}
-            () = told_to_stop(self.stopped.clone()) => {}
+            () = stop_requested(self.stopped.clone()) => {}
         }
         self.give_back(turn, guard).await;
     }
 
     /// Returns `true` if the guard is still valid, and records the observation.
-    fn look<M, R>(&self, turn: Turn, guard: &Guard<M, R>) -> bool
+    fn check<M, R>(&self, turn: Turn, guard: &Guard<M, R>) -> bool
     where
         M: GuardMode,
         R: ResourceRef<RwLockType>,
@@ -435,8 +435,8 @@ impl Worker {
         }
         let until = now().saturating_add(u64::try_from(turn.hold.as_nanos()).unwrap_or(0));
         while now() < until {
-            sleep(LOOK).await;
-            if !self.look(turn, guard) {
+            sleep(POLL_INTERVAL).await;
+            if !self.check(turn, guard) {
                 return false;
             }
         }

@@ -20,9 +20,9 @@ use crate::participant::{Coordinator, Group, Layout, Participant};
 use crate::process::Process;
 
 /// Timeout for a process to become ready or to exit. It allows for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Extra time that a restarting process gets to exit after its fault has ended.
-const LAST_MOMENT: Duration = Duration::from_secs(2);
+const EXIT_GRACE: Duration = Duration::from_secs(2);
 /// A substring of the line that `rmd` prints once it is listening, whether standalone or as a
 /// member.
 const RMD_READY: &str = "\"address\"";
@@ -85,10 +85,10 @@ impl Cluster {
         for participant in participants {
             cluster.start_one(participant)?;
             if participant.group() != Group::Client {
-                let ready = cluster.processes[&participant].ready(PATIENCE).await;
+                let ready = cluster.processes[&participant].ready(TIMEOUT).await;
                 let log = cluster.log(participant);
                 ready.map_err(|what| format!("{participant}: {what}; see {}", log.display()))?;
-                cluster.look()?;
+                cluster.check()?;
             }
         }
         Ok(cluster)
@@ -102,7 +102,7 @@ impl Cluster {
                     process.kill().await;
                 }
             }
-            Kind::Restart(_) => self.tell_to_stop(fault.participant),
+            Kind::Restart(_) => self.request_stop(fault.participant),
             Kind::Pause(_) => self.processes[&fault.participant].signal(Signal::STOP),
             Kind::Disk(how) => {
                 self.had_disk_fault.insert(fault.participant);
@@ -120,7 +120,7 @@ impl Cluster {
         match fault.kind {
             Kind::Kill(_) => self.start_one(fault.participant)?,
             Kind::Restart(_) => {
-                self.wait_for_end(fault.participant, LAST_MOMENT).await;
+                self.wait_for_end(fault.participant, EXIT_GRACE).await;
                 self.start_one(fault.participant)?;
             }
             Kind::Pause(_) => self.processes[&fault.participant].signal(Signal::CONT),
@@ -133,7 +133,7 @@ impl Cluster {
     }
 
     /// Handles processes that have exited or become ready since the last call.
-    pub(crate) fn look(&mut self) -> Result<(), String> {
+    pub(crate) fn check(&mut self) -> Result<(), String> {
         let running = self.processes.iter_mut();
         let running = running.filter(|(participant, _)| !self.ending.contains(participant));
         let ended =
@@ -180,10 +180,10 @@ impl Cluster {
         for group in [Group::Client, Group::Agent, Group::Server, Group::Etcd] {
             let participants = self.settings.layout.of(group);
             for &participant in &participants {
-                self.tell_to_stop(participant);
+                self.request_stop(participant);
             }
             for participant in participants {
-                self.wait_for_end(participant, PATIENCE).await;
+                self.wait_for_end(participant, TIMEOUT).await;
             }
         }
         self.violations
@@ -350,7 +350,7 @@ impl Cluster {
         }
     }
 
-    fn tell_to_stop(&mut self, participant: Participant) {
+    fn request_stop(&mut self, participant: Participant) {
         if let Some(process) = self.processes.get_mut(&participant) {
             self.ending.insert(participant);
             self.awaiting_disk.remove(&participant);
@@ -377,7 +377,7 @@ impl Cluster {
             Some(status) => self.violations.push(format!(
                 "{participant} was asked to stop and exited with {status}"
             )),
-            None if within == PATIENCE => self
+            None if within == TIMEOUT => self
                 .violations
                 .push(format!("{participant} did not stop within {within:?}")),
             // The process was killed after a short timeout, which is an ordinary fault here.

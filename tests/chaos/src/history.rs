@@ -128,7 +128,7 @@ impl Turn {
         name.map_or(&self.process, |(name, _)| name)
     }
 
-    pub(crate) fn in_words(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let Self {
             process,
             op,
@@ -275,7 +275,7 @@ pub(crate) fn judge(turns: &[Turn]) -> Vec<String> {
     }
     judge_tokens(turns, &mut violations);
     for turn in turns {
-        judge_word(turn, &mut violations);
+        judge_register_rejections(turn, &mut violations);
     }
     violations
 }
@@ -349,7 +349,7 @@ fn judge_tokens(turns: &[Turn], violations: &mut Vec<String>) {
         if (token % 2 == 1) != (turn.mode == Mode::Write) {
             violations.push(format!(
                 "{} has token {token}, but writer tokens must be odd and reader tokens even",
-                turn.in_words()
+                turn.describe()
             ));
         }
         if turn.mode == Mode::Write
@@ -357,15 +357,15 @@ fn judge_tokens(turns: &[Turn], violations: &mut Vec<String>) {
         {
             violations.push(format!(
                 "{} and {} have the same token {token}",
-                other.in_words(),
-                turn.in_words()
+                other.describe(),
+                turn.describe()
             ));
         }
     }
 }
 
 /// Checks that the register did not reject a holder that still considered itself valid.
-fn judge_word(turn: &Turn, violations: &mut Vec<String>) {
+fn judge_register_rejections(turn: &Turn, violations: &mut Vec<String>) {
     let Some(hold) = turn.hold() else {
         return;
     };
@@ -377,7 +377,7 @@ fn judge_word(turn: &Turn, violations: &mut Vec<String>) {
             violations.push(format!(
                 "{} was refused by the register, which had seen token {mark} and was given \
                  {}, but the holder reported itself valid {} ns later",
-                turn.in_words(),
+                turn.describe(),
                 hold.token,
                 until - at
             ));
@@ -397,7 +397,7 @@ fn judge_waits(turns: &[Turn], phases: Phases, lease: Duration, violations: &mut
         if idle > bound {
             violations.push(format!(
                 "{} waited {idle:.1?} after the faults ended, excluding the holds of older requests",
-                turn.in_words()
+                turn.describe()
             ));
         }
     }

@@ -104,7 +104,7 @@ fn start(part: Part) -> Result<ExitCode, String> {
     };
     match part {
         Part::Run(args) => runtime()?.block_on(run::run(args)),
-        Part::Judge { dir } => run::judge_again(&dir),
+        Part::Judge { dir } => run::check_records_again(&dir),
         Part::Client(args) => {
             runtime()?.block_on(client::run(args))?;
             Ok(ExitCode::SUCCESS)

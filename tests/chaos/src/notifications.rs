@@ -66,10 +66,10 @@ pub(crate) fn judge_losses(turns: &[Turn], heartbeats: &Heartbeats) -> Findings 
         if beats > LATE_BEATS_MAX {
             findings.violations.push(format!(
                 "{}, using {}: {state} {:.2?} after the grant to {}",
-                turn.in_words(),
+                turn.describe(),
                 turn.interface.describe(),
                 running_time(beats),
-                successor.in_words()
+                successor.describe()
             ));
         }
     });
@@ -119,8 +119,8 @@ pub(crate) fn judge_wanted(
         if let Some(waiter) = waiters().find(|waiter| waited(waiter, told) > lease) {
             findings.violations.push(format!(
                 "{}: wanted() did not complete while {} waited for {:.2?} on healthy links",
-                turn.in_words(),
-                waiter.in_words(),
+                turn.describe(),
+                waiter.describe(),
                 waited(waiter, told)
             ));
         }
@@ -162,7 +162,7 @@ pub(crate) fn judge_exits(turns: &[Turn]) -> Findings {
         if !is_right {
             findings.violations.push(format!(
                 "{}: {} {event} and exited with {code}",
-                turn.in_words(),
+                turn.describe(),
                 turn.interface.describe()
             ));
         }

@@ -27,7 +27,7 @@ pub(crate) fn judge(lock: &str, entries: &[Entry], turns: &[Turn]) -> Vec<String
         writer: "none".into(),
     };
     for entry in entries {
-        if let Some(what) = wrong_step(&before, entry) {
+        if let Some(what) = step_violation(&before, entry) {
             violations.push(format!("the register of {lock}: {what}"));
         }
         before = entry.clone();
@@ -38,7 +38,7 @@ pub(crate) fn judge(lock: &str, entries: &[Entry], turns: &[Turn]) -> Vec<String
 }
 
 /// Returns the violation, if any, in the step from `before` to `entry`.
-fn wrong_step(before: &Entry, entry: &Entry) -> Option<String> {
+fn step_violation(before: &Entry, entry: &Entry) -> Option<String> {
     let Entry {
         token,
         count,
@@ -122,7 +122,7 @@ fn judge_readers(lock: &str, entries: &[Entry], turns: &[Turn], violations: &mut
         };
         for pair in hold.counts_read().windows(2) {
             let (first, second) = (pair[0], pair[1]);
-            let reader = turn.in_words();
+            let reader = turn.describe();
             if second < first {
                 violations.push(format!("{reader} read {first}, and then {second}"));
             }
@@ -239,7 +239,7 @@ mod tests {
     }
 
     /// Builds the turn of a reader that read `volume-1` twice.
-    fn looked_twice(token: u64, first: u64, second: u64) -> Vec<Turn> {
+    fn read_twice(token: u64, first: u64, second: u64) -> Vec<Turn> {
         let text = format!(
             "10 1 asked volume-1 read\n20 1 granted {token}\n21 1 valid 100\n22 1 read {first}\n30 1 read {second}\n31 1 released"
         );
@@ -254,10 +254,10 @@ mod tests {
             reader.extend(granted(&[("a", 3)]));
             judge("volume-1", &entries, &reader)
         };
-        let newer = judge_with(looked_twice(2, 0, 1));
+        let newer = judge_with(read_twice(2, 0, 1));
         assert!(newer[0].contains("the newer a.1/1 wrote"), "{newer:?}");
-        assert_eq!(judge_with(looked_twice(4, 0, 1)), Vec::<String>::new());
-        let back = judge_with(looked_twice(4, 1, 0));
+        assert_eq!(judge_with(read_twice(4, 0, 1)), Vec::<String>::new());
+        let back = judge_with(read_twice(4, 1, 0));
         assert!(back[0].contains("read 1, and then 0"), "{back:?}");
     }
 }

@@ -24,7 +24,7 @@ use crate::cluster::{Cluster, Settings, log_path};
 use crate::faults::Fault;
 use crate::heartbeat::Heartbeats;
 use crate::history::{self, Phases, Turn};
-use crate::network::{Network, Wish};
+use crate::network::{Network, NetworkChoice};
 use crate::participant::{Coordinator, Group, Layout};
 use crate::record::{self, now};
 use crate::register::Register;
@@ -33,7 +33,7 @@ use crate::schedule::Schedule;
 use crate::{disk, notifications, register_checks};
 
 /// Interval between process status checks.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How late a step of the schedule may be before the rest of the schedule is postponed.
 const LATENESS_MAX: Duration = Duration::from_millis(300);
 /// Length of the healed phase, in leases. It lets every client get a grant even after the longest
@@ -61,8 +61,8 @@ pub(crate) struct RunArgs {
     #[arg(long, default_value_t = 10)]
     clients: usize,
     /// How packets are dropped
-    #[arg(long, value_enum, default_value_t = Wish::Auto)]
-    network: Wish,
+    #[arg(long, value_enum, default_value_t = NetworkChoice::Auto)]
+    network: NetworkChoice,
     /// Lease duration in milliseconds. A shorter lease fits more faults into a run
     #[arg(long, default_value_t = 3_000)]
     lease_ms: u64,
@@ -143,14 +143,14 @@ enum Keep {
 /// Executes a run and prints the report. The exit code indicates whether it passed.
 pub(crate) async fn run(args: RunArgs) -> Result<ExitCode, String> {
     let layout = args.layout()?;
-    let span = args.faulty()?;
+    let duration = args.faulty()?;
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1 << 32));
     let programs = args.programs.as_deref();
     let (rmd, rmctl) = (program(programs, "rmd")?, program(programs, "rmctl")?);
     let keep = Keep::new(args.dir.as_deref())?;
     let network = Network::new(args.network, layout).await?;
     let name = network.name();
-    let schedule = Schedule::plan(seed, &layout, network.abilities(), args.lease(), span);
+    let schedule = Schedule::plan(seed, &layout, network.abilities(), args.lease(), duration);
     let again = args.again(seed, &layout, name);
     println!("$ {again}");
     let dir = keep.path().canonicalize();
@@ -164,7 +164,7 @@ pub(crate) async fn run(args: RunArgs) -> Result<ExitCode, String> {
         ignore_loss: args.ignore_loss,
     };
     let done = tokio::select! {
-        done = live_and_judge(settings, network, &schedule.faults, span) => done,
+        done = run_and_check(settings, network, &schedule.faults, duration) => done,
         _ = ctrl_c() => Err("interrupted".into()),
     };
     let is_good = done.map(|(turns, phases, judgment)| {
@@ -182,16 +182,16 @@ pub(crate) async fn run(args: RunArgs) -> Result<ExitCode, String> {
 }
 
 /// Runs the cluster and returns the clients' turns, the phase times and the check results.
-async fn live_and_judge(
+async fn run_and_check(
     settings: Settings,
     network: Network,
     faults: &[Fault],
-    span: Duration,
+    duration: Duration,
 ) -> Result<(Vec<Turn>, Phases, Judgment), String> {
     let Settings { layout, lease, .. } = settings;
     let dir = settings.dir.clone();
     let mut cluster = Cluster::start(settings, network).await?;
-    let phases = live(&mut cluster, faults, lease, span).await?;
+    let phases = live(&mut cluster, faults, lease, duration).await?;
     let of_processes = cluster.stop().await;
     let (turns, heartbeats) = read_records(&dir)?;
     let mut judgment = judge(&turns, &heartbeats, &layout, phases, lease, &dir)?;
@@ -204,7 +204,7 @@ async fn live(
     cluster: &mut Cluster,
     faults: &[Fault],
     lease: Duration,
-    span: Duration,
+    duration: Duration,
 ) -> Result<Phases, String> {
     watch(cluster, Instant::now() + lease).await?;
     let broken = now();
@@ -214,7 +214,7 @@ async fn live(
     for fault in faults {
         steps.push((fault.at, false, fault));
         // Faults that are still active end with the phase.
-        let end = fault.end().min(span);
+        let end = fault.end().min(duration);
         steps.push((end, true, fault));
     }
     steps.sort_by_key(|(at, is_end, _)| (*at, *is_end));
@@ -229,7 +229,7 @@ async fn live(
             cluster.begin(fault).await?;
         }
     }
-    watch(cluster, began + delay + span).await?;
+    watch(cluster, began + delay + duration).await?;
     let healed = now();
     println!("healed after {:.2} s", began.elapsed().as_secs_f64());
     watch(cluster, Instant::now() + lease * HEALED_LEASES).await?;
@@ -244,8 +244,8 @@ async fn live(
 /// Monitors the processes until the deadline.
 async fn watch(cluster: &mut Cluster, until: Instant) -> Result<(), String> {
     loop {
-        cluster.look()?;
-        let next = Instant::now() + LOOK;
+        cluster.check()?;
+        let next = Instant::now() + POLL_INTERVAL;
         if next >= until {
             sleep_until(until).await;
             return Ok(());
@@ -340,7 +340,7 @@ fn judge_records(turns: &[Turn], heartbeats: &Heartbeats, dir: &Path) -> Result<
 }
 
 /// Checks the records in `dir` again. The exit code indicates whether they passed.
-pub(crate) fn judge_again(dir: &Path) -> Result<ExitCode, String> {
+pub(crate) fn check_records_again(dir: &Path) -> Result<ExitCode, String> {
     let (turns, heartbeats) = read_records(dir)?;
     let violations = judge_records(&turns, &heartbeats, dir)?.violations;
     for violation in &violations {

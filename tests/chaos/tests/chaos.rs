@@ -16,8 +16,8 @@ use rustix::process::Signal;
 /// The minimum lease duration.
 const LEASE: Duration = Duration::from_secs(1);
 /// A timeout that is generous even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK: Duration = Duration::from_millis(2);
+const TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A client process that is killed on drop.
 struct Client {
@@ -70,8 +70,8 @@ impl Client {
         let mut of_turn = lines.iter().filter(|line| line[1] == *turn);
         let lock = of_turn.next()?[3].clone();
         let last = of_turn.next_back()?;
-        let goes_on = ["opened", "valid"].contains(&&*last[2]);
-        (goes_on && lock.starts_with("volume")).then_some(lock)
+        let is_resumed = ["opened", "valid"].contains(&&*last[2]);
+        (is_resumed && lock.starts_with("volume")).then_some(lock)
     }
 
     /// Pauses the client during a write and returns the lock's name.
@@ -101,8 +101,8 @@ fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
         if let Some(value) = condition() {
             return value;
         }
-        assert!(started.elapsed() < PATIENCE, "never: {what}");
-        std::thread::sleep(LOOK);
+        assert!(started.elapsed() < TIMEOUT, "never: {what}");
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

@@ -23,7 +23,7 @@ const LOCK: &str = "volumes/42";
 /// The shortest allowed lease. The second client waits this long for the first.
 const LEASE: Duration = Duration::from_secs(1);
 /// A generous timeout that allows for slow machines.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 pub(crate) async fn main() -> Result<(), Failure> {
@@ -52,7 +52,7 @@ pub(crate) async fn main() -> Result<(), Failure> {
     let lock = client.rw_lock(LOCK);
     // The server receives no renewal from the first client, waits for its lease to expire, and
     // reclaims the lock.
-    let writer = lock.write().timeout(PATIENCE).await?;
+    let writer = lock.write().timeout(TIMEOUT).await?;
     println!("second: holds the lock, token {}", writer.fence());
     let is_admitted = resize(&database, writer.fence(), 20)?;
     println!("second: sets the size to 20, admitted: {is_admitted}");
@@ -88,10 +88,10 @@ fn suspended(
         let client = Client::builder().endpoint(address).without_thread();
         let client = client.connect().await?;
         let lock = client.rw_lock(LOCK);
-        let writer = lock.write().timeout(PATIENCE).await?;
+        let writer = lock.write().timeout(TIMEOUT).await?;
         let fence = writer.fence();
         holds.send(fence).map_err(|_| "the receiver was dropped")?;
-        suspension.recv_timeout(PATIENCE)?;
+        suspension.recv_timeout(TIMEOUT)?;
         let is_admitted = resize(database, fence, 10)?;
         println!("first:  wakes up, sets the size to 10, admitted: {is_admitted}");
         println!("first:  its guard is valid: {}", writer.is_valid());
@@ -117,7 +117,7 @@ fn resize(database: &Path, fence: u64, size: u32) -> Result<bool, Failure> {
 
 fn open(database: &Path) -> Result<Connection, Failure> {
     let db = Connection::open(database)?;
-    db.busy_timeout(PATIENCE)?;
+    db.busy_timeout(TIMEOUT)?;
     db.execute(SQLITE.create_table, [])?;
     Ok(db)
 }

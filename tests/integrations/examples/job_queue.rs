@@ -24,7 +24,7 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
-use children::{Children, PATIENCE};
+use children::{Children, TIMEOUT};
 use rm_net::{Client, Node};
 use rm_rwlock::fencing::sql::{SQLITE, bind};
 use rm_rwlock::{AcquireError, OwnedWriteGuard};
@@ -81,7 +81,7 @@ async fn take(
     };
     // The current worker holds the lock until it finishes the job or loses its lease.
     let lock = client.rw_lock(name_of(first));
-    let guard = lock.write_owned().label(worker).timeout(PATIENCE).await?;
+    let guard = lock.write_owned().label(worker).timeout(TIMEOUT).await?;
     Ok(Some((first, guard)))
 }
 
@@ -133,7 +133,7 @@ fn name_of(job: u32) -> String {
 
 fn open(database: &Path) -> Result<Connection, Failure> {
     let db = Connection::open(database)?;
-    db.busy_timeout(PATIENCE)?;
+    db.busy_timeout(TIMEOUT)?;
     Ok(db)
 }
 

@@ -30,7 +30,7 @@ use rm_core::command::{Action, Command, Force};
 use rm_core::id::ResourceKey;
 use rm_core::resource::ResourceType as _;
 use rm_net::{Client, Node, Operator};
-use rm_rwlock::fencing::{Mark, Refused};
+use rm_rwlock::fencing::{HighWaterMark, Refused};
 use rm_rwlock::{AcquireError, LostReason, RwLockType};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -42,7 +42,7 @@ type Outcome = Result<(), Box<dyn Error + Send + Sync>>;
 /// How long a request waits for the lock. This should be well below the callers' own timeout.
 const WAIT: Duration = Duration::from_millis(500);
 /// How long to spend identifying the blockers after a request has timed out.
-const NAMING: Duration = Duration::from_millis(250);
+const BLOCKER_QUERY_TIMEOUT: Duration = Duration::from_millis(250);
 /// The number of seconds after which a caller that did not get the lock should retry.
 const RETRY_AFTER: &str = "1";
 
@@ -108,7 +108,7 @@ async fn named<G>(
     late: Result<G, AcquireError>,
     again: impl IntoFuture<Output = Result<G, AcquireError>>,
 ) -> Result<G, AcquireError> {
-    let again = tokio::time::timeout(NAMING, again.into_future()).await;
+    let again = tokio::time::timeout(BLOCKER_QUERY_TIMEOUT, again.into_future()).await;
     again.unwrap_or(late)
 }
 
@@ -161,7 +161,7 @@ impl IntoResponse for Failure {
 /// A stand-in for a database. It atomically updates each volume's size together with the high-water
 /// mark of its fencing tokens.
 struct Store {
-    volumes: Mutex<BTreeMap<String, (Mark, u64)>>,
+    volumes: Mutex<BTreeMap<String, (HighWaterMark, u64)>>,
     /// Blocks work on the volume named `slow` until a permit is added.
     go_on: Semaphore,
 }
@@ -199,7 +199,7 @@ impl Store {
         tokio::task::yield_now().await;
     }
 
-    fn with<R>(&self, name: &str, act: impl FnOnce(&mut Mark, &mut u64) -> R) -> R {
+    fn with<R>(&self, name: &str, act: impl FnOnce(&mut HighWaterMark, &mut u64) -> R) -> R {
         let mut volumes = self.volumes.lock().unwrap_or_else(PoisonError::into_inner);
         let (mark, size) = volumes.entry(name.to_owned()).or_default();
         act(mark, size)
@@ -233,7 +233,7 @@ pub(crate) async fn main() -> Outcome {
         return Err("expected two instances".into());
     };
 
-    many_at_once(&instances).await?;
+    concurrent_requests(&instances).await?;
     held_for_too_long(one, other, &store).await?;
     taken_away(one, &endpoint).await?;
     server.stop().await;
@@ -241,7 +241,7 @@ pub(crate) async fn main() -> Outcome {
 }
 
 /// Shows that concurrent read-modify-write requests lose no updates.
-async fn many_at_once(instances: &[String]) -> Outcome {
+async fn concurrent_requests(instances: &[String]) -> Outcome {
     let mut requests = JoinSet::new();
     for turn in 0..20 {
         let instance = instances[turn % instances.len()].clone();

@@ -33,8 +33,8 @@ fn main() -> ExitCode {
     for &kind in &job.kinds {
         let started = Instant::now();
         let (sum, failures) = run_kind(kind, &job);
-        let span = started.elapsed();
-        println!("{}: {sum}  in {span:.1?}", kind.name());
+        let duration = started.elapsed();
+        println!("{}: {sum}  in {duration:.1?}", kind.name());
         for failure in failures {
             println!("{failure}");
             code = ExitCode::FAILURE;

@@ -16,7 +16,7 @@ pub struct Pki {
 
 /// A certificate authority.
 #[derive(Debug)]
-pub struct Authority {
+pub struct CertificateAuthority {
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
@@ -31,7 +31,7 @@ pub enum Good {
     From2100,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Generates an authority with the common name `name`.
     pub fn new(name: &str) -> Self {
         let mut params = CertificateParams::new(Vec::new()).expect("parameters");
@@ -70,13 +70,13 @@ impl Pki {
     }
 
     /// Writes the certificates of `authorities` to `file`.
-    pub fn trust(&self, file: &str, authorities: &[&Authority]) {
+    pub fn trust(&self, file: &str, authorities: &[&CertificateAuthority]) {
         let pem: String = authorities.iter().map(|one| one.issuer.pem()).collect();
         self.write(file, &pem);
     }
 
     /// Issues `<file>.pem` and `<file>.key`. A name with `://` is a URI.
-    pub fn issue(&self, file: &str, by: &Authority, names: &[&str], good: Good) {
+    pub fn issue(&self, file: &str, by: &CertificateAuthority, names: &[&str], good: Good) {
         let mut params = parameters(names, Some(file));
         match good {
             Good::Long => {}

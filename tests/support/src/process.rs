@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 /// The timeout for a line of output and for the exit of a process.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A child process that is killed and reaped on drop. Dereferences to [`Child`].
 #[derive(Debug)]
@@ -161,10 +161,10 @@ impl Lines {
 
     /// Returns the next line, or `None` once every writer has closed the stream.
     ///
-    /// Panics if neither happens within [`PATIENCE`].
+    /// Panics if neither happens within [`TIMEOUT`].
     pub fn next(&self) -> Option<String> {
         let lines = self.0.lock().expect("no reader panicked");
-        match lines.recv_timeout(PATIENCE) {
+        match lines.recv_timeout(TIMEOUT) {
             Ok(line) => Some(line),
             Err(mpsc::RecvTimeoutError::Disconnected) => None,
             Err(mpsc::RecvTimeoutError::Timeout) => {
@@ -196,7 +196,7 @@ pub fn program(path: &str) -> Command {
     command
 }
 
-/// Runs `command` to completion. Kills it and panics if it runs longer than [`PATIENCE`].
+/// Runs `command` to completion. Kills it and panics if it runs longer than [`TIMEOUT`].
 pub fn finish(mut command: Command) -> Output {
     command.stdin(Stdio::null());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -204,7 +204,7 @@ pub fn finish(mut command: Command) -> Output {
     let id = pid(&child);
     let (output, outputs) = mpsc::channel();
     thread::spawn(move || drop(output.send(child.wait_with_output())));
-    match outputs.recv_timeout(PATIENCE) {
+    match outputs.recv_timeout(TIMEOUT) {
         Ok(output) => output.expect("waited for"),
         Err(_) => {
             let _ = kill_process(id, Signal::KILL);

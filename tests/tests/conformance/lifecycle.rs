@@ -122,9 +122,9 @@ fn dlm_g11_releasing_a_lost_guard_is_not_an_error() {
 fn dlm_g12_a_request_that_is_dropped_before_its_grant_was_seen_leaves_no_hold() {
     let nodes = Star::new(1);
     let lock = nodes.lock(1, "x");
-    for is_under_way in [true, false] {
+    for is_in_flight in [true, false] {
         let asking = Asking::begin(lock.write());
-        if !is_under_way {
+        if !is_in_flight {
             nodes.settle();
         }
         drop(asking);

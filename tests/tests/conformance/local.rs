@@ -9,7 +9,7 @@ use rm_core::error::Denied;
 use rm_core::testing::cluster::Outcome;
 use rm_rwlock::credit::RwCredit;
 
-use crate::{ALL, NONE, READ, T, all_but, assert_books, shares, star};
+use crate::{ALL, NONE, READ, T, all_but, assert_ledgers, shares, star};
 
 fn is_busy(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Denied(Denied::Busy { .. }))
@@ -21,10 +21,10 @@ fn b1_requests_that_do_not_conflict_are_granted_immediately() {
     let first = lock.acquire(T, READ);
     let second = lock.try_acquire(T, READ);
     assert!(lock.holds(first) && lock.holds(second));
-    assert_books(&lock, [(T, all_but(2), shares(2), NONE)]);
+    assert_ledgers(&lock, [(T, all_but(2), shares(2), NONE)]);
     lock.release(first);
     lock.release(second);
-    assert_books(&lock, [(T, ALL, NONE, NONE)]);
+    assert_ledgers(&lock, [(T, ALL, NONE, NONE)]);
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn b2_a_request_that_conflicts_with_a_local_holder_waits() {
         assert!(lock.holds(first) && lock.waits(second));
         lock.release(first);
         assert!(lock.holds(second));
-        assert_books(&lock, [(T, ALL.less(&wanted), wanted, NONE)]);
+        assert_ledgers(&lock, [(T, ALL.less(&wanted), wanted, NONE)]);
     }
 }
 
@@ -47,7 +47,7 @@ fn b2_a_try_that_conflicts_with_a_local_holder_is_busy() {
         let first = lock.acquire(T, held);
         let second = lock.try_acquire(T, wanted);
         assert!(lock.holds(first) && is_busy(lock.outcome(second)));
-        assert_books(&lock, [(T, ALL.less(&held), held, NONE)]);
+        assert_ledgers(&lock, [(T, ALL.less(&held), held, NONE)]);
     }
 }
 
@@ -62,7 +62,7 @@ fn b3_b4_a_compatible_holder_blocks_nothing_and_a_reader_takes_one_share() {
         shares: 2,
         intent: 1,
     };
-    assert_books(&lock, [(T, ALL.less(&both), both, NONE)]);
+    assert_ledgers(&lock, [(T, ALL.less(&both), both, NONE)]);
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn b5_b6_a_waiting_request_blocks_younger_conflicting_requests() {
     let write = lock.acquire(T, ALL);
     let late = lock.acquire(T, READ);
     assert!(lock.waits(write) && lock.waits(late));
-    assert_books(&lock, [(T, all_but(1), READ, NONE)]);
+    assert_ledgers(&lock, [(T, all_but(1), READ, NONE)]);
     lock.release(early);
     assert!(lock.holds(write) && lock.waits(late));
     lock.release(write);
@@ -107,7 +107,7 @@ fn b9_a_request_beyond_the_capital_is_refused() {
     let more = ALL.join(&READ).expect("a number");
     let asked = lock.acquire(T, more);
     assert_eq!(lock.outcome(asked), &Outcome::Denied(Denied::Refused));
-    assert_books(&lock, [(T, ALL, NONE, NONE)]);
+    assert_ledgers(&lock, [(T, ALL, NONE, NONE)]);
 }
 
 #[test]

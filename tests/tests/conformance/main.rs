@@ -84,15 +84,15 @@ fn all_but(count: u64) -> RwCredit {
 /// Asserts the cached, held and lent credit of each listed node, and that all other nodes have
 /// none. A node's borrowed credit must be the sum of those three amounts.
 #[track_caller]
-fn assert_books<const N: usize>(lock: &Lock, rows: [(usize, RwCredit, RwCredit, RwCredit); N]) {
+fn assert_ledgers<const N: usize>(lock: &Lock, rows: [(usize, RwCredit, RwCredit, RwCredit); N]) {
     for node in 0..lock.size() {
         let row = rows.iter().find(|row| row.0 == node);
         let (_, cached, held, lent) = row.copied().unwrap_or((node, NONE, NONE, NONE));
         let borrowed = cached.join(&held).and_then(|sum| sum.join(&lent));
-        let books = lock.books(node);
-        let found = (books.cached, books.held, books.lent);
+        let ledgers = lock.ledgers(node);
+        let found = (ledgers.cached, ledgers.held, ledgers.lent);
         assert_eq!(found, (cached, held, lent), "cached, held, lent of {node}");
-        assert_eq!(Some(books.borrowed), borrowed, "borrowed by {node}");
+        assert_eq!(Some(ledgers.borrowed), borrowed, "borrowed by {node}");
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rm_core::credit::Credit as _;
 use rm_core::effect::{Effect, Effects};
-use rm_core::id::{Boot, Class, LoanId, NodeId, Order, Party, PeerId, Stamp, Token, Version};
+use rm_core::id::{Boot, Class, Incarnation, LoanId, NodeId, Order, PeerId, Stamp, Token, Version};
 use rm_core::message::{Message, Refusal, Step, Want};
 use rm_core::owner::{Owner, Request, Settings};
 use rm_core::policy::Policy;
@@ -39,7 +39,7 @@ fn order(number: u64) -> Order {
     Order {
         class: Class::New,
         stamp: Stamp(number),
-        party: Party { node, boot },
+        party: Incarnation { node, boot },
         seq: number,
     }
 }
@@ -54,7 +54,7 @@ const fn want(level: RwCredit) -> Want<RwCredit> {
         order: Order {
             class: Class::New,
             stamp: Stamp(1),
-            party: Party {
+            party: Incarnation {
                 node: NodeId(1),
                 boot: Boot(0),
             },

@@ -13,7 +13,7 @@ use crate::{ALL, NONE, READ, play, play_units};
 
 const MODES: [&str; 3] = ["nothing", "read", "write"];
 
-fn go_together(held: &str, asked: &str) -> bool {
+fn are_compatible(held: &str, asked: &str) -> bool {
     matches!(
         (held, asked),
         ("nothing", _) | (_, "nothing") | ("read", "read")
@@ -34,7 +34,7 @@ fn dlm_a1_a_try_is_granted_if_and_only_if_its_mode_is_compatible() {
         .iter()
         .flat_map(|held| MODES.map(|asked| (*held, asked)))
     {
-        let outcome = if go_together(held, asked) {
+        let outcome = if are_compatible(held, asked) {
             "holds"
         } else {
             "denied busy, second behind first"
@@ -57,7 +57,7 @@ fn dlm_a2_an_incompatible_request_is_granted_once_when_the_holder_releases() {
         .iter()
         .flat_map(|held| MODES.map(|asked| (*held, asked)))
     {
-        let before = if go_together(held, asked) {
+        let before = if are_compatible(held, asked) {
             "holds"
         } else {
             "waits"
@@ -100,7 +100,7 @@ fn dlm_a3_three_requests_in_any_modes_at_any_nodes_are_all_granted_eventually() 
         }
         lock.settle();
         assert!(asked.iter().all(|request| lock.granted().contains(request)));
-        assert!((0..3).all(|node| lock.books(node).held.is_empty()));
+        assert!((0..3).all(|node| lock.ledgers(node).held.is_empty()));
     }
 }
 
@@ -139,7 +139,7 @@ fn dlm_a10_a_value_survives_while_the_lock_is_neither_held_nor_cached() {
     lock.release(writer);
     lock.return_spare(1);
     lock.settle();
-    assert_eq!(lock.books(0).cached, ALL);
+    assert_eq!(lock.ledgers(0).cached, ALL);
     let reader = lock.acquire(2, READ);
     lock.settle();
     assert!(lock.holds(reader));

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tokio::task::{JoinSet, yield_now};
 
 /// A timeout that expires only if there is a bug.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Cluster {
     server: Node,
@@ -60,7 +60,7 @@ async fn finish(mut tasks: JoinSet<()>) {
             done.expect("no task panicked");
         }
     };
-    tokio::time::timeout(PATIENCE, all).await.expect("in time");
+    tokio::time::timeout(TIMEOUT, all).await.expect("in time");
 }
 
 /// Adds `number` to the counter non-atomically, yielding between the read and the write.

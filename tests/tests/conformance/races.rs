@@ -4,7 +4,7 @@
 use rm_core::credit::Credit as _;
 use rm_core::id::GroupId;
 use rm_core::policy::Policy;
-use rm_core::runtime::Patience;
+use rm_core::runtime::WaitMode;
 use rm_core::testing::cluster::{Asked, Cluster, Options};
 use rm_core::testing::explore::Tree;
 use rm_core::testing::fresh_seed;
@@ -210,7 +210,7 @@ fn stir(
     if asked.len() < 16 {
         let (node, mode) = (random.index(lock.size()), modes[random.index(modes.len())]);
         let options = Options {
-            patience: [Patience::Forever, Patience::Forever, Patience::Try][random.index(3)],
+            patience: [WaitMode::Forever, WaitMode::Forever, WaitMode::Try][random.index(3)],
             group: (random.index(4) == 0).then_some(GroupId(1)),
             ..Options::default()
         };
@@ -220,7 +220,7 @@ fn stir(
     let one = asked[index];
     match (lock.holds(one), lock.waits(one), random.index(4)) {
         (true, false, 0) => {
-            lock.convert(one, modes[random.index(modes.len())], Patience::Forever);
+            lock.convert(one, modes[random.index(modes.len())], WaitMode::Forever);
             tally.converted += 1;
         }
         (true, false, 1) => {
@@ -287,7 +287,7 @@ fn dlm_g15_a_stress_test_on_16_resources_leaves_no_holds_and_loses_no_credit() {
         }
         let is_over = |&one: &Asked| !lock.holds(one) && !lock.waits(one);
         assert!(asked.iter().all(is_over), "{lock}");
-        assert_eq!(lock.books(0).cached, ALL, "{lock}");
+        assert_eq!(lock.ledgers(0).cached, ALL, "{lock}");
         tally.granted += lock.granted().len() as u32;
     }
     let Tally {

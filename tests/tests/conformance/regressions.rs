@@ -8,7 +8,7 @@ use rm_rwlock::credit::RwLockType;
 use rm_types::{SemaphoreType, Units};
 
 use crate::{
-    ALL, D2, D3, D4, L, M, NONE, READ, T, all_but, assert_books, cache, chain, play, shares, star,
+    ALL, D2, D3, D4, L, M, NONE, READ, T, all_but, assert_ledgers, cache, chain, play, shares, star,
 };
 
 #[test]
@@ -22,7 +22,7 @@ fn k1_a_cached_reader_that_writes_is_not_itself_recalled() {
     assert!(!lock.is_recalled(D2), "the requester is not recalled");
     assert_eq!(lock.settle(), 2);
     assert!(lock.holds(write));
-    assert_books(&lock, [(T, NONE, NONE, ALL), (D2, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D2, NONE, ALL, NONE)]);
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn k2_a_cached_reader_that_writes_costs_two_messages_and_two_for_each_other_read
     let write = lock.acquire(1, ALL);
     assert_eq!(lock.settle(), 2 + 2 * (readers - 1));
     assert!(lock.holds(write));
-    assert_books(&lock, [(T, NONE, NONE, ALL), (1, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (1, NONE, ALL, NONE)]);
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn k3_a_reader_waits_for_a_local_writer_whose_credit_came_in_two_parts() {
     assert!(lock.holds(write) && lock.waits(read));
     lock.release(write);
     assert!(lock.holds(read));
-    assert_books(&lock, [(T, NONE, NONE, ALL), (D2, all_but(1), READ, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D2, all_but(1), READ, NONE)]);
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn k4_a_remote_reader_waits_for_a_writer_at_the_root_whose_credit_came_back_in_p
     lock.release(write);
     lock.settle();
     assert!(lock.holds(read));
-    assert_books(&lock, [(T, all_but(1), NONE, READ), (D3, NONE, READ, NONE)]);
+    assert_ledgers(&lock, [(T, all_but(1), NONE, READ), (D3, NONE, READ, NONE)]);
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn k5_credit_lent_in_two_parts_is_recalled_as_one() {
     let write = lock.acquire(D3, ALL);
     assert_eq!(lock.settle(), 4);
     assert!(lock.holds(write));
-    assert_books(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
 }
 
 /// M tries to return its spare credit but has none.
@@ -93,7 +93,7 @@ fn k6_a_relay_does_not_return_credit_that_its_debtor_holds() {
     lock.release(below);
     lock.settle();
     assert!(lock.holds(above));
-    assert_books(&lock, [(T, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, ALL, NONE)]);
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn five_cached_units() -> Cluster<SemaphoreType> {
     for part in parts {
         units.release(part);
     }
-    assert_eq!(units.books(D2).cached, Units(5));
+    assert_eq!(units.ledgers(D2).cached, Units(5));
     units
 }
 
@@ -129,7 +129,7 @@ fn k8_a_local_request_takes_as_many_units_as_it_asks_for_out_of_several_parts() 
     let three = units.acquire(D2, Units(3));
     assert_eq!(units.settle(), 0);
     assert!(units.holds(three));
-    assert_eq!(units.books(D2).cached, Units(2));
+    assert_eq!(units.ledgers(D2).cached, Units(2));
 }
 
 #[test]
@@ -139,8 +139,8 @@ fn k8_a_remote_request_takes_as_many_units_as_it_misses_out_of_several_parts() {
     let three = units.acquire(D3, Units(3));
     assert_eq!(units.settle(), 4);
     assert!(units.holds(rest) && units.holds(three));
-    assert_eq!(units.books(D2).cached, Units(2));
-    assert_eq!(units.books(T).lent, Units(5));
+    assert_eq!(units.ledgers(D2).cached, Units(2));
+    assert_eq!(units.ledgers(T).lent, Units(5));
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn k9_a_recall_that_crosses_the_return_it_asks_for_does_no_harm() {
     lock.return_spare(D2);
     assert_eq!(lock.settle(), 3);
     assert!(lock.holds(write) && !lock.is_recalled(D2));
-    assert_books(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
 }
 
 /// A session delivers messages in order, so a recall always arrives after the grant that it refers
@@ -169,7 +169,7 @@ fn k10_a_recall_on_the_heels_of_its_grant_waits_for_the_holder() {
     lock.release(read);
     assert_eq!(lock.settle(), 1);
     assert!(lock.holds(write));
-    assert_books(&lock, [(T, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, ALL, NONE)]);
 }
 
 #[test]
@@ -178,12 +178,12 @@ fn k16_fifty_units_that_come_back_are_one_amount() {
     for debtor in 1..=50 {
         cache(&mut lock, debtor, READ);
     }
-    assert_eq!(lock.books(T).cached, all_but(50));
+    assert_eq!(lock.ledgers(T).cached, all_but(50));
     for debtor in 1..=50 {
         lock.return_spare(debtor);
     }
     assert_eq!(lock.settle(), 50);
-    assert_books(&lock, [(T, ALL, NONE, NONE)]);
+    assert_ledgers(&lock, [(T, ALL, NONE, NONE)]);
     let write = lock.acquire(T, ALL);
     assert!(lock.holds(write));
 }
@@ -202,7 +202,7 @@ fn k17_a_cancelled_writer_lets_the_readers_behind_it_through() {
     assert_eq!(lock.settle(), 3);
     assert!(lock.holds(early) && lock.holds(late));
     assert!(!lock.is_recalled(D2));
-    assert_books(
+    assert_ledgers(
         &lock,
         [
             (T, all_but(2), NONE, shares(2)),
@@ -230,7 +230,7 @@ fn k17_a_writer_whose_time_ran_out_lets_the_readers_behind_it_through() {
         Outcome::Denied(Denied::Timeout { .. })
     ));
     assert!(lock.holds(early) && lock.holds(late));
-    assert_eq!(lock.books(T).cached, all_but(2));
+    assert_eq!(lock.ledgers(T).cached, all_but(2));
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn k17_a_grant_that_crosses_a_cancellation_is_cached_and_not_lost() {
     lock.deliver(D2, T);
     lock.cancel(write);
     assert_eq!(lock.settle(), 2);
-    assert_books(&lock, [(T, NONE, NONE, ALL), (D2, ALL, NONE, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D2, ALL, NONE, NONE)]);
     let read = lock.acquire(D3, READ);
     lock.settle();
     assert!(lock.holds(read));
@@ -260,7 +260,7 @@ fn k18_the_older_of_two_cached_readers_writes_first_whichever_want_arrives_first
         lock.release(older);
         lock.settle();
         assert!(lock.holds(younger));
-        assert_books(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
+        assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
     }
 }
 
@@ -316,7 +316,7 @@ fn k19_a_hundred_later_readers_all_wait_for_a_writer_that_waits() {
     lock.release(write);
     lock.settle();
     assert!(later.iter().all(|&read| lock.holds(read)));
-    let held = [T, D2, D4].map(|node| lock.books(node).held.shares);
+    let held = [T, D2, D4].map(|node| lock.ledgers(node).held.shares);
     assert_eq!(held.iter().sum::<u64>(), 100);
 }
 
@@ -362,7 +362,7 @@ fn k24_a_cached_reader_and_another_node_whose_want_arrives_first_write_in_age_or
         lock.release(older);
         lock.settle();
         assert!(lock.holds(younger));
-        assert_books(&lock, [(T, NONE, NONE, ALL), (second, NONE, ALL, NONE)]);
+        assert_ledgers(&lock, [(T, NONE, NONE, ALL), (second, NONE, ALL, NONE)]);
     }
 }
 
@@ -380,5 +380,5 @@ fn k24_a_cached_reader_whose_want_arrives_first_is_granted_before_an_older_reque
     lock.release(younger);
     lock.settle();
     assert!(lock.holds(older));
-    assert_books(&lock, [(T, NONE, NONE, ALL), (D4, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D4, NONE, ALL, NONE)]);
 }

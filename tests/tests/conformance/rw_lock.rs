@@ -6,7 +6,7 @@ use rm_core::id::ResourceKey;
 use rm_core::testing::cluster::Cluster;
 use rm_rwlock::credit::{RwCredit, RwLockType};
 
-use crate::{ALL, D2, D3, D4, NONE, READ, T, all_but, assert_books, cache, shares, star};
+use crate::{ALL, D2, D3, D4, NONE, READ, T, all_but, assert_ledgers, cache, shares, star};
 
 #[test]
 fn i1_names_and_amounts_round_trip_through_bytes() {
@@ -22,11 +22,11 @@ fn i1_names_and_amounts_round_trip_through_bytes() {
 #[test]
 fn i2_read_when_free() {
     let mut lock = star();
-    assert_books(&lock, [(T, ALL, NONE, NONE)]);
+    assert_ledgers(&lock, [(T, ALL, NONE, NONE)]);
     let read = lock.acquire(T, READ);
     assert!(lock.holds(read));
     assert_eq!(lock.settle(), 0);
-    assert_books(&lock, [(T, all_but(1), READ, NONE)]);
+    assert_ledgers(&lock, [(T, all_but(1), READ, NONE)]);
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn i2_read_when_free_at_a_debtor() {
     let read = lock.acquire(D2, READ);
     assert_eq!(lock.settle(), 2);
     assert!(lock.holds(read));
-    assert_books(&lock, [(T, all_but(1), NONE, READ), (D2, NONE, READ, NONE)]);
+    assert_ledgers(&lock, [(T, all_but(1), NONE, READ), (D2, NONE, READ, NONE)]);
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn i3_write_when_free() {
     let write = lock.acquire(T, ALL);
     assert!(lock.holds(write));
     assert_eq!(lock.settle(), 0);
-    assert_books(&lock, [(T, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, ALL, NONE)]);
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn i3_write_when_free_at_a_debtor() {
     let write = lock.acquire(D2, ALL);
     assert_eq!(lock.settle(), 2);
     assert!(lock.holds(write));
-    assert_books(&lock, [(T, NONE, NONE, ALL), (D2, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D2, NONE, ALL, NONE)]);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn i4_read_when_the_root_reads() {
     let below = lock.acquire(D2, READ);
     assert_eq!(lock.settle(), 2);
     assert!(lock.holds(above) && lock.holds(below));
-    assert_books(&lock, [(T, all_but(2), READ, READ), (D2, NONE, READ, NONE)]);
+    assert_ledgers(&lock, [(T, all_but(2), READ, READ), (D2, NONE, READ, NONE)]);
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn i4_read_when_another_debtor_reads() {
     let second = lock.acquire(D3, READ);
     assert_eq!(lock.settle(), 4);
     assert!(lock.holds(first) && lock.holds(second));
-    assert_books(
+    assert_ledgers(
         &lock,
         [
             (T, all_but(2), NONE, shares(2)),
@@ -90,11 +90,11 @@ fn i5_read_when_the_root_writes() {
     let read = lock.acquire(D2, READ);
     assert_eq!(lock.settle(), 1);
     assert!(lock.holds(write) && lock.waits(read));
-    assert_books(&lock, [(T, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, ALL, NONE)]);
     lock.release(write);
     assert_eq!(lock.settle(), 1);
     assert!(lock.holds(read));
-    assert_books(&lock, [(T, all_but(1), NONE, READ), (D2, NONE, READ, NONE)]);
+    assert_ledgers(&lock, [(T, all_but(1), NONE, READ), (D2, NONE, READ, NONE)]);
 }
 
 #[test]
@@ -105,13 +105,13 @@ fn i5_read_when_another_debtor_writes() {
     let read = lock.acquire(D3, READ);
     assert_eq!(lock.settle(), 2);
     assert!(lock.waits(read) && lock.is_recalled(D2));
-    assert_books(&lock, [(T, NONE, NONE, ALL), (D2, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D2, NONE, ALL, NONE)]);
     let fence = lock.fence(write);
     lock.release(write);
     assert_eq!(lock.settle(), 2);
     assert!(lock.fence(read) > fence);
     // `Exact` returns only the recalled amount.
-    assert_books(
+    assert_ledgers(
         &lock,
         [
             (T, NONE, NONE, ALL),
@@ -128,11 +128,11 @@ fn i6_write_when_the_root_reads() {
     let write = lock.acquire(D2, ALL);
     assert_eq!(lock.settle(), 1);
     assert!(lock.waits(write));
-    assert_books(&lock, [(T, all_but(1), READ, NONE)]);
+    assert_ledgers(&lock, [(T, all_but(1), READ, NONE)]);
     lock.release(read);
     assert_eq!(lock.settle(), 1);
     assert!(lock.holds(write));
-    assert_books(&lock, [(T, NONE, NONE, ALL), (D2, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D2, NONE, ALL, NONE)]);
 }
 
 #[test]
@@ -143,11 +143,11 @@ fn i7_write_when_another_debtor_reads() {
     let write = lock.acquire(D3, ALL);
     assert_eq!(lock.settle(), 2);
     assert!(lock.waits(write) && lock.is_recalled(D2));
-    assert_books(&lock, [(T, all_but(1), NONE, READ), (D2, NONE, READ, NONE)]);
+    assert_ledgers(&lock, [(T, all_but(1), NONE, READ), (D2, NONE, READ, NONE)]);
     lock.release(read);
     assert_eq!(lock.settle(), 2);
     assert!(lock.holds(write));
-    assert_books(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn i7_write_when_the_root_and_two_debtors_read() {
         lock.settle();
     }
     assert!(lock.holds(write));
-    assert_books(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
 }
 
 #[test]
@@ -174,12 +174,12 @@ fn i8_write_when_another_debtor_writes() {
     let second = lock.acquire(D3, ALL);
     assert_eq!(lock.settle(), 2);
     assert!(lock.waits(second) && lock.is_recalled(D2));
-    assert_books(&lock, [(T, NONE, NONE, ALL), (D2, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D2, NONE, ALL, NONE)]);
     let fence = lock.fence(first);
     lock.release(first);
     assert_eq!(lock.settle(), 2);
     assert!(lock.fence(second) > fence);
-    assert_books(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
 }
 
 #[test]
@@ -187,13 +187,13 @@ fn i9_the_root_has_all_credit_after_two_readers_return_theirs() {
     let mut lock = star();
     let reads = [D2, D3].map(|node| lock.acquire(node, READ));
     lock.settle();
-    assert_eq!(lock.books(T).cached, all_but(2));
+    assert_eq!(lock.ledgers(T).cached, all_but(2));
     for (node, read) in [D2, D3].into_iter().zip(reads) {
         lock.release(read);
         lock.return_spare(node);
     }
     assert_eq!(lock.settle(), 2);
-    assert_books(&lock, [(T, ALL, NONE, NONE)]);
+    assert_ledgers(&lock, [(T, ALL, NONE, NONE)]);
 }
 
 /// Every waiting writer sets a barrier without having to request one.
@@ -208,7 +208,7 @@ fn i10_a_waiting_writer_always_bars_later_readers_and_does_not_starve() {
     assert_eq!(lock.settle(), 1);
     assert!(lock.holds(early) && lock.waits(write));
     assert!(lock.waits(late), "although shares are free");
-    assert_books(&lock, [(T, all_but(1), NONE, READ), (D2, NONE, READ, NONE)]);
+    assert_ledgers(&lock, [(T, all_but(1), NONE, READ), (D2, NONE, READ, NONE)]);
     lock.release(early);
     assert_eq!(lock.settle(), 2);
     assert!(lock.holds(write) && lock.waits(late));
@@ -216,11 +216,11 @@ fn i10_a_waiting_writer_always_bars_later_readers_and_does_not_starve() {
         lock.is_recalled(D3),
         "the recall for the reader came with the grant"
     );
-    assert_books(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
     lock.release(write);
     assert_eq!(lock.settle(), 2);
     assert_eq!(lock.granted(), [early, write, late]);
-    assert_books(
+    assert_ledgers(
         &lock,
         [
             (T, NONE, NONE, ALL),
@@ -238,7 +238,7 @@ fn i11_barriers_do_not_keep_readers_apart() {
         let read = lock.acquire(node, READ);
         assert_eq!(lock.settle(), 2);
         assert!(lock.holds(read));
-        assert_eq!(lock.books(T).cached, all_but(count));
+        assert_eq!(lock.ledgers(T).cached, all_but(count));
         reads.push(read);
     }
     for read in reads {
@@ -247,12 +247,12 @@ fn i11_barriers_do_not_keep_readers_apart() {
     assert_eq!(lock.settle(), 0, "credit that is not recalled stays cached");
     let cached = [D2, D3, D4].map(|node| (node, READ, NONE, NONE));
     let [d2, d3, d4] = cached;
-    assert_books(&lock, [(T, all_but(3), NONE, shares(3)), d2, d3, d4]);
+    assert_ledgers(&lock, [(T, all_but(3), NONE, shares(3)), d2, d3, d4]);
     for node in [D2, D3, D4] {
         lock.return_spare(node);
     }
     assert_eq!(lock.settle(), 3);
-    assert_books(&lock, [(T, ALL, NONE, NONE)]);
+    assert_ledgers(&lock, [(T, ALL, NONE, NONE)]);
 }
 
 #[test]
@@ -278,7 +278,7 @@ fn a_write_with_k_caching_readers_costs_two_messages_and_two_for_each() {
         let write = lock.acquire(writer, ALL);
         assert_eq!(lock.settle(), 2 + 2 * readers);
         assert!(lock.holds(write));
-        assert_books(&lock, [(T, NONE, NONE, ALL), (writer, NONE, ALL, NONE)]);
+        assert_ledgers(&lock, [(T, NONE, NONE, ALL), (writer, NONE, ALL, NONE)]);
     }
 }
 
@@ -286,11 +286,11 @@ fn a_write_with_k_caching_readers_costs_two_messages_and_two_for_each() {
 fn a_write_that_another_debtor_has_cached_costs_four_messages() {
     let mut lock = star();
     cache(&mut lock, D2, ALL);
-    assert_books(&lock, [(T, NONE, NONE, ALL), (D2, ALL, NONE, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D2, ALL, NONE, NONE)]);
     let write = lock.acquire(D3, ALL);
     assert_eq!(lock.settle(), 4);
     assert!(lock.holds(write));
-    assert_books(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
 }
 
 #[test]

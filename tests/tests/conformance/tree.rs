@@ -6,7 +6,7 @@ use rm_core::testing::cluster::{Cluster, Outcome};
 use rm_rwlock::credit::RwLockType;
 use rm_types::{SemaphoreType, Units};
 
-use crate::{ALL, L, M, NONE, READ, T, all_but, assert_books, cache, chain, shares};
+use crate::{ALL, L, M, NONE, READ, T, all_but, assert_ledgers, cache, chain, shares};
 
 #[test]
 fn h2_a_read_at_a_relay_borrows_from_the_root() {
@@ -14,7 +14,7 @@ fn h2_a_read_at_a_relay_borrows_from_the_root() {
     let read = lock.acquire(M, READ);
     assert_eq!(lock.settle(), 2);
     lock.release(read);
-    assert_books(&lock, [(T, all_but(1), NONE, READ), (M, READ, NONE, NONE)]);
+    assert_ledgers(&lock, [(T, all_but(1), NONE, READ), (M, READ, NONE, NONE)]);
 }
 
 #[test]
@@ -24,7 +24,7 @@ fn h3_an_owner_serves_one_part_from_its_cache_and_borrows_the_other() {
     let write = lock.acquire(L, ALL);
     assert_eq!(lock.settle(), 4);
     lock.release(write);
-    assert_books(
+    assert_ledgers(
         &lock,
         [
             (T, NONE, NONE, ALL),
@@ -41,14 +41,14 @@ fn h4_an_owner_recalls_one_part_and_borrows_the_other_for_one_request() {
     let write = lock.acquire(M, ALL);
     assert_eq!(lock.settle(), 4);
     lock.release(write);
-    assert_books(&lock, [(T, NONE, NONE, ALL), (M, ALL, NONE, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (M, ALL, NONE, NONE)]);
 }
 
 #[test]
 fn h5_a_recall_travels_down_and_the_credit_up() {
     let mut lock = chain();
     cache(&mut lock, L, READ);
-    assert_books(
+    assert_ledgers(
         &lock,
         [
             (T, all_but(1), NONE, READ),
@@ -60,7 +60,7 @@ fn h5_a_recall_travels_down_and_the_credit_up() {
     assert_eq!(lock.settle(), 4);
     assert!(lock.holds(write));
     lock.release(write);
-    assert_books(&lock, [(T, ALL, NONE, NONE)]);
+    assert_ledgers(&lock, [(T, ALL, NONE, NONE)]);
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn h6_a_recall_waits_for_a_holder_below() {
     assert_eq!(lock.settle(), 1);
     assert!(lock.holds(write));
     lock.release(write);
-    assert_books(&lock, [(T, ALL, NONE, NONE)]);
+    assert_ledgers(&lock, [(T, ALL, NONE, NONE)]);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn h7_a_try_that_meets_a_holder_below_is_busy_and_takes_nothing() {
         Outcome::Denied(Denied::Busy { .. })
     ));
     assert!(lock.holds(read) && !lock.is_recalled(M));
-    assert_books(&lock, [(T, all_but(1), NONE, READ), (M, NONE, READ, NONE)]);
+    assert_ledgers(&lock, [(T, all_but(1), NONE, READ), (M, NONE, READ, NONE)]);
 }
 
 /// A reader never needs a share that another reader holds, so nothing is recalled.
@@ -104,7 +104,7 @@ fn h9_h10_a_held_share_is_not_recalled_for_a_reader() {
     let tried = lock.try_acquire(T, READ);
     assert_eq!(lock.settle(), 0);
     assert!(lock.holds(below) && lock.holds(above) && lock.holds(tried));
-    assert_books(
+    assert_ledgers(
         &lock,
         [(T, all_but(3), shares(2), READ), (M, NONE, READ, NONE)],
     );
@@ -122,11 +122,11 @@ fn h9_units_that_conflict_with_nothing_are_returned_only_when_their_holder_is_do
     assert_eq!(units.settle(), 1);
     assert!(units.holds(above));
     assert_eq!(
-        units.books(M).borrowed,
+        units.ledgers(M).borrowed,
         Units(1),
         "only one of the two units was recalled"
     );
-    assert_eq!(units.books(T).held, Units(3));
+    assert_eq!(units.ledgers(T).held, Units(3));
 }
 
 #[test]
@@ -141,19 +141,19 @@ fn h10_a_try_for_units_that_are_held_below_is_busy() {
         Outcome::Denied(Denied::Busy { .. })
     ));
     assert!(units.holds(below));
-    assert_eq!(units.books(T).cached, Units(2));
+    assert_eq!(units.ledgers(T).cached, Units(2));
 }
 
 #[test]
 fn h11_a_held_share_is_not_lent_and_another_is_borrowed() {
     let mut lock = chain();
-    let middle = lock.acquire(M, READ);
+    let relay = lock.acquire(M, READ);
     lock.settle();
     let below = lock.acquire(L, READ);
     assert_eq!(lock.settle(), 4);
-    assert!(lock.holds(middle));
+    assert!(lock.holds(relay));
     lock.release(below);
-    assert_books(
+    assert_ledgers(
         &lock,
         [
             (T, all_but(2), NONE, shares(2)),
@@ -176,7 +176,7 @@ fn h12_a_debtor_waits_for_a_holder_at_its_creditor() {
         assert_eq!(lock.settle(), 1);
         assert!(lock.holds(below));
         let rest = ALL.less(&wanted);
-        assert_books(
+        assert_ledgers(
             &lock,
             [
                 (T, NONE, NONE, ALL),
@@ -192,7 +192,7 @@ fn h12_a_debtor_waits_for_a_holder_at_its_creditor() {
 fn h13_h14_credit_collected_for_a_writer_is_withheld_from_a_returning_reader() {
     let mut lock = chain();
     let low = lock.acquire(L, READ);
-    let middle = lock.acquire(M, READ);
+    let relay = lock.acquire(M, READ);
     lock.settle();
     let write = lock.acquire(T, ALL);
     lock.settle();
@@ -201,15 +201,15 @@ fn h13_h14_credit_collected_for_a_writer_is_withheld_from_a_returning_reader() {
     let again = lock.acquire(L, READ);
     lock.settle();
     assert!(lock.waits(write) && lock.waits(again));
-    assert_eq!(lock.books(L).borrowed, NONE);
-    lock.release(middle);
+    assert_eq!(lock.ledgers(L).borrowed, NONE);
+    lock.release(relay);
     lock.settle();
     assert!(lock.holds(write) && lock.waits(again));
-    assert_books(&lock, [(T, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, ALL, NONE)]);
     lock.release(write);
     lock.settle();
     assert!(lock.holds(again));
-    assert_books(
+    assert_ledgers(
         &lock,
         [
             (T, all_but(1), NONE, READ),
@@ -249,5 +249,5 @@ fn h16_an_older_relayed_want_goes_before_a_younger_request_at_the_relay() {
     lock.release(old);
     lock.settle();
     assert_eq!(lock.granted(), [root, old, young]);
-    assert_books(&lock, [(T, NONE, NONE, ALL), (M, NONE, ALL, NONE)]);
+    assert_ledgers(&lock, [(T, NONE, NONE, ALL), (M, NONE, ALL, NONE)]);
 }

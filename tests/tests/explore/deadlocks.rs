@@ -41,7 +41,7 @@ fn check<A: ResourceType, B: ResourceType>(what: &str, scenario: &Scenario<A, B>
 #[test]
 fn younger_of_two_transactions_over_a_lock_and_a_semaphore_is_denied() {
     let lock = RwLockType::with_shares(2);
-    for looks in 1..=2 {
+    for probes in 1..=2 {
         let explored = check(
             "a lock and a semaphore",
             &Scenario {
@@ -51,8 +51,8 @@ fn younger_of_two_transactions_over_a_lock_and_a_semaphore_is_denied() {
                     locks([Lock::Second(Units(2)), Lock::First(RwCredit::READ)]),
                 ],
                 // Allowing both a cancellation and a second probe would exceed the state limit.
-                withdrawals: 2 - looks,
-                looks,
+                withdrawals: 2 - probes,
+                looks: probes,
                 states_max: STATES_MAX,
             },
         );

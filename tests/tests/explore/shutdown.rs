@@ -16,8 +16,8 @@ fn tries_to_write(node: usize) -> Client<RwCredit> {
     at(node).try_acquire(WRITE).release()
 }
 
-fn winds_up(node: usize) -> Client<RwCredit> {
-    at(node).wind_up()
+fn shuts_down(node: usize) -> Client<RwCredit> {
+    at(node).shut_down_gracefully()
 }
 
 #[test]
@@ -27,22 +27,22 @@ fn graceful_shutdown_of_a_leaf_and_of_the_root() {
         scenario(
             "a leaf that writes, and a writer at another leaf",
             two,
-            [writes(1), writes(2), winds_up(1)],
+            [writes(1), writes(2), shuts_down(1)],
         ),
         scenario(
             "a leaf that reads, and a writer above it",
             two,
-            [reads(1), writes(ROOT), winds_up(1)],
+            [reads(1), writes(ROOT), shuts_down(1)],
         ),
         scenario(
             "a leaf that tries, and a reader at another leaf",
             two,
-            [tries_to_write(1), reads(2), winds_up(1)],
+            [tries_to_write(1), reads(2), shuts_down(1)],
         ),
         scenario(
             "a leaf that is tried against",
             two,
-            [reads(1), tries_to_write(2), winds_up(1)],
+            [reads(1), tries_to_write(2), shuts_down(1)],
         ),
         scenario(
             "a leaf that upgrades",
@@ -50,18 +50,18 @@ fn graceful_shutdown_of_a_leaf_and_of_the_root() {
             [
                 at(1).acquire(UPGRADABLE).convert(WRITE).release(),
                 reads(2),
-                winds_up(1),
+                shuts_down(1),
             ],
         ),
         scenario(
             "a leaf whose write is cancelled",
             two,
-            [at(1).acquire(WRITE).cancel(), reads(2), winds_up(1)],
+            [at(1).acquire(WRITE).cancel(), reads(2), shuts_down(1)],
         ),
         scenario(
             "the root, and writers at both leaves",
             two,
-            [writes(1), writes(2), winds_up(ROOT)],
+            [writes(1), writes(2), shuts_down(ROOT)],
         ),
         scenario(
             "the root, a reader and an upgrade",
@@ -69,13 +69,13 @@ fn graceful_shutdown_of_a_leaf_and_of_the_root() {
             [
                 reads(1),
                 at(2).acquire(UPGRADABLE).convert(WRITE).release(),
-                winds_up(ROOT),
+                shuts_down(ROOT),
             ],
         ),
         scenario(
             "the root and a leaf concurrently",
             two,
-            [reads(1), tries_to_write(2), winds_up(1), winds_up(ROOT)],
+            [reads(1), tries_to_write(2), shuts_down(1), shuts_down(ROOT)],
         ),
     ];
     Family::new("RW, root + 2, shutdown", &LOCK)
@@ -90,22 +90,22 @@ fn graceful_shutdown_of_a_relay() {
         scenario(
             "a writer below and one at the sibling",
             tree,
-            [writes(L1), writes(L3), winds_up(M)],
+            [writes(L1), writes(L3), shuts_down(M)],
         ),
         scenario(
             "readers below, a writer above",
             tree,
-            [reads(L1), reads(L2), writes(ROOT), winds_up(M)],
+            [reads(L1), reads(L2), writes(ROOT), shuts_down(M)],
         ),
         scenario(
             "a reader at the relay, a try at the sibling",
             tree,
-            [reads(M), reads(L1), tries_to_write(L3), winds_up(M)],
+            [reads(M), reads(L1), tries_to_write(L3), shuts_down(M)],
         ),
         scenario(
             "a reader and a writer of one leaf below",
             tree,
-            [reads(L1), writes(L1), reads(L3), winds_up(M)],
+            [reads(L1), writes(L1), reads(L3), shuts_down(M)],
         ),
         scenario(
             "an upgrade below, a try above",
@@ -113,18 +113,18 @@ fn graceful_shutdown_of_a_relay() {
             [
                 at(L1).acquire(UPGRADABLE).convert(WRITE).release(),
                 tries_to_write(ROOT),
-                winds_up(M),
+                shuts_down(M),
             ],
         ),
         scenario(
             "a leaf and its relay",
             tree,
-            [writes(L1), reads(L2), winds_up(L1), winds_up(M)],
+            [writes(L1), reads(L2), shuts_down(L1), shuts_down(M)],
         ),
         scenario(
             "a chain, from above",
             deep,
-            [reads(3), writes(4), winds_up(1)],
+            [reads(3), writes(4), shuts_down(1)],
         ),
     ];
     Family::new("RW, trees, shutdown", &LOCK)
@@ -137,7 +137,7 @@ fn tokens_keep_increasing_across_a_graceful_shutdown() {
     let scenarios = [scenario(
         "a writer leaves with its leaf, another follows",
         &Tree::star(2),
-        [writes(1), writes(2), winds_up(1)],
+        [writes(1), writes(2), shuts_down(1)],
     )];
     Family::new("RW, shutdown, fences", &LOCK)
         .orders(Orders::All)
@@ -149,23 +149,23 @@ fn tokens_keep_increasing_across_a_graceful_shutdown() {
 fn graceful_shutdown_of_semaphores() {
     let takes = |node, units| Client::at(node).acquire(Units(units)).release();
     let tries = |node, units| Client::at(node).try_acquire(Units(units)).release();
-    let winds_up = |node| Client::at(node).wind_up();
+    let shuts_down = |node| Client::at(node).shut_down_gracefully();
     let tree = &tree();
     let scenarios = [
         scenario(
             "part is held below, part is asked for above",
             tree,
-            [takes(L1, 2), takes(ROOT, 2), winds_up(M)],
+            [takes(L1, 2), takes(ROOT, 2), shuts_down(M)],
         ),
         scenario(
             "many small holds below",
             tree,
-            [takes(L1, 1), takes(L1, 1), tries(L1, 2), winds_up(M)],
+            [takes(L1, 1), takes(L1, 1), tries(L1, 2), shuts_down(M)],
         ),
         scenario(
             "a try above for what leaves",
             tree,
-            [takes(L1, 1), tries(L3, 3), takes(M, 1), winds_up(M)],
+            [takes(L1, 1), tries(L3, 3), takes(M, 1), shuts_down(M)],
         ),
     ];
     Family::new("semaphore of 3, shutdown", &SemaphoreType::with_units(3))

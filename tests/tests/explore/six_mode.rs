@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use rm_core::effect::{Effect, Effects};
-use rm_core::id::{Class, LoanId, Order, Party, PeerId, Stamp, Token};
+use rm_core::id::{Class, Incarnation, LoanId, Order, PeerId, Stamp, Token};
 use rm_core::owner::{Owner, Request, Settings};
 use rm_core::policy::Policy;
 use rm_core::testing::explore::{Client, Explorer, Orders, Report, Tree};
@@ -18,16 +18,16 @@ use crate::{L1, L2, L3, M, ROOT, tree};
 type Script = Client<Shares>;
 
 fn asks(client: Script, mode: Mode) -> Script {
-    in_colour_of(client.acquire(mode.shares(&CAPITAL)), mode)
+    in_class_of(client.acquire(mode.shares(&CAPITAL)), mode)
 }
 
 fn converts(client: Script, to: Mode) -> Script {
-    in_colour_of(client.convert(to.shares(&CAPITAL)), to)
+    in_class_of(client.convert(to.shares(&CAPITAL)), to)
 }
 
-fn in_colour_of(client: Script, mode: Mode) -> Script {
-    match mode.colour() {
-        Some(colour) => client.in_colour(colour),
+fn in_class_of(client: Script, mode: Mode) -> Script {
+    match mode.compatibility_class() {
+        Some(class) => client.in_class(class),
         None => client,
     }
 }
@@ -37,7 +37,7 @@ fn takes(node: usize, mode: Mode) -> Script {
 }
 
 fn tries(node: usize, mode: Mode) -> Script {
-    in_colour_of(Client::at(node).try_acquire(mode.shares(&CAPITAL)), mode).release()
+    in_class_of(Client::at(node).try_acquire(mode.shares(&CAPITAL)), mode).release()
 }
 
 fn cancels(node: usize, mode: Mode) -> Script {
@@ -496,7 +496,7 @@ impl Trio {
         let order = Order {
             class: Class::New,
             stamp: Stamp(1 + u64::from(number)),
-            party: Party::default(),
+            party: Incarnation::default(),
             seq: u64::from(number),
         };
         let mut fx = Effects::new();

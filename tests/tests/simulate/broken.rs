@@ -8,7 +8,7 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType;
 use rm_core::testing::faulty::{CONFLICT_IS_LOOSE, ELSEWHERE, JOIN_LOSES, SOUND, Units};
-use rm_core::testing::simulate::{Clients, Failure, Sabotage, Simulation, Span, Tree};
+use rm_core::testing::simulate::{Clients, DurationRange, Failure, Sabotage, Simulation, Tree};
 use rm_rwlock::{RwCredit, RwLockType};
 
 use super::MS;
@@ -46,7 +46,7 @@ fn units<const FAULT: u8>() -> Result<(), Failure> {
     let most = if FAULT == CONFLICT_IS_LOOSE { 1 } else { 3 };
     let clients = Clients::at_leaves()
         .asking(move |random| Units(1 + random.below(most)))
-        .thinking(Span::between(MS, 10 * MS))
+        .thinking(DurationRange::between(MS, 10 * MS))
         .holding(2 * MS);
     let simulation =
         Simulation::new(&Semaphore::<FAULT>, Tree::uniform(8, 2)).policy(Policy::Exact);
@@ -60,10 +60,10 @@ fn locks() -> Simulation<RwLockType> {
             0 => LOCK.write(),
             _ => RwCredit::READ,
         })
-        .thinking(Span::between(MS, 10 * MS))
-        .holding(Span::between(MS, 4 * MS))
+        .thinking(DurationRange::between(MS, 10 * MS))
+        .holding(DurationRange::between(MS, 4 * MS))
         .trying(20)
-        .cancelling(20, Span::between(MS, 5 * MS));
+        .cancelling(20, DurationRange::between(MS, 5 * MS));
     let simulation = Simulation::new(&LOCK, Tree::uniform(8, 2)).clients(clients);
     simulation.until(100 * MS).seed(1)
 }
@@ -163,7 +163,7 @@ fn readers_and_a_writer(leaves: usize) -> Simulation<RwLockType> {
     let readers = Clients::at(1)
         .each(3)
         .asking(|_| RwCredit::READ)
-        .holding(Span::between(MS, 2 * MS));
+        .holding(DurationRange::between(MS, 2 * MS));
     let writer = Clients::at(2).called("writer").starting(20 * MS).rounds(1);
     Simulation::new(&LOCK, Tree::star(leaves))
         .clients(readers)
@@ -222,8 +222,8 @@ fn values() -> Simulation<RwLockType> {
             0 => LOCK.write(),
             _ => RwCredit::READ,
         })
-        .thinking(Span::between(MS, 10 * MS))
-        .holding(Span::between(MS, 4 * MS))
+        .thinking(DurationRange::between(MS, 10 * MS))
+        .holding(DurationRange::between(MS, 4 * MS))
         .writing(70);
     let simulation = Simulation::new(&LOCK, Tree::uniform(8, 2)).clients(clients);
     simulation.until(100 * MS).seed(1)
@@ -250,19 +250,19 @@ fn lost_waiter_notification_is_detected() {
 }
 
 /// Returns a simulation in which a relay shuts down gracefully while its leaf caches all credit.
-fn a_middle_winds_up() -> Simulation<RwLockType> {
+fn relay_shuts_down() -> Simulation<RwLockType> {
     let tree = Tree::star(2).with(1);
     let writer = Clients::at(3).rounds(1).holding(MS);
     Simulation::new(&LOCK, tree)
         .clients(writer)
-        .winding_up(1, 20 * MS)
+        .shutting_down(1, 20 * MS)
         .seed(1)
 }
 
 #[test]
 fn graceful_shutdown_that_never_completes_is_detected() {
-    a_middle_winds_up().run().expect("all credit is returned");
-    let deaf = a_middle_winds_up().sabotage(Sabotage::LoseMessage("Recall", 1));
+    relay_shuts_down().run().expect("all credit is returned");
+    let deaf = relay_shuts_down().sabotage(Sabotage::LoseMessage("Recall", 1));
     let failure = deaf
         .run()
         .expect_err("no other request recalls the leaf's credit");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rm_core::policy::Policy;
 use rm_core::testing::script::Language;
-use rm_core::testing::simulate::{Clients, Sabotage, Simulation, Span, Tree};
+use rm_core::testing::simulate::{Clients, DurationRange, Sabotage, Simulation, Tree};
 use rm_rwlock::{RwCredit, RwLockType};
 
 use super::{MS, POLICIES, some_seeds};
@@ -33,9 +33,9 @@ fn mix(seed: u64) -> (Tree, Clients<RwLockType>) {
             true => LOCK.write(),
             false => RwCredit::READ,
         })
-        .starting(Span::between(Duration::ZERO, 5 * MS))
-        .thinking(Span::between(MS / 10, 20 * MS))
-        .holding(Span::between(hold / 4, hold));
+        .starting(DurationRange::between(Duration::ZERO, 5 * MS))
+        .thinking(DurationRange::between(MS / 10, 20 * MS))
+        .holding(DurationRange::between(hold / 4, hold));
     (Tree::star(leaves), clients)
 }
 
@@ -43,7 +43,7 @@ fn mix(seed: u64) -> (Tree, Clients<RwLockType>) {
 fn run_mixes(seeds: u64, shape: impl Fn(Clients<RwLockType>) -> Clients<RwLockType>) {
     for seed in some_seeds(seeds) {
         for (policy, delay) in POLICIES.iter().flat_map(|&policy| {
-            [MS.into(), Span::between(MS / 10, 3 * MS)].map(|delay| (policy, delay))
+            [MS.into(), DurationRange::between(MS / 10, 3 * MS)].map(|delay| (policy, delay))
         }) {
             let (tree, clients) = mix(seed);
             let report = Simulation::new(&LOCK, tree)
@@ -70,8 +70,8 @@ fn fairness_holds_with_tries_cancellations_and_downgrades() {
     run_mixes(12, |clients| {
         clients
             .trying(15)
-            .with_deadline(15, Span::between(MS, 30 * MS))
-            .cancelling(15, Span::between(MS / 10, 30 * MS))
+            .with_deadline(15, DurationRange::between(MS, 30 * MS))
+            .cancelling(15, DurationRange::between(MS / 10, 30 * MS))
             .converting(20, |_, holds| match *holds == LOCK.write() {
                 true => RwCredit::READ,
                 false => *holds,
@@ -85,7 +85,7 @@ fn readers_and(other: Clients<RwLockType>) -> Simulation<RwLockType> {
     let readers = Clients::at(1)
         .each(3)
         .asking(|_| RwCredit::READ)
-        .holding(Span::between(MS, 2 * MS));
+        .holding(DurationRange::between(MS, 2 * MS));
     // In a large cluster, the simulator skips some quiescence checks, which would otherwise report
     // the fault first.
     Simulation::new(&LOCK, Tree::star(4_000))
@@ -105,9 +105,9 @@ fn request_cannot_follow_an_older_local_one_past_a_request_in_between() {
                     true => LOCK.write(),
                     false => RwCredit::READ,
                 })
-                .starting(Span::between(Duration::ZERO, 12 * MS))
-                .thinking(Span::between(MS / 10, 5 * MS))
-                .holding(Span::between(MS / 2, 6 * MS));
+                .starting(DurationRange::between(Duration::ZERO, 12 * MS))
+                .thinking(DurationRange::between(MS / 10, 5 * MS))
+                .holding(DurationRange::between(MS / 2, 6 * MS));
             let world = Simulation::new(&LOCK, Tree::star(leaves)).clients(clients);
             let world = world.policy(Policy::Exact).delay(MS);
             let report = world.until(100 * MS).seed(seed).run();

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use rm_core::credit::{Colour, InColour};
+use rm_core::credit::{CompatibilityClass, InClass};
 use rm_core::testing::history::{Amount, Record, Summary, Violation, What, check};
-use rm_core::testing::simulate::{Clients, Simulation, Span, Tree};
+use rm_core::testing::simulate::{Clients, DurationRange, Simulation, Tree};
 use rm_rwlock::{RwCredit, RwLockType};
 use rm_types::Units;
 
@@ -74,8 +74,8 @@ fn overlapping_writers_are_rejected_and_both_are_named() {
 
 #[test]
 fn holds_of_different_classes_must_not_overlap_and_need_increasing_tokens() {
-    let [append, read] = [1, 2].map(|colour| InColour::new(Units(1), Colour(colour)));
-    let capital = InColour::any(Units(8));
+    let [append, read] = [1, 2].map(|class| InClass::new(Units(1), CompatibilityClass(class)));
+    let capital = InClass::any(Units(8));
     let good = [
         held("a", append, 10, 50, 3),
         held("b", append, 20, 50, 3),
@@ -292,8 +292,8 @@ fn long_simulated_history_is_accepted_until_a_token_is_corrupted() {
     let clients = Clients::everywhere()
         .each(10)
         .asking(|random| if random.percent(5) { WRITE } else { READ })
-        .thinking(Span::between(MS, 20 * MS))
-        .holding(Span::between(MS / 10, MS));
+        .thinking(DurationRange::between(MS, 20 * MS))
+        .holding(DurationRange::between(MS / 10, MS));
     let simulation = Simulation::new(&LOCK, Tree::star(20)).clients(clients);
     let report = simulation.until(200 * MS).recording().run();
     let mut history = report.expect("nothing is wrong").history;

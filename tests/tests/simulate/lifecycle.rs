@@ -2,7 +2,7 @@
 //! running.
 
 use rm_core::testing::random::Random;
-use rm_core::testing::simulate::{Clients, Span};
+use rm_core::testing::simulate::{Clients, DurationRange};
 use rm_rwlock::{RwCredit, RwLockType};
 
 use super::{MS, run_everywhere};
@@ -18,14 +18,14 @@ fn ask(random: &mut Random) -> RwCredit {
 
 /// Returns clients at every node that read, write, try, time out, cancel, convert and return spare
 /// credit.
-fn restless() -> Clients<RwLockType> {
+fn busy_clients() -> Clients<RwLockType> {
     Clients::everywhere()
         .asking(ask)
-        .thinking(Span::between(MS, 20 * MS))
-        .holding(Span::between(MS / 10, 4 * MS))
+        .thinking(DurationRange::between(MS, 20 * MS))
+        .holding(DurationRange::between(MS / 10, 4 * MS))
         .trying(10)
-        .with_deadline(10, Span::between(MS, 30 * MS))
-        .cancelling(10, Span::between(MS / 10, 20 * MS))
+        .with_deadline(10, DurationRange::between(MS, 30 * MS))
+        .cancelling(10, DurationRange::between(MS / 10, 20 * MS))
         .converting(20, |random, _| ask(random))
         .returning_spare(10)
 }
@@ -33,7 +33,7 @@ fn restless() -> Clients<RwLockType> {
 #[test]
 fn every_holder_reads_the_latest_value() {
     run_everywhere("every_holder_reads", &LOCK, &LOCK.write(), |simulation| {
-        simulation.clients(restless().writing(50))
+        simulation.clients(busy_clients().writing(50))
     });
 }
 
@@ -42,8 +42,8 @@ fn every_holder_reads_the_latest_value() {
 fn a_node_winds_up_and_the_others_go_on() {
     run_everywhere("a_node_winds_up", &LOCK, &LOCK.write(), |simulation| {
         simulation
-            .clients(restless().writing(50))
-            .winding_up(1, 60 * MS)
+            .clients(busy_clients().writing(50))
+            .shutting_down(1, 60 * MS)
     });
 }
 
@@ -51,9 +51,9 @@ fn a_node_winds_up_and_the_others_go_on() {
 fn two_nodes_and_then_the_root_shut_down_gracefully() {
     run_everywhere("two_nodes_and", &LOCK, &LOCK.write(), |simulation| {
         simulation
-            .clients(restless().writing(50))
-            .winding_up(2, 40 * MS)
-            .winding_up(1, 41 * MS)
-            .winding_up(0, 90 * MS)
+            .clients(busy_clients().writing(50))
+            .shutting_down(2, 40 * MS)
+            .shutting_down(1, 41 * MS)
+            .shutting_down(0, 90 * MS)
     });
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType;
 use rm_core::testing::random::Random;
-use rm_core::testing::simulate::{Clients, Report, Simulation, Span, Tree};
+use rm_core::testing::simulate::{Clients, DurationRange, Report, Simulation, Tree};
 use rm_rwlock::{RwCredit, RwLockType};
 use rm_types::{SemaphoreType, Units};
 
@@ -20,14 +20,19 @@ const ROUND_TRIP: Duration = Duration::from_millis(2);
 
 /// Simulates a flood of readers at 20 nodes, each holding for at most `hold`, and an occasional
 /// writer.
-fn flood_of_readers(policy: Policy, hold: Duration, pause: Span, seed: u64) -> Report<RwCredit> {
+fn flood_of_readers(
+    policy: Policy,
+    hold: Duration,
+    pause: DurationRange,
+    seed: u64,
+) -> Report<RwCredit> {
     let readers = Clients::everywhere()
         .each(3)
         .called("flood")
         .asking(|_| RwCredit::READ)
-        .starting(Span::between(Duration::ZERO, 5 * MS))
-        .thinking(Span::between(MS / 10, 2 * MS))
-        .holding(Span::between(hold / 4, hold));
+        .starting(DurationRange::between(Duration::ZERO, 5 * MS))
+        .thinking(DurationRange::between(MS / 10, 2 * MS))
+        .holding(DurationRange::between(hold / 4, hold));
     let writer = Clients::at(7)
         .called("writer")
         .starting(30 * MS)
@@ -50,7 +55,8 @@ fn a_writer_under_a_flood_of_readers_waits_for_one_hold_and_two_round_trips() {
     for seed in some_seeds(2) {
         for policy in [Policy::slice(4), Policy::slice(16)] {
             for hold in [MS, 10 * MS] {
-                let report = flood_of_readers(policy, hold, Span::between(MS, 20 * MS), seed);
+                let report =
+                    flood_of_readers(policy, hold, DurationRange::between(MS, 20 * MS), seed);
                 let (writer, flood) = (report.group("writer"), report.group("flood"));
                 assert!(writer.granted > 5 && flood.granted > 500);
             }
@@ -66,7 +72,7 @@ fn wait_bound_holds_under_exact_and_max_once_earlier_readers_are_served() {
     for seed in some_seeds(2) {
         for policy in [Policy::Exact, Policy::Max] {
             for hold in [MS, 10 * MS] {
-                let pause = Span::between(25 * MS, 60 * MS);
+                let pause = DurationRange::between(25 * MS, 60 * MS);
                 let report = flood_of_readers(policy, hold, pause, seed);
                 assert!(report.group("writer").granted > 1);
             }
@@ -88,7 +94,7 @@ fn a_reader_under_a_flood_of_writers_waits_for_the_writers_before_it() {
                 .called("reader")
                 .asking(|_| RwCredit::READ)
                 .starting(7 * MS)
-                .thinking(Span::between(MS, 20 * MS))
+                .thinking(DurationRange::between(MS, 20 * MS))
                 .holding(MS);
             let report = Simulation::new(&LOCK, Tree::star(WRITERS as usize))
                 .policy(policy)
@@ -116,11 +122,11 @@ fn patient<T: ResourceType>(
     let clients = Clients::everywhere()
         .each(2)
         .asking(ask)
-        .thinking(Span::between(MS, 40 * MS))
-        .holding(Span::between(MS / 10, 4 * MS));
+        .thinking(DurationRange::between(MS, 40 * MS))
+        .holding(DurationRange::between(MS / 10, 4 * MS));
     Simulation::new(resource_type, tree.clone())
         .policy(policy)
-        .delay(Span::between(MS / 10, 3 * MS))
+        .delay(DurationRange::between(MS / 10, 3 * MS))
         .clients(clients)
         .skew(5 * MS)
         .until(200 * MS)
@@ -190,11 +196,11 @@ fn in_a_chain_no_writer_is_overtaken_after_its_want_has_propagated() {
     for seed in some_seeds(30).chain([2]) {
         for policy in POLICIES {
             let writers = Clients::everywhere()
-                .thinking(Span::between(MS, 10 * MS))
-                .holding(Span::between(MS / 10, 4 * MS));
+                .thinking(DurationRange::between(MS, 10 * MS))
+                .holding(DurationRange::between(MS / 10, 4 * MS));
             let report = Simulation::new(&LOCK, Tree::chain(8))
                 .policy(policy)
-                .delay(Span::between(MS / 10, 8 * MS))
+                .delay(DurationRange::between(MS / 10, 8 * MS))
                 .clients(writers)
                 .skew(5 * MS)
                 .until(200 * MS)

@@ -17,7 +17,7 @@ use std::time::Duration;
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType;
 use rm_core::testing::history::check;
-use rm_core::testing::simulate::{Simulation, Span, Tree, seeds};
+use rm_core::testing::simulate::{DurationRange, Simulation, Tree, seeds};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -53,10 +53,10 @@ fn run_everywhere<T: ResourceType>(
     capital: &T::Credit,
     shape: impl Fn(Simulation<T>) -> Simulation<T>,
 ) {
-    let delays: [Span; 3] = [
+    let delays: [DurationRange; 3] = [
         MS.into(),
-        Span::between(MS / 10, 5 * MS),
-        Span::heavy_tail(MS / 10, 200 * MS),
+        DurationRange::between(MS / 10, 5 * MS),
+        DurationRange::heavy_tail(MS / 10, 200 * MS),
     ];
     let (mut runs, mut events, mut granted, mut bypasses) = (0_u64, 0, 0, 0);
     for seed in some_seeds(3) {

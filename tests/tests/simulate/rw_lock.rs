@@ -2,7 +2,7 @@
 
 use rm_core::credit::Credit;
 use rm_core::testing::random::Random;
-use rm_core::testing::simulate::{Clients, Span};
+use rm_core::testing::simulate::{Clients, DurationRange};
 use rm_rwlock::{RwCredit, RwLockType};
 
 use super::{MS, run_everywhere};
@@ -34,8 +34,8 @@ fn readers_and_writers_everywhere_keep_the_rules() {
         simulation.clients(
             Clients::everywhere()
                 .asking(modes)
-                .thinking(Span::between(MS, 30 * MS))
-                .holding(Span::between(MS / 10, 5 * MS)),
+                .thinking(DurationRange::between(MS, 30 * MS))
+                .holding(DurationRange::between(MS / 10, 5 * MS)),
         )
     });
 }
@@ -47,13 +47,13 @@ fn tries_deadlines_cancels_and_conversions_keep_the_rules() {
             Clients::everywhere()
                 .each(2)
                 .asking(modes)
-                .starting(Span::between(MS, 20 * MS))
-                .thinking(Span::heavy_tail(MS, 100 * MS))
-                .holding(Span::between(MS / 10, 5 * MS))
+                .starting(DurationRange::between(MS, 20 * MS))
+                .thinking(DurationRange::heavy_tail(MS, 100 * MS))
+                .holding(DurationRange::between(MS / 10, 5 * MS))
                 .stuck(3, 60 * MS)
                 .trying(15)
-                .with_deadline(15, Span::between(MS, 30 * MS))
-                .cancelling(15, Span::between(MS / 10, 30 * MS))
+                .with_deadline(15, DurationRange::between(MS, 30 * MS))
+                .cancelling(15, DurationRange::between(MS / 10, 30 * MS))
                 .converting(40, up_or_down)
                 .returning_spare(10),
         )
@@ -75,8 +75,8 @@ fn few_shares_for_many_readers_keep_the_rules() {
                         write
                     }
                 })
-                .thinking(Span::between(MS, 10 * MS))
-                .holding(Span::between(MS, 5 * MS))
+                .thinking(DurationRange::between(MS, 10 * MS))
+                .holding(DurationRange::between(MS, 5 * MS))
                 .cancelling(10, 5 * MS),
         )
     });

@@ -1,7 +1,7 @@
 //! Simulations of a semaphore. Unlike with a lock, whether two requests fit together depends on
 //! their sizes.
 
-use rm_core::testing::simulate::{Clients, Span};
+use rm_core::testing::simulate::{Clients, DurationRange};
 use rm_types::{SemaphoreType, Units};
 
 use super::{MS, run_everywhere};
@@ -18,8 +18,8 @@ fn weighted_requests_everywhere_keep_the_rules() {
             simulation.clients(
                 Clients::everywhere()
                     .asking(|random| Units(1 + random.below(UNITS)))
-                    .thinking(Span::between(MS, 30 * MS))
-                    .holding(Span::between(MS / 10, 5 * MS)),
+                    .thinking(DurationRange::between(MS, 30 * MS))
+                    .holding(DurationRange::between(MS / 10, 5 * MS)),
             )
         },
     );
@@ -35,11 +35,11 @@ fn holds_that_grow_and_shrink_keep_the_rules() {
             simulation.clients(
                 Clients::everywhere()
                     .asking(|random| Units(1 + random.below(UNITS / 2)))
-                    .thinking(Span::between(MS, 30 * MS))
-                    .holding(Span::between(MS / 10, 5 * MS))
+                    .thinking(DurationRange::between(MS, 30 * MS))
+                    .holding(DurationRange::between(MS / 10, 5 * MS))
                     .trying(10)
-                    .with_deadline(10, Span::between(MS, 30 * MS))
-                    .cancelling(10, Span::between(MS / 10, 30 * MS))
+                    .with_deadline(10, DurationRange::between(MS, 30 * MS))
+                    .cancelling(10, DurationRange::between(MS / 10, 30 * MS))
                     .converting(50, |random, _| Units(1 + random.below(UNITS)))
                     .returning_spare(10),
             )

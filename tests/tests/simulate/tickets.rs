@@ -8,7 +8,7 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::policy::Policy;
 use rm_core::resource::{Lending, ResourceType};
 use rm_core::testing::history::What;
-use rm_core::testing::simulate::{Clients, Simulation, Span};
+use rm_core::testing::simulate::{Clients, DurationRange, Simulation};
 use rm_types::Ids;
 use rm_types::id_range::Count;
 
@@ -61,10 +61,10 @@ fn no_ticket_is_given_twice_however_many_epochs_the_root_enters() {
         {
             let clients = Clients::everywhere()
                 .asking(|random| Count(1 + random.below(4)))
-                .thinking(Span::between(MS, 20 * MS))
-                .holding(Span::between(MS, 5 * MS))
+                .thinking(DurationRange::between(MS, 20 * MS))
+                .holding(DurationRange::between(MS, 5 * MS))
                 .rounds(12)
-                .cancelling(10, Span::between(MS, 5 * MS))
+                .cancelling(10, DurationRange::between(MS, 5 * MS))
                 .returning_spare(10);
             let simulation = Simulation::new(&Counter, tree).policy(policy);
             let report = simulation.clients(clients).recording().seed(seed).run();

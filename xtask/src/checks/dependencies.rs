@@ -35,17 +35,17 @@ pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), Stri
     let packages = metadata["packages"]
         .as_array()
         .ok_or("cargo metadata lists no packages")?;
-    let complaints: Vec<String> = packages
+    let problems: Vec<String> = packages
         .iter()
-        .flat_map(|package| rules.complaints(package, workspace.root()))
+        .flat_map(|package| rules.problems(package, workspace.root()))
         .collect();
     println!(
         "{} crates, {} violations of deny.toml",
         packages.len(),
-        complaints.len()
+        problems.len()
     );
-    if !complaints.is_empty() {
-        return Err(complaints.join("\n       "));
+    if !problems.is_empty() {
+        return Err(problems.join("\n       "));
     }
 
     if Cargo::new(workspace, ["deny", "--version"]).succeeds() {
@@ -100,7 +100,7 @@ impl Rules {
     }
 
     /// Returns the rule violations of one package from `cargo metadata`.
-    fn complaints(&self, package: &Value, root: &Path) -> Vec<String> {
+    fn problems(&self, package: &Value, root: &Path) -> Vec<String> {
         let name = package["name"].as_str().unwrap_or("?");
         let version = package["version"].as_str().unwrap_or("?");
         let from_crates_io = package["source"].as_str() == Some(CRATES_IO);
@@ -109,8 +109,8 @@ impl Rules {
                 .as_str()
                 .is_some_and(|path| Path::new(path).starts_with(root));
 
-        let mut complaints = Vec::new();
-        let mut refuse = |reason: String| complaints.push(format!("{name} {version}: {reason}"));
+        let mut problems = Vec::new();
+        let mut refuse = |reason: String| problems.push(format!("{name} {version}: {reason}"));
         if let Err(reason) = self.licence_allowed(package["license"].as_str()) {
             refuse(reason);
         }
@@ -130,7 +130,7 @@ impl Rules {
                 ));
             }
         }
-        complaints
+        problems
     }
 
     fn licence_allowed(&self, licence: Option<&str>) -> Result<(), String> {
@@ -187,10 +187,10 @@ mod tests {
         deny = [{ crate = "cmake", reason = "only cargo" }]
     "#;
 
-    fn complaints(package: &Value) -> Vec<String> {
+    fn problems(package: &Value) -> Vec<String> {
         Rules::parse(DENY)
             .expect("the rules above are well-formed")
-            .complaints(package, Path::new("/tree"))
+            .problems(package, Path::new("/tree"))
     }
 
     fn released() -> Value {
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn released_crate_with_an_allowed_license_passes() {
-        assert_eq!(complaints(&released()), Vec::<String>::new());
+        assert_eq!(problems(&released()), Vec::<String>::new());
     }
 
     #[test]
@@ -215,7 +215,7 @@ mod tests {
         ] {
             let mut package = released();
             package["license"] = licence.into();
-            assert_eq!(complaints(&package).is_empty(), passes, "{licence}");
+            assert_eq!(problems(&package).is_empty(), passes, "{licence}");
         }
     }
 
@@ -223,17 +223,17 @@ mod tests {
     fn crate_without_a_license_is_rejected() {
         let mut package = released();
         package["license"] = Value::Null;
-        assert_eq!(complaints(&package), ["a 1.0.0: declares no license"]);
+        assert_eq!(problems(&package), ["a 1.0.0: declares no license"]);
     }
 
     #[test]
     fn git_and_external_path_crates_are_rejected() {
         let mut package = released();
         package["source"] = "git+https://example.org/a".into();
-        assert_eq!(complaints(&package).len(), 1);
+        assert_eq!(problems(&package).len(), 1);
         package["source"] = Value::Null;
         package["manifest_path"] = "/elsewhere/Cargo.toml".into();
-        assert_eq!(complaints(&package).len(), 1);
+        assert_eq!(problems(&package).len(), 1);
     }
 
     #[test]
@@ -241,7 +241,7 @@ mod tests {
         for (version, passes) in [("2.0.0-beta.4", false), ("1.2.1+spec-1.1.0", true)] {
             let mut package = released();
             package["version"] = version.into();
-            assert_eq!(complaints(&package).is_empty(), passes, "{version}");
+            assert_eq!(problems(&package).is_empty(), passes, "{version}");
         }
     }
 
@@ -249,7 +249,7 @@ mod tests {
     fn a_banned_crate_is_refused_with_the_reason() {
         let mut package = released();
         package["name"] = "cmake".into();
-        assert_eq!(complaints(&package), ["cmake 1.0.0: is banned: only cargo"]);
+        assert_eq!(problems(&package), ["cmake 1.0.0: is banned: only cargo"]);
     }
 
     #[test]
@@ -258,7 +258,7 @@ mod tests {
         package["source"] = Value::Null;
         package["manifest_path"] = "/tree/a/Cargo.toml".into();
         assert_eq!(
-            complaints(&package),
+            problems(&package),
             ["a 1.0.0: allows any version of `b`; specify a version"]
         );
     }

@@ -27,7 +27,7 @@ fn every_documented_command_is_valid() {
     files.sort();
 
     let mut seen = Vec::new();
-    let mut complaints = Vec::new();
+    let mut problems = Vec::new();
     for file in &files {
         let text = fs::read_to_string(file).expect("a document is text");
         for words in commands(&text) {
@@ -37,7 +37,7 @@ fn every_documented_command_is_valid() {
                 (program, args) => parsed_by(program, args),
             };
             if let Err(reason) = result {
-                complaints.push(format!("{}: {}: {reason}", file.display(), words.join(" ")));
+                problems.push(format!("{}: {}: {reason}", file.display(), words.join(" ")));
             }
             seen.push(words.into_iter().next());
         }
@@ -48,7 +48,7 @@ fn every_documented_command_is_valid() {
             "no {program} was found"
         );
     }
-    assert!(complaints.is_empty(), "{}", complaints.join("\n"));
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
 const PROGRAMS: [&str; 3] = ["cargo", "rmctl", "rmd"];

@@ -32,17 +32,17 @@ pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
             files.push((file, text));
         }
     }
-    let mut complaints = clashes(&files);
+    let mut problems = clashes(&files);
     println!(
         "{} files, {} duplicate private type names",
         files.len(),
-        complaints.len()
+        problems.len()
     );
-    if complaints.is_empty() {
+    if problems.is_empty() {
         return Ok(());
     }
-    complaints.push("use a more specific name, such as `SlotState` instead of `State`".into());
-    Err(complaints.join("\n       "))
+    problems.push("use a more specific name, such as `SlotState` instead of `State`".into());
+    Err(problems.join("\n       "))
 }
 
 /// Returns a message for each name shared by several types, at least one of which is private.

@@ -45,7 +45,7 @@ const CORE: [&str; 19] = [
 const PURE: [&str; 5] = ["rm-core", "rm-rwlock", "rm-types", "rm-dlm", "rm-txn"];
 
 /// Additional allowed dependencies, as (crate, dependency) pairs.
-const BESIDE: [(&str, &str); 3] = [
+const EXTRA_LINKS: [(&str, &str); 3] = [
     // Bitwise operators for the flags of the classic DLM interface.
     ("rm-dlm", "bitflags"),
     // `rm-dlm` shares its request builder with the other lock types.
@@ -89,7 +89,7 @@ const LEAN: [&str; 24] = [
 
 /// Fails if a pure crate or a lean client links a crate that is not on its list.
 pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
-    let mut complaints = Vec::new();
+    let mut problems = Vec::new();
     for package in PURE.into_iter().chain([LEAN_CLIENT]) {
         // Macros run at compile time and link nothing into the crate.
         let tree = [
@@ -109,18 +109,18 @@ pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
             names(&linked).len(),
             excess.len()
         );
-        complaints.extend(
+        problems.extend(
             excess
                 .iter()
                 .map(|name| format!("{package} must not link `{name}`")),
         );
     }
-    if complaints.is_empty() {
+    if problems.is_empty() {
         return Ok(());
     }
     Err(format!(
         "{}; remove the dependency, or justify it in xtask/src/checks/purity.rs",
-        complaints.join(", ")
+        problems.join(", ")
     ))
 }
 
@@ -137,7 +137,7 @@ fn excess<'t>(package: &str, tree: &'t str) -> Vec<&'t str> {
         name == package
             || name == "rm-core"
             || CORE.contains(&name)
-            || BESIDE.contains(&(package, name))
+            || EXTRA_LINKS.contains(&(package, name))
             || (package == LEAN_CLIENT && LEAN.contains(&name))
     };
     names(tree)

@@ -54,27 +54,27 @@ impl Part {
             Self::Instructions => alone(workspace, "rm-bench", &["instructions"]),
             Self::Growth => alone(workspace, "rm-bench", &["growth"]),
             Self::Footprint => alone(workspace, "rm-footprint", &[]),
-            Self::Network => beside_rmd(workspace, "rm-network", &[]),
-            Self::Agent => beside_rmd(workspace, "rm-agent", &[]),
+            Self::Network => build_with_rmd(workspace, "rm-network", &[]),
+            Self::Agent => build_with_rmd(workspace, "rm-agent", &[]),
             Self::Dlm => {
                 let library = ["build", "--release", "--package", "rm-libdlm-lt"];
                 Cargo::new(workspace, library).run(report)?;
-                beside_rmd(workspace, "rm-modes", &[])
+                build_with_rmd(workspace, "rm-modes", &[])
             }
-            Self::Grants => beside_rmd(workspace, "rm-grants", &[]),
+            Self::Grants => build_with_rmd(workspace, "rm-grants", &[]),
             Self::Profile if !(answers("valgrind") && answers("strace")) => {
                 println!("not profiled: valgrind or strace is missing (on Debian: apt-get install valgrind strace)");
                 return Ok(());
             }
-            Self::Profile => beside_rmd(workspace, "rm-grants", &["profile"]),
-            Self::Policies => beside_rmd(workspace, "rm-policies", &[]),
-            Self::Fairness => beside_rmd(workspace, "rm-fairness", &[]),
-            Self::Crowd => beside_rmd(workspace, "rm-crowd", &[]),
+            Self::Profile => build_with_rmd(workspace, "rm-grants", &["profile"]),
+            Self::Policies => build_with_rmd(workspace, "rm-policies", &[]),
+            Self::Fairness => build_with_rmd(workspace, "rm-fairness", &[]),
+            Self::Crowd => build_with_rmd(workspace, "rm-crowd", &[]),
             Self::Failover if !answers("etcd") => {
                 println!("not measured: failover, as etcd is missing (on Debian: apt-get install etcd-server)");
                 return Ok(());
             }
-            Self::Failover => beside_rmd(workspace, "rm-failover", &[]),
+            Self::Failover => build_with_rmd(workspace, "rm-failover", &[]),
             Self::Transactions => peers::program(workspace, ["--transactions", "--seconds", "20"]),
         }?
         .run(report)
@@ -131,7 +131,7 @@ fn alone(workspace: &Workspace, name: &str, args: &[&str]) -> Result<Cargo, Stri
 
 /// Builds a benchmark together with `rmd` and `rmctl`, which it may start. All such benchmarks
 /// select the same packages and features, so their dependencies are built once.
-fn beside_rmd(workspace: &Workspace, name: &str, args: &[&str]) -> Result<Cargo, String> {
+fn build_with_rmd(workspace: &Workspace, name: &str, args: &[&str]) -> Result<Cargo, String> {
     let packages = [
         "--release",
         "--package",

@@ -69,7 +69,7 @@ impl Peer for Etcd {
 
     async fn acquire(&self, lock: &String, mode: Mode) -> Result<Bytes, String> {
         let writers = format!("{lock}/write");
-        let (own, in_the_way) = match mode {
+        let (own, blocking) = match mode {
             Mode::Read => (format!("{lock}/read"), writers),
             Mode::Write => (writers, format!("{lock}/")),
         };
@@ -79,7 +79,7 @@ impl Peer for Etcd {
                 sort_order: DESCENDING,
                 sort_target: BY_CHANGE,
                 max_mod_revision: revision - 1,
-                ..first_below(&in_the_way)
+                ..first_below(&blocking)
             };
             match self.session.range(last).await?.kvs.pop() {
                 None => return Ok(key),

@@ -21,9 +21,9 @@ use self::process::{Ending, NOBODY, Process, User, command};
 use crate::peer::failed;
 
 /// Timeout for server startup.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between readiness checks.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of ports to try, in case another process takes a port before the server binds it.
 const ATTEMPTS: u32 = 3;
 /// A memory-backed directory.
@@ -232,13 +232,13 @@ impl Server {
                 },
                 Err(error) => error.to_string(),
             };
-            if !self.process.runs() || began.elapsed() >= PATIENCE {
+            if !self.process.runs() || began.elapsed() >= TIMEOUT {
                 let log = fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
                 let said: Vec<_> = log.lines().rev().take(10).collect();
                 let said = said.into_iter().rev().collect::<Vec<_>>().join("\n");
                 return Err(format!("{:?} failed to start: {why}\n{said}", self.product));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -261,15 +261,15 @@ impl Server {
     }
 
     /// Returns the total CPU time used by the server and by this process, which runs the clients.
-    pub(crate) fn processor_time(&self) -> Duration {
-        let clients = process::processor_time(std::process::id());
-        self.process.processor_time() + clients.unwrap_or_default()
+    pub(crate) fn cpu_time(&self) -> Duration {
+        let clients = process::cpu_time(std::process::id());
+        self.process.cpu_time() + clients.unwrap_or_default()
     }
 
     /// Returns the server's version number.
     pub(crate) fn version(&self) -> Result<String, String> {
         let text = match self.product {
-            Product::Zookeeper => self.four_letters("srvr")?,
+            Product::Zookeeper => self.four_letter_command("srvr")?,
             product => {
                 let program = product
                     .program()
@@ -312,7 +312,7 @@ impl Server {
     }
 
     /// Sends a four-letter command to ZooKeeper and returns the response.
-    fn four_letters(&self, word: &str) -> Result<String, String> {
+    fn four_letter_command(&self, word: &str) -> Result<String, String> {
         let mut stream = TcpStream::connect(self.address()).map_err(failed("zookeeper"))?;
         stream
             .write_all(word.as_bytes())

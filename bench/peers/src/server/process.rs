@@ -19,9 +19,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::peer::failed;
 
 /// How long to wait for a server to exit before killing it.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between checks for the server's exit.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The conventional ID of the unprivileged user and group.
 pub(super) const NOBODY: u32 = 65_534;
 
@@ -127,8 +127,8 @@ impl Process {
     }
 
     /// Returns the CPU time used by the process and its live descendants.
-    pub(super) fn processor_time(&self) -> Duration {
-        self.family().into_iter().filter_map(processor_time).sum()
+    pub(super) fn cpu_time(&self) -> Duration {
+        self.family().into_iter().filter_map(cpu_time).sum()
     }
 
     /// Returns the memory used by the process and its descendants, in bytes. Shared pages are
@@ -151,8 +151,8 @@ impl Drop for Process {
             // The process may have exited since the check.
             let _ = kill_process(id, self.ending.signal());
         }
-        while self.runs() && began.elapsed() < PATIENCE {
-            thread::sleep(LOOK);
+        while self.runs() && began.elapsed() < TIMEOUT {
+            thread::sleep(POLL_INTERVAL);
         }
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -179,7 +179,7 @@ fn parent(process: u32) -> Option<u32> {
 }
 
 /// Returns the user and system CPU time of a process.
-pub(super) fn processor_time(process: u32) -> Option<Duration> {
+pub(super) fn cpu_time(process: u32) -> Option<Duration> {
     /// The unit in which Linux reports CPU time.
     const TICK: Duration = Duration::from_millis(10);
     Some(TICK * (stat(process, 14)? + stat(process, 15)?))

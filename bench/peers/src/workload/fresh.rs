@@ -14,7 +14,7 @@ use super::{Round, Sample, average};
 use crate::peer::{Mode, Peer};
 
 /// Number of locks that the first client uses before the second client is timed on them.
-const HANDFUL: u64 = 32;
+const BATCH_SIZE: u64 = 32;
 
 /// Acquires previously unused locks from `at_a_time` concurrent tasks.
 pub(super) async fn first_use<P: Peer>(
@@ -26,7 +26,7 @@ pub(super) async fn first_use<P: Peer>(
     for task in 0..at_a_time {
         let client = Arc::clone(client);
         tasks.spawn(async move {
-            let mut timer = LoopTimer::new(round.span);
+            let mut timer = LoopTimer::new(round.duration);
             for number in 0_u64.. {
                 let lock = client.lock(&format!("first-{}-{task}-{number}", round.number));
                 use_once(&*client, &lock).await?;
@@ -55,8 +55,8 @@ pub(super) async fn elsewhere<P: Peer>(
         let mut sample = Sample::default();
         let mut took = Duration::ZERO;
         let mut name = 0..;
-        while took < round.span {
-            let names: Vec<u64> = name.by_ref().take(HANDFUL as usize).collect();
+        while took < round.duration {
+            let names: Vec<u64> = name.by_ref().take(BATCH_SIZE as usize).collect();
             let named = |number: &u64| format!("elsewhere-{}-{number}", round.number);
             let names: Vec<_> = names.iter().map(named).collect();
             for name in &names {
@@ -67,7 +67,7 @@ pub(super) async fn elsewhere<P: Peer>(
                 use_once(&*other, &other.lock(name)).await?;
             }
             took += began.elapsed();
-            sample.operations += HANDFUL;
+            sample.operations += BATCH_SIZE;
         }
         sample.nanos = took.as_nanos() as f64 / sample.operations as f64;
         Ok(sample)

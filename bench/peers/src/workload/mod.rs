@@ -68,7 +68,7 @@ pub(crate) struct Sample {
     pub(crate) nanos: f64,
     pub(crate) operations: u64,
     /// Combined server and client CPU time for the round.
-    pub(crate) processor_time: Duration,
+    pub(crate) cpu_time: Duration,
     /// The individual wait times, if the workload records them.
     pub(crate) waits: Vec<Duration>,
     /// Number of waits that exceeded the starvation timeout.
@@ -78,7 +78,7 @@ pub(crate) struct Sample {
 /// The parameters of one round: its duration, a unique number and the random seed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Round {
-    pub(crate) span: Duration,
+    pub(crate) duration: Duration,
     pub(crate) number: u64,
     pub(crate) seed: u64,
 }
@@ -147,18 +147,18 @@ impl Workload {
 struct Stage {
     checker: ExclusionChecker,
     start: Barrier,
-    span: Duration,
+    duration: Duration,
     /// The last client that held the write lock. `changes` counts the handovers.
     last: AtomicUsize,
     changes: AtomicU64,
 }
 
 impl Stage {
-    fn new(locks: usize, tasks: usize, span: Duration) -> Self {
+    fn new(locks: usize, tasks: usize, duration: Duration) -> Self {
         Self {
             checker: ExclusionChecker::new(locks),
             start: Barrier::new(tasks),
-            span,
+            duration,
             last: AtomicUsize::new(usize::MAX),
             changes: AtomicU64::new(0),
         }
@@ -172,7 +172,7 @@ async fn again<P: Peer>(
     mode: Mode,
     round: Round,
 ) -> Result<Sample, String> {
-    let stage = Arc::new(Stage::new(1, 1, round.span));
+    let stage = Arc::new(Stage::new(1, 1, round.duration));
     let picks = vec![Pick { lock: 0, mode }];
     let visit = visit(Arc::clone(client), vec![client.lock(name)], picks, stage);
     let lap = tokio::spawn(visit)
@@ -196,7 +196,7 @@ async fn crowd<P: Peer>(
     let picks: Vec<_> = (0..clients.len()).map(picks).collect();
     let drawn = picks.iter().flatten();
     let locks = drawn.map(|pick| pick.lock).max().map_or(0, |last| last + 1);
-    let stage = Arc::new(Stage::new(locks, clients.len(), round.span));
+    let stage = Arc::new(Stage::new(locks, clients.len(), round.duration));
     let mut tasks = JoinSet::new();
     for (client, picks) in clients.iter().zip(picks) {
         let names = (0..locks).map(|lock| client.lock(&format!("{kind}-{lock}")));
@@ -213,7 +213,7 @@ async fn visit<P: Peer>(
     stage: Arc<Stage>,
 ) -> Result<Lap, String> {
     stage.start.wait().await;
-    let mut timer = LoopTimer::new(stage.span);
+    let mut timer = LoopTimer::new(stage.duration);
     for &Pick { lock, mode } in picks.iter().cycle() {
         let guard = client.acquire(&locks[lock], mode).await?;
         stage.checker.enter(lock, mode)?;
@@ -229,14 +229,14 @@ async fn visit<P: Peer>(
 
 /// Runs two writers and measures the time per handover between them.
 async fn ping_pong<P: Peer>(clients: &[Arc<P>], round: Round) -> Result<Sample, String> {
-    let stage = Arc::new(Stage::new(1, clients.len(), round.span));
+    let stage = Arc::new(Stage::new(1, clients.len(), round.duration));
     let mut tasks = JoinSet::new();
     for (number, client) in clients.iter().enumerate() {
         let (client, stage) = (Arc::clone(client), Arc::clone(&stage));
         tasks.spawn(async move {
             let lock = client.lock("ping-pong");
             stage.start.wait().await;
-            let mut timer = LoopTimer::new(stage.span);
+            let mut timer = LoopTimer::new(stage.duration);
             loop {
                 let guard = client.acquire(&lock, Mode::Write).await?;
                 stage.checker.enter(0, Mode::Write)?;
@@ -257,7 +257,7 @@ async fn ping_pong<P: Peer>(clients: &[Arc<P>], round: Round) -> Result<Sample, 
     let sample = average(tasks).await?;
     let changes = stage.changes.load(Ordering::Relaxed);
     // All tasks ran for the whole round.
-    let nanos = round.span.as_nanos() as f64 / changes.max(1) as f64;
+    let nanos = round.duration.as_nanos() as f64 / changes.max(1) as f64;
     Ok(Sample { nanos, ..sample })
 }
 

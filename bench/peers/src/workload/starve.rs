@@ -1,8 +1,8 @@
 //! A workload in which one writer competes with readers that reacquire the lock immediately after
 //! releasing it.
 //!
-//! A wait longer than [`ENDLESS`] counts as starvation. The readers then stop so that the writer's
-//! request completes, because the recipes cannot cancel it cleanly.
+//! A wait longer than [`STARVATION_TIMEOUT`] counts as starvation. The readers then stop so that
+//! the writer's request completes, because the recipes cannot cancel it cleanly.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +20,7 @@ const HOLD: Duration = Duration::from_millis(1);
 /// Pause between the writer's requests.
 const PAUSE: Duration = Duration::from_millis(10);
 /// A wait longer than this counts as starvation.
-const ENDLESS: Duration = Duration::from_secs(3);
+const STARVATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 struct Stop(AtomicBool);
@@ -51,7 +51,7 @@ pub(super) async fn run<P: Peer>(
             Arc::clone(&stop),
         ));
     }
-    let sample = write(writer, &checker, &stop, round.span).await;
+    let sample = write(writer, &checker, &stop, round.duration).await;
     stop.set();
     while let Some(ended) = tasks.join_next().await {
         ended.map_err(|error| error.to_string())??;
@@ -79,14 +79,14 @@ async fn write<P: Peer>(
     client: &Arc<P>,
     checker: &Arc<ExclusionChecker>,
     stop: &Stop,
-    span: Duration,
+    duration: Duration,
 ) -> Result<Sample, String> {
     let mut sample = Sample::default();
     let began = Instant::now();
-    while began.elapsed() < span && !stop.is_set() {
+    while began.elapsed() < duration && !stop.is_set() {
         sleep(PAUSE).await;
         let mut once = tokio::spawn(write_once(Arc::clone(client), Arc::clone(checker)));
-        let ended = match timeout(ENDLESS, &mut once).await {
+        let ended = match timeout(STARVATION_TIMEOUT, &mut once).await {
             Ok(ended) => ended,
             Err(_) => {
                 sample.starved += 1;

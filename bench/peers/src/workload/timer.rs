@@ -13,11 +13,11 @@ const SLICES_MAX: usize = 1 << 16;
 /// A timer that counts the iterations of a loop and decides when the loop ends.
 #[derive(Debug)]
 pub(super) struct LoopTimer {
-    span: Duration,
+    duration: Duration,
     began: Instant,
-    looked: Instant,
+    checked_at: Instant,
     done: u64,
-    next_look: u64,
+    next_check: u64,
     between: u64,
     slices: Vec<f64>,
 }
@@ -32,14 +32,14 @@ pub(super) struct Lap {
 }
 
 impl LoopTimer {
-    pub(super) fn new(span: Duration) -> Self {
+    pub(super) fn new(duration: Duration) -> Self {
         let now = Instant::now();
         Self {
-            span,
+            duration,
             began: now,
-            looked: now,
+            checked_at: now,
             done: 0,
-            next_look: 1,
+            next_check: 1,
             between: 1,
             slices: Vec::new(),
         }
@@ -48,23 +48,23 @@ impl LoopTimer {
     /// Records one iteration. Returns the measurements if the loop should end.
     pub(super) fn turned(&mut self) -> Option<Lap> {
         self.done += 1;
-        if self.done < self.next_look {
+        if self.done < self.next_check {
             return None;
         }
         let now = Instant::now();
         if self.slices.len() < SLICES_MAX {
-            let slice = (now - self.looked).as_nanos() as f64;
+            let slice = (now - self.checked_at).as_nanos() as f64;
             self.slices.push(slice / self.between as f64);
         }
-        self.between = if now - self.looked < APART {
+        self.between = if now - self.checked_at < APART {
             (self.between * 2).min(TURNS_MAX)
         } else {
             (self.between / 2).max(1)
         };
-        self.looked = now;
-        self.next_look = self.done + self.between;
+        self.checked_at = now;
+        self.next_check = self.done + self.between;
         let took = now - self.began;
-        (took >= self.span).then(|| Lap {
+        (took >= self.duration).then(|| Lap {
             turns: self.done,
             took,
             slices: mem::take(&mut self.slices),
@@ -78,8 +78,8 @@ mod tests {
 
     #[test]
     fn loop_runs_for_its_duration_and_counts_iterations() {
-        let span = Duration::from_millis(5);
-        let mut timer = LoopTimer::new(span);
+        let duration = Duration::from_millis(5);
+        let mut timer = LoopTimer::new(duration);
         let mut turns = 0;
         let lap = loop {
             turns += 1;
@@ -88,7 +88,7 @@ mod tests {
             }
         };
         assert_eq!(lap.turns, turns);
-        assert!(lap.took >= span);
+        assert!(lap.took >= duration);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 /// Maximum number of chunks in flight per connection and direction. Beyond this limit the sender
 /// blocks, as on a real network.
-const UNDER_WAY_MAX: usize = 1024;
+const IN_FLIGHT_MAX: usize = 1024;
 const PIECE_BYTES: usize = 16 << 10;
 
 /// Starts a proxy to `server` and returns its address. The proxy runs until the process exits.
@@ -39,7 +39,7 @@ fn connect(client: TcpStream, server: SocketAddr, each_way: Duration) -> io::Res
 
 /// Forwards one direction of a connection.
 fn pass(mut from: TcpStream, mut to: TcpStream, delay: Duration) {
-    let (sent, under_way) = mpsc::sync_channel::<(Instant, Vec<u8>)>(UNDER_WAY_MAX);
+    let (sent, in_flight) = mpsc::sync_channel::<(Instant, Vec<u8>)>(IN_FLIGHT_MAX);
     thread::spawn(move || {
         let mut piece = vec![0; PIECE_BYTES];
         while let Ok(count @ 1..) = from.read(&mut piece) {
@@ -50,7 +50,7 @@ fn pass(mut from: TcpStream, mut to: TcpStream, delay: Duration) {
         }
     });
     thread::spawn(move || {
-        for (due, bytes) in under_way {
+        for (due, bytes) in in_flight {
             thread::sleep(due.saturating_duration_since(Instant::now()));
             if to.write_all(&bytes).is_err() {
                 return;

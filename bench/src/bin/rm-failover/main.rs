@@ -60,7 +60,7 @@ async fn row(locks: usize, lease: Duration) -> Result<String, String> {
     let mut servers = Servers::start(lease)?;
     let holder = servers.client("holder").await?;
     let prober = servers.client("prober").await?;
-    let stranger = servers.client("newcomer").await?;
+    let untrusted = servers.client("newcomer").await?;
     let idle = servers.load_while(tokio::time::sleep(CALM)).await;
     let guards = take(&holder, locks).await?;
     // Other clients request half of the sample. The other half is only read from the holder's
@@ -75,7 +75,7 @@ async fn row(locks: usize, lease: Duration) -> Result<String, String> {
     let others = others.take(PROBES).collect();
 
     let calm = use_of_cached.mark();
-    let turns = Turns::start([prober.clone(), stranger.clone()], others);
+    let turns = Turns::start([prober.clone(), untrusted.clone()], others);
     servers.kill(VICTIM);
     let killed = Instant::now();
     let asked = asked.into_iter().map(|(_, name)| name);
@@ -84,7 +84,7 @@ async fn row(locks: usize, lease: Duration) -> Result<String, String> {
         measured = Some(tokio::join!(
             probes::view_without(&holder, VICTIM, killed),
             probes::reads(&prober, asked, killed),
-            probes::writes(&stranger, fresh, killed),
+            probes::writes(&untrusted, fresh, killed),
         ));
     };
     let after = servers.load_while(served).await;

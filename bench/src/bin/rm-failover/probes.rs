@@ -15,9 +15,9 @@ use tokio::task::JoinSet;
 /// Intervals between cached reads, between alternating writes, and between checks of the view.
 const PAUSE: Duration = Duration::from_micros(200);
 const TURN: Duration = Duration::from_millis(5);
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// A timeout that no request should reach.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A latency histogram.
 #[derive(Clone, Debug)]
@@ -124,7 +124,7 @@ impl Turns {
                 let name = &names[turn / 2 % names.len()];
                 let lock = clients[turn % 2].rw_lock(name);
                 let began = Instant::now();
-                let written = lock.write().timeout(PATIENCE).await;
+                let written = lock.write().timeout(TIMEOUT).await;
                 drop(written.map_err(|error| error.to_string())?);
                 spread.add(began.elapsed());
                 turn += 1;
@@ -155,7 +155,7 @@ pub(crate) async fn view_without(client: &Client, member: &str, since: Instant) 
         if !members.into_iter().any(|it| it.name == member.as_bytes()) {
             return since.elapsed();
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -173,7 +173,7 @@ pub(crate) async fn reads(
     for name in names {
         let lock = client.rw_lock(name);
         tasks.spawn(async move {
-            let read = lock.read().timeout(PATIENCE).await;
+            let read = lock.read().timeout(TIMEOUT).await;
             read.map(|_| since.elapsed()).map_err(|it| it.to_string())
         });
     }
@@ -194,7 +194,7 @@ pub(crate) async fn writes(
     for name in names {
         let lock = client.rw_lock(name);
         tasks.spawn(async move {
-            let written = lock.write().timeout(PATIENCE).await;
+            let written = lock.write().timeout(TIMEOUT).await;
             written
                 .map(|_| since.elapsed())
                 .map_err(|it| it.to_string())

@@ -16,9 +16,9 @@ const NAMES: [&str; 3] = ["a", "b", VICTIM];
 /// The resource type ID of read-write locks.
 const RW: TypeId = TypeId(1);
 /// Timeout for cluster formation.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Polling interval.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(crate) struct Servers {
     etcd: Etcd,
@@ -44,19 +44,19 @@ impl Servers {
             let client = Client::builder().name(name);
             let client = client.endpoint(&self.members[0].address).connect().await;
             if let Ok(client) = &client {
-                while began.elapsed() < PATIENCE {
+                while began.elapsed() < TIMEOUT {
                     let view = client.domain().view();
                     if view.is_some_and(|view| view.members().len() == NAMES.len()) {
                         return Ok(client.clone());
                     }
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             }
-            if began.elapsed() >= PATIENCE {
+            if began.elapsed() >= TIMEOUT {
                 let why = client.err().map(|error| error.to_string());
                 return Err(why.unwrap_or_else(|| "the members did not form a cluster".into()));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -128,7 +128,7 @@ impl Drop for Server {
 ///
 /// Fails if the server cannot start or its input cannot be read.
 pub(crate) fn serve() -> Result<(), String> {
-    stay_on(Side::Server)?;
+    pin_to_cpus(Side::Server)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -165,7 +165,7 @@ pub(crate) enum Side {
 /// # Errors
 ///
 /// Fails if the CPU affinity cannot be read or set.
-pub(crate) fn stay_on(side: Side) -> Result<(), String> {
+pub(crate) fn pin_to_cpus(side: Side) -> Result<(), String> {
     let failed = |error| format!("cannot set the CPU affinity: {error}");
     let all = sched_getaffinity(None).map_err(failed)?;
     let numbers: Vec<usize> = (0..CpuSet::MAX_CPU)

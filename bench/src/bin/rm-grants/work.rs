@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use rm_net::Client;
 use tokio::runtime::Runtime;
 
-use crate::server::{Server, Side, Usage, stay_on};
+use crate::server::{Server, Side, Usage, pin_to_cpus};
 
 /// Number of concurrent tasks per client.
 const TASKS: u64 = 256;
@@ -41,7 +41,7 @@ pub(crate) struct Round {
 pub(crate) fn runtime() -> Runtime {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
-        .on_thread_start(|| drop(stay_on(Side::Clients)))
+        .on_thread_start(|| drop(pin_to_cpus(Side::Clients)))
         .enable_all()
         .build()
         .expect("a runtime")

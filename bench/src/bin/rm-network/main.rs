@@ -16,7 +16,7 @@ use rm_bench::baseline;
 
 fn main() {
     println!("{}", machine::line());
-    let began = baseline::ProcessorTimes::now();
+    let began = baseline::CpuTimes::now();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -30,7 +30,7 @@ fn main() {
         cached::run().await;
         network::run().await;
     });
-    if let (Ok(began), Ok(ended)) = (began, baseline::ProcessorTimes::now()) {
+    if let (Ok(began), Ok(ended)) = (began, baseline::CpuTimes::now()) {
         println!(
             "steal time during the run: {:.0} %",
             ended.steal_since(began)

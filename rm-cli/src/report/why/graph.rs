@@ -116,14 +116,14 @@ impl Graph {
                 EntryKind::Caches => Has::Cached,
                 EntryKind::Waits => continue,
             };
-            let is_told_of = has == Has::Cached && is_told_of(&view, entry);
+            let is_detailed = has == Has::Cached && is_detailed(&view, entry);
             let asked_for = if has == Has::Held && entry.wanted_by.is_empty() {
-                asked_through(&view, entry)
+                recalled_through(&view, entry)
             } else {
                 &entry.wanted_by
             };
             let wanted_by: Vec<usize> = asked_for.iter().filter_map(place).collect();
-            if is_told_of {
+            if is_detailed {
                 continue;
             }
             if has == Has::Cached && wanted_by.is_empty() && entry.lease_left.is_none() {
@@ -140,7 +140,7 @@ impl Graph {
         let waits = waits.iter().enumerate().filter_map(|(index, entry)| {
             let behind = entry.behind.iter().filter_map(place);
             let wants = |holder: &(usize, &GraphHolder)| holder.1.wanted_by.contains(&index);
-            let in_the_way = holders.iter().enumerate().filter(wants);
+            let blocking = holders.iter().enumerate().filter(wants);
             Some(GraphWait {
                 node: entry.node.clone(),
                 via: entry.via.clone(),
@@ -150,7 +150,7 @@ impl Graph {
                 order: entry.order?,
                 // Keep only older requests, so that a faulty report cannot create a cycle.
                 behind: behind.filter(|&older| older < index).collect(),
-                holders: in_the_way.map(|(holder, _)| holder).collect(),
+                holders: blocking.map(|(holder, _)| holder).collect(),
             })
         });
         let waits = waits.collect();
@@ -168,7 +168,7 @@ impl Graph {
     }
 
     /// Returns an empty graph for a name that no server reported.
-    pub(crate) fn untold(key: &ResourceKey, doubts: Vec<String>) -> Self {
+    pub(crate) fn unreported(key: &ResourceKey, doubts: Vec<String>) -> Self {
         let nothing = Self::new(ResourceView {
             type_id: TypeId(0),
             type_name: String::new(),
@@ -197,7 +197,7 @@ impl Graph {
     }
 
     /// Returns `true` if a request is waiting without any known blocker.
-    pub(crate) fn is_puzzled(&self) -> bool {
+    pub(crate) fn has_unexplained_wait(&self) -> bool {
         let is_bare = |wait: &GraphWait| wait.behind.is_empty() && wait.holders.is_empty();
         self.waits.iter().any(is_bare)
     }
@@ -216,7 +216,7 @@ impl Graph {
     }
 
     /// Returns all holders that a request waits for, directly or through older requests.
-    pub(crate) fn holders_before(&self, wait: usize) -> Vec<usize> {
+    pub(crate) fn transitive_holders(&self, wait: usize) -> Vec<usize> {
         let mut seen = vec![false; self.waits.len()];
         let mut left = vec![wait];
         let mut found = Vec::new();
@@ -246,12 +246,12 @@ fn is_below(entry: &Entry, debtor: &str) -> bool {
 /// Returns `true` if other entries show how a debtor's credit is used. If the debtor's credit was
 /// recalled but the recall has not reached any caching node below it, the debtor itself is the
 /// blocker and this returns `false`.
-fn is_told_of(view: &ResourceView, cache: &Entry) -> bool {
+fn is_detailed(view: &ResourceView, cache: &Entry) -> bool {
     let tells = |kind| of_kind(view, kind).any(|entry| is_below(entry, &cache.node));
-    let is_in_the_way = |entry: &Entry| !entry.wanted_by.is_empty() || entry.lease_left.is_some();
+    let is_blocking = |entry: &Entry| !entry.wanted_by.is_empty() || entry.lease_left.is_some();
     let is_relay = |entry: &Entry| {
         let is_below = entry.node != cache.node && is_below(entry, &cache.node);
-        is_below && (!is_in_the_way(cache) || is_in_the_way(entry))
+        is_below && (!is_blocking(cache) || is_blocking(entry))
     };
     tells(EntryKind::Holds)
         || tells(EntryKind::Silent)
@@ -261,7 +261,7 @@ fn is_told_of(view: &ResourceView, cache: &Entry) -> bool {
 /// Returns the requests for which credit was recalled from the debtor at or above `holder`. The
 /// holder's own node may not report them, because it runs an older version or has not yet received
 /// the recall.
-fn asked_through<'a>(view: &'a ResourceView, holder: &Entry) -> &'a [Order] {
+fn recalled_through<'a>(view: &'a ResourceView, holder: &Entry) -> &'a [Order] {
     let mut debtors = of_kind(view, EntryKind::Caches);
     let debtor = debtors.find(|cache| is_below(holder, &cache.node));
     debtor.map_or(&[], |cache| &cache.wanted_by)
@@ -269,7 +269,7 @@ fn asked_through<'a>(view: &'a ResourceView, holder: &Entry) -> &'a [Order] {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use rm_core::id::{NodeId, Party, Stamp};
+    use rm_core::id::{Incarnation, NodeId, Stamp};
 
     use super::*;
 
@@ -277,7 +277,7 @@ pub(super) mod tests {
         Order {
             class: Class::New,
             stamp: Stamp(number),
-            party: Party::default(),
+            party: Incarnation::default(),
             seq: number,
         }
     }
@@ -330,11 +330,11 @@ pub(super) mod tests {
     fn chain_leads_from_the_youngest_request_through_the_barrier_to_the_holder() {
         let graph = Graph::new(night());
         assert_eq!(graph.chain(1), [1, 0]);
-        assert_eq!(graph.holders_before(1), [0]);
+        assert_eq!(graph.transitive_holders(1), [0]);
         assert_eq!(graph.waits[0].holders, [0]);
         assert_eq!(graph.holders.len(), 1, "the debtor is the holder itself");
         assert_eq!(graph.holders[0].asked, Some(Duration::from_secs(12)));
-        assert!(!graph.is_puzzled());
+        assert!(!graph.has_unexplained_wait());
     }
 
     #[test]
@@ -344,7 +344,7 @@ pub(super) mod tests {
         let mut left_out = free();
         left_out.omitted = 1;
         assert!(!left_out.is_free());
-        assert!(!Graph::untold(&free().key, vec!["b is down".into()]).is_free());
+        assert!(!Graph::unreported(&free().key, vec!["b is down".into()]).is_free());
     }
 
     #[test]

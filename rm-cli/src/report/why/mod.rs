@@ -169,9 +169,12 @@ pub(crate) async fn graphs(
 }
 
 /// Returns an empty graph for `name`, with any reasons why it may have unreported holders.
-pub(crate) async fn untold(servers: &mut Servers, name: &ResourceKey) -> Result<Graph, Failure> {
+pub(crate) async fn unreported(
+    servers: &mut Servers,
+    name: &ResourceKey,
+) -> Result<Graph, Failure> {
     let doubts = servers.doubts(&TYPES, name).await?;
-    Ok(Graph::untold(name, doubts))
+    Ok(Graph::unreported(name, doubts))
 }
 
 impl WhyLine {
@@ -246,7 +249,7 @@ impl From<&Path> for PathLine {
         });
         Self {
             deadlock: path.is_deadlock(),
-            perhaps: path.is_circle() && !path.is_deadlock(),
+            perhaps: path.is_cycle() && !path.is_deadlock(),
             youngest: path.youngest(),
             links: links.collect(),
         }

@@ -49,12 +49,12 @@ impl WaitingHolder {
     }
 
     /// Returns `true` if the hold and the request have the same node and the same non-empty label.
-    fn is_surely_one_task(&self) -> bool {
-        is_surely_same(&self.node, &self.label, &self.wait)
+    fn is_confirmed_one_task(&self) -> bool {
+        is_confirmed_same(&self.node, &self.label, &self.wait)
     }
 }
 
-fn is_surely_same(node: &str, label: &str, wait: &LongWait) -> bool {
+fn is_confirmed_same(node: &str, label: &str, wait: &LongWait) -> bool {
     node == wait.node && !label.is_empty() && label == wait.label
 }
 
@@ -87,7 +87,7 @@ pub(crate) struct Path {
 
 impl Path {
     /// Returns `true` if the last link waits for a holder that may be the first link.
-    pub(crate) const fn is_circle(&self) -> bool {
+    pub(crate) const fn is_cycle(&self) -> bool {
         self.closing.is_some()
     }
 
@@ -107,8 +107,8 @@ impl Path {
         let Some(((node, label), first)) = self.closing.as_ref().zip(self.links.first()) else {
             return false;
         };
-        is_surely_same(node, label, &first.wait)
-            && self.links.iter().all(WaitingHolder::is_surely_one_task)
+        is_confirmed_same(node, label, &first.wait)
+            && self.links.iter().all(WaitingHolder::is_confirmed_one_task)
     }
 }
 
@@ -125,12 +125,12 @@ struct PathSearch<'a> {
 
 /// Returns the wait-for paths that start at the blocking holders of `start`.
 pub(crate) async fn follow(servers: &mut Servers, start: &Graph) -> Result<Vec<Path>, Failure> {
-    let in_the_way = start
+    let blocking = start
         .holders
         .iter()
         .filter(|holder| !holder.wanted_by.is_empty() && may_wait(holder));
-    let in_the_way: Vec<GraphHolder> = in_the_way.cloned().collect();
-    if in_the_way.is_empty() {
+    let blocking: Vec<GraphHolder> = blocking.cloned().collect();
+    if blocking.is_empty() {
         return Ok(Vec::new());
     }
     let views = match servers.top(b"", TOP_MAX).await {
@@ -149,12 +149,12 @@ pub(crate) async fn follow(servers: &mut Servers, start: &Graph) -> Result<Vec<P
         steps: 0,
     };
     let mut way = Vec::new();
-    for holder in in_the_way {
+    for holder in blocking {
         search.go_on(&name, &holder, &mut way).await?;
     }
     let mut paths = search.paths;
     // List cycles first, since they are more informative than the paths that lead into them.
-    paths.sort_by_key(|path| !path.is_circle());
+    paths.sort_by_key(|path| !path.is_cycle());
     paths.truncate(PATHS_MAX);
     Ok(paths)
 }
@@ -205,7 +205,7 @@ impl PathSearch<'_> {
             let graph = self.graph(&next).await?;
             let before = graph.map_or_else(Vec::new, |graph| {
                 let place = graph.waits.iter().position(|wait| wait.order == order);
-                let holders = place.map_or_else(Vec::new, |place| graph.holders_before(place));
+                let holders = place.map_or_else(Vec::new, |place| graph.transitive_holders(place));
                 holders
                     .into_iter()
                     .map(|index| graph.holders[index].clone())
@@ -276,7 +276,7 @@ mod tests {
         }
     }
 
-    fn circle(link: [(&str, &str); 2], closing: (&str, &str)) -> Path {
+    fn cycle(link: [(&str, &str); 2], closing: (&str, &str)) -> Path {
         let [(node, label), (wait_node, wait_label)] = link;
         Path {
             links: vec![WaitingHolder {
@@ -328,7 +328,7 @@ mod tests {
             .expect("no server is queried");
         assert!(search.steps <= STEPS_MAX + 1, "{}", search.steps);
         assert_eq!(search.paths[0].links.len(), DEPTH_MAX);
-        assert!(!search.paths[0].is_circle());
+        assert!(!search.paths[0].is_cycle());
     }
 
     #[test]
@@ -341,7 +341,7 @@ mod tests {
 
     #[test]
     fn youngest_is_the_latest_transaction_and_requires_all_transactions() {
-        let mut path = circle([("n", "a"), ("n", "a")], ("n", "a"));
+        let mut path = cycle([("n", "a"), ("n", "a")], ("n", "a"));
         path.links.push(path.links[0].clone());
         assert_eq!(path.youngest(), None, "the requests have no transactions");
         path.links[0].wait.transaction = Some(order(7));
@@ -355,10 +355,10 @@ mod tests {
     #[test]
     fn cycle_is_a_deadlock_only_if_all_labels_match() {
         let same = [("n", "a"), ("n", "a")];
-        assert!(circle(same, ("n", "a")).is_deadlock());
-        assert!(!circle(same, ("n", "")).is_deadlock());
-        assert!(!circle(same, ("m", "a")).is_deadlock());
-        assert!(!circle([("n", ""), ("n", "")], ("n", "")).is_deadlock());
-        assert!(!circle([("n", "b"), ("n", "a")], ("n", "a")).is_deadlock());
+        assert!(cycle(same, ("n", "a")).is_deadlock());
+        assert!(!cycle(same, ("n", "")).is_deadlock());
+        assert!(!cycle(same, ("m", "a")).is_deadlock());
+        assert!(!cycle([("n", ""), ("n", "")], ("n", "")).is_deadlock());
+        assert!(!cycle([("n", "b"), ("n", "a")], ("n", "a")).is_deadlock());
     }
 }

@@ -8,14 +8,14 @@ use rm_rwlock::RwLockType;
 
 use super::graph::{Graph, GraphHolder, GraphWait, Has};
 use super::paths::Path;
-use crate::args::type_in_words;
-use crate::io::output::{BAD, PLAIN, is_unseen, mode_in_words, readable, span, tame};
+use crate::args::describe_type;
+use crate::io::output::{BAD, PLAIN, describe_mode, duration, escape_text, is_invisible, readable};
 
 /// Maximum number of holders, or of requests under one tree node, to show.
 const SHOWN_MAX: usize = 24;
 
 /// Returns the full report for one resource.
-pub(crate) fn in_words(graph: &Graph, from: Option<usize>, paths: &[Path]) -> String {
+pub(crate) fn describe(graph: &Graph, from: Option<usize>, paths: &[Path]) -> String {
     let mut text = headline(graph);
     let mut tree = Tree {
         graph,
@@ -28,13 +28,13 @@ pub(crate) fn in_words(graph: &Graph, from: Option<usize>, paths: &[Path]) -> St
         let _ = write!(text, "\nand {} more that the server omitted", graph.omitted);
     }
     for doubt in &graph.doubts {
-        let _ = write!(text, "\nincomplete information: {}", tame(doubt));
+        let _ = write!(text, "\nincomplete information: {}", escape_text(doubt));
     }
     if let Some(from) = from {
-        let _ = write!(text, "\n\n{}", chain_in_words(graph, from));
+        let _ = write!(text, "\n\n{}", describe_chain(graph, from));
     }
     for path in paths {
-        let _ = write!(text, "\n\n{}", path_in_words(path));
+        let _ = write!(text, "\n\n{}", describe_path(path));
     }
     let advice = advice(graph, paths);
     if !advice.is_empty() {
@@ -49,7 +49,7 @@ pub(crate) fn in_words(graph: &Graph, from: Option<usize>, paths: &[Path]) -> St
 /// Returns the full report for one resource without terminal styles.
 #[cfg(feature = "top")]
 pub(crate) fn in_plain_words(graph: &Graph, from: Option<usize>, paths: &[Path]) -> String {
-    in_words(graph, from, paths)
+    describe(graph, from, paths)
         .replace(BAD, "")
         .replace(PLAIN, "")
 }
@@ -57,9 +57,9 @@ pub(crate) fn in_plain_words(graph: &Graph, from: Option<usize>, paths: &[Path])
 /// Returns a one-line summary of the resource.
 fn headline(graph: &Graph) -> String {
     let name = readable(graph.key.as_bytes());
-    let nobody = nobody(graph);
-    let kind = match tame(&graph.type_name) {
-        kind if kind.is_empty() => return format!("{name}: {nobody}, no waiters"),
+    let no_holder = no_holder(graph);
+    let kind = match escape_text(&graph.type_name) {
+        kind if kind.is_empty() => return format!("{name}: {no_holder}, no waiters"),
         kind => kind,
     };
     let held = graph
@@ -68,12 +68,12 @@ fn headline(graph: &Graph) -> String {
         .filter(|holder| holder.has == Has::Held);
     let held = held.count();
     match (graph.waits.len(), held, graph.caches) {
-        (0, 0, 0) => format!("{name} ({kind}): no waiters, {nobody}"),
+        (0, 0, 0) => format!("{name} ({kind}): no waiters, {no_holder}"),
         (0, 0, 1) => {
-            format!("{name} ({kind}): no waiters, {nobody}; one node has it cached")
+            format!("{name} ({kind}): no waiters, {no_holder}; one node has it cached")
         }
         (0, 0, caches) => {
-            format!("{name} ({kind}): no waiters, {nobody}; {caches} nodes have it cached")
+            format!("{name} ({kind}): no waiters, {no_holder}; {caches} nodes have it cached")
         }
         (0, _, _) => format!("{name} ({kind}): no waiters; it is held"),
         (1, _, _) => format!("{name} ({kind}): 1 request waiting"),
@@ -82,7 +82,7 @@ fn headline(graph: &Graph) -> String {
 }
 
 /// Returns the phrase for a resource without holders, qualified if the graph is incomplete.
-const fn nobody(graph: &Graph) -> &'static str {
+const fn no_holder(graph: &Graph) -> &'static str {
     if graph.is_complete() {
         "no holders"
     } else {
@@ -92,13 +92,13 @@ const fn nobody(graph: &Graph) -> &'static str {
 
 /// Formats the name of a holder or waiter, including its label if it has one.
 fn who(node: &str, via: &str, label: &str) -> String {
-    let mut text = match (tame(label), tame(node)) {
+    let mut text = match (escape_text(label), escape_text(node)) {
         (label, node) if label.is_empty() && node.is_empty() => "an unnamed node".into(),
         (label, node) if label.is_empty() => node,
         (label, node) => format!("{label} on {node}"),
     };
     if !via.is_empty() {
-        let _ = write!(text, " (via {})", tame(via));
+        let _ = write!(text, " (via {})", escape_text(via));
     }
     text
 }
@@ -112,12 +112,12 @@ fn of_wait(wait: &GraphWait) -> String {
 }
 
 /// Describes a holder in one line.
-fn holder_in_words(holder: &GraphHolder) -> String {
+fn describe_holder(holder: &GraphHolder) -> String {
     let name = of_holder(holder);
     let mut text = match holder.has {
         Has::Held => {
-            let mode = mode_in_words(&holder.mode);
-            format!("{name} holds it {mode}, for {}", span(holder.age))
+            let mode = describe_mode(&holder.mode);
+            format!("{name} holds it {mode}, for {}", duration(holder.age))
         }
         Has::Cached => format!("{name} has it cached and may be using it"),
         Has::Unknown => format!("{name} may hold it but is not responding"),
@@ -129,24 +129,27 @@ fn holder_in_words(holder: &GraphHolder) -> String {
         let _ = write!(text, ", fence {fence}");
     }
     if let Some(asked) = holder.asked {
-        let _ = write!(text, "; asked to release it {} ago", span(asked));
+        let _ = write!(text, "; asked to release it {} ago", duration(asked));
     }
     if let Some(left) = holder.lease_left {
-        let _ = write!(text, "; its lease expires within {}", span(left));
+        let _ = write!(text, "; its lease expires within {}", duration(left));
     }
     text
 }
 
 /// Describes a waiting request in one line.
-fn wait_in_words(wait: &GraphWait) -> String {
+fn describe_wait(wait: &GraphWait) -> String {
     let name = of_wait(wait);
-    let age = span(wait.age);
-    let mode = mode_in_words(&wait.mode);
+    let age = duration(wait.age);
+    let mode = describe_mode(&wait.mode);
     match (wait.mode.is_empty(), wait.converts()) {
         (true, false) => format!("{name} has been waiting for {age}"),
         (false, false) => format!("{name} waits {mode}, for {age}"),
         (true, true) => format!("{name} waits to convert its hold, for {age}"),
-        (false, true) => format!("{name} waits to convert to {}, for {age}", tame(&wait.mode)),
+        (false, true) => format!(
+            "{name} waits to convert to {}, for {age}",
+            escape_text(&wait.mode)
+        ),
     }
 }
 
@@ -162,7 +165,7 @@ impl Tree<'_> {
     fn grow(&mut self) {
         let graph = self.graph;
         for (index, holder) in graph.holders.iter().enumerate().take(SHOWN_MAX) {
-            let _ = write!(self.text, "\n{}", holder_in_words(holder));
+            let _ = write!(self.text, "\n{}", describe_holder(holder));
             let first = |wait: &usize| graph.waits[*wait].holders.first() == Some(&index);
             let own = holder.wanted_by.iter().copied().filter(first);
             let own: Vec<_> = own
@@ -185,7 +188,7 @@ impl Tree<'_> {
         for index in 0..graph.waits.len() {
             if !self.is_shown[index] && graph.waits[index].behind.is_empty() {
                 self.is_shown[index] = true;
-                let _ = write!(self.text, "\n{}", wait_in_words(&graph.waits[index]));
+                let _ = write!(self.text, "\n{}", describe_wait(&graph.waits[index]));
                 let below = self.behind(index);
                 self.branches(&below, "");
             }
@@ -215,7 +218,7 @@ impl Tree<'_> {
                 continue;
             }
             let wait = &self.graph.waits[index];
-            let mut line = wait_in_words(wait);
+            let mut line = describe_wait(wait);
             if !wait.behind.is_empty() {
                 line.push_str(", queued behind it");
             }
@@ -237,14 +240,14 @@ impl Tree<'_> {
 }
 
 /// Describes the chain from one request to its blocking holders in a sentence.
-pub(crate) fn chain_in_words(graph: &Graph, from: usize) -> String {
+pub(crate) fn describe_chain(graph: &Graph, from: usize) -> String {
     let chain = graph.chain(from);
     let first = &graph.waits[chain[0]];
     let mut text = format!(
         "{} ({}, for {})",
         of_wait(first),
-        tame(&first.mode),
-        span(first.age)
+        escape_text(&first.mode),
+        duration(first.age)
     );
     let mut verb = " waits";
     for &older in &chain[1..] {
@@ -253,8 +256,8 @@ pub(crate) fn chain_in_words(graph: &Graph, from: usize) -> String {
             text,
             "{verb} behind {} ({}, for {}, asked first)",
             of_wait(wait),
-            tame(&wait.mode),
-            span(wait.age)
+            escape_text(&wait.mode),
+            duration(wait.age)
         );
         verb = ", which waits";
     }
@@ -269,8 +272,8 @@ pub(crate) fn chain_in_words(graph: &Graph, from: usize) -> String {
             match holder.has {
                 Has::Held => format!(
                     "{name} ({}, held for {})",
-                    tame(&holder.mode),
-                    span(holder.age)
+                    escape_text(&holder.mode),
+                    duration(holder.age)
                 ),
                 Has::Cached => format!("{name}, which has it cached"),
                 Has::Unknown => format!("{name}, which is not responding"),
@@ -289,9 +292,9 @@ pub(crate) fn chain_in_words(graph: &Graph, from: usize) -> String {
 }
 
 /// Describes a wait-for path across resources.
-fn path_in_words(path: &Path) -> String {
+fn describe_path(path: &Path) -> String {
     let mut text = String::new();
-    if path.is_circle() {
+    if path.is_cycle() {
         let what = if path.is_deadlock() {
             "deadlock"
         } else {
@@ -307,15 +310,15 @@ fn path_in_words(path: &Path) -> String {
             who(&link.node, "", &link.label),
             readable(link.held.as_bytes()),
             readable(link.wait.key.as_bytes()),
-            tame(&link.wait.mode),
-            span(link.wait.age)
+            escape_text(&link.wait.mode),
+            duration(link.wait.age)
         );
         if !link.is_one_task() {
             let waits = who(&link.wait.node, "", &link.wait.label);
             let _ = write!(text, ", as {waits}, which may be a different task");
         }
     }
-    if path.is_circle() {
+    if path.is_cycle() {
         text.push_str(". Each waits for the next, and the last for the first");
         if let Some(youngest) = path.youngest() {
             let wait = &path.links[youngest].wait;
@@ -332,39 +335,39 @@ fn path_in_words(path: &Path) -> String {
 /// Describes a wait-for path without terminal styles.
 #[cfg(feature = "http")]
 pub(crate) fn path_in_plain_words(path: &Path) -> String {
-    path_in_words(path).replace(BAD, "").replace(PLAIN, "")
+    describe_path(path).replace(BAD, "").replace(PLAIN, "")
 }
 
 /// Briefly describes the holders. Returns `None` if there are none.
 pub(crate) fn held_by(graph: &Graph) -> Option<String> {
     match &graph.holders[..] {
         [] => None,
-        [one] => Some(holder_in_words(one)),
+        [one] => Some(describe_holder(one)),
         [one, others @ ..] => Some(format!(
             "{}, and {} others",
-            holder_in_words(one),
+            describe_holder(one),
             others.len()
         )),
     }
 }
 
 /// Describes the holders and the waiters in one line.
-pub(crate) fn by_whom(graph: &Graph) -> String {
-    let mut text = held_by(graph).unwrap_or_else(|| nobody(graph).into());
+pub(crate) fn describe_contention(graph: &Graph) -> String {
+    let mut text = held_by(graph).unwrap_or_else(|| no_holder(graph).into());
     let _ = match &graph.waits[..] {
         [] => write!(text, "; no waiters"),
-        [one] => write!(text, "; {}", wait_in_words(one)),
+        [one] => write!(text, "; {}", describe_wait(one)),
         [one, others @ ..] => {
             write!(
                 text,
                 "; {}, with {} more queued behind it",
-                wait_in_words(one),
+                describe_wait(one),
                 others.len()
             )
         }
     };
     if let Some(doubt) = graph.doubts.first() {
-        let _ = write!(text, "; incomplete information: {}", tame(doubt));
+        let _ = write!(text, "; incomplete information: {}", escape_text(doubt));
     } else if graph.omitted > 0 {
         let _ = write!(text, "; {} more omitted", graph.omitted);
     }
@@ -385,7 +388,7 @@ pub(crate) fn advice(graph: &Graph, paths: &[Path]) -> Vec<String> {
              automatically, usually within 30 s",
             who(&wait.node, "", &wait.label)
         ));
-    } else if paths.iter().any(Path::is_circle) {
+    } else if paths.iter().any(Path::is_cycle) {
         lines.push(
             "use a lock transaction for each of these requests, so that the youngest is \
              denied automatically"
@@ -397,7 +400,7 @@ pub(crate) fn advice(graph: &Graph, paths: &[Path]) -> Vec<String> {
                 .into(),
         );
     }
-    if let Some(path) = paths.iter().find(|path| !path.is_circle())
+    if let Some(path) = paths.iter().find(|path| !path.is_cycle())
         && let Some(last) = path.links.last()
     {
         let next = shell_word(last.wait.key.as_bytes());
@@ -410,7 +413,7 @@ pub(crate) fn advice(graph: &Graph, paths: &[Path]) -> Vec<String> {
             (Has::Held, None) => format!("let {who} finish, or stop it"),
             (Has::Held | Has::Cached | Has::Unknown, Some(left)) => format!(
                 "wait: {who} is unreachable and loses the lock when its lease expires, within {}",
-                span(left)
+                duration(left)
             ),
             (Has::Cached, None) => {
                 format!("check again shortly: {who} was asked to return the lock")
@@ -425,14 +428,14 @@ pub(crate) fn advice(graph: &Graph, paths: &[Path]) -> Vec<String> {
         let kind = if graph.type_id == RwLockType::ID {
             String::new()
         } else {
-            format!(" --type {}", type_in_words(graph.type_id))
+            format!(" --type {}", describe_type(graph.type_id))
         };
         lines.push(format!(
             "revoke the lock: rmctl release --force{kind} --reason TEXT {name} (its holders \
              lose it and are notified)"
         ));
     }
-    if graph.is_puzzled() {
+    if graph.has_unexplained_wait() {
         lines.push(
             "check again shortly; 'rmctl status' shows whether a server has just started and \
              is not granting locks yet, or runs an older version that does not report \
@@ -451,7 +454,7 @@ pub(crate) fn shell_word(name: &[u8]) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "/._-:@%+=,".contains(c);
     match std::str::from_utf8(name) {
         Ok(text) if !text.is_empty() && text.chars().all(is_plain) => format!("{dashes}{text}"),
-        Ok(text) if !text.chars().any(is_unseen) => {
+        Ok(text) if !text.chars().any(is_invisible) => {
             format!("{dashes}'{}'", text.replace('\'', r"'\''"))
         }
         _ => {
@@ -479,7 +482,7 @@ mod tests {
     #[test]
     fn tree_shows_holder_then_waiter_then_queued_request() {
         let graph = Graph::new(night());
-        let text = in_words(&graph, Some(1), &[]);
+        let text = describe(&graph, Some(1), &[]);
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines[0], "volumes/42 (rw-lock): 2 requests waiting");
         assert_eq!(
@@ -499,22 +502,22 @@ mod tests {
     #[test]
     fn incomplete_graph_is_flagged_and_not_reported_as_unheld() {
         let mut graph = Graph::new(view("x", Vec::new()));
-        assert!(in_words(&graph, None, &[]).contains("no holders"));
+        assert!(describe(&graph, None, &[]).contains("no holders"));
         graph.doubts.push("b does not answer".into());
-        let text = in_words(&graph, None, &[]);
+        let text = describe(&graph, None, &[]);
         assert!(!text.contains("no holders"), "{text}");
         assert!(
             text.contains("incomplete information: b does not answer"),
             "{text}"
         );
-        assert!(by_whom(&graph).starts_with("no known holders"));
+        assert!(describe_contention(&graph).starts_with("no known holders"));
     }
 
     #[test]
     fn the_chain_is_a_sentence_from_the_waiter_to_the_holder() {
         let graph = Graph::new(night());
         assert_eq!(
-            chain_in_words(&graph, 1),
+            describe_chain(&graph, 1),
             "report on web-2 (read, for 3.0 s) waits behind resize job 7 on web-1 (write, for 12.0 s, asked first), \
              which waits for nightly on n2 (read, held for 4 min 0 s)"
         );

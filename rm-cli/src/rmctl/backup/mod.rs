@@ -22,7 +22,7 @@ use super::objects::{ask_each, maintenance_failure};
 use super::txn::object_admin;
 use crate::args::BackupArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, tame};
+use crate::io::output::{Output, escape_text};
 use crate::io::signals::{ENDING, Signals};
 use crate::remote::contact::not_understood;
 
@@ -47,7 +47,7 @@ pub(crate) async fn run(
     args: &BackupArgs,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let name = tame(&args.file.display().to_string());
+    let name = escape_text(&args.file.display().to_string());
     let unwritable = |error: io::Error| Failure::system(&format!("cannot write {name}"), &error);
     // Even with `--force`, do not replace a device or a symbolic link.
     if (args.file.symlink_metadata()).is_ok_and(|file| !args.force || !file.is_file()) {
@@ -87,7 +87,13 @@ pub(crate) async fn run(
     persisted.map_err(|error| unwritable(error.error))?;
     sync_dir(dir).map_err(unwritable)?;
     for line in lines {
-        let text = || format!("{}: {} objects in {name}", tame(&line.node), line.objects);
+        let text = || {
+            format!(
+                "{}: {} objects in {name}",
+                escape_text(&line.node),
+                line.objects
+            )
+        };
         output.print(&line, text)?;
     }
     Ok(Exit::OK)
@@ -105,7 +111,7 @@ async fn select_servers(
     }
     known.retain(|node| !chosen.contains(node));
     if !known.is_empty() {
-        let text = format!("the backup leaves out {}", tame(&known.join(", ")));
+        let text = format!("the backup leaves out {}", escape_text(&known.join(", ")));
         output.notice("rmctl", &text);
     }
     let mut chosen = chosen.to_vec();

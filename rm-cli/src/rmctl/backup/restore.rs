@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::file::{BackupManifest, BackupReader, BackupRecord, MAGIC, damaged};
 use crate::args::RestoreArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, readable, span, tame};
+use crate::io::output::{Output, duration, escape_text, readable};
 use crate::rmctl::objects::offline_failure;
 
 /// The first bytes of an SQLite database.
@@ -51,7 +51,7 @@ pub(crate) struct RestoreLine {
 pub(crate) fn run(args: &RestoreArgs, output: Output) -> Result<Exit, Failure> {
     let unreadable = |error: io::Error| {
         let text = format!("cannot restore from {}: {error}", args.file.display());
-        Failure::new(Exit::USAGE, tame(&text))
+        Failure::new(Exit::USAGE, escape_text(&text))
     };
     let failed = |error| offline_failure(&args.data_dir, error);
     let begin = || Restore::begin(&args.data_dir, &args.name, args.force).map_err(failed);
@@ -75,8 +75,8 @@ pub(crate) fn run(args: &RestoreArgs, output: Output) -> Result<Exit, Failure> {
     let manifest = manifest.map_err(unreadable)?;
     let mut servers = Vec::new();
     for server in &manifest.servers {
-        let home = parse_database_id(&server.home).ok_or_else(|| unreadable(damaged()))?;
-        servers.push((&*server.name, home));
+        let object_server = parse_database_id(&server.home).ok_or_else(|| unreadable(damaged()))?;
+        servers.push((&*server.name, object_server));
     }
     let names: Vec<_> = servers.iter().map(|(name, _)| *name).collect();
     if !names.contains(&&*args.name) {
@@ -96,8 +96,8 @@ pub(crate) fn run(args: &RestoreArgs, output: Output) -> Result<Exit, Failure> {
     let mut added = Ok(());
     while let Some(record) = reader.next::<BackupRecord>().map_err(unreadable)? {
         let server = servers.get(record.server as usize);
-        let (name, home) = server.ok_or_else(|| unreadable(damaged()))?;
-        added = added.and_then(|()| restore.add_chunk(name, *home, &record.rows));
+        let (name, object_server) = server.ok_or_else(|| unreadable(damaged()))?;
+        added = added.and_then(|()| restore.add_chunk(name, *object_server, &record.rows));
     }
     let restored = added.and_then(|()| restore.finish()).map_err(failed)?;
     let age_ms = (stamp_now().as_nanos() / 1_000_000).saturating_sub(manifest.taken_ms);
@@ -134,14 +134,14 @@ fn report(
             line.other_servers.join(", "),
             line.node
         );
-        output.notice("rmctl", &tame(&text));
+        output.notice("rmctl", &escape_text(&text));
     }
     Ok(Exit::OK)
 }
 
 impl RestoreLine {
     fn describe(&self) -> String {
-        let age = self.age_ms.map(|ms| span(Duration::from_millis(ms)));
+        let age = self.age_ms.map(|ms| duration(Duration::from_millis(ms)));
         let age = age.map_or_else(String::new, |age| format!(" as they were {age} ago"));
         let mut lines = vec![format!(
             "{}: restored {} objects{age}; all later changes at this server are lost",
@@ -176,7 +176,7 @@ impl RestoreLine {
                 .iter()
                 .map(|it| format!("the previous database is in {it}")),
         );
-        let lines: Vec<_> = lines.iter().map(|line| tame(line)).collect();
+        let lines: Vec<_> = lines.iter().map(|line| escape_text(line)).collect();
         lines.join("\n")
     }
 }

@@ -19,12 +19,12 @@ pub(super) const LOCK: &str = "demo/ledger";
 
 const FILE: &str = "ledger";
 const ACCOUNTS: usize = 16;
-const BALANCE_AT_FIRST: i64 = 1_000;
-const TOTAL: i64 = ACCOUNTS as i64 * BALANCE_AT_FIRST;
+const INITIAL_BALANCE: i64 = 1_000;
+const TOTAL: i64 = ACCOUNTS as i64 * INITIAL_BALANCE;
 
 /// The contents of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Ledger {
+pub(super) struct DemoLedger {
     /// The fencing token of the last writer, or 0 before the first write.
     pub(super) fence: u64,
     /// The number of completed transfers.
@@ -34,14 +34,14 @@ pub(super) struct Ledger {
 
 /// Creates the file with its initial contents.
 pub(super) fn found(dir: &Path) -> io::Result<()> {
-    fs::write(dir.join(FILE), Ledger::new().to_text())
+    fs::write(dir.join(FILE), DemoLedger::new().to_text())
 }
 
 /// Reads and validates the file. The error is a human-readable description of the problem.
-pub(super) fn read(dir: &Path) -> Result<Ledger, String> {
+pub(super) fn read(dir: &Path) -> Result<DemoLedger, String> {
     let text = fs::read_to_string(dir.join(FILE));
     let text = text.map_err(|error| format!("cannot read the ledger: {error}"))?;
-    Ledger::parse(&text)
+    DemoLedger::parse(&text)
 }
 
 /// Validates the file as a reader. `fence` is the lock's fencing token, or `None` with
@@ -78,12 +78,12 @@ async fn store(path: &Path, text: &str) -> io::Result<()> {
     file.write_all(second)
 }
 
-impl Ledger {
+impl DemoLedger {
     pub(super) fn new() -> Self {
         Self {
             fence: 0,
             transfers: 0,
-            balances: vec![BALANCE_AT_FIRST; ACCOUNTS],
+            balances: vec![INITIAL_BALANCE; ACCOUNTS],
         }
     }
 
@@ -136,27 +136,30 @@ mod tests {
 
     #[test]
     fn ledger_round_trips_through_text() {
-        let mut ledger = Ledger::new();
+        let mut ledger = DemoLedger::new();
         ledger.balances[0] -= 2_000;
         ledger.balances[1] += 2_000;
         (ledger.fence, ledger.transfers) = (7, 3);
-        assert_eq!(Ledger::parse(&ledger.to_text()), Ok(ledger));
+        assert_eq!(DemoLedger::parse(&ledger.to_text()), Ok(ledger));
     }
 
     #[test]
     fn every_truncation_is_detected() {
-        let text = Ledger::new().to_text();
+        let text = DemoLedger::new().to_text();
         for end in 0..text.len() {
-            assert!(Ledger::parse(&text[..end]).is_err(), "truncated at {end}");
+            assert!(
+                DemoLedger::parse(&text[..end]).is_err(),
+                "truncated at {end}"
+            );
         }
     }
 
     #[test]
     fn wrong_total_is_detected() {
-        let mut ledger = Ledger::new();
+        let mut ledger = DemoLedger::new();
         ledger.balances[3] += 1;
         assert!(
-            Ledger::parse(&ledger.to_text())
+            DemoLedger::parse(&ledger.to_text())
                 .unwrap_err()
                 .contains("adds up")
         );
@@ -164,7 +167,7 @@ mod tests {
 
     #[test]
     fn non_increasing_token_is_a_violation() {
-        let mut ledger = Ledger::new();
+        let mut ledger = DemoLedger::new();
         ledger.fence = 7;
         assert!(matches!(
             ledger.check_fence(Some(7)),

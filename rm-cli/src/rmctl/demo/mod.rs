@@ -49,9 +49,9 @@ use self::tally::DemoCounts;
 use self::verdict::Verdict;
 
 /// How long a phase of the demo may overrun before it is considered stuck.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Polling interval for the final checks of the server's ledgers and for directory removal.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The first line that the server process prints.
 #[derive(Debug, Deserialize, Serialize)]
@@ -75,7 +75,7 @@ pub(crate) async fn run(args: &DemoArgs, output: Output) -> Result<Exit, Failure
     remove(dir).await;
     match verdict? {
         Ok(verdict) => {
-            output.print(&verdict, || verdict.in_words())?;
+            output.print(&verdict, || verdict.describe())?;
             Ok(if verdict.is_ok() {
                 Exit::OK
             } else {
@@ -91,9 +91,9 @@ pub(crate) async fn run(args: &DemoArgs, output: Output) -> Result<Exit, Failure
 async fn remove(dir: TempDir) {
     let path = dir.keep();
     let start = Instant::now();
-    while path.exists() && start.elapsed() < PATIENCE {
+    while path.exists() && start.elapsed() < TIMEOUT {
         if fs::remove_dir_all(&path).is_err() {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RECHECK_INTERVAL).await;
         }
     }
 }
@@ -113,10 +113,10 @@ async fn perform(args: &DemoArgs, dir: &Path, output: Output) -> Result<Verdict,
     follow(&mut clients, args, output).await?;
 
     let counts = clients.counts();
-    let books = settle(&judge).await?;
+    let ledgers = settle(&judge).await?;
     judge.close().await;
     server.stop().await?;
-    let mut verdict = Verdict::new(&counts, &books);
+    let mut verdict = Verdict::new(&counts, &ledgers);
     verdict.judge_ledger(&ledger::read(&files), counts.transfers);
     Ok(verdict)
 }
@@ -125,7 +125,7 @@ fn explain(args: &DemoArgs, address: &str, output: Output) {
     let text = format!(
         "started a server at {address} and {} client processes; running for {}{}",
         args.clients,
-        output::span(args.seconds),
+        output::duration(args.seconds),
         if args.sabotage {
             ", WITHOUT the locks"
         } else {
@@ -161,23 +161,22 @@ async fn follow(
         }
     };
     let stuck = || {
-        let error =
-            format_args!("the clients did not finish within {PATIENCE:?} of their deadline");
+        let error = format_args!("the clients did not finish within {TIMEOUT:?} of their deadline");
         Failure::new(Exit::SYSTEM, error)
     };
-    let limit = args.seconds.saturating_add(PATIENCE);
+    let limit = args.seconds.saturating_add(TIMEOUT);
     timeout(limit, work).await.unwrap_or_else(|_| Err(stuck()))
 }
 
 /// Totals from the server's ledgers after all clients have disconnected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Books {
+struct Ledgers {
     loans: u64,
     holds: u64,
     waiting: u64,
 }
 
-impl Books {
+impl Ledgers {
     fn is_balanced(&self) -> bool {
         *self == Self::default()
     }
@@ -185,23 +184,23 @@ impl Books {
 
 /// Polls the server until it has no loans, holds or waiters, or until the timeout expires. Returns
 /// the last totals.
-async fn settle(judge: &Client) -> Result<Books, Failure> {
+async fn settle(judge: &Client) -> Result<Ledgers, Failure> {
     let start = Instant::now();
     loop {
-        let mut books = Books::default();
+        let mut ledgers = Ledgers::default();
         let mut pages = Pages::new(Vec::new());
         let mut judge = judge;
         while let Some(page) = pages.next(&mut judge).await? {
             for summary in page {
-                books.loans += u64::from(summary.debtors);
-                books.holds += u64::from(summary.holds);
-                books.waiting += u64::from(summary.waiting);
+                ledgers.loans += u64::from(summary.debtors);
+                ledgers.holds += u64::from(summary.holds);
+                ledgers.waiting += u64::from(summary.waiting);
             }
         }
-        if books.is_balanced() || start.elapsed() > PATIENCE {
-            return Ok(books);
+        if ledgers.is_balanced() || start.elapsed() > TIMEOUT {
+            return Ok(ledgers);
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(RECHECK_INTERVAL).await;
     }
 }
 

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::tally::{ClientLine, DemoCounts};
-use super::{PATIENCE, ServerReady};
+use super::{ServerReady, TIMEOUT};
 use crate::args::DemoArgs;
 use crate::io::exit::{Exit, Failure};
 
@@ -46,7 +46,7 @@ impl ServerProcess {
     /// Shuts the server down gracefully and waits for it to exit.
     pub(super) async fn stop(&mut self) -> Result<(), Failure> {
         drop(self.child.stdin.take());
-        let ended = timeout(PATIENCE, async {
+        let ended = timeout(TIMEOUT, async {
             while let Ok(Some(_)) = self.lines.next_line().await {}
             self.child.wait().await
         });
@@ -55,7 +55,7 @@ impl ServerProcess {
             Ok(Ok(status)) => Err(failed(&format!("the server exited with {status}"))),
             Ok(Err(error)) => Err(Failure::system("cannot wait for the server", &error)),
             Err(_) => Err(failed(&format!(
-                "the server did not stop within {PATIENCE:?}"
+                "the server did not stop within {TIMEOUT:?}"
             ))),
         }
     }
@@ -133,8 +133,8 @@ async fn next_line<T: DeserializeOwned>(
     lines: &mut Lines<BufReader<ChildStdout>>,
     who: &str,
 ) -> Result<T, Failure> {
-    let line = timeout(PATIENCE, lines.next_line()).await;
-    let line = line.map_err(|_| failed(&format!("{who} produced no output for {PATIENCE:?}")))?;
+    let line = timeout(TIMEOUT, lines.next_line()).await;
+    let line = line.map_err(|_| failed(&format!("{who} produced no output for {TIMEOUT:?}")))?;
     let line = line.ok().flatten();
     let line = line.ok_or_else(|| failed(&format!("{who} exited early; see its output above")))?;
     serde_json::from_str(&line)

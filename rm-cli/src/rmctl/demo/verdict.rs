@@ -3,8 +3,8 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::Books;
-use super::ledger::Ledger;
+use super::Ledgers;
+use super::ledger::DemoLedger;
 use super::tally::DemoCounts;
 use crate::io::output::{BAD, GOOD, PLAIN};
 
@@ -35,13 +35,13 @@ pub(crate) struct Verdict {
 }
 
 impl Verdict {
-    pub(super) fn new(counts: &DemoCounts, books: &Books) -> Self {
+    pub(super) fn new(counts: &DemoCounts, ledgers: &Ledgers) -> Self {
         let mut described = counts.described.clone();
-        if !books.is_balanced() {
+        if !ledgers.is_balanced() {
             described.push(format!(
                 "the server's ledgers do not balance: {} loans, {} holds and {} waiting \
                  requests remain",
-                books.loans, books.holds, books.waiting
+                ledgers.loans, ledgers.holds, ledgers.waiting
             ));
         }
         let mut verdict = Self {
@@ -53,7 +53,7 @@ impl Verdict {
             cached_acquires: counts.cached_acquires,
             writer_wait_ms_max: counts.writer_wait_ms_max,
             failures: counts.failures,
-            books: books.loans + books.holds + books.waiting,
+            books: ledgers.loans + ledgers.holds + ledgers.waiting,
             described,
         };
         if counts.reads == 0 || counts.writes == 0 {
@@ -67,7 +67,7 @@ impl Verdict {
     }
 
     /// Checks that the final ledger file is valid and has recorded all `transfers`.
-    pub(super) fn judge_ledger(&mut self, ledger: &Result<Ledger, String>, transfers: u64) {
+    pub(super) fn judge_ledger(&mut self, ledger: &Result<DemoLedger, String>, transfers: u64) {
         let wrong = match ledger {
             Err(what) => Some(format!("final check: {what}")),
             Ok(ledger) if ledger.transfers != transfers => Some(format!(
@@ -87,7 +87,7 @@ impl Verdict {
         self.verdict == "ok"
     }
 
-    pub(super) fn in_words(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let work = format!(
             "{} reads and {} writes of shared files by separate processes; {} locks \
              requested from the server, {} served from the cache; longest writer wait {} ms.",
@@ -146,34 +146,38 @@ mod tests {
         }
     }
 
-    fn ledger(transfers: u64) -> Result<Ledger, String> {
-        let mut ledger = Ledger::new();
+    fn ledger(transfers: u64) -> Result<DemoLedger, String> {
+        let mut ledger = DemoLedger::new();
         ledger.transfers = transfers;
         Ok(ledger)
     }
 
-    fn judge(counts: &DemoCounts, books: &Books, ledger: &Result<Ledger, String>) -> Verdict {
-        let mut verdict = Verdict::new(counts, books);
+    fn judge(
+        counts: &DemoCounts,
+        ledgers: &Ledgers,
+        ledger: &Result<DemoLedger, String>,
+    ) -> Verdict {
+        let mut verdict = Verdict::new(counts, ledgers);
         verdict.judge_ledger(ledger, counts.transfers);
         verdict
     }
 
     #[test]
     fn ok_verdict_has_the_stable_json_shape() {
-        let verdict = judge(&counts(), &Books::default(), &ledger(2));
+        let verdict = judge(&counts(), &Ledgers::default(), &ledger(2));
         let json = output::json(&verdict);
         let promised = "{\"verdict\":\"ok\",\"violations\":0,\"reads\":1,\"writes\":2,\
                         \"remote_acquires\":3,\"cached_acquires\":4,\"writer_wait_ms_max\":5,";
         assert!(json.starts_with(promised), "{json}");
         assert!(verdict.is_ok());
-        assert!(verdict.in_words().contains("OK: nothing was violated"));
+        assert!(verdict.describe().contains("OK: nothing was violated"));
     }
 
     #[test]
     fn violation_lost_update_or_corrupt_ledger_yields_violated() {
         let mut violated = counts();
         violated.violations = 1;
-        let balanced = Books::default();
+        let balanced = Ledgers::default();
         for verdict in [
             judge(&violated, &balanced, &ledger(2)),
             judge(&counts(), &balanced, &ledger(1)),
@@ -187,14 +191,14 @@ mod tests {
 
     #[test]
     fn outstanding_credit_or_no_work_yields_failed() {
-        let unbalanced = Books {
+        let unbalanced = Ledgers {
             loans: 1,
-            ..Books::default()
+            ..Ledgers::default()
         };
         let idle = DemoCounts::default();
         for verdict in [
             judge(&counts(), &unbalanced, &ledger(2)),
-            judge(&idle, &Books::default(), &ledger(0)),
+            judge(&idle, &Ledgers::default(), &ledger(0)),
         ] {
             assert_eq!(verdict.verdict, "failed");
             assert!(!verdict.described.is_empty());

@@ -132,8 +132,8 @@ pub(super) fn link(address: &str, seen: &ServerFacts, here: &MachineFacts) -> Ve
     }
 }
 
-fn days(span: Duration) -> String {
-    match span.as_secs() / (24 * 60 * 60) {
+fn days(duration: Duration) -> String {
+    match duration.as_secs() / (24 * 60 * 60) {
         0 => "less than a day".into(),
         1 => "1 day".into(),
         days => format!("{days} days"),

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rm_core::inspect::{HealthView, MembersView, NodeRole, Standing};
+use rm_core::inspect::{HealthView, MembersView, NodeRole, NodeState};
 use rm_core::session::lease::{DRIFT_PER_MILLE, LeaseTerms};
 use rm_core::session::packet::WIRE_VERSION;
 use rm_core::timestamp::STAMP_AHEAD_MAX;
@@ -13,8 +13,8 @@ use rm_node::internal::{WRONG_CLOCK, for_clients};
 
 use super::certificates;
 use super::finding::{Finding, Severity};
-use super::probe::{MachineFacts, Probe, ServerFacts, Unseen};
-use crate::io::output::{readable, span};
+use super::probe::{DoctorProbe, MachineFacts, ProbeError, ServerFacts};
+use crate::io::output::{duration, readable};
 
 mod rules;
 mod transactions;
@@ -23,16 +23,16 @@ mod transactions;
 const ALL: &str = "all";
 const HERE: &str = "this machine";
 /// Wall-clock offset in seconds above which requests are noticeably served out of order.
-const WALL_OFF: f64 = 1.0;
+const WALL_OFFSET_MAX: f64 = 1.0;
 /// Free space below which the next write to the data directory may fail.
-const ROOM_BYTES: u64 = 1 << 20;
+const FREE_BYTES_MIN: u64 = 1 << 20;
 /// Free space below which a warning is reported.
-const ROOM_BYTES_GOOD: u64 = 64 << 20;
+const FREE_BYTES_WARN: u64 = 64 << 20;
 /// Number of file descriptors that a server needs in addition to its sessions, with some margin.
-const FILES_BESIDE: u64 = 64;
+const EXTRA_FILES: u64 = 64;
 
 /// Runs all checks on this machine and the probed servers.
-pub(super) fn all(here: &MachineFacts, probes: &[Probe]) -> Vec<Finding> {
+pub(super) fn all(here: &MachineFacts, probes: &[DoctorProbe]) -> Vec<Finding> {
     let mut findings = machine(here);
     findings.extend(probes.iter().map(reach));
     let seen: Vec<(&str, &ServerFacts)> = probes
@@ -40,7 +40,7 @@ pub(super) fn all(here: &MachineFacts, probes: &[Probe]) -> Vec<Finding> {
         .filter_map(|probe| Some((&*probe.address, probe.seen.as_ref().ok()?)))
         .collect();
     for (address, seen) in &seen {
-        findings.extend(standing(address, &seen.members));
+        findings.extend(node_state(address, &seen.members));
         findings.extend(coordinator(address, &seen.members));
         findings.extend(lease(address, seen));
         findings.extend(clocks(address, seen));
@@ -117,11 +117,11 @@ fn no_suspend(subject: &str, clock: &str) -> Finding {
     )
 }
 
-fn reach(probe: &Probe) -> Finding {
+fn reach(probe: &DoctorProbe) -> Finding {
     match &probe.seen {
         Ok(seen) => {
             let name = &seen.status.name;
-            let trip = span(seen.round_trip);
+            let trip = duration(seen.round_trip);
             Finding::ok(
                 "reach",
                 &probe.address,
@@ -130,17 +130,17 @@ fn reach(probe: &Probe) -> Finding {
         }
         Err(unseen) => {
             let (text, advice) = match unseen {
-                Unseen::Absent(text) => (
+                ProbeError::Absent(text) => (
                     text,
                     "start the server ('rmd'), or fix the address, route or firewall; if the \
                      server is permanently gone, remove it from the endpoints",
                 ),
-                Unseen::NotAllowed(text) => (
+                ProbeError::NotAllowed(text) => (
                     text,
                     "access was denied: use an authorized user or certificate, or grant \
                      access with --socket-mode, --tls-client-ca or a rule with `inspect`",
                 ),
-                Unseen::Unwilling(text) => (
+                ProbeError::Refusing(text) => (
                     text,
                     "the server is running: check its log and the versions of both sides \
                      ('rmctl --version')",
@@ -157,11 +157,11 @@ fn reach(probe: &Probe) -> Finding {
     }
 }
 
-fn standing(address: &str, members: &MembersView) -> Vec<Finding> {
+fn node_state(address: &str, members: &MembersView) -> Vec<Finding> {
     let mut findings = Vec::new();
     findings.push(match members.standing {
-        Standing::Active => Finding::ok("standing", address, "active"),
-        Standing::Gathering => Finding::bad(
+        NodeState::Active => Finding::ok("standing", address, "active"),
+        NodeState::Gathering => Finding::bad(
             Severity::Warn,
             "standing",
             address,
@@ -169,21 +169,21 @@ fn standing(address: &str, members: &MembersView) -> Vec<Finding> {
             "it resumes when those members have reported or been evicted; check again in a \
              few seconds, and check those members",
         ),
-        Standing::Leaving => Finding::bad(
+        NodeState::Leaving => Finding::bad(
             Severity::Warn,
             "standing",
             address,
             "the server is handing over its locks and shutting down",
             "no action is needed if this is intended",
         ),
-        Standing::Suspended => Finding::bad(
+        NodeState::Suspended => Finding::bad(
             Severity::Fail,
             "standing",
             address,
             "the server cannot confirm its membership and grants no locks",
             "check its connection to the coordinator or to its creditor",
         ),
-        Standing::Outside => Finding::bad(
+        NodeState::Outside => Finding::bad(
             Severity::Fail,
             "standing",
             address,
@@ -199,7 +199,7 @@ fn standing(address: &str, members: &MembersView) -> Vec<Finding> {
             address,
             format!(
                 "for another {}, unreported credit may still be in use and is not lent",
-                span(members.grace)
+                duration(members.grace)
             ),
             "wait; a grace period follows the restart or failure of a server",
         ));
@@ -236,8 +236,8 @@ fn coordinator(address: &str, members: &MembersView) -> Vec<Finding> {
             address,
             format!(
                 "{kind} took {} to respond, and is contacted every {}",
-                span(coordinator.latency),
-                span(every)
+                duration(coordinator.latency),
+                duration(every)
             ),
             "give the coordinator a faster disk or less load, or create the cluster with a \
              longer lease",
@@ -285,10 +285,10 @@ fn lease(address: &str, seen: &ServerFacts) -> Vec<Finding> {
         return Vec::new();
     };
     let (length, renew) = (
-        span(terms.length()),
+        duration(terms.length()),
         LeaseTerms::renew_every(terms.length()),
     );
-    let trip = span(seen.round_trip_max);
+    let trip = duration(seen.round_trip_max);
     let finding = if seen.round_trip_max > renew {
         Finding::bad(
             Severity::Fail,
@@ -296,7 +296,7 @@ fn lease(address: &str, seen: &ServerFacts) -> Vec<Finding> {
             address,
             format!(
                 "a round trip took {trip}, and a lease of {length} is renewed every {}",
-                span(renew)
+                duration(renew)
             ),
             "create the cluster with a longer lease, or fix the network",
         )
@@ -368,7 +368,7 @@ fn clocks(address: &str, seen: &ServerFacts) -> Vec<Finding> {
             format!("{wall}: the node that is ahead is rejected by the other"),
             "synchronize the clocks with NTP or PTP",
         )
-    } else if off > WALL_OFF {
+    } else if off > WALL_OFFSET_MAX {
         Finding::bad(
             Severity::Warn,
             "wall clock",
@@ -384,7 +384,7 @@ fn clocks(address: &str, seen: &ServerFacts) -> Vec<Finding> {
 
 fn resources(address: &str, health: &HealthView) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let needed = u64::from(health.sessions_max) + FILES_BESIDE;
+    let needed = u64::from(health.sessions_max) + EXTRA_FILES;
     let files = format!("{} files open, limit {}", health.files, health.files_max);
     findings.push(
         if health.files.saturating_mul(10) > for_clients(health.files_max).saturating_mul(9) {
@@ -413,7 +413,7 @@ fn resources(address: &str, health: &HealthView) -> Vec<Finding> {
                 "repair the disk or free up space; until then, the server may refuse new \
                  clients and transactions",
             )
-        } else if dir.free_bytes < ROOM_BYTES {
+        } else if dir.free_bytes < FREE_BYTES_MIN {
             Finding::bad(
                 Severity::Fail,
                 "data dir",
@@ -421,7 +421,7 @@ fn resources(address: &str, health: &HealthView) -> Vec<Finding> {
                 room,
                 "free up space on that volume",
             )
-        } else if dir.free_bytes < ROOM_BYTES_GOOD {
+        } else if dir.free_bytes < FREE_BYTES_WARN {
             Finding::bad(
                 Severity::Warn,
                 "data dir",

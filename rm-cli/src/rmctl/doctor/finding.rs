@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::io::output::{BAD, GOOD, PLAIN, tame};
+use crate::io::output::{BAD, GOOD, PLAIN, escape_text};
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, JsonSchema, Serialize)]
@@ -62,16 +62,20 @@ impl Finding {
     }
 
     /// Formats the finding for a terminal.
-    pub(super) fn in_words(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let (style, level) = match self.level {
             Severity::Ok => (GOOD, "ok  "),
             Severity::Warn => (BAD, "warn"),
             Severity::Fail => (BAD, "FAIL"),
         };
-        let (check, subject, text) = (self.check, tame(&self.subject), tame(&self.text));
+        let (check, subject, text) = (
+            self.check,
+            escape_text(&self.subject),
+            escape_text(&self.text),
+        );
         let mut line = format!("{style}{level}{PLAIN}  {check:<11}  {subject}: {text}");
         if !self.advice.is_empty() {
-            write!(line, "\n      -> {}", tame(&self.advice))
+            write!(line, "\n      -> {}", escape_text(&self.advice))
                 .expect("writing to a string cannot fail");
         }
         line
@@ -85,7 +89,7 @@ mod tests {
     #[test]
     fn problem_shows_advice_and_escapes_control_characters() {
         let bad = Finding::bad(Severity::Fail, "reach", "h:1", "no \u{1b}[2J", "start it");
-        let text = bad.in_words();
+        let text = bad.describe();
         assert!(text.contains("FAIL"), "{text}");
         assert!(text.ends_with("-> start it"), "{text}");
         assert!(!text.contains("\u{1b}[2J"), "{text}");

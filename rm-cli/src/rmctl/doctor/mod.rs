@@ -27,7 +27,7 @@ pub(crate) mod finding;
 mod probe;
 
 use self::finding::Severity;
-use self::probe::{MachineFacts, Probe};
+use self::probe::{DoctorProbe, MachineFacts};
 
 /// Maximum number of servers to check, counting both given addresses and discovered members.
 const SERVERS_MAX: usize = 128;
@@ -39,21 +39,25 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let given = addresses(endpoints)?;
     let mut probes = probe::ask_all(given.iter().cloned()).await;
-    let named = members_beyond(&probes, &given);
+    let named = additional_members(&probes, &given);
     probes.extend(probe::ask_all(named).await);
     probe::watch_clocks(&mut probes, args.watch).await;
     let findings = checks::all(&MachineFacts::this(), &probes);
     for finding in &findings {
-        output.print(finding, || finding.in_words())?;
+        output.print(finding, || finding.describe())?;
     }
-    let is_sick = findings
+    let has_failure = findings
         .iter()
         .any(|finding| finding.level == Severity::Fail);
-    Ok(if is_sick { Exit::NOT_DONE } else { Exit::OK })
+    Ok(if has_failure {
+        Exit::NOT_DONE
+    } else {
+        Exit::OK
+    })
 }
 
 /// Returns the addresses of discovered members that are not in `given`.
-fn members_beyond(probes: &[Probe], given: &[String]) -> Vec<String> {
+fn additional_members(probes: &[DoctorProbe], given: &[String]) -> Vec<String> {
     let seen = probes.iter().filter_map(|probe| probe.seen.as_ref().ok());
     let views = seen.filter_map(|seen| seen.members.view.as_deref());
     let members = views.flat_map(|view| view.members());

@@ -18,32 +18,32 @@ use rustix::process::{Resource, getrlimit};
 use tokio::task::JoinSet;
 
 use super::certificates::{self, Certificate};
-use crate::remote::contact::{PATIENCE, not_understood};
+use crate::remote::contact::{TIMEOUT, not_understood};
 use crate::remote::endpoints::transport;
 
 /// Number of consecutive samples per clock or round-trip measurement.
-const LOOKS: usize = 5;
+const CLOCK_SAMPLES: usize = 5;
 
 /// The result of querying one address.
 #[derive(Clone, Debug)]
-pub(super) struct Probe {
+pub(super) struct DoctorProbe {
     pub(super) address: String,
     /// The server's responses, or the reason why they are unavailable.
-    pub(super) seen: Result<ServerFacts, Unseen>,
+    pub(super) seen: Result<ServerFacts, ProbeError>,
 }
 
 /// The reason why a server could not be queried.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Unseen {
+pub(super) enum ProbeError {
     /// No server responded.
     Absent(String),
     /// The server may be running, but access was denied.
     NotAllowed(String),
     /// The server is running, but cannot or will not answer now.
-    Unwilling(String),
+    Refusing(String),
 }
 
-impl From<ConnectError> for Unseen {
+impl From<ConnectError> for ProbeError {
     fn from(error: ConnectError) -> Self {
         let text = error.to_string();
         match error {
@@ -56,19 +56,19 @@ impl From<ConnectError> for Unseen {
                 ..
             } => Self::NotAllowed(text),
             ConnectError::Refused { .. } | ConnectError::SeveralClusters { .. } => {
-                Self::Unwilling(text)
+                Self::Refusing(text)
             }
             _ => Self::Absent(text),
         }
     }
 }
 
-impl From<InspectError> for Unseen {
+impl From<InspectError> for ProbeError {
     fn from(error: InspectError) -> Self {
         let text = error.to_string();
         match error {
             InspectError::NotAllowed { .. } => Self::NotAllowed(text),
-            _ => Self::Unwilling(text),
+            _ => Self::Refusing(text),
         }
     }
 }
@@ -145,12 +145,12 @@ struct ClockSample {
 }
 
 /// Queries all addresses concurrently.
-pub(super) async fn ask_all(addresses: impl IntoIterator<Item = String>) -> Vec<Probe> {
+pub(super) async fn ask_all(addresses: impl IntoIterator<Item = String>) -> Vec<DoctorProbe> {
     let mut asked = JoinSet::new();
     for address in addresses {
         asked.spawn(async move {
             let seen = ask(&address).await;
-            Probe { address, seen }
+            DoctorProbe { address, seen }
         });
     }
     let mut probes = asked.join_all().await;
@@ -158,19 +158,19 @@ pub(super) async fn ask_all(addresses: impl IntoIterator<Item = String>) -> Vec<
     probes
 }
 
-async fn ask(address: &str) -> Result<ServerFacts, Unseen> {
-    let mut operator = Operator::connect_over(transport(), address, PATIENCE).await?;
+async fn ask(address: &str) -> Result<ServerFacts, ProbeError> {
+    let mut operator = Operator::connect_over(transport(), address, TIMEOUT).await?;
     let certificate = operator.certificate();
     let certificate = certificate.map(|(subject, not_after)| Certificate {
         what: format!("its certificate {subject}"),
         not_after,
     });
     let Answer::Status(status) = operator.ask(Query::Status).await? else {
-        return Err(Unseen::Unwilling(not_understood().error));
+        return Err(ProbeError::Refusing(not_understood().error));
     };
     let mut trips = Vec::new();
     let mut members = MembersView::default();
-    for _ in 0..LOOKS {
+    for _ in 0..CLOCK_SAMPLES {
         let sent = BootClock::new().now();
         if let Answer::Members(view) = operator.ask(Query::Members).await? {
             members = *view;
@@ -201,10 +201,10 @@ async fn transactions(address: &str, name: &str) -> Option<PendingTransactions> 
 }
 
 /// Samples the clocks of all reachable servers twice, `between` apart, and stores the comparison.
-pub(super) async fn watch_clocks(probes: &mut [Probe], between: Duration) {
-    let before = look_at_all(probes).await;
+pub(super) async fn watch_clocks(probes: &mut [DoctorProbe], between: Duration) {
+    let before = sample_clocks(probes).await;
     tokio::time::sleep(between).await;
-    let after = look_at_all(probes).await;
+    let after = sample_clocks(probes).await;
     for ((probe, before), after) in probes.iter_mut().zip(before).zip(after) {
         if let (Ok(seen), Some(before), Some(after)) = (&mut probe.seen, before, after) {
             seen.clocks = compare(before, after);
@@ -212,11 +212,11 @@ pub(super) async fn watch_clocks(probes: &mut [Probe], between: Duration) {
     }
 }
 
-async fn look_at_all(probes: &[Probe]) -> Vec<Option<ClockSample>> {
+async fn sample_clocks(probes: &[DoctorProbe]) -> Vec<Option<ClockSample>> {
     let mut looks = Vec::new();
     for probe in probes {
         looks.push(match &probe.seen {
-            Ok(_) => look(&probe.address).await,
+            Ok(_) => sample_clock(&probe.address).await,
             Err(_) => None,
         });
     }
@@ -224,18 +224,18 @@ async fn look_at_all(probes: &[Probe]) -> Vec<Option<ClockSample>> {
 }
 
 /// Samples a server's clocks several times and returns the sample with the shortest round trip.
-async fn look(address: &str) -> Option<ClockSample> {
-    let mut operator = Operator::connect_over(transport(), address, PATIENCE)
+async fn sample_clock(address: &str) -> Option<ClockSample> {
+    let mut operator = Operator::connect_over(transport(), address, TIMEOUT)
         .await
         .ok()?;
     let mut best: Option<ClockSample> = None;
-    for _ in 0..LOOKS {
+    for _ in 0..CLOCK_SAMPLES {
         let (sent, wall) = (BootClock::new().now(), stamp_now());
         let Ok(Answer::Health(health)) = operator.ask(Query::Health).await else {
             break;
         };
         let trip = BootClock::new().now().since(sent).as_nanos() as u64;
-        let look = ClockSample {
+        let sample_clock = ClockSample {
             trip,
             our_clock: sent.as_nanos() + trip / 2,
             our_wall: wall.as_nanos() + trip / 2,
@@ -243,7 +243,7 @@ async fn look(address: &str) -> Option<ClockSample> {
             their_wall: health.wall_nanos,
         };
         if best.is_none_or(|best| trip < best.trip) {
-            best = Some(look);
+            best = Some(sample_clock);
         }
     }
     operator.close().await;
@@ -279,7 +279,7 @@ mod tests {
 
     const SECOND: u64 = 1_000_000_000;
 
-    fn look(our_clock: u64, their_clock: u64, trip: u64) -> ClockSample {
+    fn sample_clock(our_clock: u64, their_clock: u64, trip: u64) -> ClockSample {
         ClockSample {
             trip,
             our_clock,
@@ -291,8 +291,8 @@ mod tests {
 
     #[test]
     fn three_percent_drift_is_measured_with_its_error_bound() {
-        let before = look(0, 50 * SECOND, SECOND / 100);
-        let after = look(10 * SECOND, 50 * SECOND + 103 * SECOND / 10, SECOND / 50);
+        let before = sample_clock(0, 50 * SECOND, SECOND / 100);
+        let after = sample_clock(10 * SECOND, 50 * SECOND + 103 * SECOND / 10, SECOND / 50);
         let clocks = compare(before, after).unwrap();
         assert!((clocks.rate - 0.03).abs() < 1e-9);
         assert!((clocks.rate_error - 0.0015).abs() < 1e-9);
@@ -302,6 +302,6 @@ mod tests {
 
     #[test]
     fn samples_without_elapsed_time_are_not_compared() {
-        assert_eq!(compare(look(5, 5, 1), look(5, 6, 1)), None);
+        assert_eq!(compare(sample_clock(5, 5, 1), sample_clock(5, 6, 1)), None);
     }
 }

@@ -19,7 +19,7 @@ use rm_node::objects::operation::{Operation, OperationError};
 use rm_rwlock::all::{AllGuards, LOCKS_MAX, LockAllError, LostLock, Named};
 use rm_rwlock::{AcquireError, LockMode, RwLockType};
 
-use super::causes::{self, Awaited, Cause, Sought};
+use super::causes::{self, Awaited, Cause, CauseFilter};
 use super::{environment, files, six_modes};
 use crate::args::ModeArgs;
 use crate::io::exit::{Exit, Failure};
@@ -109,7 +109,7 @@ pub(crate) async fn take(
                 && let Some(key) = key
             {
                 let names = &[key];
-                cause = causes::find(Awaited { names, ..awaited }, Sought::Anything).await;
+                cause = causes::find(Awaited { names, ..awaited }, CauseFilter::Anything).await;
                 if cause.is_some() {
                     holders.clear();
                 }
@@ -289,7 +289,7 @@ impl Taken {
             return OperationError::Over.to_string();
         }
         let lost = self.loss().await;
-        self.in_words(&lost)
+        self.describe(&lost)
     }
 
     async fn loss(&self) -> LostLock {
@@ -306,7 +306,7 @@ impl Taken {
             let is_over = !working.operation.is_valid();
             return is_over.then(|| OperationError::Over.to_string());
         }
-        self.current_loss().map(|lost| self.in_words(&lost))
+        self.current_loss().map(|lost| self.describe(&lost))
     }
 
     /// Returns a lock that is already lost, without waiting.
@@ -318,13 +318,13 @@ impl Taken {
         }
     }
 
-    fn in_words(&self, lost: &LostLock) -> String {
+    fn describe(&self, lost: &LostLock) -> String {
         let key = ResourceKey::new(&lost.name).ok();
         let reason = key.filter(|_| lost.why == LostReason::Revoked);
         let type_id = self.type_id();
         let reason = reason.and_then(|key| self.domain.as_ref()?.release_reason(type_id, &key));
         match reason {
-            Some(reason) => format!("{lost}: {}", output::tame(&reason)),
+            Some(reason) => format!("{lost}: {}", output::escape_text(&reason)),
             None => lost.to_string(),
         }
     }

@@ -13,13 +13,13 @@ use crate::remote::servers::{Caveat, Servers};
 use crate::report::why::{self, render};
 
 /// Timeout for one diagnosis. It is short because it adds to the wait that the user asked for.
-const LOOK_MAX: Duration = Duration::from_secs(1);
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a try-lock may take before we check whether its server is available.
 const TRY_MAX: Duration = Duration::from_millis(250);
 /// How long to wait before telling the user why the lock is not granted.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// Interval for checking whether the client is still connected.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of lock names to diagnose. Usually there is only one.
 const NAMES_MAX: usize = 4;
 
@@ -44,14 +44,14 @@ impl From<Caveat> for Cause {
     fn from(caveat: Caveat) -> Self {
         match caveat {
             Caveat::Closed(text) => Self::Closed(text),
-            Caveat::Anew(text) => Self::Busy(text),
+            Caveat::Restarted(text) => Self::Busy(text),
         }
     }
 }
 
 /// Which causes a diagnosis should report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sought {
+pub(crate) enum CauseFilter {
     /// The lock's holder or, if there is none, a problem with its server.
     Anything,
     /// Only a problem with the lock's server.
@@ -59,19 +59,22 @@ pub(crate) enum Sought {
 }
 
 /// Returns what blocks one of the awaited locks, or `None` if the cause is unknown.
-pub(crate) async fn find(awaited: Awaited<'_>, sought: Sought) -> Option<Cause> {
-    let look = look(awaited, sought);
-    tokio::time::timeout(LOOK_MAX, look).await.ok().flatten()
+pub(crate) async fn find(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {
+    let diagnose = diagnose(awaited, sought);
+    tokio::time::timeout(DIAGNOSIS_TIMEOUT, diagnose)
+        .await
+        .ok()
+        .flatten()
 }
 
-async fn look(awaited: Awaited<'_>, sought: Sought) -> Option<Cause> {
+async fn diagnose(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {
     let opened = Servers::open(awaited.endpoints, Output::new(false).quiet()).await;
     let mut servers = match opened {
         Ok(servers) => servers,
         Err(failure) => return Some(Cause::Closed(failure.error)),
     };
     let mut found = None;
-    if sought == Sought::Anything {
+    if sought == CauseFilter::Anything {
         for name in awaited.names.iter().take(NAMES_MAX) {
             let graphs = why::graphs(&mut servers, name).await.unwrap_or_default();
             let mut graphs = graphs.iter();
@@ -98,7 +101,7 @@ pub(crate) async fn closed(awaited: Awaited<'_>) -> ResourceKey {
     for name in awaited.names.iter().take(NAMES_MAX) {
         let names = std::slice::from_ref(name);
         let one = Awaited { names, ..awaited };
-        if let Some(Cause::Closed(_)) = find(one, Sought::Trouble).await {
+        if let Some(Cause::Closed(_)) = find(one, CauseFilter::Trouble).await {
             return name.clone();
         }
     }
@@ -111,14 +114,14 @@ pub(crate) async fn closed(awaited: Awaited<'_>) -> ResourceKey {
 pub(crate) async fn tell(client: &Client, awaited: Awaited<'_>, output: Output) {
     tokio::time::sleep(SILENCE_MAX).await;
     let sought = if stderr().is_terminal() {
-        Sought::Anything
+        CauseFilter::Anything
     } else {
-        Sought::Trouble
+        CauseFilter::Trouble
     };
     let mut cause = find(awaited, sought).await;
     while cause.is_none() {
-        lose_servers(client).await;
-        cause = find(awaited, Sought::Trouble).await;
+        wait_for_disconnect(client).await;
+        cause = find(awaited, CauseFilter::Trouble).await;
     }
     let name = awaited
         .names
@@ -132,13 +135,13 @@ pub(crate) async fn tell(client: &Client, awaited: Awaited<'_>, output: Output) 
 
 /// Waits until the client has been disconnected for two consecutive checks. The checks are local
 /// and put no load on the servers.
-async fn lose_servers(client: &Client) {
-    let mut looks_without = 0;
-    while looks_without < 2 {
-        tokio::time::sleep(LOOK_EVERY).await;
-        looks_without = match client.is_connected() {
+async fn wait_for_disconnect(client: &Client) {
+    let mut checks_without = 0;
+    while checks_without < 2 {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        checks_without = match client.is_connected() {
             true => 0,
-            false => looks_without + 1,
+            false => checks_without + 1,
         };
     }
 }

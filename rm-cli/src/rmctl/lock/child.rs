@@ -64,7 +64,7 @@ pub(crate) async fn supervise(
     let status = loop {
         guard.check();
         guard.check_limit();
-        let mut goes_on = false;
+        let mut is_resumed = false;
         tokio::select! {
             status = child.wait() => break status,
             started = &mut report, if !is_reported => {
@@ -74,13 +74,13 @@ pub(crate) async fn supervise(
             // The check in the next iteration handles the loss.
             _ = taken.lost(), if !guard.watch.is_over() => {}
             signal = signals.next() => match signal {
-                Signal::CONT => goes_on = true,
+                Signal::CONT => is_resumed = true,
                 signal => send(group, signal),
             },
-            _ = changes.recv() => goes_on = terminal.on_child_change(),
+            _ = changes.recv() => is_resumed = terminal.on_child_change(),
             () = tokio::time::sleep(guard.pause()) => {}
         }
-        if goes_on {
+        if is_resumed {
             // The lease kept running while we were stopped, so check the locks before resuming the
             // command.
             guard.check();
@@ -128,7 +128,7 @@ impl<'a> ChildGuard<'a> {
     }
 
     fn check(&mut self) {
-        if let Some(action) = self.watch.look(self.taken.valid_for()) {
+        if let Some(action) = self.watch.check(self.taken.valid_for()) {
             self.act(action);
         }
     }

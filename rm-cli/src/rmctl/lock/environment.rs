@@ -19,7 +19,7 @@ use rm_core::resource::ResourceType as _;
 use rm_node::Address;
 
 use super::acquire::Taken;
-use crate::args::{parse_type, type_in_words};
+use crate::args::{describe_type, parse_type};
 use crate::io::escape::{escape, unescape};
 use crate::io::exit::{Exit, Failure};
 use crate::remote::endpoints::addresses;
@@ -79,7 +79,7 @@ impl CallHolds {
             .iter()
             .map(|it| escape(it.as_bytes(), &[',']));
         let head = [
-            type_in_words(self.type_id),
+            describe_type(self.type_id),
             field(endpoints.collect::<Vec<_>>().join(",")),
             field(self.operation.clone().unwrap_or_default()),
         ];

@@ -44,7 +44,7 @@ const ATTEMPT: &[u8] = b"+";
 const FAILED: &[u8] = b"-";
 
 /// Whether the platform supports a parent-death signal.
-const IS_TIED: bool = cfg!(any(
+const HAS_PARENT_DEATH_SIGNAL: bool = cfg!(any(
     target_os = "android",
     target_os = "freebsd",
     target_os = "linux"
@@ -62,7 +62,7 @@ impl StartReport {
     pub(crate) fn open() -> io::Result<Self> {
         let (writer, reader) = pipe::pipe()?;
         let writer = writer.into_blocking_fd()?;
-        if IS_TIED {
+        if HAS_PARENT_DEATH_SIGNAL {
             fcntl_setfd(&writer, FdFlags::empty())?;
         }
         Ok(Self { reader, writer })
@@ -73,14 +73,16 @@ impl StartReport {
     pub(crate) async fn has_started(mut self) -> bool {
         drop(self.writer);
         let mut report = Vec::new();
-        !IS_TIED || self.reader.read_to_end(&mut report).await.is_err() || report == ATTEMPT
+        !HAS_PARENT_DEATH_SIGNAL
+            || self.reader.read_to_end(&mut report).await.is_err()
+            || report == ATTEMPT
     }
 }
 
 /// Builds a `Command` that runs `command` with a parent-death signal, where supported. It must be
 /// spawned from the main thread.
 pub(crate) fn tied(command: &[OsString], report: &StartReport, output: Output) -> Command {
-    if !IS_TIED {
+    if !HAS_PARENT_DEATH_SIGNAL {
         let mut direct = Command::new(&command[0]);
         direct.args(&command[1..]);
         return direct;

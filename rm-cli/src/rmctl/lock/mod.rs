@@ -43,7 +43,7 @@ pub(crate) use self::exec::cannot_run;
 use self::target::LockTarget;
 
 /// Signals that are forwarded to the command, in addition to the termination signals.
-pub(crate) const PASSED_ON: [Signal; 2] = [Signal::USR1, Signal::USR2];
+pub(crate) const FORWARDED_SIGNALS: [Signal; 2] = [Signal::USR1, Signal::USR2];
 
 /// Runs this process as a helper of `rmctl lock`, if it was started as one. Returns `None`
 /// otherwise.
@@ -51,7 +51,7 @@ pub(crate) const PASSED_ON: [Signal; 2] = [Signal::USR1, Signal::USR2];
 /// A helper is recognized by its first argument. It reads none of `rmctl`'s flags, environment
 /// variables or files. Those were valid when the lock was requested, and later changes must not
 /// prevent the command from running.
-pub(crate) fn started_anew() -> Option<ExitCode> {
+pub(crate) fn run_if_reexecuted() -> Option<ExitCode> {
     let args: Vec<OsString> = env::args_os().skip(1).collect();
     let (is_json, done) = match args.first().and_then(|first| first.to_str())? {
         exec::EXEC => {
@@ -72,7 +72,7 @@ pub(crate) async fn run(
     args: &LockArgs,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let wanted = [&ENDING[..], &PASSED_ON, &[Signal::CONT]].concat();
+    let wanted = [&ENDING[..], &FORWARDED_SIGNALS, &[Signal::CONT]].concat();
     let signals = Signals::listen(&wanted);
     let mut signals =
         signals.map_err(|error| Failure::system("cannot listen for signals", &error))?;
@@ -80,7 +80,7 @@ pub(crate) async fn run(
     if args.file {
         let taken = tokio::select! {
             taken = files::FileGuards::take(&target.names, args) => Taken::from(taken?),
-            signal = until_ending(&mut signals) => return Ok(Exit::signalled(signal.as_raw())),
+            signal = wait_for_termination(&mut signals) => return Ok(Exit::signalled(signal.as_raw())),
         };
         let command = &target.command;
         return child::run(
@@ -95,7 +95,7 @@ pub(crate) async fn run(
     }
     let client = tokio::select! {
         client = connect_for(endpoints, &args.wanted, output) => client?,
-        signal = until_ending(&mut signals) => return Ok(Exit::signalled(signal.as_raw())),
+        signal = wait_for_termination(&mut signals) => return Ok(Exit::signalled(signal.as_raw())),
     };
     let done = run_over(&client, endpoints, &target, args, &mut signals, output).await;
     // Return the locks immediately, even if the command failed.
@@ -113,7 +113,7 @@ async fn run_over(
 ) -> Result<Exit, Failure> {
     let taken: Taken = tokio::select! {
         taken = acquire::take(client, endpoints, &target.names, &args.wanted, output) => taken?,
-        signal = until_ending(signals) => return Ok(Exit::signalled(signal.as_raw())),
+        signal = wait_for_termination(signals) => return Ok(Exit::signalled(signal.as_raw())),
     };
     // If the connection has just broken, only the remaining lease time is known.
     let lease = client.lease().or(taken.valid_for()).unwrap_or_default();
@@ -129,7 +129,7 @@ async fn run_over(
 }
 
 /// Waits for a signal that aborts the wait for the locks. Ignores `SIGCONT`.
-pub(crate) async fn until_ending(signals: &mut Signals) -> Signal {
+pub(crate) async fn wait_for_termination(signals: &mut Signals) -> Signal {
     loop {
         let signal = signals.next().await;
         if signal != Signal::CONT {

@@ -15,16 +15,16 @@ use rustix::process::Signal;
 use crate::args::RunArgs;
 use crate::host::lease_watch::LeaseWatch;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, tame};
+use crate::io::output::{Output, escape_text};
 use crate::io::signals::{ENDING, Signals};
 use crate::remote::connect::connect_as;
 use crate::remote::servers::past_agent;
 use crate::rmctl::lock::acquire::{Taken, Working};
-use crate::rmctl::lock::{PASSED_ON, child, until_ending};
+use crate::rmctl::lock::{FORWARDED_SIGNALS, child, wait_for_termination};
 
 impl From<BeginError> for Failure {
     fn from(error: BeginError) -> Self {
-        let text = tame(&error.to_string());
+        let text = escape_text(&error.to_string());
         let wait = "try again later, or wait for it with --wait";
         match error {
             BeginError::Busy { .. } => Self::new(Exit::NOT_DONE, text).hint(wait),
@@ -33,7 +33,9 @@ impl From<BeginError> for Failure {
                 "then pass --after {id}, or remove its journal with 'rmctl op end {id} \
                  --force --reason TEXT'"
             )),
-            BeginError::Lock { entity, why } => Self::acquire(&tame(&entity), &why, Exit::NOT_DONE),
+            BeginError::Lock { entity, why } => {
+                Self::acquire(&escape_text(&entity), &why, Exit::NOT_DONE)
+            }
             BeginError::Journal(error) => error.into(),
             BeginError::Invalid { .. } => Self::new(Exit::USAGE, text),
             _ => Self::new(Exit::UNAVAILABLE, text),
@@ -46,7 +48,7 @@ pub(super) async fn run(
     args: &RunArgs,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let wanted = [&ENDING[..], &PASSED_ON, &[Signal::CONT]].concat();
+    let wanted = [&ENDING[..], &FORWARDED_SIGNALS, &[Signal::CONT]].concat();
     let mut signals = Signals::listen(&wanted)
         .map_err(|error| Failure::system("cannot listen for signals", &error))?;
     let name = format!("rmctl@{}/{}", host_name(), std::process::id());
@@ -58,7 +60,7 @@ pub(super) async fn run(
     let endpoints = servers.as_deref().unwrap_or(endpoints);
     let client = tokio::select! {
         client = connect_as(endpoints, name) => client?,
-        signal = until_ending(&mut signals) => return Ok(Exit::signalled(signal.as_raw())),
+        signal = wait_for_termination(&mut signals) => return Ok(Exit::signalled(signal.as_raw())),
     };
     let mut run = OperationRun {
         endpoints,
@@ -88,10 +90,10 @@ impl OperationRun<'_> {
     fn request(&self) -> OperationRequest {
         let mut request = self.client.operation(&self.args.name);
         for entity in &self.args.alone {
-            request = request.alone(entity.as_bytes());
+            request = request.exclusive(entity.as_bytes());
         }
         for entity in &self.args.beside {
-            request = request.beside(entity.as_bytes());
+            request = request.shared(entity.as_bytes());
         }
         if let Some(wait) = self.args.wait {
             request = request.wait(wait);
@@ -108,13 +110,13 @@ impl OperationRun<'_> {
     async fn begin_and_execute(&mut self) -> Result<Exit, Failure> {
         let prepared = tokio::select! {
             prepared = LockedOperation::acquire(self.request()) => prepared?,
-            signal = until_ending(&mut self.signals) => return Ok(Exit::signalled(signal.as_raw())),
+            signal = wait_for_termination(&mut self.signals) => return Ok(Exit::signalled(signal.as_raw())),
         };
         let id = prepared.id();
         let mut recording = std::pin::pin!(prepared.record());
         let (recorded, signal) = tokio::select! {
             biased;
-            signal = until_ending(&mut self.signals) => (recording.await, Some(signal)),
+            signal = wait_for_termination(&mut self.signals) => (recording.await, Some(signal)),
             recorded = &mut recording => (recorded, None),
         };
         if let Err(BeginError::Journal(CommitError::Unknown { .. })) = recorded {
@@ -162,7 +164,7 @@ impl OperationRun<'_> {
             self.retract(operation).await;
         } else if done == Ok(Exit::OK) {
             let finished = operation.finish().await;
-            finished.map_err(|error| Failure::new(Exit::LOST, tame(&error.to_string())))?;
+            finished.map_err(|error| Failure::new(Exit::LOST, escape_text(&error.to_string())))?;
         }
         done
     }

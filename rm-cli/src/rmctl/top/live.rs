@@ -23,12 +23,12 @@ use crate::io::signals::{ENDING, Signals};
 use crate::report::why::{self, render};
 
 /// How often the keyboard thread checks whether it should exit.
-const KEY_PATIENCE: Duration = Duration::from_millis(100);
+const KEY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Capacity of the channels for keys, commands and updates.
 const QUEUE_MAX: usize = 64;
 
 /// A command from the main task to the sampler task.
-enum SamplerOrder {
+enum SamplerCommand {
     Choose(Sort, String),
     Why(String),
 }
@@ -58,7 +58,7 @@ impl Drop for TerminalGuard {
     }
 }
 
-pub(super) async fn run(sampler: Sampler, span: Duration) -> Result<Exit, Failure> {
+pub(super) async fn run(sampler: Sampler, duration: Duration) -> Result<Exit, Failure> {
     let signals = Signals::listen(&ENDING);
     let mut signals =
         signals.map_err(|error| Failure::system("cannot listen for signals", &error))?;
@@ -66,7 +66,7 @@ pub(super) async fn run(sampler: Sampler, span: Duration) -> Result<Exit, Failur
     let mut screen = Screen::new(sampler.sort, &filter);
     let (orders, ordered) = mpsc::channel(QUEUE_MAX);
     let (tell, mut news) = mpsc::channel(QUEUE_MAX);
-    let asking = tokio::spawn(ask(sampler, span, ordered, tell));
+    let asking = tokio::spawn(ask(sampler, duration, ordered, tell));
     let mut stage = TerminalGuard::set()?;
     let mut keys = Keyboard::listen();
     let done = loop {
@@ -96,9 +96,9 @@ pub(super) async fn run(sampler: Sampler, span: Duration) -> Result<Exit, Failur
             KeyAction::Nothing => Ok(()),
             KeyAction::Quit => break Ok(Exit::OK),
             KeyAction::Choose => {
-                orders.try_send(SamplerOrder::Choose(screen.sort, screen.filter.clone()))
+                orders.try_send(SamplerCommand::Choose(screen.sort, screen.filter.clone()))
             }
-            KeyAction::Why(name) => orders.try_send(SamplerOrder::Why(name)),
+            KeyAction::Why(name) => orders.try_send(SamplerCommand::Why(name)),
         };
     };
     asking.abort();
@@ -108,22 +108,22 @@ pub(super) async fn run(sampler: Sampler, span: Duration) -> Result<Exit, Failur
 /// Runs the sampler task, which queries the servers periodically and on command.
 async fn ask(
     mut sampler: Sampler,
-    span: Duration,
-    mut orders: mpsc::Receiver<SamplerOrder>,
+    duration: Duration,
+    mut orders: mpsc::Receiver<SamplerCommand>,
     news: mpsc::Sender<News>,
 ) {
-    let mut ticks = interval(span);
+    let mut ticks = interval(duration);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let told = tokio::select! {
             _ = ticks.tick() => News::Sample(sampler.sample().await),
             order = orders.recv() => match order {
-                Some(SamplerOrder::Choose(sort, filter)) => {
+                Some(SamplerCommand::Choose(sort, filter)) => {
                     sampler.sort = sort;
                     sampler.prefix = filter.into_bytes();
                     continue;
                 }
-                Some(SamplerOrder::Why(name)) => News::Why(explain(&mut sampler, &name).await),
+                Some(SamplerCommand::Why(name)) => News::Why(explain(&mut sampler, &name).await),
                 None => return,
             },
         };
@@ -182,7 +182,7 @@ impl Keyboard {
             // Relaxed is enough, because the flag guards no data and a slightly late exit is
             // harmless.
             while !ends.load(Ordering::Relaxed) {
-                let event = match event::poll(KEY_PATIENCE) {
+                let event = match event::poll(KEY_POLL_INTERVAL) {
                     Ok(false) => continue,
                     Ok(true) => event::read(),
                     Err(error) => Err(error),

@@ -13,7 +13,7 @@ use std::os::unix::ffi::OsStringExt as _;
 
 use crate::args::TopArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, span, tame};
+use crate::io::output::{self, Output, duration, escape_text};
 use crate::report::long_wait::TopWaitLine;
 
 #[cfg(feature = "top")]
@@ -40,7 +40,7 @@ pub(crate) async fn run(
     tokio::time::sleep(args.interval).await;
     let line = sampler.sample().await?;
     sampler.close().await;
-    output.print(&line, || in_words(&line))?;
+    output.print(&line, || describe(&line))?;
     Ok(Exit::OK)
 }
 
@@ -65,7 +65,7 @@ async fn live(_sampler: Sampler, _interval: std::time::Duration) -> Result<Exit,
 }
 
 /// Formats a snapshot as text tables.
-fn in_words(line: &TopLine) -> String {
+fn describe(line: &TopLine) -> String {
     let strings = |row: &[&str]| -> Vec<String> { row.iter().map(|cell| (*cell).into()).collect() };
     let mut servers = vec![strings(&SERVERS)];
     servers.extend(line.servers.iter().map(server_row));
@@ -93,7 +93,7 @@ const WAITS: [&str; 5] = ["WAITED", "LOCK", "FOR", "NODE", "LABEL"];
 
 fn server_row(server: &sample::ServerLine) -> Vec<String> {
     vec![
-        tame(&server.node),
+        escape_text(&server.node),
         server.standing.into(),
         server.sessions.to_string(),
         server.resources.to_string(),
@@ -117,10 +117,10 @@ fn lock_row(lock: &sample::HotLine) -> Vec<String> {
 
 fn wait_row(wait: &TopWaitLine) -> Vec<String> {
     vec![
-        span(std::time::Duration::from_millis(wait.waited_ms)),
+        duration(std::time::Duration::from_millis(wait.waited_ms)),
         wait.name.clone(),
-        tame(&wait.mode),
-        tame(&wait.node),
-        tame(&wait.label),
+        escape_text(&wait.mode),
+        escape_text(&wait.node),
+        escape_text(&wait.label),
     ]
 }

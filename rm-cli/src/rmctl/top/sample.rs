@@ -17,7 +17,7 @@ use crate::io::exit::Failure;
 use crate::io::output::{Output, hex, millis, readable};
 use crate::remote::servers::Servers;
 use crate::report::long_wait::TopWaitLine;
-use crate::report::status::standing;
+use crate::report::status::node_state;
 
 /// The output of `top`.
 #[derive(Clone, Debug, Default, JsonSchema, Serialize)]
@@ -165,15 +165,15 @@ impl Sampler {
     fn line(&mut self, statuses: &[StatusView], views: Vec<TopView>) -> TopLine {
         let now = Instant::now();
         let before = self.before.take();
-        let span = before.as_ref().map(|before| now - before.at);
-        let rates = Rates { span };
+        let duration = before.as_ref().map(|before| now - before.at);
+        let rates = Rates { duration };
         let mut next = Before {
             at: now,
             locks: HashMap::new(),
             moves: HashMap::new(),
         };
         let mut line = TopLine {
-            interval_ms: millis(span.unwrap_or_default()),
+            interval_ms: millis(duration.unwrap_or_default()),
             ..TopLine::default()
         };
         for view in views {
@@ -237,16 +237,16 @@ impl TopLine {
 /// Converts cumulative counts into rates.
 #[derive(Clone, Copy)]
 struct Rates {
-    span: Option<Duration>,
+    duration: Option<Duration>,
 }
 
 impl Rates {
     /// Returns the rate per second, rounded to one decimal. Returns 0 if there is no previous count
     /// or the counter was reset.
     fn of(self, was: Option<u64>, is: u64) -> f64 {
-        match (self.span, was) {
-            (Some(span), Some(was)) if !span.is_zero() && is >= was => {
-                (10.0 * (is - was) as f64 / span.as_secs_f64()).round() / 10.0
+        match (self.duration, was) {
+            (Some(duration), Some(was)) if !duration.is_zero() && is >= was => {
+                (10.0 * (is - was) as f64 / duration.as_secs_f64()).round() / 10.0
             }
             _ => 0.0,
         }
@@ -281,7 +281,7 @@ impl ServerLine {
         let all = cached.saturating_add(counter("asked_acquires"));
         Self {
             node: status.name.clone(),
-            standing: standing(status.standing),
+            standing: node_state(status.standing),
             sessions: status.sessions,
             resources: status.resources,
             waiting: counter("waiting"),
@@ -380,7 +380,7 @@ pub(super) mod tests {
     #[test]
     fn reset_or_new_counter_has_no_rate() {
         let rates = Rates {
-            span: Some(Duration::from_secs(2)),
+            duration: Some(Duration::from_secs(2)),
         };
         assert_eq!(rates.of(Some(10), 15), 2.5);
         assert_eq!(rates.of(Some(10), 3), 0.0);

@@ -15,7 +15,7 @@ use super::object_admin;
 use crate::args::GetArgs;
 use crate::io::escape::escape;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, hex, readable, span, table, tame};
+use crate::io::output::{self, Output, duration, escape_text, hex, readable, table};
 
 /// The line that `--raw --escaped` prints for an absent object. No value is encoded like this.
 const ABSENT: &str = r"\N";
@@ -106,7 +106,7 @@ async fn read(
     };
     let result = tokio::time::timeout(wait, repeated).await;
     result.unwrap_or_else(|_| {
-        let text = format!("no answer within {}", span(wait));
+        let text = format!("no answer within {}", duration(wait));
         Err(CommitError::Timeout { by: None, text })
     })
 }
@@ -134,7 +134,7 @@ fn raw_values(objects: &[Seen], is_escaped: bool) -> Result<Vec<u8>, Failure> {
         } else if objects.len() == 1 {
             return Ok(value.unwrap_or_default().to_vec());
         } else if value.is_some_and(|value| value.contains(&b'\n')) {
-            let name = tame(&display(&seen.object));
+            let name = escape_text(&display(&seen.object));
             let error = format_args!(
                 "the value of {name} contains a newline, which is the separator between values"
             );

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, readable, span, table, tame};
+use crate::io::output::{self, Output, duration, escape_text, readable, table};
 
 /// The state of a transaction on one server.
 #[derive(JsonSchema, Serialize)]
@@ -60,14 +60,17 @@ pub(super) fn print(
             Ok(list) => list,
             Err(ListingError::Refused { error, text }) => {
                 exit = Failure::from(error.clone()).exit;
-                output.notice("rmctl", &format!("{}: {}", tame(node), tame(text)));
+                output.notice(
+                    "rmctl",
+                    &format!("{}: {}", escape_text(node), escape_text(text)),
+                );
                 continue;
             }
             Err(ListingError::NoAnswer) => {
                 if exit == Exit::OK {
                     exit = Exit::UNAVAILABLE;
                 }
-                output.notice("rmctl", &format!("{} does not answer", tame(node)));
+                output.notice("rmctl", &format!("{} does not answer", escape_text(node)));
                 continue;
             }
         };
@@ -85,7 +88,7 @@ pub(super) fn print(
         if list.omitted > 0 {
             output.notice(
                 "rmctl",
-                &format!("{}: and {} more", tame(node), list.omitted),
+                &format!("{}: and {} more", escape_text(node), list.omitted),
             );
         }
     }
@@ -100,7 +103,7 @@ pub(super) fn print(
 fn line_of(node: &str, entry: &PendingTransaction) -> TransactionLine {
     TransactionLine {
         id: entry.id.map(|id| id.to_string()).unwrap_or_default(),
-        node: tame(node),
+        node: escape_text(node),
         state: match entry.state {
             PendingState::Collecting => "collecting",
             PendingState::Committed => "committed",
@@ -108,11 +111,15 @@ fn line_of(node: &str, entry: &PendingTransaction) -> TransactionLine {
             PendingState::Prepared => "prepared",
             PendingState::Applying => "applying",
         },
-        coordinator: tame(&entry.coordinator),
+        coordinator: escape_text(&entry.coordinator),
         keys: entry.keys.iter().map(|key| readable(key)).collect(),
-        waits_for: entry.waits_for.iter().map(|home| tame(home)).collect(),
+        waits_for: entry
+            .waits_for
+            .iter()
+            .map(|server| escape_text(server))
+            .collect(),
         behind: entry.behind.map(|id| id.to_string()),
-        label: tame(&entry.label),
+        label: escape_text(&entry.label),
         age_ms: entry.age.as_millis() as u64,
     }
 }
@@ -145,7 +152,7 @@ fn row_of(line: TransactionLine) -> Vec<String> {
         .chain(behind)
         .collect::<Vec<_>>()
         .join(", ");
-    let age = span(std::time::Duration::from_millis(line.age_ms));
+    let age = duration(std::time::Duration::from_millis(line.age_ms));
     vec![
         line.id,
         line.node,

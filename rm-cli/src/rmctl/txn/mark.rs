@@ -12,9 +12,9 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::fences::{InheritedFences, lock_client};
-use crate::args::{MarkArgs, MarkCommand, type_in_words};
+use crate::args::{MarkArgs, MarkCommand, describe_type};
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, hex, readable, table, tame};
+use crate::io::output::{self, Output, escape_text, hex, readable, table};
 use crate::remote::servers::past_agent;
 
 /// The highest fencing token that an object server has seen for a lock.
@@ -101,7 +101,7 @@ impl MarkRun {
         if self.exit == Exit::OK || failure.exit == Exit::LOST {
             self.exit = failure.exit;
         }
-        let error = format!("{}: {}", tame(node), failure.error);
+        let error = format!("{}: {}", escape_text(node), failure.error);
         self.output.fail("rmctl", &Failure { error, ..failure });
         None
     }
@@ -116,8 +116,8 @@ impl MarkRun {
             let marks = self.client.marks(node).await;
             for mark in self.check(node, marks).unwrap_or_default() {
                 let line = MarkLine {
-                    node: tame(node),
-                    type_name: type_in_words(mark.type_id),
+                    node: escape_text(node),
+                    type_name: describe_type(mark.type_id),
                     name: readable(&mark.name),
                     name_hex: hex(&mark.name),
                     fence: mark.token,
@@ -147,13 +147,13 @@ impl MarkRun {
             return;
         }
         let is_it = |mark: &&Mark| mark.type_id == type_id && mark.name == name;
-        let lock = format!("{} '{}'", type_in_words(type_id), readable(name));
+        let lock = format!("{} '{}'", describe_type(type_id), readable(name));
         let text = match before.as_ref().map(|marks| marks.iter().find(is_it)) {
             Ok(Some(mark)) => format!("reset the mark of {lock}, which was {}", mark.token),
             Ok(None) => format!("found no mark of {lock}"),
             Err(_) => format!("reset the mark of {lock}"),
         };
         self.output
-            .notice("rmctl", &format!("{}: {text}", tame(node)));
+            .notice("rmctl", &format!("{}: {text}", escape_text(node)));
     }
 }

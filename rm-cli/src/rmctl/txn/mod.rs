@@ -9,7 +9,7 @@ pub(super) use self::put::CommittedLine;
 pub(super) use self::show::FateLine;
 use crate::args::{TxnArgs, TxnCommand};
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, tame};
+use crate::io::output::{Output, escape_text};
 use crate::remote::endpoints::transport;
 use crate::remote::servers::past_agent;
 use rm_node::internal::objects::ObjectAdmin;
@@ -62,6 +62,6 @@ impl From<CommitError> for Failure {
             // changed.
             _ => Exit::UNKNOWN,
         };
-        Self::new(exit, tame(&error.to_string()))
+        Self::new(exit, escape_text(&error.to_string()))
     }
 }

@@ -13,7 +13,7 @@ use rm_node::objects::Object;
 
 use crate::io::escape::unescape;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{readable, tame};
+use crate::io::output::{escape_text, readable};
 
 /// The syntax of keys and values in arguments.
 #[derive(Clone, Copy, Debug)]
@@ -92,7 +92,7 @@ impl ArgumentSyntax {
         let node = String::from_utf8(self.decode(argument, &name[..colon])?);
         let node = node.map_err(|_| invalid(argument, "a server's name must be UTF-8"))?;
         let key = self.decode(argument, &name[colon + 1..])?;
-        Object::new(&node, &key).map_err(|error| invalid(argument, tame(&error.to_string())))
+        Object::new(&node, &key).map_err(|error| invalid(argument, escape_text(&error.to_string())))
     }
 
     fn decode(self, argument: &OsStr, part: &[u8]) -> Result<Vec<u8>, Failure> {
@@ -116,6 +116,6 @@ fn invalid(argument: &OsStr, why: impl Display) -> Failure {
         .chars()
         .take(SHOWN_CHARS_MAX)
         .collect();
-    let error = format_args!("invalid argument '{}': {why}", tame(&shown));
+    let error = format_args!("invalid argument '{}': {why}", escape_text(&shown));
     Failure::new(Exit::USAGE, error).hint("see --help")
 }

@@ -23,7 +23,7 @@ use super::names::{ArgumentSyntax, display};
 use super::object_admin;
 use crate::args::PutArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, tame};
+use crate::io::output::{Output, escape_text};
 use crate::io::signals::{ENDING, Signals};
 
 /// How long an interrupted command waits for the coordinator to report the outcome.
@@ -100,7 +100,7 @@ impl PutSteps {
             .changed()
             .chain(files.iter().map(|(object, _)| object));
         if let Some(twice) = changed.find(|object| !seen.insert(*object)) {
-            let name = tame(&display(twice));
+            let name = escape_text(&display(twice));
             let error = format_args!("{name} would be changed twice: name each object once");
             return Err(Failure::new(Exit::USAGE, error));
         }
@@ -271,7 +271,7 @@ fn read_value(path: &Path) -> Result<Vec<u8>, Failure> {
     } else {
         File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes))
     };
-    let name = tame(&path.display().to_string());
+    let name = escape_text(&path.display().to_string());
     read.map_err(|error| Failure::new(Exit::USAGE, format_args!("cannot read {name}: {error}")))?;
     if bytes.len() > VALUE_BYTES_MAX {
         let error =

@@ -3,12 +3,12 @@
 use rm_node::internal::objects::{
     ListingError, ObjectAdmin, PendingByServer, PendingState, PendingTransaction, SettleAction,
 };
-use rm_node::objects::Fate;
+use rm_node::objects::TransactionOutcome;
 
 use super::list::entries_of;
 use crate::args::SettleArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, readable, tame};
+use crate::io::output::{Output, escape_text, readable};
 
 /// Maximum number of blocked objects to list in an error message.
 const NAMES_MAX: usize = 8;
@@ -33,15 +33,15 @@ pub(super) async fn run(
         SettleAction::StopWaiting(awaited_database(&entries, gone)?)
     } else {
         match admin.outcome(args.id, &entries).await? {
-            Fate::Committed(version) => SettleAction::Commit(Some(version)),
-            Fate::Running => {
+            TransactionOutcome::Committed(version) => SettleAction::Commit(Some(version)),
+            TransactionOutcome::Running => {
                 let error = "the transaction's coordinator is reachable and still processing it";
                 return Err(Failure::new(Exit::NOT_DONE, error).hint("wait for it to finish"));
             }
-            Fate::NotDone => SettleAction::Abort,
-            Fate::Unknown { .. } if args.commit => SettleAction::Commit(None),
-            Fate::Unknown { .. } if args.abort => SettleAction::Abort,
-            Fate::Unknown { silent } => return Err(undecided(&silent, &entries)),
+            TransactionOutcome::NotDone => SettleAction::Abort,
+            TransactionOutcome::Unknown { .. } if args.commit => SettleAction::Commit(None),
+            TransactionOutcome::Unknown { .. } if args.abort => SettleAction::Abort,
+            TransactionOutcome::Unknown { silent } => return Err(undecided(&silent, &entries)),
             _ => return Err(undecided(&[], &entries)),
         }
     };
@@ -58,7 +58,7 @@ pub(super) async fn run(
     let mut settled = Vec::new();
     for (node, _) in entries.iter().filter(|(_, entry)| entry.state == state) {
         if admin.settle(node, args.id, &action, &args.reason).await? {
-            settled.push(tame(node));
+            settled.push(escape_text(node));
         }
     }
     if settled.is_empty() {
@@ -83,7 +83,7 @@ fn undecided(silent: &[String], entries: &[(String, PendingTransaction)]) -> Fai
          blocks {names}",
         silent.join(", ")
     );
-    Failure::new(Exit::NOT_DONE, tame(&error)).hint(
+    Failure::new(Exit::NOT_DONE, escape_text(&error)).hint(
         "start that server. If its disk is lost, find out what the transaction's client was told: \
          use --force --commit if it saw a commit, and otherwise --force --abort",
     )
@@ -95,7 +95,7 @@ fn nothing_to_settle(pending: PendingByServer, output: Output) -> Result<Exit, F
         match answer {
             Ok(list) if list.omitted == 0 => {}
             Ok(list) => {
-                let (node, count) = (tame(&node), list.omitted);
+                let (node, count) = (escape_text(&node), list.omitted);
                 let error = format_args!("'{node}' has {count} more transactions than it can list");
                 return Err(Failure::new(Exit::UNAVAILABLE, error)
                     .hint("settle those that 'rmctl txn ls' shows, then try again"));
@@ -103,7 +103,7 @@ fn nothing_to_settle(pending: PendingByServer, output: Output) -> Result<Exit, F
             Err(ListingError::Refused { error, .. }) => return Err(error.into()),
             Err(ListingError::NoAnswer) => {
                 let error = "no reachable server is waiting for the transaction's outcome";
-                let hint = format!("try again when '{}' answers", tame(&node));
+                let hint = format!("try again when '{}' answers", escape_text(&node));
                 return Err(Failure::new(Exit::UNAVAILABLE, error).hint(hint));
             }
         }
@@ -123,7 +123,7 @@ fn awaited_database(
     database.ok_or_else(|| {
         let error = format_args!(
             "no server is waiting for '{}' to finish that transaction",
-            tame(gone)
+            escape_text(gone)
         );
         Failure::new(Exit::NOT_DONE, error)
             .hint("run 'rmctl txn show' with the transaction ID to see which servers are waiting")

@@ -1,14 +1,14 @@
 //! `rmctl txn show`: shows the outcome of one transaction.
 
 use rm_node::internal::objects::ObjectAdmin;
-use rm_node::objects::Fate;
+use rm_node::objects::TransactionOutcome;
 use rm_txn::TransactionId;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::list;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, tame};
+use crate::io::output::{Output, escape_text};
 
 /// The outcome of a transaction.
 #[derive(JsonSchema, Serialize)]
@@ -31,37 +31,37 @@ pub(super) async fn run(
     at: Option<&str>,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let (fate, pending) = match at {
+    let (outcome, pending) = match at {
         Some(at) => (admin.outcome_at(id, at).await?, None),
         None => {
             let pending = admin.pending().await?;
-            let fate = admin.outcome(id, &list::entries_of(&pending, id)).await?;
-            (fate, Some(pending))
+            let outcome = admin.outcome(id, &list::entries_of(&pending, id)).await?;
+            (outcome, Some(pending))
         }
     };
-    let (line, text) = fate_line(id, &fate);
+    let (line, text) = outcome_line(id, &outcome);
     output.print(&line, || text)?;
     let listed = pending.map(|pending| list::print(&pending, Some(id), output));
     let listed = listed.transpose()?;
-    Ok(match fate {
-        Fate::Unknown { .. } => Exit::UNKNOWN,
+    Ok(match outcome {
+        TransactionOutcome::Unknown { .. } => Exit::UNKNOWN,
         _ => listed.unwrap_or(Exit::OK),
     })
 }
 
-fn fate_line(id: TransactionId, fate: &Fate) -> (FateLine, String) {
-    let (word, version, text) = match fate {
-        Fate::Committed(version) => (
+fn outcome_line(id: TransactionId, outcome: &TransactionOutcome) -> (FateLine, String) {
+    let (word, version, text) = match outcome {
+        TransactionOutcome::Committed(version) => (
             "committed",
             Some(*version),
             format!("committed: version {version}"),
         ),
-        Fate::Running => ("running", None, "in flight".into()),
-        Fate::NotDone => ("not done", None, "nothing was done".into()),
-        Fate::Unknown { silent } => {
+        TransactionOutcome::Running => ("running", None, "in flight".into()),
+        TransactionOutcome::NotDone => ("not done", None, "nothing was done".into()),
+        TransactionOutcome::Unknown { silent } => {
             let silent = silent
                 .iter()
-                .map(|node| tame(node))
+                .map(|node| escape_text(node))
                 .collect::<Vec<_>>()
                 .join(", ");
             (
@@ -72,8 +72,8 @@ fn fate_line(id: TransactionId, fate: &Fate) -> (FateLine, String) {
         }
         _ => ("unknown", None, "not known".into()),
     };
-    let silent = match fate {
-        Fate::Unknown { silent } => silent.clone(),
+    let silent = match outcome {
+        TransactionOutcome::Unknown { silent } => silent.clone(),
         _ => Vec::new(),
     };
     let id = id.to_string();

@@ -19,7 +19,7 @@ use rm_process::Unpoisoned as _;
 use rustix::process::Signal;
 
 use super::processes::Processes;
-use super::server::{DlmContext, Ending, LOOK_AT_END};
+use super::server::{DlmContext, Ending, SHUTDOWN_POLL_INTERVAL};
 use crate::args::{LossPolicy, OnLost};
 use crate::host::lease_watch::LeaseWatch;
 
@@ -43,7 +43,7 @@ impl LeaseLength {
 
     /// Returns the longest remaining validity that any call has observed.
     fn get(&self) -> Duration {
-        let left = self.domain.trusted_for().unwrap_or_default();
+        let left = self.domain.valid_for().unwrap_or_default();
         let mut longest = self.longest.lock().unpoisoned();
         *longest = left.max(*longest);
         *longest
@@ -73,7 +73,7 @@ pub(crate) async fn watch_program(
     let mut watch = LeaseWatch::new(OnLost::Notify, lease);
     loop {
         let left = session.valid_for(lease / 8);
-        match watch.look(left) {
+        match watch.check(left) {
             Some(_) if watch.is_over() => send(Signal::KILL),
             Some(_) => send(Signal::TERM),
             None => {}
@@ -84,8 +84,8 @@ pub(crate) async fn watch_program(
             _ if watch.is_over() => break,
             Ending::Serves => watch.pause(left),
             // The program keeps running, and can open the lockspace at the next agent.
-            Ending::WindsUp if space.locks() == 0 => return,
-            Ending::WindsUp => watch.pause(left).min(LOOK_AT_END),
+            Ending::Graceful if space.locks() == 0 => return,
+            Ending::Graceful => watch.pause(left).min(SHUTDOWN_POLL_INTERVAL),
             Ending::Ends => break send(Signal::KILL),
         };
         tokio::select! {
@@ -95,7 +95,7 @@ pub(crate) async fn watch_program(
         }
     }
     while session.holds_any() {
-        tokio::time::sleep(LOOK_AT_END).await;
+        tokio::time::sleep(SHUTDOWN_POLL_INTERVAL).await;
     }
 }
 

@@ -295,7 +295,7 @@ impl Program {
             return std::future::pending().await;
         };
         loop {
-            if let Some(notice) = in_packet(self.session.next().await) {
+            if let Some(notice) = to_packet(self.session.next().await) {
                 socket.send(&notice.encode()).await?;
             }
         }
@@ -312,7 +312,7 @@ fn lock_id(number: u32) -> Result<LockId, Code> {
 }
 
 /// Converts a notice to a packet for the C library. Returns `None` if `libdlm` has no such notice.
-fn in_packet(notice: Notice) -> Option<packet::Notice> {
+fn to_packet(notice: Notice) -> Option<packet::Notice> {
     match notice {
         Notice::Completed(done) => Some(outcome(&done)),
         Notice::Blocking { lock, callback, .. } => Some(packet::Notice {

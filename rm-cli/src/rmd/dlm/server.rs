@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// How long a stopping agent waits for the programs that it has killed to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Polling interval during shutdown, for example to find lockspaces that are no longer in use.
-pub(crate) const LOOK_AT_END: Duration = Duration::from_millis(50);
+pub(crate) const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The server for `libdlm` programs, which runs until it is dropped.
 ///
@@ -80,8 +80,8 @@ impl DlmServer {
 
     /// Starts a graceful shutdown. From now on, the host leaves each lockspace as soon as it has no
     /// locks, because a joined lockspace would block the shutdown.
-    pub(crate) fn wind_up(&self) {
-        self.shared.ending.send_replace(Ending::WindsUp);
+    pub(crate) fn shut_down_gracefully(&self) {
+        self.shared.ending.send_replace(Ending::Graceful);
     }
 
     /// Kills the programs that still hold locks, and waits for them to exit.
@@ -98,7 +98,7 @@ impl DlmServer {
         }
         if shared.manager.holds_any() {
             // A lock that was converting is released only when its task runs.
-            tokio::time::sleep(LOOK_AT_END).await;
+            tokio::time::sleep(SHUTDOWN_POLL_INTERVAL).await;
         }
     }
 }
@@ -143,7 +143,7 @@ async fn leave_unused(shared: &DlmContext) -> Infallible {
             // Leave once for each join.
             while space.locks() == 0 && shared.leave(space.name(), false).await.is_ok() {}
         }
-        tokio::time::sleep(LOOK_AT_END).await;
+        tokio::time::sleep(SHUTDOWN_POLL_INTERVAL).await;
     }
 }
 
@@ -152,7 +152,7 @@ async fn leave_unused(shared: &DlmContext) -> Infallible {
 pub(crate) enum Ending {
     Serves,
     /// The daemon is waiting for lock holders.
-    WindsUp,
+    Graceful,
     /// The daemon has stopped waiting for lock holders.
     Ends,
 }
@@ -166,18 +166,18 @@ pub(crate) struct DlmContext {
     pub(crate) on_lost: LossPolicy,
     /// The shutdown phase, to which each program's task subscribes.
     pub(crate) ending: Sender<Ending>,
-    waiting: Mutex<UnpairedPrograms>,
+    waiting: Mutex<UnattachedPrograms>,
 }
 
 /// The programs that have not yet attached their notice socket.
 #[derive(Debug, Default)]
-struct UnpairedPrograms {
+struct UnattachedPrograms {
     last: u64,
     programs: BTreeMap<u64, (Pid, oneshot::Sender<PacketSocket>)>,
 }
 
 impl DlmContext {
-    fn waiting(&self) -> MutexGuard<'_, UnpairedPrograms> {
+    fn waiting(&self) -> MutexGuard<'_, UnattachedPrograms> {
         self.waiting.lock().unpoisoned()
     }
 

@@ -78,7 +78,7 @@ pub(super) fn check(
             hint: "set the Host header to the address that you connect to",
         });
     };
-    if (is_here(local.ip()) || !is_reading) && !is_name_of_loopback(host) {
+    if (is_here(local.ip()) || !is_reading) && !is_loopback_host(host) {
         return Err(HttpRefusal {
             status: StatusCode::MISDIRECTED_REQUEST,
             error: "the Host header is not a loopback name or address",
@@ -100,7 +100,7 @@ fn is_here(ip: IpAddr) -> bool {
 }
 
 /// Returns `true` if `host`, with an optional port, is a loopback address or `localhost`.
-fn is_name_of_loopback(host: &str) -> bool {
+fn is_loopback_host(host: &str) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if !port.contains(']') => {
             if port.is_empty() || !port.bytes().all(|byte| byte.is_ascii_digit()) {

@@ -9,7 +9,7 @@ use rm_core::inspect::{Entry, EntryKind};
 use serde::Serialize;
 
 /// Maximum number of blockers to list for one request.
-const FRONT_MAX: usize = 16;
+const BLOCKERS_SHOWN_MAX: usize = 16;
 
 /// The blockers of one waiting request. Requests and blockers are indexes into the list of entries.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -33,11 +33,11 @@ pub(super) fn of(entries: &[Entry]) -> Vec<Front> {
     let fronts = queue.iter().enumerate().map(|(older, (place, waiting))| {
         let holders = all.iter().filter(|(_, other)| may_hold(other, entries));
         let in_front = holders.chain(queue[..older].iter().copied());
-        let in_the_way =
-            in_front.filter(|(_, other)| !go_together(waiting, other) && !converts(waiting, other));
-        let mut behind: Vec<_> = in_the_way.map(|(place, _)| *place).collect();
-        let more = behind.len().saturating_sub(FRONT_MAX);
-        behind.truncate(FRONT_MAX);
+        let blocking = in_front
+            .filter(|(_, other)| !are_compatible(waiting, other) && !converts(waiting, other));
+        let mut behind: Vec<_> = blocking.map(|(place, _)| *place).collect();
+        let more = behind.len().saturating_sub(BLOCKERS_SHOWN_MAX);
+        behind.truncate(BLOCKERS_SHOWN_MAX);
         Front {
             entry: *place,
             older,
@@ -73,13 +73,13 @@ fn converts(waiting: &Entry, held: &Entry) -> bool {
         && (&waiting.node, &waiting.label) == (&held.node, &held.label)
 }
 
-fn go_together(one: &Entry, other: &Entry) -> bool {
+fn are_compatible(one: &Entry, other: &Entry) -> bool {
     one.mode == "read" && other.mode == "read"
 }
 
 #[cfg(test)]
 mod tests {
-    use rm_core::id::{NodeId, Party, Stamp};
+    use rm_core::id::{Incarnation, NodeId, Stamp};
 
     use super::*;
 
@@ -87,7 +87,7 @@ mod tests {
         let order = Order {
             class: Class::New,
             stamp: Stamp(asked),
-            party: Party::default(),
+            party: Incarnation::default(),
             seq: 0,
         };
         Entry {
@@ -138,9 +138,9 @@ mod tests {
 
     #[test]
     fn blockers_beyond_the_limit_are_only_counted() {
-        let mut entries = vec![entry(EntryKind::Holds, "a", "read", 0); FRONT_MAX + 3];
+        let mut entries = vec![entry(EntryKind::Holds, "a", "read", 0); BLOCKERS_SHOWN_MAX + 3];
         entries.push(entry(EntryKind::Waits, "b", "write", 7));
         let front = &of(&entries)[0];
-        assert_eq!((front.behind.len(), front.more), (FRONT_MAX, 3));
+        assert_eq!((front.behind.len(), front.more), (BLOCKERS_SHOWN_MAX, 3));
     }
 }

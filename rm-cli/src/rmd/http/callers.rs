@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use rm_process::Unpoisoned as _;
 
-use super::OF_ONE_ADDRESS_MAX;
+use super::CONNECTIONS_PER_ADDRESS_MAX;
 
 /// The number of open connections per IP address. Addresses without connections are removed.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ impl Callers {
         let address = address.to_canonical();
         let mut counts = callers.counts();
         let count = counts.entry(address).or_default();
-        if *count == OF_ONE_ADDRESS_MAX {
+        if *count == CONNECTIONS_PER_ADDRESS_MAX {
             return None;
         }
         *count += 1;
@@ -61,7 +61,7 @@ mod tests {
         let (one, other) = ([10, 0, 0, 1].into(), [10, 0, 0, 2].into());
         let admit = |address| Callers::admit(&callers, address);
         let mut open: Vec<_> = std::iter::from_fn(|| admit(one)).take(1_000).collect();
-        assert_eq!(open.len(), OF_ONE_ADDRESS_MAX);
+        assert_eq!(open.len(), CONNECTIONS_PER_ADDRESS_MAX);
         assert!(admit(other).is_some());
         open.pop();
         open.push(admit(one).expect("a slot is free again"));

@@ -13,7 +13,7 @@ use rm_core::inspect::{Answer, MembersView, NodeRole, Query, Summary, TOP_MAX};
 use serde::Serialize;
 
 use super::HttpState;
-use super::handlers::{self, on_a_thread};
+use super::handlers::{self, run_blocking};
 use super::query::{BadField, QueryFields};
 use super::routes::HttpReply;
 use crate::io::exit::Failure;
@@ -72,13 +72,13 @@ struct Next {
 }
 
 /// The responsive members of the cluster, and the names of the unresponsive ones.
-struct Everybody {
+struct ClusterSnapshot {
     servers: Servers,
     members: MembersView,
     silent: Vec<String>,
 }
 
-impl Everybody {
+impl ClusterSnapshot {
     async fn of(state: &HttpState) -> Option<Self> {
         let Answer::Members(members) = state.node.inspect(Query::Members).await else {
             return None;
@@ -95,13 +95,13 @@ impl Everybody {
 /// Runs `work` against the whole cluster on a blocking thread.
 async fn ask<T: Send + 'static>(
     state: &Arc<HttpState>,
-    work: impl AsyncFnOnce(Everybody) -> Result<T, Failure> + Send + 'static,
+    work: impl AsyncFnOnce(ClusterSnapshot) -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, HttpReply> {
     let runtime = tokio::runtime::Handle::current();
-    let asked = on_a_thread(state, move |state| {
+    let asked = run_blocking(state, move |state| {
         runtime.block_on(async {
-            match Everybody::of(state).await {
-                Some(everybody) => work(everybody).await.map(Some),
+            match ClusterSnapshot::of(state).await {
+                Some(snapshot) => work(snapshot).await.map(Some),
                 None => Ok(None),
             }
         })
@@ -121,7 +121,7 @@ pub(super) async fn list(
     query: Query,
     limit: u32,
 ) -> Result<Listed, HttpReply> {
-    let listed = ask(state, async move |mut all: Everybody| {
+    let listed = ask(state, async move |mut all: ClusterSnapshot| {
         let (resources, more) = all.servers.list(&query, limit as usize).await?;
         Ok((resources, more, all.silent))
     });
@@ -131,9 +131,9 @@ pub(super) async fn list(
 pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
     let (prefix, limit) = match waits_query(query) {
         Ok(asked) => asked,
-        Err(error) => return handlers::misunderstood(&error),
+        Err(error) => return handlers::bad_request(&error),
     };
-    let told = ask(state, async move |mut all: Everybody| {
+    let told = ask(state, async move |mut all: ClusterSnapshot| {
         let views = all.servers.top(&prefix, limit).await?;
         let mut omitted = 0_u64;
         let mut waits = Vec::new();
@@ -169,9 +169,9 @@ fn waits_query(query: Option<&str>) -> Result<(Vec<u8>, u32), BadField> {
 pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
     let (type_id, key) = match handlers::show_query(query) {
         Ok(asked) => asked,
-        Err(error) => return handlers::misunderstood(&error),
+        Err(error) => return handlers::bad_request(&error),
     };
-    let told = ask(state, async move |mut all: Everybody| {
+    let told = ask(state, async move |mut all: ClusterSnapshot| {
         let graph = graph(&mut all, type_id, &key).await?;
         let paths = follow(&mut all.servers, &graph).await?;
         Ok(WhyAnswer::new(&graph, &paths, all.silent))
@@ -181,7 +181,11 @@ pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> HttpRepl
 }
 
 /// Builds the wait-for graph of one resource, including the reasons why it may be incomplete.
-async fn graph(all: &mut Everybody, type_id: TypeId, key: &ResourceKey) -> Result<Graph, Failure> {
+async fn graph(
+    all: &mut ClusterSnapshot,
+    type_id: TypeId,
+    key: &ResourceKey,
+) -> Result<Graph, Failure> {
     let mut doubts = all.servers.doubts(&[type_id], key).await?;
     if all.members.role == NodeRole::Relay {
         doubts.push(format!(
@@ -196,7 +200,7 @@ async fn graph(all: &mut Everybody, type_id: TypeId, key: &ResourceKey) -> Resul
     };
     let mut graph = match view {
         Some(view) => Graph::new(view),
-        None => Graph::untold(key, Vec::new()),
+        None => Graph::unreported(key, Vec::new()),
     };
     graph.type_id = type_id;
     graph.doubts = doubts;
@@ -221,7 +225,7 @@ impl WhyAnswer {
         Self {
             why: WhyLine::new(graph, youngest, paths),
             type_id: graph.type_id.0,
-            chain_text: youngest.map(|youngest| render::chain_in_words(graph, youngest)),
+            chain_text: youngest.map(|youngest| render::describe_chain(graph, youngest)),
             path_texts: paths.iter().map(render::path_in_plain_words).collect(),
             next,
             silent,

@@ -71,11 +71,11 @@ struct Shown {
 /// Runs `work` on a blocking thread, because totals and lists iterate over all resources. Waits for
 /// a permit if too many queries are running. A query keeps its permit until it finishes, even if
 /// the caller is canceled.
-pub(super) async fn on_a_thread<T: Send + 'static>(
+pub(super) async fn run_blocking<T: Send + 'static>(
     state: &Arc<HttpState>,
     work: impl FnOnce(&HttpState) -> T + Send + 'static,
 ) -> Option<T> {
-    let turn = Arc::clone(&state.questions).acquire_owned().await.ok()?;
+    let turn = Arc::clone(&state.queries).acquire_owned().await.ok()?;
     let state = Arc::clone(state);
     let done = tokio::task::spawn_blocking(move || {
         let _turn = turn;
@@ -87,7 +87,7 @@ pub(super) async fn on_a_thread<T: Send + 'static>(
 /// Queries the local node.
 async fn ask(state: &Arc<HttpState>, query: Query) -> Option<Answer> {
     let runtime = tokio::runtime::Handle::current();
-    on_a_thread(state, move |state| {
+    run_blocking(state, move |state| {
         runtime.block_on(state.node.inspect(query))
     })
     .await
@@ -142,7 +142,7 @@ async fn ask_health(state: &Arc<HttpState>) -> Option<HealthView> {
 /// Handles `/healthz`. The server is alive if its runtime makes progress and its internal mutexes
 /// can be locked.
 pub(super) async fn health(state: &Arc<HttpState>) -> HttpReply {
-    if state.pulse.beats().await {
+    if state.liveness.beats().await {
         return HttpReply::text(StatusCode::OK, "alive\n");
     }
     let error = "cannot read the ledgers: an internal mutex is stuck";
@@ -173,7 +173,7 @@ pub(super) async fn metrics(state: &Arc<HttpState>) -> HttpReply {
     };
     let health = ask_health(state).await;
     let is_ready = readiness_of(state, &members, health.as_ref()).ready;
-    let asked = on_a_thread(state, move |state| {
+    let asked = run_blocking(state, move |state| {
         let look = MetricsInput {
             status,
             members,
@@ -210,7 +210,7 @@ pub(super) async fn status(state: &Arc<HttpState>) -> HttpReply {
 pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
     let asked = match ListQuery::parse(query) {
         Ok(asked) => asked,
-        Err(error) => return misunderstood(&error),
+        Err(error) => return bad_request(&error),
     };
     let (resources, more, silent) = if asked.of_all {
         match cluster::list(state, asked.query(), asked.limit).await {
@@ -316,7 +316,7 @@ fn cursor(text: &[u8]) -> Option<(TypeId, ResourceKey)> {
 pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
     let (type_id, key) = match show_query(query) {
         Ok(asked) => asked,
-        Err(error) => return misunderstood(&error),
+        Err(error) => return bad_request(&error),
     };
     let query = Query::Show { type_id, key };
     let Some(Answer::Show(view)) = ask(state, query).await else {
@@ -349,7 +349,7 @@ pub(super) fn show_query(query: Option<&str>) -> Result<(TypeId, ResourceKey), B
     Ok((TypeId(type_id), key))
 }
 
-pub(super) fn misunderstood(error: &BadField) -> HttpReply {
+pub(super) fn bad_request(error: &BadField) -> HttpReply {
     let hint = "see 'HTTP' in docs/OPERATIONS.md";
     HttpReply::refuse(StatusCode::BAD_REQUEST, &error.to_string(), hint)
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
-use rm_core::inspect::{HealthView, MembersView, Standing, StatusView};
+use rm_core::inspect::{HealthView, MembersView, NodeState, StatusView};
 use rm_core::policy::Decision;
 use rm_core::wait_histogram::Waits;
 use rm_node::internal::{KEEPS_OBJECTS, OBJECTS_SUSPENDED, for_clients};
@@ -312,25 +312,25 @@ impl Metrics {
     }
 
     /// Counts an HTTP response with the given status code.
-    pub(super) fn count_answer(status: u16) {
+    pub(super) fn count_response(status: u16) {
         counter!("rmd_http_requests_total", "code" => status.to_string()).increment(1);
     }
 
     /// Updates the metrics from a snapshot, and renders them in the Prometheus text format.
-    pub(super) fn render(&self, look: &MetricsInput) -> String {
-        of_server(&look.status);
-        of_cluster(&look.members, look.is_ready);
-        if let Some(health) = &look.health {
+    pub(super) fn render(&self, inspect: &MetricsInput) -> String {
+        of_server(&inspect.status);
+        of_cluster(&inspect.members, inspect.is_ready);
+        if let Some(health) = &inspect.health {
             of_machine(health);
         }
-        of_process(&look.usage);
-        for Expiry { role, file, at } in &look.expiries {
+        of_process(&inspect.usage);
+        for Expiry { role, file, at } in &inspect.expiries {
             let name = "rmd_certificate_expiry_seconds";
             gauge!(name, "role" => *role, "file" => file.clone()).set(at.as_secs_f64());
         }
-        counter!("rmd_log_lines_dropped_total").absolute(look.log_dropped);
+        counter!("rmd_log_lines_dropped_total").absolute(inspect.log_dropped);
         self.0.run_upkeep();
-        self.0.render() + &histogram(&WAITS, &look.waits)
+        self.0.render() + &histogram(&WAITS, &inspect.waits)
     }
 }
 
@@ -412,15 +412,15 @@ fn count(name: &str, value: u64) -> bool {
 
 fn of_cluster(members: &MembersView, is_ready: bool) {
     set_switch("rmd_ready", is_ready);
-    for standing in [
-        Standing::Active,
-        Standing::Gathering,
-        Standing::Suspended,
-        Standing::Leaving,
-        Standing::Outside,
+    for node_state in [
+        NodeState::Active,
+        NodeState::Gathering,
+        NodeState::Suspended,
+        NodeState::Leaving,
+        NodeState::Outside,
     ] {
-        let is_it = f64::from(u8::from(standing == members.standing));
-        gauge!("rmd_standing", "standing" => status::standing(standing)).set(is_it);
+        let is_it = f64::from(u8::from(node_state == members.standing));
+        gauge!("rmd_standing", "standing" => status::node_state(node_state)).set(is_it);
     }
     set("rmd_reports_missing", members.missing.len() as u64);
     if let Some(good_for) = members.good_for {
@@ -462,8 +462,8 @@ fn set(name: &'static str, value: u64) {
     gauge!(name).set(value as f64);
 }
 
-fn set_seconds(name: &'static str, span: Duration) {
-    gauge!(name).set(span.as_secs_f64());
+fn set_seconds(name: &'static str, duration: Duration) {
+    gauge!(name).set(duration.as_secs_f64());
 }
 
 fn set_switch(name: &'static str, is_on: bool) {
@@ -476,7 +476,7 @@ mod tests {
 
     use super::*;
 
-    fn look() -> MetricsInput {
+    fn inspect() -> MetricsInput {
         let status = StatusView {
             software: "1.2.3".into(),
             uptime: Duration::from_millis(1_500),
@@ -508,10 +508,10 @@ mod tests {
 
     #[test]
     fn output_has_exactly_the_listed_metrics_with_their_help() {
-        Metrics::count_answer(200);
+        Metrics::count_response(200);
         let metrics = Metrics::install();
-        Metrics::count_answer(200);
-        let text = metrics.render(&look());
+        Metrics::count_response(200);
+        let text = metrics.render(&inspect());
         for metric in ALL {
             let kind = metric.kind.name();
             assert!(
@@ -551,7 +551,7 @@ mod tests {
             "recalls_sent",
             "recalls_received",
         ];
-        for (name, value) in look().status.counters {
+        for (name, value) in inspect().status.counters {
             let is_there = IN_THE_LIBRARY.contains(&&*name) || name.starts_with("lost_");
             assert!(count(&name, value) != is_there, "{name}");
         }

@@ -22,10 +22,10 @@
 //!
 //! # Limits
 //!
-//! - At most [`CONNECTIONS_MAX`] connections are open, and at most [`OF_ONE_ADDRESS_MAX`] per IP
-//!   address. Each is closed after [`CONNECTION_TIME`].
+//! - At most [`CONNECTIONS_MAX`] connections are open, and at most [`CONNECTIONS_PER_ADDRESS_MAX`]
+//!   per IP address. Each is closed after [`CONNECTION_TIME`].
 //! - A request is limited by [`HEAD_BYTES_MAX`], [`BODY_BYTES_MAX`] and [`REQUEST_TIME`].
-//! - At most [`QUESTIONS_MAX`] queries run concurrently.
+//! - At most [`QUERIES_MAX`] queries run concurrently.
 
 use std::convert::Infallible;
 use std::io;
@@ -45,7 +45,7 @@ use self::callers::{Callers, HttpPermit};
 pub(crate) use self::certificates::Certificates;
 use self::metrics::Metrics;
 use crate::io::exit::Failure;
-use crate::rmd::liveness::Pulse;
+use crate::rmd::liveness::LivenessCheck;
 use crate::rmd::logs::Logs;
 use rm_node::Node;
 
@@ -67,11 +67,11 @@ const LOG_TARGET: &str = "rm_net::http";
 const CONNECTIONS_MAX: usize = 256;
 /// Maximum number of concurrent connections per IP address. Further connections are closed
 /// immediately, so that one client cannot lock out health checks.
-const OF_ONE_ADDRESS_MAX: usize = 64;
+const CONNECTIONS_PER_ADDRESS_MAX: usize = 64;
 /// Maximum lifetime of a connection. A client that is still active must reconnect.
 const CONNECTION_TIME: Duration = Duration::from_secs(300);
 /// Time allowed for an in-flight request to finish when its connection is being closed.
-const FAREWELL: Duration = Duration::from_secs(5);
+const LINGER: Duration = Duration::from_secs(5);
 /// Time allowed for sending a request head, measured from the connect or the previous response.
 const HEAD_TIME: Duration = Duration::from_secs(2);
 /// Maximum size of a request line and its headers.
@@ -83,9 +83,9 @@ const BODY_BYTES_MAX: usize = 4 * 1_024;
 /// Maximum time from receiving a request head to producing the response.
 const REQUEST_TIME: Duration = Duration::from_secs(10);
 /// Maximum number of queries that run concurrently. Further queries wait.
-const QUESTIONS_MAX: usize = 8;
+const QUERIES_MAX: usize = 8;
 /// Delay after a failure to accept a connection, for example for lack of file descriptors.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A bound HTTP listener that does not serve requests yet.
 #[derive(Debug)]
@@ -134,8 +134,8 @@ impl HttpListener {
             logs: Arc::clone(logs),
             metrics: self.metrics,
             certificates,
-            pulse: Pulse::of(node),
-            questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
+            liveness: LivenessCheck::of(node),
+            queries: Arc::new(Semaphore::new(QUERIES_MAX)),
             is_stopping: AtomicBool::new(false),
         });
         tokio::spawn(accept(self.listener, Arc::clone(&state), stopping.clone()));
@@ -174,8 +174,8 @@ struct HttpState {
     logs: Arc<Logs>,
     metrics: Metrics,
     certificates: Certificates,
-    pulse: Pulse,
-    questions: Arc<Semaphore>,
+    liveness: LivenessCheck,
+    queries: Arc<Semaphore>,
     is_stopping: AtomicBool,
 }
 
@@ -210,7 +210,7 @@ async fn accept(listener: TcpListener, state: Arc<HttpState>, stopping: Cancella
             }
             Err(error) => {
                 tracing::debug!(target: LOG_TARGET, %error, "cannot accept an HTTP connection");
-                tokio::time::sleep(ACCEPT_AGAIN).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -246,5 +246,5 @@ async fn converse(
         () = tokio::time::sleep(CONNECTION_TIME) => {}
     }
     connection.as_mut().graceful_shutdown();
-    let _ = tokio::time::timeout(FAREWELL, connection).await;
+    let _ = tokio::time::timeout(LINGER, connection).await;
 }

@@ -1,11 +1,11 @@
 //! Readiness checks for load balancers and rolling upgrades: whether the server can grant locks,
 //! and if not, why.
 
-use rm_core::inspect::{HealthView, MembersView, NodeRole, Standing};
+use rm_core::inspect::{HealthView, MembersView, NodeRole, NodeState};
 use rm_node::internal::is_short;
 use serde::Serialize;
 
-use crate::io::output::span;
+use crate::io::output::duration;
 
 /// The response of `/readyz`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -27,15 +27,15 @@ pub(super) fn of(
         reasons.push("it is shutting down and accepts no new work".into());
     }
     match members.standing {
-        Standing::Active => {}
-        Standing::Gathering => reasons.push(format!(
+        NodeState::Active => {}
+        NodeState::Gathering => reasons.push(format!(
             "it is waiting for reports from other members: {} missing",
             members.missing.len()
         )),
-        Standing::Suspended if members.role == NodeRole::Relay => {
+        NodeState::Suspended if members.role == NodeRole::Relay => {
             reasons.push("it has no session with the server that it borrows from".into());
         }
-        Standing::Suspended => {
+        NodeState::Suspended => {
             reasons.push(
                 "it cannot confirm that it is still a member: check its connection to the \
                  cluster coordinator"
@@ -43,9 +43,9 @@ pub(super) fn of(
             );
         }
         // The shutdown has already been reported above.
-        Standing::Leaving if is_stopping => {}
-        Standing::Leaving => reasons.push("it is draining and handing over its locks".into()),
-        Standing::Outside => reasons.push("it has not joined its cluster yet".into()),
+        NodeState::Leaving if is_stopping => {}
+        NodeState::Leaving => reasons.push("it is draining and handing over its locks".into()),
+        NodeState::Outside => reasons.push("it has not joined its cluster yet".into()),
     }
     let coordinator = &members.coordinator;
     if members.role == NodeRole::Member {
@@ -76,7 +76,7 @@ pub(super) fn of(
         reasons.push(format!(
             "locks that were granted earlier may be in use for another {}, so some locks \
              cannot be granted yet",
-            span(members.grace)
+            duration(members.grace)
         ));
     }
     Readiness {
@@ -120,14 +120,14 @@ mod tests {
                 readiness.reasons
             );
         };
-        let standing = |standing| MembersView {
-            standing,
+        let node_state = |node_state| MembersView {
+            standing: node_state,
             ..active()
         };
-        not(standing(Standing::Gathering), "reports");
-        not(standing(Standing::Suspended), "still a member");
-        not(standing(Standing::Leaving), "draining");
-        not(standing(Standing::Outside), "not joined");
+        not(node_state(NodeState::Gathering), "reports");
+        not(node_state(NodeState::Suspended), "still a member");
+        not(node_state(NodeState::Leaving), "draining");
+        not(node_state(NodeState::Outside), "not joined");
         not(
             MembersView {
                 coordinator: CoordinatorView::default(),
@@ -145,7 +145,7 @@ mod tests {
         not(
             MembersView {
                 role: NodeRole::Relay,
-                standing: Standing::Suspended,
+                standing: NodeState::Suspended,
                 ..active()
             },
             "no session",

@@ -98,7 +98,7 @@ pub(super) async fn answer(
         let error = "the request timed out";
         HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, error, "try again later")
     });
-    Metrics::count_answer(reply.status.as_u16());
+    Metrics::count_response(reply.status.as_u16());
     let body = if is_head { Bytes::new() } else { reply.body };
     let mut response = Response::new(Full::new(body));
     *response.status_mut() = reply.status;

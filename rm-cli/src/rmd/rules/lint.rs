@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use crate::io::output::is_unseen;
+use crate::io::output::is_invisible;
 
 /// The prefix of all Unix socket identities.
 const UNIX_USER: &str = "unix:uid=";
@@ -100,7 +100,7 @@ pub(super) fn name(entry: &str, only_objects: bool, context: &RuleContext) -> Op
 
 /// Finds whitespace, invisible characters and lists that were written as one string.
 fn stray_characters(entry: &str) -> Option<String> {
-    let problem = if entry.trim() != entry || entry.contains(is_unseen) {
+    let problem = if entry.trim() != entry || entry.contains(is_invisible) {
         "remove the surrounding spaces or invisible characters"
     } else if entry.contains(',') {
         "write a list as separate strings, as in [\"a\", \"b\"]"

@@ -60,8 +60,8 @@ impl File {
             entries: Vec::new(),
         };
         let table = DeTable::parse(text).map_err(|error| {
-            let at = error.span().map_or(0, |span| span.start);
-            file.complain(line_of(text, at), error.message())
+            let at = error.span().map_or(0, |duration| duration.start);
+            file.error_at(line_of(text, at), error.message())
                 .hint("the file must be TOML, with one key = \"value\" per line")
         })?;
         for (key, value) in table.get_ref() {
@@ -74,7 +74,7 @@ impl File {
                 DeValue::Table(_) => {
                     let error = format_args!("there is no section '{key}'");
                     let hint = format!("the sections are [{}]", SECTIONS.join("] and ["));
-                    return Err(file.complain(line, error).hint(hint));
+                    return Err(file.error_at(line, error).hint(hint));
                 }
                 other => file.add(key.to_owned(), other, line)?,
             }
@@ -113,7 +113,7 @@ impl File {
         // TOML allows both `tls-ca` at the top level and `ca` in `[tls]`.
         if let Some(other) = self.entries.iter().find(|entry| entry.key == key) {
             let error = format_args!("{key} is already set on line {}", other.line.min(line));
-            let failure = self.complain(other.line.max(line), error);
+            let failure = self.error_at(other.line.max(line), error);
             return Err(failure.hint("remove one of the two lines"));
         }
         self.entries.push(FileEntry { key, value, line });
@@ -122,7 +122,7 @@ impl File {
 
     fn unusable(&self, key: &str, line: usize) -> Failure {
         let error = format_args!("'{key}' has a value of an unsupported type");
-        self.complain(line, error)
+        self.error_at(line, error)
             .hint("use a string, a number, true, false or a list of strings")
     }
 
@@ -132,7 +132,7 @@ impl File {
     }
 
     /// Returns a failure whose message starts with the file name and line number.
-    pub(super) fn complain(&self, line: usize, error: impl Display) -> Failure {
+    pub(super) fn error_at(&self, line: usize, error: impl Display) -> Failure {
         Failure::new(
             Exit::CONFIG,
             format_args!("{}:{line}: {error}", self.path.display()),

@@ -84,7 +84,7 @@ impl DaemonSettings {
         let given = match command().try_get_matches_from(argv) {
             Ok(given) => given,
             // The file may supply the missing arguments.
-            Err(error) if is_about_several(&error) => command()
+            Err(error) if is_combination_error(&error) => command()
                 .ignore_errors(true)
                 .try_get_matches_from(argv)
                 .map_err(SettingsError::Usage)?,
@@ -95,7 +95,7 @@ impl DaemonSettings {
         let from_file = file.as_ref().map(|file| file_flags(&given, file));
         let from_file = from_file.transpose()?.unwrap_or_default();
         let matches = parse_all(argv, from_file.iter()).map_err(|error| match &file {
-            Some(file) => SettingsError::Config(not_together(&error, argv, &from_file, file)),
+            Some(file) => SettingsError::Config(explain_conflict(&error, argv, &from_file, file)),
             None => SettingsError::Usage(error),
         })?;
         let lines = from_file.iter().map(|(entry, _)| (&*entry.key, entry.line));
@@ -226,7 +226,7 @@ fn keys(command: &Command) -> impl Iterator<Item = &Arg> {
 
 /// Returns `true` if `error` concerns a combination of arguments, each of which may be valid by
 /// itself.
-fn is_about_several(error: &clap::Error) -> bool {
+fn is_combination_error(error: &clap::Error) -> bool {
     matches!(
         error.kind(),
         ErrorKind::ArgumentConflict | ErrorKind::MissingRequiredArgument
@@ -287,7 +287,7 @@ fn unknown(command: &Command, file: &File, entry: &FileEntry) -> Failure {
         }
         _ => format!("the settings are: {}", known.join(", ")),
     };
-    file.complain(entry.line, error).hint(hint)
+    file.error_at(entry.line, error).hint(hint)
 }
 
 /// Turns an entry of the file into flags.
@@ -312,7 +312,7 @@ fn flags(arg: &Arg, entry: &FileEntry, file: &File) -> Result<Vec<OsString>, Fai
             };
             let error = format_args!("{key} needs {wanted}");
             Err(file
-                .complain(entry.line, error)
+                .error_at(entry.line, error)
                 .hint("see 'rmd --help' for the values that each setting accepts"))
         }
     }
@@ -328,13 +328,13 @@ fn check(
     // The environment variables have already been validated, so any error comes from this entry.
     let argv = std::iter::once(OsString::from("rmd")).chain(flags.iter().cloned());
     match command.clone().try_get_matches_from(argv) {
-        Err(error) if !is_about_several(&error) => {
+        Err(error) if !is_combination_error(&error) => {
             let text = in_one_line(&error);
             // Remove the flag name from clap's message, because the user wrote a key.
             let why = text.split_once(">': ").map_or(&*text, |(_, why)| why);
             let error = format_args!("{} is invalid: {why}", entry.key);
             Err(file
-                .complain(entry.line, error)
+                .error_at(entry.line, error)
                 .hint("see 'rmd --help' for the values that each setting accepts"))
         }
         _ => Ok(()),
@@ -342,7 +342,7 @@ fn check(
 }
 
 /// Reports conflicting or missing settings at the entry that causes the error, if an entry does.
-fn not_together(
+fn explain_conflict(
     error: &clap::Error,
     argv: &[OsString],
     from_file: &[FileFlags<'_>],
@@ -358,7 +358,7 @@ fn not_together(
         }
     });
     let failure = match suspects.min() {
-        Some((_, line, key)) => file.complain(line, format_args!("{key}: {text}")),
+        Some((_, line, key)) => file.error_at(line, format_args!("{key}: {text}")),
         None => Failure::new(Exit::CONFIG, text),
     };
     failure.hint("each flag is also a key of the settings file: see 'rmd --help'")

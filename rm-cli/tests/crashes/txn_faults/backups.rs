@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use rm_net::Client;
 use rm_test_support::cli::schema::{check, schemas};
 use rm_test_support::cli::{RMCTL, objects, rmctl};
-use rm_test_support::process::{PATIENCE, code, stderr, stdout};
+use rm_test_support::process::{TIMEOUT, code, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
@@ -73,7 +73,7 @@ fn backups_of_busy_servers_contain_only_whole_transactions() {
         let client = client.clone();
         let [a, b] = [writer, writer + 1].map(|it| client.object(&pair[it % 2]).expect("a name"));
         let write = move |round: u64| {
-            let both = client.transaction().timeout(PATIENCE);
+            let both = client.transaction().timeout(TIMEOUT);
             both.put(&a, round.to_string()).put(&b, round.to_string())
         };
         runtime.block_on(write(0).into_future()).expect("committed");

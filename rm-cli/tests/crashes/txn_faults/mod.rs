@@ -14,9 +14,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rm_net::Client;
-use rm_net::objects::Fate;
+use rm_net::objects::TransactionOutcome;
 use rm_test_support::cli::{objects, rmctl, rmd_at};
-use rm_test_support::process::{PATIENCE, Running, code, finish, pid, stderr, stdout};
+use rm_test_support::process::{Running, TIMEOUT, code, finish, pid, stderr, stdout};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, prlimit};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -114,7 +114,7 @@ impl Servers {
             }
             let seen = (stdout(&output), stderr(&output));
             assert!(
-                start.elapsed() < PATIENCE,
+                start.elapsed() < TIMEOUT,
                 "timed out; last output: {seen:?}"
             );
             thread::sleep(AGAIN);
@@ -140,7 +140,7 @@ impl Servers {
             if code(&output) == Some(0) {
                 return;
             }
-            assert!(start.elapsed() < PATIENCE, "{}", stderr(&output));
+            assert!(start.elapsed() < TIMEOUT, "{}", stderr(&output));
             thread::sleep(AGAIN);
         }
     }
@@ -151,7 +151,7 @@ impl Servers {
 fn until(mut is_true: impl FnMut() -> bool) {
     let start = Instant::now();
     while !is_true() {
-        assert!(start.elapsed() < PATIENCE, "the condition was never met");
+        assert!(start.elapsed() < TIMEOUT, "the condition was never met");
         thread::sleep(AGAIN);
     }
 }
@@ -297,7 +297,7 @@ fn server_with_deleted_database_reports_old_outcomes_as_unknown() {
     let start = Instant::now();
     while servers.until_listed(|lines| Some(in_state(lines, "prepared", "n1").is_some())) {
         let output = servers.txn(0, &[&settle[..], &["--force", "--abort"]].concat());
-        assert!(start.elapsed() < PATIENCE, "{}", stderr(&output));
+        assert!(start.elapsed() < TIMEOUT, "{}", stderr(&output));
     }
     assert_eq!(code(&servers.run(&["objects", "accept", "n0"])), Some(0));
     assert_eq!(servers.values(&["n0:a", "n1:b"]), [None, Some("1".into())]);
@@ -326,7 +326,7 @@ fn transaction_waiting_for_a_server_is_listed_and_aborts_when_canceled() {
     let client = client.expect("connected");
     let [a, b] = ["n0:a", "n1:b"].map(|name| client.object(name).expect("a name"));
     let change = client.transaction().put(&a, "1").put(&b, "1").label("x");
-    let change = change.timeout(PATIENCE);
+    let change = change.timeout(TIMEOUT);
     let id = change.id();
     let waiting = runtime.spawn(change.into_future());
     let line = servers.until_listed(|lines| lines.first().cloned());
@@ -336,14 +336,14 @@ fn transaction_waiting_for_a_server_is_listed_and_aborts_when_canceled() {
         (&line["waits_for"][0], &line["label"]),
         (&"n1".into(), &"x".into())
     );
-    let fate = || runtime.block_on(client.outcome(id)).expect("answered");
-    assert_eq!(fate(), Fate::Running);
+    let outcome = || runtime.block_on(client.outcome(id)).expect("answered");
+    assert_eq!(outcome(), TransactionOutcome::Running);
 
     waiting.abort();
     servers.until_listed(|lines| lines.is_empty().then_some(()));
     servers.start_again(1);
     servers.until_done(0, &["put", "n0:c=1", "n1:d=1"]);
-    assert_eq!(fate(), Fate::NotDone);
+    assert_eq!(outcome(), TransactionOutcome::NotDone);
     assert_eq!(servers.values(&["n0:a", "n1:b"]), [None, None]);
 }
 

@@ -93,7 +93,7 @@ fn invalid_rules_exit_with_78_and_report_the_line() {
 
 #[test]
 fn operator_command_cannot_forge_an_audit_log_line() {
-    let mut daemon = Daemon::start_heard(&[]);
+    let mut daemon = Daemon::start_with_stderr(&[]);
     let errors = Lines::of(daemon.child.stderr.take().expect("piped"));
     let reason = "r\nWARN rm::audit: forged\u{1b}[2J";
     let output = daemon.run(&["release", "--force", "--reason", reason, "x"]);

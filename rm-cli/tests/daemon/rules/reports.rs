@@ -64,7 +64,7 @@ fn the_check_is_silent_about_entries_that_can_match() {
 fn a_wildcard_in_an_allow_rule_is_reported_at_startup_and_reload_and_grants_nothing() {
     let rules = format!("{ALLOW_ALL}names = ['live/*']\n");
     let (_dir, path) = file(&rules);
-    let mut daemon = Daemon::start_heard(&["--rules", &path]);
+    let mut daemon = Daemon::start_with_stderr(&["--rules", &path]);
     let log = Lines::of(daemon.child.stderr.take().expect("piped"));
     let line = log.find("rules.toml:4: ").expect("a warning");
     assert!(line.contains("write \"live/\""), "{line}");

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 
 use rm_test_support::cli::{objects, rmd};
-use rm_test_support::process::{PATIENCE, Running, code, finish, program, stderr};
+use rm_test_support::process::{Running, TIMEOUT, code, finish, program, stderr};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -24,7 +24,7 @@ impl Manager {
     fn new() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let socket = UnixDatagram::bind(dir.path().join("notify")).expect("bound");
-        socket.set_read_timeout(Some(PATIENCE)).expect("set");
+        socket.set_read_timeout(Some(TIMEOUT)).expect("set");
         Self { socket, dir }
     }
 
@@ -42,7 +42,7 @@ impl Manager {
         String::from_utf8_lossy(&bytes[..length]).into_owned()
     }
 
-    fn was_told_nothing(&self) -> bool {
+    fn received_nothing(&self) -> bool {
         self.socket.set_nonblocking(true).expect("set");
         self.socket.recv(&mut [0; 64]).is_err()
     }
@@ -129,7 +129,7 @@ fn server_that_cannot_listen_never_reports_ready() {
         assert_eq!(code(&output), Some(71), "{flag}");
         assert!(stderr(&output).contains(flag), "{}", stderr(&output));
     }
-    assert!(manager.was_told_nothing());
+    assert!(manager.received_nothing());
 }
 
 #[test]
@@ -266,15 +266,15 @@ fn invalid_settings_exit_with_78_and_give_line_and_hint() {
             command.args(check.then_some("--check-config"));
             let output = finish(command);
             assert_eq!(code(&output), Some(78), "{text}");
-            let complaint = stderr(&output);
-            let complaint: Value = serde_json::from_str(complaint.trim()).expect("an object");
+            let problem = stderr(&output);
+            let problem: Value = serde_json::from_str(problem.trim()).expect("an object");
             assert!(
-                complaint["error"]
+                problem["error"]
                     .as_str()
                     .is_some_and(|error| error.contains(why)),
-                "{complaint}"
+                "{problem}"
             );
-            assert!(complaint["hint"].is_string(), "{complaint}");
+            assert!(problem["hint"].is_string(), "{problem}");
         }
     }
     assert!(!dir.path().join("data").exists());

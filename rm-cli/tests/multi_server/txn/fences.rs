@@ -9,14 +9,14 @@ use rm_test_support::cli::{Daemon, RMCTL, objects};
 use rm_test_support::process::finish;
 use serde_json::{Value, json};
 
-use super::{Homes, failed, ok};
+use super::{ObjectServers, failed, ok};
 
 /// Runs `put --fenced` under the lock `outer` of the server `locks` and under `inner`, after
 /// `outer` has passed to another holder that wrote nothing. Returns the exit code of the write.
-fn late_write(homes: &Homes, locks: &Daemon, outer: &[&str], inner: &str) -> String {
+fn late_write(servers: &ObjectServers, locks: &Daemon, outer: &[&str], inner: &str) -> String {
     let script = format!(
         "read line; RM_ENDPOINTS={} {rmctl} {inner} -- {rmctl} txn put --fenced n1:x=late; echo $?",
-        homes.server(1).address,
+        servers.server(1).address,
         rmctl = *RMCTL
     );
     let mut job = locks.hold(&[&["--on-lost", "notify"], outer].concat(), &script);
@@ -35,8 +35,8 @@ fn late_write(homes: &Homes, locks: &Daemon, outer: &[&str], inner: &str) -> Str
 
 #[test]
 fn an_inner_call_does_not_hide_the_loss_of_the_outer_lock() {
-    let homes = Homes::start(1);
-    let file = format!("lock --file {}/file", homes.sockets.path().display());
+    let servers = ObjectServers::start(1);
+    let file = format!("lock --file {}/file", servers.sockets.path().display());
     for (outer, inner) in [
         (&["outer"][..], "lock inner"),
         (&["outer"], &file),
@@ -44,21 +44,21 @@ fn an_inner_call_does_not_hide_the_loss_of_the_outer_lock() {
         (&["--mode", "ex", "outer"], "lock outer"),
     ] {
         assert_eq!(
-            late_write(&homes, homes.server(1), outer, inner),
+            late_write(&servers, servers.server(1), outer, inner),
             "113",
             "{inner}"
         );
     }
-    assert_eq!(homes.value(1, "n1:x"), Value::Null);
+    assert_eq!(servers.value(1, "n1:x"), Value::Null);
 }
 
 #[test]
 fn a_lock_of_another_service_is_confirmed_by_that_service() {
-    let (homes, locks) = (Homes::start(1), Daemon::start());
+    let (servers, locks) = (ObjectServers::start(1), Daemon::start());
     let put = [
         &*RMCTL,
         "--endpoints",
-        &homes.server(1).address,
+        &servers.server(1).address,
         "txn",
         "put",
         "--fenced",
@@ -70,19 +70,22 @@ fn a_lock_of_another_service_is_confirmed_by_that_service() {
     ] {
         ok(&locks.run(&[call, &["--"], &put].concat()));
     }
-    assert_eq!(late_write(&homes, &locks, &["outer"], "lock inner"), "113");
-    assert_eq!(homes.value(1, "n1:x"), "1");
+    assert_eq!(
+        late_write(&servers, &locks, &["outer"], "lock inner"),
+        "113"
+    );
+    assert_eq!(servers.value(1, "n1:x"), "1");
 }
 
 #[test]
 fn nested_locks_of_any_name_and_type_each_get_their_own_mark() {
-    let homes = Homes::start(1);
+    let servers = ObjectServers::start(1);
     let name = OsStr::from_bytes(b"a b=1,\\\n\xff\n");
-    let mut command = homes.server(1).rmctl(&["lock", "--mode", "ex"]);
+    let mut command = servers.server(1).rmctl(&["lock", "--mode", "ex"]);
     command.arg(name).args(["--", &RMCTL, "lock"]).arg(name);
     command.args(["--", &RMCTL, "txn", "put", "--fenced", "n1:x=1"]);
     ok(&finish(command));
-    let marks = objects(&homes.run(&["--json", "txn", "mark", "ls"]));
+    let marks = objects(&servers.run(&["--json", "txn", "mark", "ls"]));
     let locks: Vec<_> = marks
         .iter()
         .map(|it| json!([it["type"], it["name_hex"]]))
@@ -94,8 +97,8 @@ fn nested_locks_of_any_name_and_type_each_get_their_own_mark() {
 
 #[test]
 fn an_inner_call_removes_inherited_variables_that_it_does_not_set() {
-    let homes = Homes::start(1);
-    let file = homes.sockets.path().join("file").display().to_string();
+    let servers = ObjectServers::start(1);
+    let file = servers.sockets.path().join("file").display().to_string();
     let outer = [
         "op",
         "run",
@@ -113,13 +116,13 @@ fn an_inner_call_removes_inherited_variables_that_it_does_not_set() {
     ] {
         let script = format!("echo ${{{variable}-unset}}");
         let args = [&outer, inner, &["--", "sh", "-c", &script]].concat();
-        assert_eq!(ok(&homes.run(&args)), "unset\n", "{variable}");
+        assert_eq!(ok(&servers.run(&args)), "unset\n", "{variable}");
     }
 }
 
 #[test]
 fn an_operation_records_its_phase_from_inside_a_nested_lock() {
-    let homes = Homes::start(1);
+    let servers = ObjectServers::start(1);
     let script = format!("{0} lock b -- {0} op phase copying && {0} op ls", *RMCTL);
     let run = [
         "op",
@@ -134,13 +137,13 @@ fn an_operation_records_its_phase_from_inside_a_nested_lock() {
         "-c",
         &script,
     ];
-    assert!(ok(&homes.run(&run)).contains("copying"));
+    assert!(ok(&servers.run(&run)).contains("copying"));
 }
 
 #[test]
 fn a_malformed_list_of_holds_is_refused_instead_of_ignored() {
-    let homes = Homes::start(1);
-    let mut command = homes.server(1).rmctl(&["lock", "a", "--", &RMCTL]);
+    let servers = ObjectServers::start(1);
+    let mut command = servers.server(1).rmctl(&["lock", "a", "--", &RMCTL]);
     command.args(["txn", "put", "--fenced", "n1:x=1"]);
     command.env("RM_HOLDS", "rw-lock - - outer");
     assert!(failed(&finish(command), 64).contains("RM_HOLDS"));
@@ -148,28 +151,30 @@ fn a_malformed_list_of_holds_is_refused_instead_of_ignored() {
 
 #[test]
 fn resetting_an_excessive_mark_admits_the_current_holder_again() {
-    let homes = Homes::start(1);
-    let mut bogus = homes.server(1).rmctl(&["txn", "put", "--fenced", "n1:x=0"]);
+    let servers = ObjectServers::start(1);
+    let mut bogus = servers
+        .server(1)
+        .rmctl(&["txn", "put", "--fenced", "n1:x=0"]);
     bogus.envs([("RM_LOCK", "a"), ("RM_FENCE", "9000000000000000001")]);
     ok(&finish(bogus));
     let put = [
         "lock", "a", "--", &RMCTL, "txn", "put", "--fenced", "n1:x=1",
     ];
-    failed(&homes.run(&put), 113);
-    assert!(ok(&homes.run(&["txn", "mark", "ls"])).contains("9000000000000000001"));
+    failed(&servers.run(&put), 113);
+    assert!(ok(&servers.run(&["txn", "mark", "ls"])).contains("9000000000000000001"));
 
     let reset = ["txn", "mark", "reset", "--reason", "a wrong token", "a"];
-    assert!(failed(&homes.run(&reset), 64).contains("--force"));
-    ok(&homes.run(&[&reset[..], &["--force"]].concat()));
-    ok(&homes.run(&put));
+    assert!(failed(&servers.run(&reset), 64).contains("--force"));
+    ok(&servers.run(&[&reset[..], &["--force"]].concat()));
+    ok(&servers.run(&put));
 }
 
 #[test]
 fn marks_are_raised_at_the_named_servers_or_at_all() {
-    let homes = Homes::start(2);
+    let servers = ObjectServers::start(2);
     let raise = |at: &[&str]| {
-        ok(&homes.run(&[&["lock", "a", "--", &RMCTL, "txn", "mark", "raise"], at].concat()));
-        let marks = objects(&homes.run(&["--json", "txn", "mark", "ls"]));
+        ok(&servers.run(&[&["lock", "a", "--", &RMCTL, "txn", "mark", "raise"], at].concat()));
+        let marks = objects(&servers.run(&["--json", "txn", "mark", "ls"]));
         marks
             .iter()
             .map(|it| it["node"].clone())
@@ -181,10 +186,10 @@ fn marks_are_raised_at_the_named_servers_or_at_all() {
 
 #[test]
 fn add_prints_the_sums_in_the_order_of_the_arguments() {
-    let homes = Homes::start(2);
+    let servers = ObjectServers::start(2);
     let add = ["txn", "put", "--add", "n2:b=5", "--add", "n1:a=-2"];
-    assert_eq!(ok(&homes.run(&add)), "5\n-2\n");
-    let line = objects(&homes.run(&[&["--json"], &add[..]].concat())).remove(0);
+    assert_eq!(ok(&servers.run(&add)), "5\n-2\n");
+    let line = objects(&servers.run(&[&["--json"], &add[..]].concat())).remove(0);
     let sums = json!([{"name": "n2:b", "value": 10, "value_text": "10"}, {"name": "n1:a", "value": -4, "value_text": "-4"}]);
     assert_eq!(line["sums"], sums);
     check("txn put", &schemas("txn put"), &line);
@@ -192,8 +197,8 @@ fn add_prints_the_sums_in_the_order_of_the_arguments() {
 
 #[test]
 fn invalid_addition_changes_nothing() {
-    let homes = Homes::start(1);
-    ok(&homes.run(&["txn", "put", "n1:text=abc", "n1:max=9223372036854775807"]));
+    let servers = ObjectServers::start(1);
+    ok(&servers.run(&["txn", "put", "n1:text=abc", "n1:max=9223372036854775807"]));
     for (add, exit) in [
         ("n1:text=1", 1),
         ("n1:max=1", 1),
@@ -201,24 +206,24 @@ fn invalid_addition_changes_nothing() {
         ("n1:other=1", 64),
     ] {
         failed(
-            &homes.run(&["txn", "put", "n1:other=1", "--add", add]),
+            &servers.run(&["txn", "put", "n1:other=1", "--add", add]),
             exit,
         );
     }
-    assert_eq!(homes.value(1, "n1:other"), Value::Null);
+    assert_eq!(servers.value(1, "n1:other"), Value::Null);
 }
 
 /// Runs `script` in a shell in which `$rmctl` is the program.
-fn shell(homes: &Homes, script: &str) -> std::process::Output {
+fn shell(servers: &ObjectServers, script: &str) -> std::process::Output {
     let mut command = std::process::Command::new("sh");
     command.args(["-c", script]).env("rmctl", &*RMCTL);
-    command.env("RM_ENDPOINTS", &homes.server(1).address);
+    command.env("RM_ENDPOINTS", &servers.server(1).address);
     finish(command)
 }
 
 #[test]
 fn weak_modes_do_not_reject_a_valid_write() {
-    let homes = Homes::start(1);
+    let servers = ObjectServers::start(1);
     let put = "$rmctl txn put --fenced n1:x=1";
     for locks in [
         "lock -m nl a -- $rmctl lock w",
@@ -226,7 +231,7 @@ fn weak_modes_do_not_reject_a_valid_write() {
         "lock -m cr b -- $rmctl lock -m pw b",
     ] {
         ok(&shell(
-            &homes,
+            &servers,
             &format!("$rmctl {locks} -- sh -c '{put} && {put}'"),
         ));
     }
@@ -234,23 +239,23 @@ fn weak_modes_do_not_reject_a_valid_write() {
 
 #[test]
 fn the_variables_of_an_earlier_version_identify_a_six_mode_lock() {
-    let homes = Homes::start(1);
+    let servers = ObjectServers::start(1);
     let script = "token=$($rmctl lock -m pw k -- printenv RM_FENCE)
         $rmctl lock -m pw k -- env -u RM_HOLDS RM_FENCE=$token $rmctl txn put --fenced n1:x=late";
-    failed(&shell(&homes, script), 113);
+    failed(&shell(&servers, script), 113);
 }
 
 #[test]
 fn an_operation_that_has_lost_its_entities_cannot_record_a_phase() {
-    let homes = Homes::start(1);
+    let servers = ObjectServers::start(1);
     let script = "eval \"$($rmctl op run --journal n1 --alone v o -- sh -c 'export -p; exit 1')\"
         exec $rmctl op phase late";
-    failed(&shell(&homes, script), 113);
+    failed(&shell(&servers, script), 113);
 }
 
 #[test]
 fn an_entity_whose_name_is_not_text_can_record_a_phase() {
-    let homes = Homes::start(1);
+    let servers = ObjectServers::start(1);
     let script = r#"$rmctl op run --journal n1 --alone "$(printf 'p\377')" o -- $rmctl op phase x"#;
-    ok(&shell(&homes, script));
+    ok(&shell(&servers, script));
 }

@@ -10,40 +10,40 @@ use std::time::Instant;
 
 use rm_test_support::cli::schema::{check, schemas};
 use rm_test_support::cli::{Daemon, RMCTL, objects, rmctl};
-use rm_test_support::process::{PATIENCE, Running, code, finish, stderr, stdout};
+use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// A group of object servers named `n1`, `n2` and so on, configured as each other's peers.
-struct Homes {
+struct ObjectServers {
     servers: Vec<Daemon>,
     sockets: TempDir,
 }
 
-impl Homes {
+impl ObjectServers {
     /// Starts `count` servers and establishes connections between `n1` and the others.
     fn start(count: usize) -> Self {
         let sockets = tempfile::tempdir().expect("a directory");
-        let mut homes = Self {
+        let mut servers = Self {
             servers: Vec::new(),
             sockets,
         };
         let names: Vec<_> = (1..=count).map(|number| format!("n{number}")).collect();
         for name in &names {
-            let server = homes.start_one(name, &names);
-            homes.servers.push(server);
+            let server = servers.start_one(name, &names);
+            servers.servers.push(server);
         }
         let everywhere: Vec<_> = names.iter().map(|name| format!("{name}:first=0")).collect();
         let mut put = vec!["txn", "put"];
         put.extend(everywhere.iter().map(String::as_str));
-        ok(&homes.run(&put));
+        ok(&servers.run(&put));
         // The first server has committed. Wait for the others to commit too.
         let start = Instant::now();
-        while !objects(&homes.run(&["--json", "txn", "ls"])).is_empty() {
-            assert!(start.elapsed() < PATIENCE, "the transaction never finishes");
+        while !objects(&servers.run(&["--json", "txn", "ls"])).is_empty() {
+            assert!(start.elapsed() < TIMEOUT, "the transaction never finishes");
         }
-        homes
+        servers
     }
 
     fn start_one(&self, name: &str, names: &[String]) -> Daemon {
@@ -132,7 +132,7 @@ fn until(server: &Daemon, node: &str, is_it: impl Fn(&Value) -> bool) -> Value {
         }
         let seen = (stdout(&output), stderr(&output));
         assert!(
-            start.elapsed() < PATIENCE,
+            start.elapsed() < TIMEOUT,
             "timed out; last output: {seen:?}"
         );
     }
@@ -152,10 +152,10 @@ fn failed(output: &Output, with: i32) -> String {
 
 #[test]
 fn get_returns_values_put_on_two_servers() {
-    let homes = Homes::start(2);
-    let put = homes.run(&["--json", "txn", "put", "n1:ann=70", "n2:ben=130"]);
+    let servers = ObjectServers::start(2);
+    let put = servers.run(&["--json", "txn", "put", "n1:ann=70", "n2:ben=130"]);
     let version = objects(&put)[0]["version"].take();
-    let got = objects(&homes.run(&["--json", "txn", "get", "n2:ben", "n1:ann"]));
+    let got = objects(&servers.run(&["--json", "txn", "get", "n2:ben", "n1:ann"]));
     let seen = got
         .iter()
         .map(|one| json!([one["name"], one["value"], one["version"]]));
@@ -164,22 +164,23 @@ fn get_returns_values_put_on_two_servers() {
         json!(["n1:ann", "70", version]),
     ];
     assert_eq!(seen.collect::<Vec<_>>(), wanted);
-    let text = ok(&homes.run(&["txn", "get", "n1:ann"]));
+    let text = ok(&servers.run(&["txn", "get", "n1:ann"]));
     assert!(text.contains("n1:ann") && text.contains("70"), "{text}");
-    assert_eq!(ok(&homes.run(&["txn", "get", "--raw", "n1:ann"])), "70");
+    assert_eq!(ok(&servers.run(&["txn", "get", "--raw", "n1:ann"])), "70");
 }
 
 #[test]
 fn version_mismatch_changes_nothing_and_reports_current_version() {
-    let homes = Homes::start(2);
-    let version = objects(&homes.run(&["--json", "txn", "put", "n2:ben=130"]))[0]["version"].take();
-    let late = homes.run(&["txn", "put", "n1:ann=70", "--if", "n2:ben@0"]);
+    let servers = ObjectServers::start(2);
+    let version =
+        objects(&servers.run(&["--json", "txn", "put", "n2:ben=130"]))[0]["version"].take();
+    let late = servers.run(&["txn", "put", "n1:ann=70", "--if", "n2:ben@0"]);
     let why = failed(&late, 1);
     assert!(
         why.contains(&format!("it has version {version} now")),
         "{why}"
     );
-    let none = homes.run(&["txn", "get", "n1:ann"]);
+    let none = servers.run(&["txn", "get", "n1:ann"]);
     assert_eq!(code(&none), Some(1));
     assert!(
         stdout(&none).contains("(does not exist)"),
@@ -187,49 +188,49 @@ fn version_mismatch_changes_nothing_and_reports_current_version() {
         stdout(&none)
     );
     let current = format!("n2:ben@{version}");
-    ok(&homes.run(&["txn", "put", "n1:ann=70", "--if", &current]));
+    ok(&servers.run(&["txn", "put", "n1:ann=70", "--if", &current]));
 }
 
 #[test]
 fn delete_and_put_are_atomic() {
-    let homes = Homes::start(2);
-    ok(&homes.run(&["txn", "put", "n1:old=1"]));
-    ok(&homes.run(&["txn", "put", "--delete", "n1:old", "n2:new=1"]));
+    let servers = ObjectServers::start(2);
+    ok(&servers.run(&["txn", "put", "n1:old=1"]));
+    ok(&servers.run(&["txn", "put", "--delete", "n1:old", "n2:new=1"]));
     assert_eq!(
-        (homes.value(1, "n1:old"), homes.value(1, "n2:new")),
+        (servers.value(1, "n1:old"), servers.value(1, "n2:new")),
         (Value::Null, json!("1"))
     );
 }
 
 #[test]
 fn unknown_server_error_names_it_and_gives_remedy() {
-    let homes = Homes::start(1);
+    let servers = ObjectServers::start(1);
     for objects in [&["n9:a=1"][..], &["n1:a=1", "n9:a=1"]] {
-        let put = homes.run(&[&["txn", "put", "-w", "1"], objects].concat());
+        let put = servers.run(&[&["txn", "put", "-w", "1"], objects].concat());
         let why = failed(&put, 75);
         assert!(
             why.contains("'n9'") && why.contains("--homes n9=HOST:PORT"),
             "{why}"
         );
     }
-    assert_eq!(homes.value(1, "n1:a"), Value::Null);
+    assert_eq!(servers.value(1, "n1:a"), Value::Null);
 }
 
 #[test]
 fn stale_lock_holder_cannot_write() {
-    let homes = Homes::start(2);
+    let servers = ObjectServers::start(2);
     let lock = ["lock", "volumes/42", "--"];
-    let token = ok(&homes.run(&[&lock[..], &["sh", "-c", "echo $RM_FENCE"]].concat()));
+    let token = ok(&servers.run(&[&lock[..], &["sh", "-c", "echo $RM_FENCE"]].concat()));
     let put = [&*RMCTL, "txn", "put", "--fenced", "n1:size=2", "n2:size=2"];
-    ok(&homes.run(&[&lock[..], &put].concat()));
+    ok(&servers.run(&[&lock[..], &put].concat()));
 
-    let mut late = homes
+    let mut late = servers
         .server(1)
         .rmctl(&["txn", "put", "--fenced", "n1:size=1", "n2:size=1"]);
     late.envs([("RM_LOCK", "volumes/42"), ("RM_FENCE", token.trim())]);
     let why = failed(&finish(late), 113);
     assert!(why.contains("the lock 'volumes/42'"), "{why}");
-    assert_eq!(homes.value(1, "n2:size"), "2");
+    assert_eq!(servers.value(1, "n2:size"), "2");
 }
 
 #[test]
@@ -245,29 +246,29 @@ fn fenced_without_enclosing_lock_explains_usage() {
 
 #[test]
 fn conflict_error_names_the_blocking_transaction() {
-    let homes = Homes::start(2);
-    homes.server(2).signal(Signal::STOP);
-    let _first = homes.put(&["--label", "move 7", "n1:ann=70", "n2:ben=130"]);
-    let line = until(homes.server(1), "n1", |line| line["label"] == "move 7");
-    let why = failed(&homes.run(&["txn", "put", "-n", "n1:ann=0"]), 1);
+    let servers = ObjectServers::start(2);
+    servers.server(2).signal(Signal::STOP);
+    let _first = servers.put(&["--label", "move 7", "n1:ann=70", "n2:ben=130"]);
+    let line = until(servers.server(1), "n1", |line| line["label"] == "move 7");
+    let why = failed(&servers.run(&["txn", "put", "-n", "n1:ann=0"]), 1);
     assert!(why.contains(&text(&line["id"])), "{why}");
-    let why = failed(&homes.run(&["txn", "put", "-w", "0.1", "n1:ann=0"]), 1);
+    let why = failed(&servers.run(&["txn", "put", "-w", "0.1", "n1:ann=0"]), 1);
     assert!(why.contains(&text(&line["id"])), "{why}");
 }
 
 #[test]
 fn transaction_lists_its_unavailable_participant_and_completes_when_it_returns() {
-    let homes = Homes::start(2);
-    homes.server(2).signal(Signal::STOP);
-    let mut put = homes.put(&["--label", "move 7", "n1:ann=70", "n2:ben=130"]);
-    let line = until(homes.server(1), "n1", |line| {
+    let servers = ObjectServers::start(2);
+    servers.server(2).signal(Signal::STOP);
+    let mut put = servers.put(&["--label", "move 7", "n1:ann=70", "n2:ben=130"]);
+    let line = until(servers.server(1), "n1", |line| {
         line["waits_for"] == json!(["n2"])
     });
     assert_eq!(
         (&line["state"], &line["label"]),
         (&json!("collecting"), &json!("move 7"))
     );
-    let list = homes.run(&["txn", "ls"]);
+    let list = servers.run(&["txn", "ls"]);
     assert!(failed(&list, 75).contains("n2 does not answer"));
     let shown = stdout(&list);
     assert!(
@@ -275,17 +276,17 @@ fn transaction_lists_its_unavailable_participant_and_completes_when_it_returns()
         "{shown}"
     );
 
-    homes.server(2).signal(Signal::CONT);
+    servers.server(2).signal(Signal::CONT);
     assert!(put.end().success());
-    assert_eq!(homes.value(1, "n2:ben"), "130");
+    assert_eq!(servers.value(1, "n2:ben"), "130");
 }
 
 #[test]
 fn show_reports_outcome_by_transaction_id() {
-    let homes = Homes::start(2);
-    let put = homes.run(&["--json", "txn", "put", "n1:ann=70", "n2:ben=130"]);
+    let servers = ObjectServers::start(2);
+    let put = servers.run(&["--json", "txn", "put", "n1:ann=70", "n2:ben=130"]);
     let put = &objects(&put)[0];
-    let shown = ok(&homes.run(&["txn", "show", &text(&put["id"])]));
+    let shown = ok(&servers.run(&["txn", "show", &text(&put["id"])]));
     assert_eq!(
         shown.trim(),
         format!("committed: version {}", put["version"])
@@ -293,75 +294,75 @@ fn show_reports_outcome_by_transaction_id() {
     // Use an ID with a recent timestamp, because a server does not know the outcome of transactions
     // that are older than its database.
     let never = format!("{}{}", &text(&put["id"])[..16], "1".repeat(16));
-    let shown = ok(&homes.run(&["txn", "show", &never]));
+    let shown = ok(&servers.run(&["txn", "show", &never]));
     assert_eq!(shown.trim(), "nothing was done");
 }
 
 #[test]
 fn settle_commits_if_lost_coordinator_had_committed() {
-    let mut homes = Homes::start(3);
-    let id = homes.commit_but_at_n2();
-    homes.lose(1);
-    homes.server(2).signal(Signal::CONT);
-    let line = until(homes.server(2), "n2", |line| line["state"] == "prepared");
+    let mut servers = ObjectServers::start(3);
+    let id = servers.commit_but_at_n2();
+    servers.lose(1);
+    servers.server(2).signal(Signal::CONT);
+    let line = until(servers.server(2), "n2", |line| line["state"] == "prepared");
     assert_eq!(
         (text(&line["id"]), &line["coordinator"]),
         (id.clone(), &json!("n1"))
     );
 
     let settle = ["txn", "settle", &id, "--reason", "the disk of n1 is lost"];
-    ok(&homes.server(2).run(&settle));
-    assert_eq!(homes.value(2, "n2:b"), "2");
-    assert_eq!(homes.value(2, "n3:c"), "3");
+    ok(&servers.server(2).run(&settle));
+    assert_eq!(servers.value(2, "n2:b"), "2");
+    assert_eq!(servers.value(2, "n3:c"), "3");
 }
 
 #[test]
 fn operator_decides_if_outcome_of_lost_coordinator_is_unknown() {
-    let mut homes = Homes::start(3);
-    let (id, _put) = homes.prepare();
-    homes.lose(1);
-    homes.server(3).signal(Signal::CONT);
-    until(homes.server(2), "n2", |line| line["state"] == "prepared");
+    let mut servers = ObjectServers::start(3);
+    let (id, _put) = servers.prepare();
+    servers.lose(1);
+    servers.server(3).signal(Signal::CONT);
+    until(servers.server(2), "n2", |line| line["state"] == "prepared");
 
     let settle = ["txn", "settle", &id, "--reason", "the disk of n1 is lost"];
-    let why = failed(&homes.server(2).run(&settle), 1);
+    let why = failed(&servers.server(2).run(&settle), 1);
     assert!(
         why.contains("n1 may") && why.contains("blocks n2:b") && why.contains("--force --abort"),
         "{why}"
     );
-    ok(&homes
+    ok(&servers
         .server(2)
         .run(&[&settle[..], &["--force", "--abort"]].concat()));
-    ok(&homes
+    ok(&servers
         .server(2)
         .run(&["txn", "put", "--if", "n2:b@0", "n2:b=4"]));
 }
 
 #[test]
 fn coordinator_restarted_on_empty_disk_does_not_know_the_outcome() {
-    let mut homes = Homes::start(3);
-    let (id, _put) = homes.prepare();
-    homes.lose(1);
-    homes.server(3).signal(Signal::CONT);
+    let mut servers = ObjectServers::start(3);
+    let (id, _put) = servers.prepare();
+    servers.lose(1);
+    servers.server(3).signal(Signal::CONT);
     let names = ["n1", "n2", "n3"].map(String::from);
-    homes.servers[0] = homes.start_one("n1", &names);
-    until(homes.server(1), "n2", |line| line["state"] == "prepared");
+    servers.servers[0] = servers.start_one("n1", &names);
+    until(servers.server(1), "n2", |line| line["state"] == "prepared");
 
     let settle = ["txn", "settle", &id, "--reason", "the disk of n1 is lost"];
-    let why = failed(&homes.run(&settle), 1);
+    let why = failed(&servers.run(&settle), 1);
     assert!(
         why.contains("n1") && why.contains("--force --abort"),
         "{why}"
     );
-    ok(&homes.run(&[&settle[..], &["--force", "--commit"]].concat()));
-    assert_eq!(homes.value(1, "n2:b"), "2");
+    ok(&servers.run(&[&settle[..], &["--force", "--commit"]].concat()));
+    assert_eq!(servers.value(1, "n2:b"), "2");
 }
 
 #[test]
 fn participant_with_lost_disk_is_awaited_until_declared_gone() {
-    let mut homes = Homes::start(3);
-    let id = homes.commit_but_at_n2();
-    homes.lose(2);
+    let mut servers = ObjectServers::start(3);
+    let id = servers.commit_but_at_n2();
+    servers.lose(2);
     let settle = [
         "txn",
         "settle",
@@ -371,15 +372,15 @@ fn participant_with_lost_disk_is_awaited_until_declared_gone() {
         "--reason",
         "the disk of n2 is lost",
     ];
-    assert!(failed(&homes.run(&settle), 64).contains("--force"));
-    ok(&homes.run(&[&settle[..], &["--force"]].concat()));
-    let list = homes.run(&["--json", "txn", "ls"]);
+    assert!(failed(&servers.run(&settle), 64).contains("--force"));
+    ok(&servers.run(&[&settle[..], &["--force"]].concat()));
+    let list = servers.run(&["--json", "txn", "ls"]);
     assert_eq!(objects(&list), [Value::Null; 0]);
 }
 
 #[test]
 fn invalid_objects_values_and_ids_are_rejected_with_a_reason() {
-    let homes = Homes::start(1);
+    let servers = ObjectServers::start(1);
     for (args, reason) in [
         (&["put", "ann=70"][..], "expected NODE:KEY"),
         (&["put", "n1:ann"], "expected NODE:KEY=VALUE"),
@@ -402,7 +403,7 @@ fn invalid_objects_values_and_ids_are_rejected_with_a_reason() {
         (&["show", "7"], "32 hexadecimal digits"),
         (&["settle", "7", "--reason", "r"], "32 hexadecimal digits"),
     ] {
-        let output = homes.run(&[&["txn"], args].concat());
+        let output = servers.run(&[&["txn"], args].concat());
         let why = failed(&output, 64);
         assert!(why.contains(reason), "{args:?}: {why}");
     }
@@ -410,40 +411,40 @@ fn invalid_objects_values_and_ids_are_rejected_with_a_reason() {
 
 #[test]
 fn file_with_arbitrary_bytes_can_be_put_up_to_the_limit() {
-    let homes = Homes::start(1);
-    let file = homes.sockets.path().join("value");
+    let servers = ObjectServers::start(1);
+    let file = servers.sockets.path().join("value");
     let from_file = format!("n1:a={}", file.display());
     let put = ["txn", "put", "--file", &from_file];
     let value: Vec<u8> = (0..=255).cycle().take(256 << 10).collect();
     fs::write(&file, &value).expect("written");
-    ok(&homes.run(&put));
-    assert_eq!(homes.run(&["txn", "get", "--raw", "n1:a"]).stdout, value);
+    ok(&servers.run(&put));
+    assert_eq!(servers.run(&["txn", "get", "--raw", "n1:a"]).stdout, value);
 
     fs::write(&file, [&value[..], b"x"].concat()).expect("written");
-    let why = failed(&homes.run(&put), 64);
+    let why = failed(&servers.run(&put), 64);
     assert!(why.contains("limited to 262144 bytes"), "{why}");
     fs::remove_file(&file).expect("removed");
-    assert!(failed(&homes.run(&put), 64).contains("cannot read"));
+    assert!(failed(&servers.run(&put), 64).contains("cannot read"));
 }
 
 #[test]
 fn standard_input_can_supply_only_one_object() {
-    let homes = Homes::start(1);
+    let servers = ObjectServers::start(1);
     let twice = ["txn", "put", "--file", "n1:a=-", "--file", "n1:b=-"];
-    let said = failed(&homes.run(&twice), 64);
+    let said = failed(&servers.run(&twice), 64);
     assert!(said.contains("can be used for only one object"), "{said}");
 }
 
 #[test]
 fn values_over_the_total_size_limit_are_rejected() {
-    let homes = Homes::start(1);
+    let servers = ObjectServers::start(1);
     let large = "x".repeat(100_000);
     let values: Vec<_> = (1..=6)
         .map(|number| format!("n1:{number}={large}"))
         .collect();
     let mut put = vec!["txn", "put"];
     put.extend(values.iter().map(String::as_str));
-    let why = failed(&homes.run(&put), 64);
+    let why = failed(&servers.run(&put), 64);
     assert!(why.contains("524288 are allowed"), "{why}");
 }
 
@@ -468,15 +469,15 @@ fn denied_object_is_reported_as_denied_not_absent() {
 
 #[test]
 fn txn_json_output_matches_schema() {
-    let homes = Homes::start(2);
-    let put = homes.run(&["--json", "txn", "put", "n1:a=1", "n2:b=2"]);
+    let servers = ObjectServers::start(2);
+    let put = servers.run(&["--json", "txn", "put", "n1:a=1", "n2:b=2"]);
     let id = text(&objects(&put)[0]["id"]);
-    let get = homes.run(&["--json", "txn", "get", "n1:a", "n2:none"]);
-    let show = homes.run(&["--json", "txn", "show", &id]);
-    homes.server(2).signal(Signal::STOP);
-    let _put = homes.put(&["n1:a=2", "n2:b=3"]);
-    until(homes.server(1), "n1", |_| true);
-    let list = homes.run(&["--json", "txn", "ls"]);
+    let get = servers.run(&["--json", "txn", "get", "n1:a", "n2:none"]);
+    let show = servers.run(&["--json", "txn", "show", &id]);
+    servers.server(2).signal(Signal::STOP);
+    let _put = servers.put(&["n1:a=2", "n2:b=3"]);
+    until(servers.server(1), "n1", |_| true);
+    let list = servers.run(&["--json", "txn", "ls"]);
     for (command, output) in [("put", put), ("get", get), ("show", show), ("ls", list)] {
         let command = format!("txn {command}");
         let printed = objects(&output);

@@ -11,7 +11,7 @@ use rm_test_support::process::{Running, code, finish, pid, stderr};
 use rustix::process::{Signal, WaitId, WaitIdOptions, waitid};
 use serde_json::Value;
 
-use super::{Homes, failed, ok, text};
+use super::{ObjectServers, failed, ok, text};
 
 /// Stops a server, and waits until all of its threads have stopped.
 fn stop(server: &Daemon) {
@@ -23,39 +23,39 @@ fn stop(server: &Daemon) {
 ///
 /// The ID comes from a conflict error, which is the only way to get it without waiting for the
 /// stopped server.
-fn blocked_put(homes: &Homes) -> (String, Running) {
-    stop(homes.server(2));
-    let put = homes.put(&["n1:a=new", "n2:a=new"]);
+fn blocked_put(servers: &ObjectServers) -> (String, Running) {
+    stop(servers.server(2));
+    let put = servers.put(&["n1:a=new", "n2:a=new"]);
     let start = std::time::Instant::now();
     loop {
-        let refusal = stderr(&homes.run(&["txn", "put", "-n", "--if", "n1:a@999999", "n1:a=x"]));
+        let refusal = stderr(&servers.run(&["txn", "put", "-n", "--if", "n1:a@999999", "n1:a=x"]));
         let mut words = refusal.split(|c: char| !c.is_ascii_hexdigit());
         if let Some(id) = words.find(|word| word.len() == 32) {
             return (id.into(), put);
         }
-        assert!(start.elapsed() < super::PATIENCE, "{refusal}");
+        assert!(start.elapsed() < super::TIMEOUT, "{refusal}");
     }
 }
 
 #[test]
 fn interrupted_put_that_is_aborted_reports_no_change() {
     for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
-        let homes = Homes::start(2);
-        let (id, mut put) = blocked_put(&homes);
+        let servers = ObjectServers::start(2);
+        let (id, mut put) = blocked_put(&servers);
         put.signal(signal);
         let line = put.errors.find(&id).expect("the ID is printed");
         assert!(line.contains("nothing was done"), "{line}");
         assert_eq!(put.end().code(), Some(128 + signal.as_raw()));
-        homes.server(2).signal(Signal::CONT);
-        assert_eq!(homes.value(1, "n1:a"), Value::Null);
+        servers.server(2).signal(Signal::CONT);
+        assert_eq!(servers.value(1, "n1:a"), Value::Null);
     }
 }
 
 #[test]
 fn interrupted_put_with_unresponsive_coordinator_reports_unknown_outcome() {
-    let homes = Homes::start(2);
-    let (id, mut put) = blocked_put(&homes);
-    stop(homes.server(1));
+    let servers = ObjectServers::start(2);
+    let (id, mut put) = blocked_put(&servers);
+    stop(servers.server(1));
     put.signal(Signal::TERM);
     let line = put.errors.find(&id).expect("the ID is printed");
     assert!(line.contains(&format!("txn show {id} --at n1")), "{line}");
@@ -64,8 +64,8 @@ fn interrupted_put_with_unresponsive_coordinator_reports_unknown_outcome() {
 
 #[test]
 fn a_commit_that_cannot_be_printed_is_still_reported_as_a_commit() {
-    let homes = Homes::start(1);
-    let mut put = homes.server(1).rmctl(&["txn", "put", "n1:a=1"]);
+    let servers = ObjectServers::start(1);
+    let mut put = servers.server(1).rmctl(&["txn", "put", "n1:a=1"]);
     put.stdout(File::create("/dev/full").expect("opened"));
     let output = put.stderr(Stdio::piped()).output().expect("rmctl runs");
     assert_eq!(code(&output), Some(0));
@@ -74,25 +74,25 @@ fn a_commit_that_cannot_be_printed_is_still_reported_as_a_commit() {
         "{}",
         stderr(&output)
     );
-    assert_eq!(homes.value(1, "n1:a"), "1");
+    assert_eq!(servers.value(1, "n1:a"), "1");
 }
 
 #[test]
 fn blocked_and_absent_objects_have_different_exit_codes() {
-    let homes = Homes::start(2);
-    let _put = blocked_put(&homes);
-    failed(&homes.run(&["txn", "get", "--raw", "n1:none"]), 1);
+    let servers = ObjectServers::start(2);
+    let _put = blocked_put(&servers);
+    failed(&servers.run(&["txn", "get", "--raw", "n1:none"]), 1);
     failed(
-        &homes.run(&["txn", "get", "--raw", "-w", "0.3", "n1:a"]),
+        &servers.run(&["txn", "get", "--raw", "-w", "0.3", "n1:a"]),
         75,
     );
 }
 
 #[test]
 fn raw_values_of_several_objects_have_a_line_each_or_are_refused() {
-    let homes = Homes::start(1);
-    ok(&homes.run(&["txn", "put", "n1:a=70", "n1:b=", "n1:c=1\n2"]));
-    let get = |args: &[&str]| homes.run(&[&["txn", "get", "--raw"], args].concat());
+    let servers = ObjectServers::start(1);
+    ok(&servers.run(&["txn", "put", "n1:a=70", "n1:b=", "n1:c=1\n2"]));
+    let get = |args: &[&str]| servers.run(&[&["txn", "get", "--raw"], args].concat());
     assert_eq!(ok(&get(&["n1:a", "n1:b", "n1:a"])), "70\n\n70\n");
     let ambiguous = get(&["n1:a", "n1:c"]);
     assert!(failed(&ambiguous, 64).contains("--escaped"));
@@ -104,7 +104,7 @@ fn raw_values_of_several_objects_have_a_line_each_or_are_refused() {
 
 #[test]
 fn every_byte_of_a_key_or_value_survives_a_round_trip_through_escapes() {
-    let homes = Homes::start(1);
+    let servers = ObjectServers::start(1);
     let all: Vec<u8> = (0..=255).collect();
     let escaped = |bytes: &[u8]| {
         bytes
@@ -115,23 +115,23 @@ fn every_byte_of_a_key_or_value_survives_a_round_trip_through_escapes() {
     };
     for key in all.chunks(128) {
         let name = format!("n1:{}", escaped(key));
-        ok(&homes.run(&[
+        ok(&servers.run(&[
             "txn",
             "put",
             "--escaped",
             &format!("{name}={}", escaped(&all)),
         ]));
-        let line = objects(&homes.run(&["--json", "txn", "get", "--escaped", &name])).remove(0);
+        let line = objects(&servers.run(&["--json", "txn", "get", "--escaped", &name])).remove(0);
         assert_eq!(text(&line["key_hex"]), escaped(key).replace("\\x", ""));
         // Both printed forms can be passed back.
         let name = text(&line["name"]);
-        let raw = ok(&homes.run(&["txn", "get", "--raw", "--escaped", &name]));
+        let raw = ok(&servers.run(&["txn", "get", "--raw", "--escaped", &name]));
         for value in [text(&line["value"]), raw.trim_end().into()] {
-            ok(&homes.run(&["txn", "put", "--escaped", &format!("n1:copy={value}")]));
-            assert_eq!(homes.run(&["txn", "get", "--raw", "n1:copy"]).stdout, all);
+            ok(&servers.run(&["txn", "put", "--escaped", &format!("n1:copy={value}")]));
+            assert_eq!(servers.run(&["txn", "get", "--raw", "n1:copy"]).stdout, all);
         }
         let condition = format!("{name}@{}", line["version"]);
-        ok(&homes.run(&[
+        ok(&servers.run(&[
             "txn",
             "put",
             "--escaped",
@@ -140,19 +140,19 @@ fn every_byte_of_a_key_or_value_survives_a_round_trip_through_escapes() {
             "--delete",
             &name,
         ]));
-        failed(&homes.run(&["txn", "get", "--escaped", &name]), 1);
+        failed(&servers.run(&["txn", "get", "--escaped", &name]), 1);
     }
-    let why = failed(&homes.run(&["txn", "put", "--escaped", r"n1:a=\xZ1"]), 64);
+    let why = failed(&servers.run(&["txn", "put", "--escaped", r"n1:a=\xZ1"]), 64);
     assert!(why.contains("invalid escape"), "{why}");
 }
 
 #[test]
 fn without_the_flag_arguments_are_taken_byte_for_byte() {
-    let homes = Homes::start(1);
-    let mut put = homes.server(1).rmctl(&["txn", "put"]);
+    let servers = ObjectServers::start(1);
+    let mut put = servers.server(1).rmctl(&["txn", "put"]);
     put.arg(OsStr::from_bytes(b"n1:-k@1\xff\\n=-v=@\xfe\\n"));
     ok(&finish(put));
-    let mut get = homes.server(1).rmctl(&["txn", "get", "--raw"]);
+    let mut get = servers.server(1).rmctl(&["txn", "get", "--raw"]);
     get.arg(OsStr::from_bytes(b"n1:-k@1\xff\\n"));
     assert_eq!(finish(get).stdout, b"-v=@\xfe\\n");
 }

@@ -56,8 +56,8 @@ fn founder(pseudo_debtors: &mut PseudoDebtors) -> History {
 fn founder_knows_that_nothing_is_lent() {
     let history = founder(&mut PseudoDebtors::new());
     assert_eq!(
-        history.stance(at(0), TYPE, &key(&["a"])),
-        Stance::Active(MissingBook::Free)
+        history.root_status(at(0), TYPE, &key(&["a"])),
+        RootStatus::Active(MissingLedger::Free)
     );
     assert_eq!(history.grace(at(0)), Duration::ZERO);
 }
@@ -67,13 +67,21 @@ fn root_of_later_view_waits_one_lease_without_reports() {
     let (mut history, mut pseudo_debtors) = (History::new(id("a", 1)), PseudoDebtors::new());
     history.adopt(view(7, &[("a", 1)]));
     let key = key(&["a"]);
-    assert_eq!(history.stance(at(0), TYPE, &key), Stance::Gathering);
+    assert_eq!(
+        history.root_status(at(0), TYPE, &key),
+        RootStatus::Recovering
+    );
     history.activate(at(10), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
     let until = at(10).after(LeaseTerms::wait(L));
-    let stance = |now| history.stance(now, TYPE, &key);
-    assert!(matches!(stance(at(11)), Stance::Active(MissingBook::Unknown(_, end)) if end == until));
+    let root_status = |now| history.root_status(now, TYPE, &key);
+    assert!(
+        matches!(root_status(at(11)), RootStatus::Active(MissingLedger::Unknown(_, end)) if end == until)
+    );
     // All loans have expired, but a value may have been lost.
-    assert_eq!(stance(until), Stance::Active(MissingBook::Doubtful));
+    assert_eq!(
+        root_status(until),
+        RootStatus::Active(MissingLedger::Doubtful)
+    );
 }
 
 #[test]
@@ -85,13 +93,13 @@ fn resource_without_ledger_is_immediately_free_at_new_member() {
     a.adopt(Arc::clone(&joined));
     b.adopt(joined);
     let moved = key(&["a", "b"]);
-    assert_eq!(a.stance(at(5), TYPE, &moved), Stance::NotMine);
-    assert_eq!(b.stance(at(5), TYPE, &moved), Stance::Gathering);
+    assert_eq!(a.root_status(at(5), TYPE, &moved), RootStatus::NotMine);
+    assert_eq!(b.root_status(at(5), TYPE, &moved), RootStatus::Recovering);
     let told = vec![(id("a", 1), at(5), a.reported(at(5), &BTreeSet::new()))];
     b.activate(at(5), told, Duration::ZERO, &mut pseudo_debtors);
     assert_eq!(
-        b.stance(at(5), TYPE, &moved),
-        Stance::Active(MissingBook::Free)
+        b.root_status(at(5), TYPE, &moved),
+        RootStatus::Active(MissingLedger::Free)
     );
     assert_eq!(b.grace(at(5)), Duration::ZERO);
     // The same holds when the resource moves again.
@@ -107,8 +115,8 @@ fn resource_without_ledger_is_immediately_free_at_new_member() {
     c.activate(at(6), told, Duration::ZERO, &mut pseudo_debtors);
     let moved = key(&["a", "b", "c"]);
     assert_eq!(
-        c.stance(at(6), TYPE, &moved),
-        Stance::Active(MissingBook::Free)
+        c.root_status(at(6), TYPE, &moved),
+        RootStatus::Active(MissingLedger::Free)
     );
 }
 
@@ -120,9 +128,9 @@ fn only_resources_of_dead_root_are_unknown() {
     a.activate(at(1), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
     a.adopt(view(3, &[("a", 1)]));
     a.activate(at(100), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
-    let lost = a.stance(at(100), TYPE, &key(&["a", "b"]));
+    let lost = a.root_status(at(100), TYPE, &key(&["a", "b"]));
     assert!(
-        matches!(lost, Stance::Active(MissingBook::Unknown(..))),
+        matches!(lost, RootStatus::Active(MissingLedger::Unknown(..))),
         "{lost:?}"
     );
     let kept = (0..).map(|n: u32| ResourceKey::new(n.to_string().as_bytes()).unwrap());
@@ -130,8 +138,8 @@ fn only_resources_of_dead_root_are_unknown() {
     let kept = kept
         .into_iter()
         .find(|key| two.root_id(TYPE, key) == Some(id("a", 1)));
-    let kept = a.stance(at(100), TYPE, &kept.unwrap());
-    assert_eq!(kept, Stance::Active(MissingBook::Free));
+    let kept = a.root_status(at(100), TYPE, &kept.unwrap());
+    assert_eq!(kept, RootStatus::Active(MissingLedger::Free));
     assert!(a.grace(at(100)) >= L);
 }
 
@@ -149,13 +157,13 @@ fn previous_roots_report_is_ignored_after_its_successor_dies() {
     a.activate(at(2), c, Duration::ZERO, &mut pseudo_debtors);
     let back = view(3, &[("a", 1), ("c", 3)]).root_id(TYPE, &moved);
     if back == Some(id("a", 1)) {
-        let stance = a.stance(at(2), TYPE, &moved);
+        let root_status = a.root_status(at(2), TYPE, &moved);
         assert!(
-            matches!(stance, Stance::Active(MissingBook::Unknown(..))),
-            "{stance:?}"
+            matches!(root_status, RootStatus::Active(MissingLedger::Unknown(..))),
+            "{root_status:?}"
         );
     }
-    let word = a.version_without_book(TYPE, &moved);
+    let word = a.version_without_ledger(TYPE, &moved);
     assert_eq!(word, 1);
 }
 
@@ -171,8 +179,8 @@ fn resource_that_returns_from_departed_member_is_unknown() {
     // `a` cannot know that. The resource was assigned to `b`, which has left and may have become
     // active.
     assert!(matches!(
-        a.stance(at(9), TYPE, &moved),
-        Stance::Active(MissingBook::Unknown(..))
+        a.root_status(at(9), TYPE, &moved),
+        RootStatus::Active(MissingLedger::Unknown(..))
     ));
 }
 
@@ -187,8 +195,8 @@ fn active_member_stays_active_across_skipped_views() {
         .find(|key| two.root_id(TYPE, key) == Some(id("a", 1)));
     a.adopt(two);
     assert_eq!(
-        a.stance(at(1), TYPE, &kept.unwrap()),
-        Stance::Active(MissingBook::Free)
+        a.root_status(at(1), TYPE, &kept.unwrap()),
+        RootStatus::Active(MissingLedger::Free)
     );
 }
 
@@ -219,8 +227,8 @@ fn members_that_join_before_founder_is_active_do_not_wait() {
     c.activate(at(1), others, Duration::ZERO, &mut pseudo_debtors);
     let came = key(&["a", "b", "c"]);
     assert_eq!(
-        c.stance(at(1), TYPE, &came),
-        Stance::Active(MissingBook::Free)
+        c.root_status(at(1), TYPE, &came),
+        RootStatus::Active(MissingLedger::Free)
     );
     assert_eq!(c.grace(at(1)), Duration::ZERO);
 }
@@ -234,8 +242,11 @@ fn departed_member_of_young_cluster_may_have_lent_credit() {
     let others = vec![(id("a", 1), at(1), unopened(&[&views[0], &views[1]]))];
     c.activate(at(1), others, Duration::ZERO, &mut pseudo_debtors);
     let came = key(&["a", "c"]);
-    let stance = c.stance(at(1), TYPE, &came);
-    assert!(matches!(stance, Stance::Active(MissingBook::Unknown(..))));
+    let root_status = c.root_status(at(1), TYPE, &came);
+    assert!(matches!(
+        root_status,
+        RootStatus::Active(MissingLedger::Unknown(..))
+    ));
 }
 
 /// Views that are read from the cluster coordinator are not validated for this.

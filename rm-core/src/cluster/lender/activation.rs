@@ -3,13 +3,13 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{BOOKS_MAX, Copy, Key, Lender};
+use super::{Copy, Key, LEDGERS_MAX, Lender};
 use crate::cluster::lists::union;
 use crate::cluster::pseudo_debtors::{PseudoDebtors, together};
 use crate::cluster::report::ReportedPast;
 use crate::credit::Opaque;
-use crate::id::{Party, PeerId, TypeId};
-use crate::ledger::{BookLoan, Lessee};
+use crate::id::{Incarnation, PeerId, TypeId};
+use crate::ledger::{LedgerLoan, LoanHolder};
 use crate::runtime::Domain;
 use crate::session::lease::LeaseTerms;
 use crate::time::Time;
@@ -28,7 +28,7 @@ pub(super) struct PendingActivation {
     is_readable: bool,
     /// The pseudo debtors, keyed by loan holder, expiry time and index. The index distinguishes
     /// several such loans within one ledger.
-    peers: BTreeMap<(Lessee, Time, usize), PeerId>,
+    peers: BTreeMap<(LoanHolder, Time, usize), PeerId>,
     /// The longest lease under which any of the credit was lent.
     lease: Duration,
     /// The time at which the next batch is due.
@@ -43,9 +43,9 @@ impl PendingActivation {
         copy: &Copy,
         pseudo_debtors: &mut PseudoDebtors,
     ) -> Vec<PeerId> {
-        let mut seen = BTreeMap::<(Lessee, Time), usize>::new();
-        let loans = copy.book.loans.iter().zip(&copy.until);
-        let peer = |(loan, &until): (&BookLoan<Opaque>, &Time)| {
+        let mut seen = BTreeMap::<(LoanHolder, Time), usize>::new();
+        let loans = copy.ledger.loans.iter().zip(&copy.until);
+        let peer = |(loan, &until): (&LedgerLoan<Opaque>, &Time)| {
             // Loans that have already expired are reclaimed once all ledgers are open.
             let until = together(until.max(now), self.lease);
             let nth = seen.entry((loan.lessee, until)).or_insert(0);
@@ -66,9 +66,9 @@ impl Lender {
         };
         let may = now < self.good_until && self.reporting.is_complete();
         if may && !self.history.is_active() {
-            self.begin_to_open(now);
+            self.begin_activation(now);
         }
-        self.go_on(now, &domain, domain.batch().min(BOOKS_MAX));
+        self.go_on(now, &domain, domain.batch().min(LEDGERS_MAX));
         if self.is_active() {
             self.settle(now, &domain);
             let history = &self.history;
@@ -104,7 +104,7 @@ impl Lender {
                 self.settled += 1;
                 self.pseudo_debtors.remove(unknown);
                 // First make newly created resources start free, then reclaim the unclaimed credit.
-                domain.set_tenure(&self.history);
+                domain.set_term(&self.history);
                 domain.on_debtors_down(vec![unknown]);
             }
             self.end_inherited_loans(domain);
@@ -116,7 +116,7 @@ impl Lender {
     fn lost_borrowers(
         &mut self,
         pasts: &[(RootId, Time, Vec<ReportedPast>)],
-    ) -> Option<BTreeSet<Party>> {
+    ) -> Option<BTreeSet<Incarnation>> {
         if let Some(first) = self.first_borrowers.take() {
             return Some(first);
         }
@@ -126,13 +126,13 @@ impl Lender {
         union(gone, self.reporting.kept().chain(&own))
     }
 
-    fn begin_to_open(&mut self, now: Time) {
+    fn begin_activation(&mut self, now: Time) {
         let Some(view) = self.view().cloned() else {
             return;
         };
         let pasts = self.reporting.pasts();
         if let Some(mut left) = self.lost_borrowers(&pasts) {
-            left.retain(|party| !self.claimed.contains(party));
+            left.retain(|incarnation| !self.claimed.contains(incarnation));
             self.waits.insert(view.epoch(), left);
         }
         self.history
@@ -145,7 +145,7 @@ impl Lender {
         self.pending = Some(PendingActivation {
             keys: mine.collect(),
             shards: None,
-            unknown: self.pseudo_debtors.add(Lessee::Unknown, until),
+            unknown: self.pseudo_debtors.add(LoanHolder::Unknown, until),
             is_readable: true,
             peers: BTreeMap::new(),
             lease,
@@ -165,7 +165,7 @@ impl Lender {
             done += 1;
             let copies = self.copies.remove(&key).unwrap_or_default();
             let newest = copies.into_iter().max_by_key(|copy| copy.version);
-            let known = self.history.version_without_book(key.0, &key.1);
+            let known = self.history.version_without_ledger(key.0, &key.1);
             let usable = newest
                 .filter(|copy| copy.version >= known && copy.given.iter().all(|&id| view.has(id)));
             if let Some(copy) = usable {
@@ -173,20 +173,20 @@ impl Lender {
                 if !domain.knows_type(key.0) {
                     self.dropped_types.insert(key.0);
                 }
-                let book = ((key.0, &key.1), copy.book);
-                pending.is_readable &= domain.open(book.0, book.1, &peers, pending.unknown);
+                let ledger = ((key.0, &key.1), copy.ledger);
+                pending.is_readable &= domain.open(ledger.0, ledger.1, &peers, pending.unknown);
             }
         }
         if pending.keys.is_empty() {
             let shards = pending.shards.get_or_insert_with(|| {
                 // All copies are open, so a resource created from here on cannot have a copy.
-                domain.set_tenure(&self.history);
+                domain.set_term(&self.history);
                 domain.shards()
             });
             while done < most
                 && let Some(shard) = shards.pop()
             {
-                done += domain.open_gathering(now, &self.history, shard);
+                done += domain.open_recovering(now, &self.history, shard);
             }
             if shards.is_empty() {
                 self.note_inherited_debtors(pending.peers.into_values());

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::{Copy, Frozen, Lender};
-use crate::cluster::report::ReportedBook;
+use crate::cluster::report::ReportedLedger;
 use crate::cluster::reporting::parts;
 use crate::credit::Opaque;
-use crate::id::{Party, PeerId, ResourceKey, TypeId};
-use crate::ledger::{BookLoan, Lessee};
+use crate::id::{Incarnation, PeerId, ResourceKey, TypeId};
+use crate::ledger::{LedgerLoan, LoanHolder};
 use crate::runtime::{Domain, GivenUp};
 use crate::time::Time;
 use crate::view::{RootId, View};
@@ -22,41 +22,41 @@ impl Lender {
         version: u32,
         frozen: &dyn Fn(PeerId) -> Option<Frozen>,
     ) {
-        let mut ends = BTreeMap::<Lessee, Time>::new();
+        let mut ends = BTreeMap::<LoanHolder, Time>::new();
         let pseudo_debtors = &self.pseudo_debtors;
-        let mut lessee = |peer: PeerId| {
-            let (lessee, until) = match (pseudo_debtors.find(peer), frozen(peer)) {
-                (Some(pseudo_debtor), _) => (pseudo_debtor.lessee, pseudo_debtor.until),
-                (None, Some(session)) => (Lessee::Party(session.party), session.until),
+        let mut holder = |peer: PeerId| {
+            let (holder, until) = match (pseudo_debtors.find(peer), frozen(peer)) {
+                (Some(pseudo_debtor), _) => (pseudo_debtor.holder, pseudo_debtor.until),
+                (None, Some(session)) => (LoanHolder::Party(session.party), session.until),
                 // The session has ended, so its loans have expired and are being reclaimed.
-                (None, None) => (Lessee::Party(Party::default()), Time::ZERO),
+                (None, None) => (LoanHolder::Party(Incarnation::default()), Time::ZERO),
             };
-            let end = ends.entry(lessee).or_insert(until);
+            let end = ends.entry(holder).or_insert(until);
             *end = until.max(*end);
-            lessee
+            holder
         };
-        let books = domain.give_up(is_mine, &mut lessee);
+        let ledgers = domain.give_up(is_mine, &mut holder);
         let last = ends.values().max().copied().unwrap_or(Time::ZERO);
         for GivenUp {
             type_id,
             key,
-            book,
+            ledger,
             is_collapsed,
-        } in books
+        } in ledgers
         {
             // A ledger with too many loans is collapsed, so the holders of its loans are unknown.
-            let until = |loan: &BookLoan<Opaque>| match is_collapsed {
+            let until = |loan: &LedgerLoan<Opaque>| match is_collapsed {
                 true => last,
                 // A missing entry was a pseudo debtor that has expired. Its loans are being
                 // reclaimed.
                 false => ends.get(&loan.lessee).copied().unwrap_or(Time::ZERO),
             };
-            let until = book.loans.iter().map(until).collect();
+            let until = ledger.loans.iter().map(until).collect();
             let copy = Copy {
                 version,
                 given: Vec::new(),
                 is_own: true,
-                book,
+                ledger,
                 until,
             };
             let copies = self.copies.entry((type_id, key)).or_default();
@@ -86,22 +86,22 @@ impl Lender {
     /// Starts to send each other member its report, with the copies whose root it now is.
     pub(super) fn report(&mut self, now: Time, domain: &Domain, view: &View) {
         let past = self.history.reported(now, &self.doubted_types(domain));
-        let mut books = BTreeMap::<RootId, Vec<ReportedBook>>::new();
+        let mut ledgers = BTreeMap::<RootId, Vec<ReportedLedger>>::new();
         for ((type_id, key), copies) in &self.copies {
             let root = view.root_id(*type_id, key).filter(|&root| root != self.me);
             let (Some(root), Some(copy)) = (root, copies.first()) else {
                 continue;
             };
             let reported = copy.reported(now, *type_id, key.clone());
-            books.entry(root).or_default().push(reported);
+            ledgers.entry(root).or_default().push(reported);
         }
         let kept = self.lists.of_gone(|id| view.has(id));
         let others = view.members().iter().map(|member| member.id());
         let reports = others.filter(|&id| id != self.me).map(|id| {
-            let books = books.remove(&id).unwrap_or_default();
+            let ledgers = ledgers.remove(&id).unwrap_or_default();
             (
                 id,
-                parts(view.epoch(), self.me.reg, past.clone(), &kept, books),
+                parts(view.epoch(), self.me.reg, past.clone(), &kept, ledgers),
             )
         });
         let reports = reports.collect();

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use super::{Copy, Frozen, Lender};
 use crate::cluster::history::roots;
-use crate::cluster::report::ReportedBook;
+use crate::cluster::report::ReportedLedger;
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::runtime::Domain;
 use crate::session::lease::LeaseTerms;
@@ -41,7 +41,7 @@ pub struct SavedLedgers {
     /// The state of the resources that have no ledger.
     pub missing: MissingValues,
     /// The ledgers that have a loan or a value.
-    pub books: Vec<ReportedBook>,
+    pub books: Vec<ReportedLedger>,
 }
 
 /// The state of the resources for which no ledger was saved.
@@ -93,9 +93,9 @@ impl Lender {
         let rootless = Arc::new(View::new(view.epoch(), view.lease().length(), Vec::new()).ok()?);
         self.go_on(now, &domain, usize::MAX);
         // Requests and claims that arrive from now on are ignored, and repeated at the successor.
-        let mut tenure = self.history.clone();
-        tenure.adopt(rootless);
-        domain.set_tenure(&tenure);
+        let mut term = self.history.clone();
+        term.adopt(rootless);
+        domain.set_term(&term);
         domain.shut_down();
         let omitted = domain.types_with_loans_above(SAVED_LOANS_MAX);
         let stays = |type_id, _: &ResourceKey| omitted.contains(&type_id);
@@ -106,18 +106,18 @@ impl Lender {
             types.append(&mut self.doubted_types(&domain));
         }
         let copies = core::mem::take(&mut self.copies).into_iter();
-        let books = copies.filter_map(|((type_id, key), copies)| {
+        let ledgers = copies.filter_map(|((type_id, key), copies)| {
             let copy = copies.into_iter().find(|copy| copy.is_own)?;
-            let is_needed = copy.book.value.is_some() || !copy.book.loans.is_empty();
+            let is_needed = copy.ledger.value.is_some() || !copy.ledger.loans.is_empty();
             is_needed.then(|| copy.reported(now, type_id, key))
         });
-        let books = books.collect();
+        let ledgers = ledgers.collect();
         self.end();
         Some(SavedLedgers {
             epoch: Some(view.epoch()),
             lease: self.claimed_lease(view.lease()),
             missing,
-            books,
+            books: ledgers,
         })
     }
 
@@ -165,7 +165,7 @@ impl Lender {
                 given: Vec::new(),
                 is_own: true,
                 until: vec![until; saved.book.loans.len()],
-                book: saved.book,
+                ledger: saved.book,
             };
             self.copies.insert((saved.type_id, saved.key), vec![copy]);
         }

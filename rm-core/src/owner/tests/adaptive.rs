@@ -322,17 +322,17 @@ fn debtor_retries_caching_after_eight_returns() {
 
 #[test]
 fn relay_forwards_credit_returned_by_its_last_debtor() {
-    let mut middle = Leaf::that_returns();
-    middle.borrow(3, 4);
-    let owner = &mut middle.owner;
+    let mut relay = Leaf::that_returns();
+    relay.borrow(3, 4);
+    let owner = &mut relay.owner;
     owner
-        .on_message(NOW, A, wants(30, 1, 1), &mut middle.fx)
+        .on_message(NOW, A, wants(30, 1, 1), &mut relay.fx)
         .expect("valid debtor message");
-    let [Message::Want(Want { order, version, .. })] = middle.sent()[..] else {
+    let [Message::Want(Want { order, version, .. })] = relay.sent()[..] else {
         panic!("expected a want from the relay");
     };
-    middle.receive(Message::Grant(Grant {
-        loan: middle.loan,
+    relay.receive(Message::Grant(Grant {
+        loan: relay.loan,
         order,
         version,
         delta: Units(1),
@@ -342,10 +342,10 @@ fn relay_forwards_credit_returned_by_its_last_debtor() {
         value: None,
         colour: None,
     }));
-    let [Message::Grant(Grant { loan, .. })] = middle.sent()[..] else {
+    let [Message::Grant(Grant { loan, .. })] = relay.sent()[..] else {
         panic!("expected a grant from the relay");
     };
-    assert_eq!(middle.release(3), [], "the debtor still has a loan");
+    assert_eq!(relay.release(3), [], "the debtor still has a loan");
     let back = Message::Return {
         loan,
         delta: Units(1),
@@ -353,28 +353,28 @@ fn relay_forwards_credit_returned_by_its_last_debtor() {
         value: None,
         colour: None,
     };
-    let owner = &mut middle.owner;
+    let owner = &mut relay.owner;
     owner
-        .on_message(NOW, A, back, &mut middle.fx)
+        .on_message(NOW, A, back, &mut relay.fx)
         .expect("valid debtor message");
-    assert_eq!(middle.sent(), middle.returned(5));
+    assert_eq!(relay.sent(), relay.returned(5));
 }
 
 #[test]
 fn read_only_debtor_gets_no_write_credit_after_relay_loses_its_loan() {
-    let mut middle = debtor(Policy::Max);
+    let mut relay = debtor(Policy::Max);
     let reader = Origin {
         may_have: Access::Share,
         ..Origin::from(A)
     };
     let mut fx = Fx::new();
-    middle
+    relay
         .on_message(NOW, reader, want(1, 2), &mut fx)
         .expect("valid want");
-    middle.on_creditor_down(NOW, LostReason::LeaseExpired, &mut fx);
-    middle.on_creditor_up(NOW, CREDITOR, 0, &mut fx);
+    relay.on_creditor_down(NOW, LostReason::LeaseExpired, &mut fx);
+    relay.on_creditor_up(NOW, CREDITOR, 0, &mut fx);
     let (epoch, counter) = (1, 1);
-    middle
+    relay
         .on_message(
             NOW,
             CREDITOR,
@@ -382,5 +382,5 @@ fn read_only_debtor_gets_no_write_credit_after_relay_loses_its_loan() {
             &mut fx,
         )
         .expect("valid grant");
-    assert_eq!(middle.lent(), &Units(2));
+    assert_eq!(relay.lent(), &Units(2));
 }

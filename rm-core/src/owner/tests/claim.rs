@@ -5,7 +5,7 @@ use crate::access::Access;
 use crate::credit::Credit as _;
 use crate::effect::Effect;
 use crate::error::{LostReason, PeerMisbehaved};
-use crate::id::{LoanId, Party, PeerId};
+use crate::id::{Incarnation, LoanId, PeerId};
 use crate::message::{Claim, Claimed, Grant, Message, Step, Steps, Unclaimed};
 use crate::owner::{Conversion, Origin};
 use crate::policy::Policy;
@@ -114,10 +114,10 @@ fn orphaned_loan_is_not_returned_on_demand_or_during_shutdown() {
         let mut fx = Fx::new();
         owner.return_spare(NOW, &mut fx);
         owner.release(NOW, token(1), &mut fx);
-        owner.wind_up(NOW, order(9), &mut fx);
+        owner.shut_down_gracefully(NOW, order(9), &mut fx);
         assert_eq!(returned(&fx), []);
         assert_eq!(owner.borrowed(), &Units(5));
-        assert!(!owner.is_wound_up());
+        assert!(!owner.is_shutdown_complete());
     }
 }
 
@@ -126,10 +126,10 @@ fn shutdown_returns_orphaned_loan_once_claim_is_confirmed() {
     let mut owner = claiming();
     let mut fx = Fx::new();
     owner.release(NOW, token(1), &mut fx);
-    owner.wind_up(NOW, order(9), &mut fx);
+    owner.shut_down_gracefully(NOW, order(9), &mut fx);
     let fx = hear(&mut owner, NEXT, claimed(5, OLD, NEW));
     assert_eq!(returned(&fx), [(NEW, 5)]);
-    assert!(owner.is_wound_up());
+    assert!(owner.is_shutdown_complete());
 }
 
 #[test]
@@ -478,7 +478,7 @@ fn grant_from_before_the_roots_term_is_returned() {
     owner.acquire(NOW, request(1, 1), &mut Fx::new());
     let origin = |epoch| Origin {
         peer: NEXT,
-        party: Party::default(),
+        party: Incarnation::default(),
         epoch,
         may_have: Access::Exclusive,
     };
@@ -545,24 +545,24 @@ fn orphaned_loan_neither_requests_nor_accepts_a_higher_limit() {
 
 #[test]
 fn relay_lends_from_orphaned_loan_only_after_confirmation() {
-    let mut middle = orphan();
+    let mut relay = orphan();
     let below = PeerId(1);
-    let fx = hear(&mut middle, below, want(7, 2));
+    let fx = hear(&mut relay, below, want(7, 2));
     assert!(sent(&fx).is_empty());
-    middle.on_creditor_up(NOW, NEXT, 5, &mut Fx::new());
-    assert!(middle.lent().is_empty());
-    let fx = hear(&mut middle, NEXT, claimed(5, OLD, NEW));
+    relay.on_creditor_up(NOW, NEXT, 5, &mut Fx::new());
+    assert!(relay.lent().is_empty());
+    let fx = hear(&mut relay, NEXT, claimed(5, OLD, NEW));
     assert!(matches!(sent(&fx)[..], [Message::Grant(_)]));
-    assert_eq!(middle.lent(), &Units(2));
+    assert_eq!(relay.lent(), &Units(2));
 }
 
 #[test]
 fn relay_with_orphaned_loan_caches_returned_credit() {
-    let mut middle = borrower();
+    let mut relay = borrower();
     let below = PeerId(1);
-    hear(&mut middle, below, want(7, 2));
-    let lent = middle.loan_id(below).expect("the debtor has a loan");
-    middle.on_root_moved(NOW, &mut Fx::new());
+    hear(&mut relay, below, want(7, 2));
+    let lent = relay.loan_id(below).expect("the debtor has a loan");
+    relay.on_root_moved(NOW, &mut Fx::new());
     let back = Message::Return {
         loan: lent,
         delta: Units(2),
@@ -570,8 +570,8 @@ fn relay_with_orphaned_loan_caches_returned_credit() {
         value: None,
         colour: None,
     };
-    assert!(hear(&mut middle, below, back).is_empty());
-    assert_eq!(middle.cached(), &Units(2));
+    assert!(hear(&mut relay, below, back).is_empty());
+    assert_eq!(relay.cached(), &Units(2));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! together, while cars in the other direction wait.
 
 use super::units::{ALL, CREDITOR, NOW, Units, converting, order, settings, token};
-use crate::credit::{Colour, Credit as _, Level, Malformed};
+use crate::credit::{CompatibilityClass, Credit as _, Level, Malformed};
 use crate::effect::{Effect, Effects};
 use crate::error::PeerMisbehaved;
 use crate::id::{GroupId, LoanId, PeerId, ResourceKey, TypeId, Version};
@@ -11,8 +11,8 @@ use crate::owner::{Conversion, Owner, Request};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 
-const EAST: Colour = Colour(1);
-const WEST: Colour = Colour(2);
+const EAST: CompatibilityClass = CompatibilityClass(1);
+const WEST: CompatibilityClass = CompatibilityClass(2);
 const LEFT: PeerId = PeerId(1);
 const RIGHT: PeerId = PeerId(2);
 
@@ -20,7 +20,7 @@ const RIGHT: PeerId = PeerId(2);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Cars {
     count: u64,
-    to: Option<Colour>,
+    to: Option<CompatibilityClass>,
 }
 
 impl Cars {
@@ -82,13 +82,13 @@ impl ResourceType for Bridge {
         *capital
     }
 
-    fn colour_of(ask: &Cars) -> Option<Colour> {
+    fn colour_of(ask: &Cars) -> Option<CompatibilityClass> {
         ask.to
     }
 
-    fn in_colour(level: Cars, colour: Colour) -> Cars {
+    fn in_colour(level: Cars, class: CompatibilityClass) -> Cars {
         Cars {
-            to: Some(colour),
+            to: Some(class),
             ..level
         }
     }
@@ -96,7 +96,7 @@ impl ResourceType for Bridge {
 
 type Fx = Effects<Bridge>;
 
-fn cars(count: u64, to: Colour) -> Cars {
+fn cars(count: u64, to: CompatibilityClass) -> Cars {
     Cars {
         count,
         to: Some(to),
@@ -140,7 +140,7 @@ fn want(number: u64, version: u64, level: Cars) -> Message<Units, Cars> {
     })
 }
 
-fn grant(number: u64, units: u64, colour: Option<Colour>) -> Message<Units, Cars> {
+fn grant(number: u64, units: u64, class: Option<CompatibilityClass>) -> Message<Units, Cars> {
     Message::Grant(Grant {
         loan: LoanId {
             epoch: 1,
@@ -153,17 +153,17 @@ fn grant(number: u64, units: u64, colour: Option<Colour>) -> Message<Units, Cars
         fence: 2,
         limit: 1 << 40,
         value: None,
-        colour,
+        colour: class,
     })
 }
 
-fn back(loan: LoanId, units: u64, colour: Option<Colour>) -> Message<Units, Cars> {
+fn back(loan: LoanId, units: u64, class: Option<CompatibilityClass>) -> Message<Units, Cars> {
     Message::Return {
         loan,
         delta: Units(units),
         fence: 0,
         value: None,
-        colour,
+        colour: class,
     }
 }
 
@@ -189,13 +189,22 @@ fn crosses(fx: &Fx) -> Vec<u32> {
 }
 
 /// Returns the recipient, amount and compatibility class of each grant or return that was sent.
-fn moved(fx: &Fx) -> Vec<(PeerId, u64, Option<Colour>)> {
+fn moved(fx: &Fx) -> Vec<(PeerId, u64, Option<CompatibilityClass>)> {
     let moved = |effect: &Effect<Bridge>| match effect {
         Effect::Send {
             to,
             message:
-                Message::Grant(Grant { delta, colour, .. }) | Message::Return { delta, colour, .. },
-        } => Some((*to, delta.0, *colour)),
+                Message::Grant(Grant {
+                    delta,
+                    colour: class,
+                    ..
+                })
+                | Message::Return {
+                    delta,
+                    colour: class,
+                    ..
+                },
+        } => Some((*to, delta.0, *class)),
         _ => None,
     };
     fx.as_slice().iter().filter_map(moved).collect()
@@ -239,7 +248,7 @@ fn same_class_shares_and_other_class_waits_for_all_holders() {
     assert_eq!(crosses(&ask(&mut owner, 3, cars(1, WEST))), []);
     assert_eq!(crosses(&release(&mut owner, 1)), []);
     assert_eq!(crosses(&release(&mut owner, 2)), [3]);
-    assert_eq!(owner.colour(), Some(WEST));
+    assert_eq!(owner.compatibility_class(), Some(WEST));
 }
 
 #[test]
@@ -279,7 +288,7 @@ fn idle_cache_changes_its_class() {
     let former = owner.fence().now();
     let token = owner.take(NOW, token(2), &cars(1, WEST), None);
     assert!(token.expect("the bridge is empty") > former);
-    assert_eq!(owner.colour(), Some(WEST));
+    assert_eq!(owner.compatibility_class(), Some(WEST));
 }
 
 #[test]
@@ -298,7 +307,7 @@ fn request_without_class_leaves_class_unchanged() {
     ask(&mut owner, 1, cars(1, EAST));
     release(&mut owner, 1);
     assert_eq!(crosses(&ask(&mut owner, 2, LORRY)), [2]);
-    assert_eq!(owner.colour(), Some(EAST));
+    assert_eq!(owner.compatibility_class(), Some(EAST));
 }
 
 #[test]
@@ -337,7 +346,7 @@ fn root_lends_in_requested_class_and_keeps_that_class() {
     assert_eq!(moved(&fx), [(LEFT, 1, Some(EAST))]);
     let fx = take(&mut top, RIGHT, want(2, 1, cars(1, EAST)));
     assert_eq!(moved(&fx), [(RIGHT, 1, Some(EAST))]);
-    assert_eq!(top.colour(), Some(EAST));
+    assert_eq!(top.compatibility_class(), Some(EAST));
 }
 
 #[test]
@@ -380,20 +389,20 @@ fn debtor_with_old_class_borrows_the_rest_and_changes_class_locally() {
     let fx = take(&mut below, CREDITOR, grant(2, ALL - 1, Some(EAST)));
     assert_eq!(crosses(&fx), []);
     assert_eq!(crosses(&release(&mut below, 1)), [2]);
-    assert_eq!(below.colour(), Some(WEST));
+    assert_eq!(below.compatibility_class(), Some(WEST));
 }
 
 #[test]
 fn class_is_unknown_while_one_debtor_has_all_credit() {
     let mut top = root();
     take(&mut top, LEFT, want(1, 1, cars(ALL, EAST)));
-    assert_eq!(top.colour(), None);
+    assert_eq!(top.compatibility_class(), None);
     let fx = take(&mut top, RIGHT, want(2, 1, cars(1, EAST)));
     assert_eq!(recalled(&fx), [(LEFT, ALL - 1)]);
     let loan = top.loan_id(LEFT).expect("the debtor has a loan");
     let fx = take(&mut top, LEFT, back(loan, 1, Some(WEST)));
     assert_eq!((moved(&fx), recalled(&fx)), (vec![], vec![(LEFT, 0)]));
-    assert_eq!(top.colour(), Some(WEST));
+    assert_eq!(top.compatibility_class(), Some(WEST));
 }
 
 #[test]
@@ -405,7 +414,7 @@ fn debtor_forgets_class_after_returning_all_credit() {
     let mut fx = Fx::new();
     owner.return_spare(NOW, &mut fx);
     assert_eq!(moved(&fx), [(CREDITOR, 1, Some(EAST))]);
-    assert_eq!(owner.colour(), None);
+    assert_eq!(owner.compatibility_class(), None);
 }
 
 #[test]
@@ -489,7 +498,7 @@ fn sole_holder_converts_to_another_class() {
     owner.convert(NOW, conversion, &mut fx);
     assert_eq!(crosses(&fx), []);
     assert_eq!(crosses(&release(&mut owner, 2)), [1]);
-    assert_eq!(owner.colour(), Some(WEST));
+    assert_eq!(owner.compatibility_class(), Some(WEST));
     assert_eq!(owner.cached(), &Units(ALL - 1));
 }
 
@@ -532,8 +541,8 @@ fn return_in_wrong_class_is_a_violation_and_changes_nothing() {
     take(&mut top, LEFT, want(1, 1, cars(2, EAST)));
     let loan = top.loan_id(LEFT).expect("the debtor has a loan");
     let before = top.clone();
-    for colour in [None, Some(WEST)] {
-        let taken = top.on_message(NOW, LEFT, back(loan, 1, colour), &mut Fx::new());
+    for class in [None, Some(WEST)] {
+        let taken = top.on_message(NOW, LEFT, back(loan, 1, class), &mut Fx::new());
         assert_eq!(taken, Err(PeerMisbehaved::WrongColour));
         assert_eq!(top, before);
     }
@@ -546,7 +555,7 @@ fn grant_for_ended_loan_is_returned_with_its_class() {
     take(&mut owner, CREDITOR, grant(1, 1, Some(EAST)));
     let why = crate::error::LostReason::SessionEnded;
     owner.on_creditor_down(NOW, why, &mut Fx::new());
-    assert_eq!(owner.colour(), None);
+    assert_eq!(owner.compatibility_class(), None);
     owner.on_creditor_up(NOW, CREDITOR, 0, &mut Fx::new());
     let fx = take(&mut owner, CREDITOR, grant(1, 1, Some(WEST)));
     assert_eq!(moved(&fx), [(CREDITOR, 1, Some(WEST))]);
@@ -560,7 +569,7 @@ fn compaction_preserves_the_class() {
     release(&mut owner, 1);
     let compact = owner.compact().expect("the owner can be compacted");
     let woken = Owner::<Bridge>::restore(settings(Policy::Exact), Units(ALL), 0, &compact);
-    assert_eq!(woken.colour(), Some(EAST));
+    assert_eq!(woken.compatibility_class(), Some(EAST));
 }
 
 #[test]
@@ -578,5 +587,5 @@ fn type_without_classes_ignores_class_in_grant() {
     };
     message.colour = Some(WEST);
     let taken = owner.on_message(NOW, CREDITOR, Message::Grant(message), &mut fx);
-    assert_eq!((taken, owner.colour()), (Ok(()), None));
+    assert_eq!((taken, owner.compatibility_class()), (Ok(()), None));
 }

@@ -4,8 +4,8 @@ use super::units::*;
 use crate::access::Access;
 use crate::effect::Effect;
 use crate::error::LostReason;
-use crate::id::{Boot, LoanId, NodeId, Party, PeerId};
-use crate::ledger::{Book, Lessee, Opening};
+use crate::id::{Boot, Incarnation, LoanId, NodeId, PeerId};
+use crate::ledger::{Ledger, LoanHolder, Opening};
 use crate::message::Message;
 use crate::owner::{Origin, Owner};
 use crate::policy::Policy;
@@ -16,7 +16,7 @@ const ABSENT: PeerId = PeerId(1_000);
 /// The second root's peer ID at the debtor.
 const SECOND: PeerId = PeerId(101);
 
-const PARTY: Party = Party {
+const INCARNATION: Incarnation = Incarnation {
     node: NodeId(9),
     boot: Boot(9),
 };
@@ -29,10 +29,10 @@ struct Three {
 }
 
 fn from(peer: PeerId, epoch: u32) -> Origin {
-    let party = PARTY;
+    let incarnation = INCARNATION;
     Origin {
         peer,
-        party,
+        party: incarnation,
         epoch,
         may_have: Access::Exclusive,
     }
@@ -44,7 +44,7 @@ impl Three {
         let mut three = Self {
             leaf: debtor(Policy::Exact),
             first: root(Policy::Exact),
-            second: Owner::gathering(settings(Policy::Exact), Units(ALL), 2, 0, LoanId::default()),
+            second: Owner::recovering(settings(Policy::Exact), Units(ALL), 2, 0, LoanId::default()),
         };
         let mut fx = Fx::new();
         three.leaf.acquire(NOW, request(1, 3), &mut fx);
@@ -55,9 +55,9 @@ impl Three {
     /// Activates the second root with the first root's ledger, and returns the second root's
     /// effects.
     fn activate(&mut self) -> Fx {
-        let book = self.first.book(|_| Lessee::Party(PARTY));
+        let ledger = self.first.ledger(|_| LoanHolder::Party(INCARNATION));
         let mut fx = Fx::new();
-        self.second.activate(NOW, 2, opening(book), &mut fx);
+        self.second.activate(NOW, 2, opening(ledger), &mut fx);
         fx
     }
 
@@ -100,8 +100,8 @@ impl Three {
     }
 }
 
-fn opening(book: Book<Units>) -> Opening<Units> {
-    Opening::of_book(book, |_| ABSENT)
+fn opening(ledger: Ledger<Units>) -> Opening<Units> {
+    Opening::from_ledger(ledger, |_| ABSENT)
 }
 
 #[test]
@@ -133,8 +133,8 @@ fn hold_survives_loss_of_the_ledger() {
     let mut three = Three::new();
     let up = three.move_leaf();
     three.settle(up, Fx::new());
-    let (mut down, everybody) = (Fx::new(), Opening::unknown(ABSENT, Units(ALL)));
-    three.second.activate(NOW, 2, everybody, &mut down);
+    let (mut down, snapshot) = (Fx::new(), Opening::unknown(ABSENT, Units(ALL)));
+    three.second.activate(NOW, 2, snapshot, &mut down);
     three.settle(Fx::new(), down);
     assert_eq!(three.second.loan(ABSENT), Some(&Units(ALL - 3)));
     three.second.on_debtor_down(NOW, ABSENT, &mut Fx::new());

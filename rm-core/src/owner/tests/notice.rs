@@ -286,12 +286,12 @@ fn graceful_shutdown_notifies_and_waits_for_local_holders() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, promising(1, 2), &mut fx);
     owner.acquire(NOW, request(2, 1), &mut fx);
-    owner.wind_up(NOW, order(9), &mut fx);
+    owner.shut_down_gracefully(NOW, order(9), &mut fx);
     assert_eq!(told(&fx), [(1, 9), (2, 9)]);
     let mut fx = Fx::new();
     owner.on_deadline(NOW.after(Duration::from_secs(1)), &mut fx);
     assert_eq!(losses(&fx), [(1, LostReason::Overdue)]);
     owner.release(NOW, token(2), &mut fx);
     assert_eq!(told(&fx), [], "once");
-    assert!(owner.is_wound_up());
+    assert!(owner.is_shutdown_complete());
 }

@@ -119,27 +119,25 @@ fn revoking_a_writer_marks_value_possibly_stale() {
 
 #[test]
 fn relay_forwards_revocation_and_returns_all_credit() {
-    let (mut middle, below) = (debtor(Policy::Exact), PeerId(7));
+    let (mut relay, below) = (debtor(Policy::Exact), PeerId(7));
     let name = crate::id::LoanId {
         epoch: 1,
         counter: 1,
     };
     let mut fx = Fx::new();
-    middle
+    relay
         .on_message(NOW, below, want(1, 3), &mut fx)
         .expect("valid want");
-    middle
+    relay
         .on_message(NOW, CREDITOR, grant(name, 1, 5), &mut fx)
         .expect("valid grant");
-    let lent = middle
-        .loan_id(below)
-        .expect("the relay has lent the credit");
+    let lent = relay.loan_id(below).expect("the relay has lent the credit");
     let revoke = Message::Revoke {
         loan: name,
         reason: reason(),
     };
     let mut fx = Fx::new();
-    middle
+    relay
         .on_message(NOW, CREDITOR, revoke, &mut fx)
         .expect("valid creditor message");
     let passed = Effect::Send {
@@ -150,9 +148,9 @@ fn relay_forwards_revocation_and_returns_all_credit() {
         },
     };
     assert!(fx.as_slice().contains(&passed));
-    assert_eq!(middle.borrowed(), &Units(3));
+    assert_eq!(relay.borrowed(), &Units(3));
     // Without the revocation, this local request would take the returned credit.
-    middle.acquire(NOW, request(2, 3), &mut Fx::new());
+    relay.acquire(NOW, request(2, 3), &mut Fx::new());
     let back = Message::Return {
         loan: lent,
         delta: Units(3),
@@ -161,12 +159,12 @@ fn relay_forwards_revocation_and_returns_all_credit() {
         colour: None,
     };
     let mut fx = Fx::new();
-    middle
+    relay
         .on_message(NOW, below, back, &mut fx)
         .expect("valid return");
     assert_eq!(grants(&fx), []);
-    assert!(middle.borrowed().is_empty());
-    middle.check();
+    assert!(relay.borrowed().is_empty());
+    relay.check();
 }
 
 #[test]

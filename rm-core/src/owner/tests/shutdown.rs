@@ -112,9 +112,9 @@ fn say(owner: &mut UnitsOwner, from: PeerId, message: Message<Units>) -> Fx {
     fx
 }
 
-fn wind_up(owner: &mut UnitsOwner, stamp: u64) -> Fx {
+fn shut_down_gracefully(owner: &mut UnitsOwner, stamp: u64) -> Fx {
     let mut fx = Fx::new();
-    owner.wind_up(NOW, order(stamp), &mut fx);
+    owner.shut_down_gracefully(NOW, order(stamp), &mut fx);
     fx
 }
 
@@ -126,7 +126,7 @@ fn borrower(units: u64) -> UnitsOwner {
 }
 
 /// Creates a relay that has borrowed five units and lent two of them.
-fn middle() -> UnitsOwner {
+fn relay() -> UnitsOwner {
     let mut owner = borrower(5);
     say(&mut owner, DEBTOR, want(1, 2));
     owner
@@ -135,28 +135,31 @@ fn middle() -> UnitsOwner {
 #[test]
 fn idle_owner_shuts_down_immediately() {
     let mut owner = root(Policy::Exact);
-    assert!(!owner.is_wound_up(), "the shutdown has not started");
-    assert!(wind_up(&mut owner, 1).is_empty());
-    assert!(owner.is_wound_up());
+    assert!(
+        !owner.is_shutdown_complete(),
+        "the shutdown has not started"
+    );
+    assert!(shut_down_gracefully(&mut owner, 1).is_empty());
+    assert!(owner.is_shutdown_complete());
 }
 
 #[test]
 fn cached_credit_is_returned_immediately_and_held_credit_on_release() {
     let mut owner = borrower(5);
     owner.acquire(NOW, request(2, 2), &mut Fx::new());
-    let fx = wind_up(&mut owner, 3);
+    let fx = shut_down_gracefully(&mut owner, 3);
     assert_eq!(mail(&fx), [(CREDITOR, returned(3))]);
-    assert!(!owner.is_wound_up() && !owner.put_back(token(2)));
+    assert!(!owner.is_shutdown_complete() && !owner.put_back(token(2)));
     let mut fx = Fx::new();
     owner.release(NOW, token(2), &mut fx);
     assert_eq!(mail(&fx), [(CREDITOR, returned(2))]);
-    assert!(owner.is_wound_up());
+    assert!(owner.is_shutdown_complete());
 }
 
 #[test]
 fn new_requests_are_denied_even_if_credit_is_cached() {
     let mut owner = root(Policy::Exact);
-    wind_up(&mut owner, 1);
+    shut_down_gracefully(&mut owner, 1);
     assert_eq!(owner.take(NOW, token(2), &Units(1), None), None);
     let mut fx = Fx::new();
     owner.acquire(NOW, request(2, 1), &mut fx);
@@ -175,7 +178,7 @@ fn waiting_requests_are_denied_and_conversion_keeps_its_hold() {
         Conversion::new(token(1), converting(4), Units(ALL)),
         &mut Fx::new(),
     );
-    let fx = wind_up(&mut owner, 5);
+    let fx = shut_down_gracefully(&mut owner, 5);
     assert_eq!(fx.as_slice(), [denied(1), denied(2), denied(3)]);
     assert_eq!(owner.hold(token(1)).map(|hold| hold.credit), Some(Units(2)));
 }
@@ -184,7 +187,7 @@ fn waiting_requests_are_denied_and_conversion_keeps_its_hold() {
 fn holder_may_downgrade_but_not_upgrade() {
     let mut owner = borrower(5);
     owner.acquire(NOW, request(2, 3), &mut Fx::new());
-    wind_up(&mut owner, 3);
+    shut_down_gracefully(&mut owner, 3);
     let mut fx = Fx::new();
     owner.convert(
         NOW,
@@ -206,21 +209,21 @@ fn holder_may_downgrade_but_not_upgrade() {
 fn wants_are_withdrawn_and_late_grant_is_returned() {
     let mut owner = borrower(1);
     owner.acquire(NOW, request(2, 3), &mut Fx::new());
-    let fx = wind_up(&mut owner, 3);
+    let fx = shut_down_gracefully(&mut owner, 3);
     let unwant = Message::Unwant { order: order(2) };
     assert_eq!(fx.as_slice()[0], denied(2));
     assert_eq!(mail(&fx), [(CREDITOR, returned(1)), (CREDITOR, unwant)]);
-    assert!(owner.is_wound_up());
+    assert!(owner.is_shutdown_complete());
     let fx = say(&mut owner, CREDITOR, grant(2));
     assert_eq!(mail(&fx), [(CREDITOR, returned(2))]);
-    assert!(owner.is_wound_up());
+    assert!(owner.is_shutdown_complete());
 }
 
 #[test]
 fn loans_are_recalled_and_debtors_wants_are_denied() {
-    let mut owner = middle();
+    let mut owner = relay();
     say(&mut owner, DEBTOR, want(2, ALL));
-    let fx = wind_up(&mut owner, 3);
+    let fx = shut_down_gracefully(&mut owner, 3);
     let deny = |stamp| Message::Deny {
         order: order(stamp),
         version: Version(1),
@@ -243,20 +246,20 @@ fn loans_are_recalled_and_debtors_wants_are_denied() {
 
 #[test]
 fn partial_returns_are_forwarded_to_the_creditor() {
-    let mut owner = middle();
-    wind_up(&mut owner, 3);
+    let mut owner = relay();
+    shut_down_gracefully(&mut owner, 3);
     let fx = say(&mut owner, DEBTOR, returned_by_debtor(1));
     assert_eq!(mail(&fx), [(CREDITOR, returned(1))]);
-    assert!(!owner.is_wound_up());
+    assert!(!owner.is_shutdown_complete());
     let fx = say(&mut owner, DEBTOR, returned_by_debtor(1));
     assert_eq!(mail(&fx), [(CREDITOR, returned(1))]);
-    assert!(owner.is_wound_up());
+    assert!(owner.is_shutdown_complete());
 }
 
 #[test]
 fn failed_debtors_loan_is_returned_to_the_creditor() {
-    let mut owner = middle();
-    wind_up(&mut owner, 3);
+    let mut owner = relay();
+    shut_down_gracefully(&mut owner, 3);
     let mut fx = Fx::new();
     owner.on_debtor_down(NOW, DEBTOR, &mut fx);
     assert!(matches!(
@@ -269,17 +272,17 @@ fn failed_debtors_loan_is_returned_to_the_creditor() {
             }
         )]
     ));
-    assert!(owner.is_wound_up());
+    assert!(owner.is_shutdown_complete());
 }
 
 #[test]
 fn root_keeps_returned_credit() {
     let mut owner = root(Policy::Exact);
     say(&mut owner, DEBTOR, want(1, 2));
-    let fx = wind_up(&mut owner, 2);
+    let fx = shut_down_gracefully(&mut owner, 2);
     assert_eq!(mail(&fx), [(DEBTOR, recall([step(2, 0)]))]);
     say(&mut owner, DEBTOR, returned(2));
-    assert!(owner.is_wound_up());
+    assert!(owner.is_shutdown_complete());
     assert_eq!(owner.cached(), &Units(ALL));
 }
 
@@ -287,19 +290,19 @@ fn root_keeps_returned_credit() {
 fn creditors_recall_is_satisfied_during_shutdown() {
     let mut owner = borrower(5);
     owner.acquire(NOW, request(2, 2), &mut Fx::new());
-    wind_up(&mut owner, 3);
+    shut_down_gracefully(&mut owner, 3);
     let fx = say(&mut owner, CREDITOR, recall([step(4, 0)]));
     assert_eq!(mail(&fx), []);
     let mut fx = Fx::new();
     owner.release(NOW, token(2), &mut fx);
     assert_eq!(mail(&fx), [(CREDITOR, returned(2))]);
-    assert!(owner.is_wound_up() && !owner.is_recalled());
+    assert!(owner.is_shutdown_complete() && !owner.is_recalled());
 }
 
 #[test]
 fn newer_creditor_step_is_forwarded_before_shutdown_step() {
-    let mut owner = middle();
-    wind_up(&mut owner, 3);
+    let mut owner = relay();
+    shut_down_gracefully(&mut owner, 3);
     let fx = say(&mut owner, CREDITOR, recall([step(7, 1)]));
     let [(DEBTOR, Message::Recall { steps, .. })] = &mail(&fx)[..] else {
         panic!("expected a recall: {fx:?}");
@@ -312,7 +315,7 @@ fn newer_creditor_step_is_forwarded_before_shutdown_step() {
 fn creditors_try_is_answered_during_shutdown() {
     let mut owner = borrower(5);
     owner.acquire(NOW, request(2, 2), &mut Fx::new());
-    wind_up(&mut owner, 3);
+    shut_down_gracefully(&mut owner, 3);
     let tried = Step {
         try_only: true,
         ..step(4, 0)
@@ -325,7 +328,7 @@ fn creditors_try_is_answered_during_shutdown() {
 fn losing_the_creditor_completes_shutdown_permanently() {
     let mut owner = borrower(5);
     owner.acquire(NOW, request(2, 2), &mut Fx::new());
-    wind_up(&mut owner, 3);
+    shut_down_gracefully(&mut owner, 3);
     let mut fx = Fx::new();
     owner.on_creditor_down(NOW, LostReason::SessionEnded, &mut fx);
     let lost = Effect::Lost {
@@ -333,7 +336,7 @@ fn losing_the_creditor_completes_shutdown_permanently() {
         why: LostReason::SessionEnded,
     };
     assert_eq!(fx.as_slice(), [lost]);
-    assert!(owner.is_wound_up());
+    assert!(owner.is_shutdown_complete());
     let mut fx = Fx::new();
     owner.on_creditor_up(NOW, PeerId(101), 0, &mut fx);
     assert!(fx.is_empty());
@@ -341,9 +344,9 @@ fn losing_the_creditor_completes_shutdown_permanently() {
 
 #[test]
 fn second_graceful_shutdown_has_no_effect() {
-    let mut owner = middle();
-    wind_up(&mut owner, 3);
-    assert!(wind_up(&mut owner, 9).is_empty());
+    let mut owner = relay();
+    shut_down_gracefully(&mut owner, 3);
+    assert!(shut_down_gracefully(&mut owner, 9).is_empty());
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::message::{Claim, Message, Want};
 #[test]
 fn nonempty_claim_provides_the_current_value() {
     for known in [Some(value(4, b"v")), None] {
-        let mut owner = bereft();
+        let mut owner = root_without_ledger();
         owner.doubt_value();
         let claim = Claim {
             value: known.clone(),
@@ -31,7 +31,7 @@ fn nonempty_claim_provides_the_current_value() {
 
 #[test]
 fn value_is_possibly_stale_if_unknown_debtor_may_have_written() {
-    let mut owner = bereft();
+    let mut owner = root_without_ledger();
     owner.on_debtor_down(NOW, UNKNOWN, &mut Fx::new());
     assert!(owner.value().is_some_and(|value| value.is_doubtful()));
 }
@@ -50,7 +50,7 @@ fn value_is_possibly_stale_if_writer_sends_empty_claim() {
 
 fn of(peer: PeerId, number: u64) -> Order {
     Order {
-        party: party(peer),
+        party: incarnation(peer),
         ..order(number)
     }
 }

@@ -6,8 +6,8 @@ use crate::access::Access;
 use crate::credit::Credit as _;
 use crate::effect::Effect;
 use crate::fence::epoch_start;
-use crate::id::{Boot, LoanId, NodeId, Party, PeerId};
-use crate::ledger::{Book, BookLoan, Inherited, Lessee, Opening};
+use crate::id::{Boot, Incarnation, LoanId, NodeId, PeerId};
+use crate::ledger::{Inherited, Ledger, LedgerLoan, LoanHolder, Opening};
 use crate::message::{Claim, Claimed, Message, Unclaimed};
 use crate::owner::{Origin, Owner};
 use crate::policy::Policy;
@@ -26,26 +26,26 @@ const fn loan(epoch: u32, counter: u32) -> LoanId {
     LoanId { epoch, counter }
 }
 
-pub(super) const fn party(peer: PeerId) -> Party {
-    Party {
+pub(super) const fn incarnation(peer: PeerId) -> Incarnation {
+    Incarnation {
         node: NodeId(peer.0),
         boot: Boot(7),
     }
 }
 
-pub(super) fn gathering() -> UnitsOwner {
+pub(super) fn recovering() -> UnitsOwner {
     let settings = settings(Policy::Exact);
-    Owner::gathering(settings, Units(ALL), EPOCH, 0, LoanId::default())
+    Owner::recovering(settings, Units(ALL), EPOCH, 0, LoanId::default())
 }
 
 /// Creates a root whose predecessor failed without handing over its ledger.
-pub(super) fn bereft() -> UnitsOwner {
+pub(super) fn root_without_ledger() -> UnitsOwner {
     activated(Opening::unknown(UNKNOWN, Units(ALL)))
 }
 
 /// Creates a root whose inherited ledger lends `units` to the absent debtor, with a fencing limit
 /// of 100.
-pub(super) fn heir(units: u64) -> UnitsOwner {
+pub(super) fn successor(units: u64) -> UnitsOwner {
     activated(opening(units))
 }
 
@@ -53,7 +53,7 @@ pub(super) fn opening(units: u64) -> Opening<Units> {
     Opening {
         loans: vec![Inherited {
             peer: ABSENT,
-            lessee: Lessee::Party(party(DEBTOR)),
+            lessee: LoanHolder::Party(incarnation(DEBTOR)),
             credit: Units(units),
             id: OLD,
             limit: 100,
@@ -63,7 +63,7 @@ pub(super) fn opening(units: u64) -> Opening<Units> {
 }
 
 pub(super) fn activated(opening: Opening<Units>) -> UnitsOwner {
-    let mut owner = gathering();
+    let mut owner = recovering();
     owner.activate(NOW, EPOCH, opening, &mut Fx::new());
     owner.check();
     owner
@@ -73,7 +73,7 @@ pub(super) fn hear(owner: &mut UnitsOwner, from: PeerId, message: Message<Units>
     let (mut fx, epoch) = (Fx::new(), EPOCH);
     let origin = Origin {
         peer: from,
-        party: party(from),
+        party: incarnation(from),
         epoch,
         may_have: Access::Exclusive,
     };
@@ -137,12 +137,12 @@ pub(super) fn granted(fx: &Fx) -> Vec<u64> {
 
 #[test]
 fn recovering_root_does_not_answer_wants_or_claims() {
-    let mut owner = gathering();
+    let mut owner = recovering();
     assert!(hear(&mut owner, DEBTOR, claim(2)).is_empty());
     assert!(hear(&mut owner, DEBTOR, want(1, 3)).is_empty());
     assert!(hear(&mut owner, OTHER, want(2, ALL)).is_empty());
     let mut fx = Fx::new();
-    owner.on_debtor_silent(NOW, OTHER, &mut fx);
+    owner.on_debtor_unresponsive(NOW, OTHER, &mut fx);
     owner.on_debtor_heard(NOW, OTHER, &mut fx);
     owner.on_epoch(NOW, EPOCH + 1, &mut fx);
     owner.acquire(NOW, request(3, 1), &mut fx);
@@ -154,7 +154,7 @@ fn recovering_root_does_not_answer_wants_or_claims() {
 
 #[test]
 fn recorded_claims_are_answered_oldest_first_and_before_the_first_grant() {
-    let mut owner = gathering();
+    let mut owner = recovering();
     hear(&mut owner, OTHER, claim(2));
     hear(&mut owner, DEBTOR, claim(3));
     hear(&mut owner, DEBTOR, want(1, 4));
@@ -176,7 +176,7 @@ fn recorded_claims_are_answered_oldest_first_and_before_the_first_grant() {
 
 #[test]
 fn a_later_claim_of_the_same_session_replaces_the_one_recorded() {
-    let mut owner = gathering();
+    let mut owner = recovering();
     hear(&mut owner, DEBTOR, claim(3));
     hear(&mut owner, DEBTOR, again(EPOCH + 1, 2));
     let mut fx = Fx::new();
@@ -193,7 +193,7 @@ fn a_later_claim_of_the_same_session_replaces_the_one_recorded() {
 
 #[test]
 fn a_recorded_claim_ends_with_its_session() {
-    let mut owner = gathering();
+    let mut owner = recovering();
     hear(&mut owner, DEBTOR, claim(3));
     owner.on_debtor_down(NOW, DEBTOR, &mut Fx::new());
     let mut fx = Fx::new();
@@ -204,7 +204,7 @@ fn a_recorded_claim_ends_with_its_session() {
 
 #[test]
 fn claim_discards_debtors_earlier_wants() {
-    let mut owner = gathering();
+    let mut owner = recovering();
     hear(&mut owner, DEBTOR, want(1, 3));
     hear(&mut owner, DEBTOR, claim(0));
     assert_eq!(owner.waiting().len(), 0);
@@ -216,8 +216,8 @@ fn claim_discards_debtors_earlier_wants() {
 
 #[test]
 fn claim_creates_loan_of_claimed_amount_with_new_id() {
-    for (in_book, of_it, free) in [(3, 3, 5), (5, 3, 5), (3, 0, 8)] {
-        let mut owner = heir(in_book);
+    for (in_ledger, of_it, free) in [(3, 3, 5), (5, 3, 5), (3, 0, 8)] {
+        let mut owner = successor(in_ledger);
         let fx = hear(&mut owner, DEBTOR, claim(of_it));
         let answer = claimed(&fx);
         assert_eq!((answer.epoch, answer.old), (EPOCH, OLD));
@@ -234,7 +234,7 @@ fn claim_beyond_ledger_entry_is_taken_from_unknown_debtors() {
     let mut opening = opening(2);
     opening.loans.push(Inherited {
         peer: UNKNOWN,
-        lessee: Lessee::Unknown,
+        lessee: LoanHolder::Unknown,
         credit: Units(4),
         id: LoanId::default(),
         limit: 0,
@@ -248,7 +248,7 @@ fn claim_beyond_ledger_entry_is_taken_from_unknown_debtors() {
 
 #[test]
 fn excessive_claim_is_refused_and_changes_nothing() {
-    let mut owner = heir(3);
+    let mut owner = successor(3);
     let before = owner.clone();
     let fx = hear(&mut owner, DEBTOR, claim(4));
     assert_eq!(answers(&fx), [(DEBTOR, Some(Unclaimed::Refused))]);
@@ -257,14 +257,14 @@ fn excessive_claim_is_refused_and_changes_nothing() {
 
 #[test]
 fn debtor_cannot_claim_another_debtors_loan() {
-    let mut owner = heir(3);
+    let mut owner = successor(3);
     let fx = hear(&mut owner, OTHER, claim(3));
     assert_eq!(answers(&fx), [(OTHER, Some(Unclaimed::Refused))]);
 }
 
 #[test]
 fn repeated_claim_finds_its_loan_by_the_old_id() {
-    let mut owner = heir(3);
+    let mut owner = successor(3);
     let first = claimed(&hear(&mut owner, DEBTOR, claim(3))).loan;
     hear(&mut owner, DEBTOR, want(1, 5));
     let second = claimed(&hear(&mut owner, DEBTOR, again(EPOCH + 2, 3))).loan;
@@ -278,7 +278,7 @@ fn repeated_claim_finds_its_loan_by_the_old_id() {
 
 #[test]
 fn claim_leaves_newer_loan_with_other_id_unchanged() {
-    let mut owner = heir(3);
+    let mut owner = successor(3);
     hear(&mut owner, OTHER, want(1, 2));
     let fresh = owner.loan_id(OTHER).expect("lent");
     let fx = hear(&mut owner, OTHER, claim(0));
@@ -291,7 +291,7 @@ fn claim_leaves_newer_loan_with_other_id_unchanged() {
 
 #[test]
 fn nothing_is_lent_under_an_id_that_the_debtor_rejects() {
-    let mut owner = heir(3);
+    let mut owner = successor(3);
     hear(&mut owner, OTHER, want(1, 2));
     hear(&mut owner, OTHER, want(2, 4));
     let fresh = owner.loan_id(OTHER).expect("lent");
@@ -312,7 +312,7 @@ fn nothing_is_lent_under_an_id_that_the_debtor_rejects() {
 
 #[test]
 fn claim_from_before_the_roots_term_must_be_repeated() {
-    let mut owner = heir(3);
+    let mut owner = successor(3);
     let fx = hear(&mut owner, DEBTOR, again(EPOCH - 1, 3));
     assert_eq!(answers(&fx), [(DEBTOR, Some(Unclaimed::Again))]);
     assert_eq!(owner.loan(ABSENT), Some(&Units(3)));
@@ -322,7 +322,7 @@ fn claim_from_before_the_roots_term_must_be_repeated() {
 
 #[test]
 fn late_return_with_claimed_loan_id_is_ignored() {
-    let mut owner = heir(5);
+    let mut owner = successor(5);
     hear(&mut owner, DEBTOR, claim(3));
     let late = Message::Return {
         loan: OLD,
@@ -337,7 +337,7 @@ fn late_return_with_claimed_loan_id_is_ignored() {
 
 #[test]
 fn new_root_lends_free_credit_immediately_and_waits_for_inherited_loans() {
-    let mut owner = heir(3);
+    let mut owner = successor(3);
     let fx = hear(&mut owner, OTHER, want(1, 5));
     assert_eq!(granted(&fx), [1]);
     let fx = hear(&mut owner, OTHER, want(2, ALL));
@@ -394,7 +394,7 @@ fn claim_advances_fencing_counter_only_up_to_its_limit() {
 
 #[test]
 fn claim_by_unknown_debtor_cannot_advance_fencing_counter() {
-    let mut owner = bereft();
+    let mut owner = root_without_ledger();
     let claim = Claim {
         fence: u64::MAX,
         ..claim_of(EPOCH, OLD, 3)
@@ -405,7 +405,7 @@ fn claim_by_unknown_debtor_cannot_advance_fencing_counter() {
 
 #[test]
 fn suspended_root_records_inputs_but_sends_nothing() {
-    let mut owner = heir(3);
+    let mut owner = successor(3);
     hear(&mut owner, OTHER, want(1, 2));
     let id = owner.loan_id(OTHER).expect("lent");
     owner.suspend();
@@ -430,7 +430,7 @@ fn suspended_root_records_inputs_but_sends_nothing() {
 
 #[test]
 fn root_activated_while_suspended_answers_on_resume() {
-    let mut owner = gathering();
+    let mut owner = recovering();
     hear(&mut owner, DEBTOR, claim(3));
     owner.suspend();
     let mut fx = Fx::new();
@@ -442,12 +442,12 @@ fn root_activated_while_suspended_answers_on_resume() {
 
 #[test]
 fn recovering_root_still_sends_nothing_after_resume() {
-    let mut owner = gathering();
+    let mut owner = recovering();
     hear(&mut owner, DEBTOR, claim(3));
     owner.suspend();
     let mut fx = Fx::new();
     owner.resume(NOW, &mut fx);
-    assert!(fx.is_empty() && owner.is_gathering());
+    assert!(fx.is_empty() && owner.is_recovering());
 }
 
 #[test]
@@ -458,26 +458,26 @@ fn exported_ledger_lists_every_loan_and_restores_the_state() {
     hear(&mut owner, OTHER, want(1, 2));
     hear(&mut owner, OTHER, want(2, ALL));
     let mut asked = Vec::new();
-    let book = owner.book(|peer| {
+    let ledger = owner.ledger(|peer| {
         asked.push(peer);
-        Lessee::Party(party(peer))
+        LoanHolder::Party(incarnation(peer))
     });
     assert_eq!(asked.len(), 2, "the callback should run once per loan");
     let id = owner.loan_id(OTHER).expect("lent");
     let limit = owner.fence().now() + 2 * crate::fence::ROOM_MIN;
-    let of_other = BookLoan {
-        lessee: Lessee::Party(party(OTHER)),
+    let of_other = LedgerLoan {
+        lessee: LoanHolder::Party(incarnation(OTHER)),
         credit: Units(2),
         id,
         limit,
     };
-    let of_absent = BookLoan {
-        lessee: Lessee::Party(party(DEBTOR)),
+    let of_absent = LedgerLoan {
+        lessee: LoanHolder::Party(incarnation(DEBTOR)),
         credit: Units(3),
         id: OLD,
         limit: 100,
     };
-    let expected = Book {
+    let expected = Ledger {
         loans: vec![of_other, of_absent],
         fence: owner.fence().now(),
         last_loan: owner.last_loan(),
@@ -485,9 +485,9 @@ fn exported_ledger_lists_every_loan_and_restores_the_state() {
         colour: None,
         waiting: vec![order(2)],
     };
-    assert_eq!(book, expected);
+    assert_eq!(ledger, expected);
     let mut next = 2_000;
-    let opening = Opening::of_book(book, |_| {
+    let opening = Opening::from_ledger(ledger, |_| {
         next += 1;
         PeerId(next)
     });
@@ -525,7 +525,7 @@ pub(super) fn value(version: u64, bytes: &[u8]) -> std::sync::Arc<Value> {
 
 #[test]
 fn new_epoch_advances_tokens_and_loan_ids_of_unchanged_root() {
-    let mut owner = heir(3);
+    let mut owner = successor(3);
     owner.on_epoch(NOW, EPOCH + 3, &mut Fx::new());
     assert_eq!(owner.fence().now(), epoch_start(EPOCH + 3));
     let answer = claimed(&hear(&mut owner, DEBTOR, claim(3)));
@@ -551,7 +551,7 @@ fn restarted_root_confirms_claims_from_loan_to_unknown_debtors() {
 
 #[test]
 fn root_can_be_compacted_once_absent_debtors_have_claimed() {
-    let mut owner = heir(3);
+    let mut owner = successor(3);
     assert!(owner.compact().is_none());
     let name = claimed(&hear(&mut owner, DEBTOR, claim(3))).loan;
     let compact = owner.compact().expect("the owner can be compacted");
@@ -568,7 +568,7 @@ fn root_can_be_compacted_once_absent_debtors_have_claimed() {
 
 #[test]
 fn root_activated_in_later_view_uses_that_views_epoch() {
-    let (mut owner, later) = (gathering(), EPOCH + 2);
+    let (mut owner, later) = (recovering(), EPOCH + 2);
     owner.activate(NOW, later, Opening::free(), &mut Fx::new());
     assert_eq!(owner.fence().now(), epoch_start(later));
     hear(&mut owner, DEBTOR, want(1, 1));
@@ -582,7 +582,7 @@ fn activation_with_free_opening_equals_a_new_root() {
     for fence in [0, 7, epoch_start(EPOCH) + 10, epoch_start(EPOCH + 1)] {
         for last_loan in [LoanId::default(), OLD, loan(EPOCH, 9)] {
             let settings = || settings(Policy::Exact);
-            let mut owner = Owner::gathering(settings(), Units(ALL), EPOCH, fence, last_loan);
+            let mut owner = Owner::recovering(settings(), Units(ALL), EPOCH, fence, last_loan);
             owner.activate(NOW, EPOCH, Opening::free(), &mut Fx::new());
             let root = Owner::root(settings(), Units(ALL), EPOCH, fence, last_loan);
             assert_eq!(owner, root);

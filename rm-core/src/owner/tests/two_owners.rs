@@ -84,13 +84,13 @@ fn expired_request_waits_limited_time_for_creditor_to_report_blockers() {
     let mut leaf: UnitsOwner = Owner::debtor(Arc::new(settings), Units(ALL), 0, LoanId::default());
     leaf.on_creditor_up(NOW, CREDITOR, 0, &mut Fx::new());
     // The extra wait is capped at the time that the request has already waited.
-    for (number, span, ends) in [(1, 30, 60), (2, 300, 400)] {
+    for (number, duration, ends) in [(1, 30, 60), (2, 300, 400)] {
         let limited = Request {
-            deadline: Some(late(span)),
+            deadline: Some(late(duration)),
             ..request(number, 1)
         };
         leaf.acquire(NOW, limited, &mut Fx::new());
-        leaf.on_deadline(late(span), &mut Fx::new());
+        leaf.on_deadline(late(duration), &mut Fx::new());
         assert_eq!(leaf.next_deadline(), Some(late(ends)));
         let mut fx = Fx::new();
         leaf.on_deadline(late(ends), &mut fx);
@@ -125,7 +125,7 @@ fn locally_blocked_request_times_out_on_schedule() {
 
 #[test]
 fn debtors_limit_is_reset_when_its_creditor_loses_the_loan() {
-    let (mut middle, mut fx) = (debtor(Policy::Exact), Fx::new());
+    let (mut relay, mut fx) = (debtor(Policy::Exact), Fx::new());
     let lend = |number, limit| {
         let loan = LoanId {
             epoch: 1,
@@ -136,15 +136,15 @@ fn debtors_limit_is_reset_when_its_creditor_loses_the_loan() {
         };
         Message::Grant(Grant { limit, ..lent })
     };
-    let ask = |middle: &mut UnitsOwner, number: u32, limit| {
+    let ask = |relay: &mut UnitsOwner, number: u32, limit| {
         let mut fx = Fx::new();
-        middle
+        relay
             .on_message(NOW, DEBTOR, want(u64::from(number), ALL), &mut fx)
             .expect("valid want");
-        middle
+        relay
             .on_message(
                 NOW,
-                middle.creditor().expect("one"),
+                relay.creditor().expect("one"),
                 lend(number, limit),
                 &mut fx,
             )
@@ -158,13 +158,13 @@ fn debtors_limit_is_reset_when_its_creditor_loses_the_loan() {
             .find_map(limit)
             .expect("the relay has lent the credit")
     };
-    assert!(ask(&mut middle, 1, 1 << 20) > 100);
-    middle
+    assert!(ask(&mut relay, 1, 1 << 20) > 100);
+    relay
         .on_message(NOW, DEBTOR, want(9, 1), &mut fx)
         .expect("valid want");
-    middle.on_creditor_down(NOW, LostReason::SessionEnded, &mut fx);
-    middle.on_creditor_up(NOW, PeerId(101), 0, &mut fx);
-    assert_eq!(ask(&mut middle, 2, 100), 100);
+    relay.on_creditor_down(NOW, LostReason::SessionEnded, &mut fx);
+    relay.on_creditor_up(NOW, PeerId(101), 0, &mut fx);
+    assert_eq!(ask(&mut relay, 2, 100), 100);
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn nothing_is_lent_to_unresponsive_debtor_until_it_responds() {
     top.acquire(NOW, request(2, ALL - 1), &mut down);
     leaf.acquire(NOW, request(3, 1), &mut up);
     run((&mut top, DEBTOR), &mut leaf, up, Fx::new());
-    top.on_debtor_silent(NOW, DEBTOR, &mut Fx::new());
+    top.on_debtor_unresponsive(NOW, DEBTOR, &mut Fx::new());
     let mut fx = Fx::new();
     top.release(NOW, token(2), &mut fx);
     assert_eq!(sent(&fx), []);
@@ -361,10 +361,10 @@ fn debtor_keeps_writing_under_new_loan_after_large_previous_limit() {
 
 #[test]
 fn pending_limit_request_is_dropped_when_loan_ends() {
-    let mut middle = debtor(Policy::Exact);
+    let mut relay = debtor(Policy::Exact);
     let mut hear = |from, message| {
         let mut fx = Fx::new();
-        middle
+        relay
             .on_message(NOW, from, message, &mut fx)
             .expect("valid peer message");
         sent(&fx)

@@ -7,7 +7,8 @@ use crate::credit::{self, Credit, Malformed};
 use crate::effect::{Effect, Effects};
 use crate::error::LostReason;
 use crate::id::{
-    Boot, Class, LoanId, NodeId, Order, Party, PeerId, ResourceKey, Stamp, Token, TypeId, Version,
+    Boot, Class, Incarnation, LoanId, NodeId, Order, PeerId, ResourceKey, Stamp, Token, TypeId,
+    Version,
 };
 use crate::message::{Grant, Message, Steps, Want};
 use crate::owner::{Owner, Request, Settings};
@@ -114,14 +115,14 @@ pub(super) fn token(index: u32) -> Token {
 }
 
 pub(super) fn order(stamp: u64) -> Order {
-    let party = Party {
+    let incarnation = Incarnation {
         node: NodeId(0),
         boot: Boot(0),
     };
     Order {
         class: Class::New,
         stamp: Stamp(stamp),
-        party,
+        party: incarnation,
         seq: stamp,
     }
 }

@@ -28,7 +28,7 @@ fn borrow(top: &mut UnitsOwner, name: PeerId, leaf: &mut UnitsOwner, index: u32,
 }
 
 /// Returns all of the debtor's unused credit to its creditor.
-fn send_home(top: &mut UnitsOwner, name: PeerId, leaf: &mut UnitsOwner) {
+fn return_unused(top: &mut UnitsOwner, name: PeerId, leaf: &mut UnitsOwner) {
     let mut fx = Fx::new();
     leaf.return_spare(NOW, &mut fx);
     run((top, name), leaf, fx, Fx::new());
@@ -72,8 +72,8 @@ fn known(owner: &UnitsOwner) -> Option<(&[u8], ValueState)> {
     Some((&value.bytes, value.state))
 }
 
-const SURE_A: Option<(&[u8], ValueState)> = Some((b"a", ValueState::Sure));
-const DOUBTFUL_A: Option<(&[u8], ValueState)> = Some((b"a", ValueState::Doubtful));
+const CURRENT_A: Option<(&[u8], ValueState)> = Some((b"a", ValueState::Sure));
+const STALE_A: Option<(&[u8], ValueState)> = Some((b"a", ValueState::Doubtful));
 const UNKNOWN: Option<(&[u8], ValueState)> = Some((b"", ValueState::Doubtful));
 
 #[test]
@@ -92,7 +92,7 @@ fn only_exclusive_holder_can_write() {
         top.write_value(token(1), b"b"),
         Err(WriteError::NotExclusive)
     );
-    assert_eq!(known(&top), SURE_A);
+    assert_eq!(known(&top), CURRENT_A);
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn versions_never_decrease_when_group_members_write() {
     write(&mut top, 2, b"b");
     let version = top.value().expect("written").version;
     write(&mut top, 1, b"a");
-    assert_eq!(known(&top), SURE_A);
+    assert_eq!(known(&top), CURRENT_A);
     assert!(top.value().expect("written").version >= version);
 }
 
@@ -142,7 +142,7 @@ fn write_sends_nothing_and_next_return_carries_value_once() {
         matches!(&sent(&up)[..], [Message::Return { value, .. }] if *value == first && first.is_some())
     );
     run((&mut top, DEBTOR), &mut leaf, up, Fx::new());
-    assert_eq!((known(&top), known(&leaf)), (SURE_A, SURE_A));
+    assert_eq!((known(&top), known(&leaf)), (CURRENT_A, CURRENT_A));
     let mut up = Fx::new();
     leaf.reduce(NOW, token(1), &Units(1), &mut up);
     leaf.return_spare(NOW, &mut up);
@@ -156,7 +156,7 @@ fn write_sends_nothing_and_next_return_carries_value_once() {
 fn every_grant_carries_the_value() {
     let (mut top, mut leaf) = written();
     leaf.release(NOW, token(1), &mut Fx::new());
-    send_home(&mut top, DEBTOR, &mut leaf);
+    return_unused(&mut top, DEBTOR, &mut leaf);
     for index in [2, 3] {
         let (mut up, mut down) = (Fx::new(), Fx::new());
         leaf.acquire(NOW, request(index, 1), &mut up);
@@ -169,7 +169,7 @@ fn every_grant_carries_the_value() {
         };
         assert!(grant.value.is_some(), "request {index}");
         run((&mut top, DEBTOR), &mut leaf, Fx::new(), down);
-        assert_eq!(known(&leaf), SURE_A);
+        assert_eq!(known(&leaf), CURRENT_A);
     }
 }
 
@@ -178,19 +178,19 @@ fn a_debtor_without_credit_knows_no_value() {
     let (mut top, mut leaf) = written();
     leaf.release(NOW, token(1), &mut Fx::new());
     assert!(leaf.unreturned_value().is_some());
-    send_home(&mut top, DEBTOR, &mut leaf);
-    assert_eq!((known(&top), known(&leaf)), (SURE_A, None));
+    return_unused(&mut top, DEBTOR, &mut leaf);
+    assert_eq!((known(&top), known(&leaf)), (CURRENT_A, None));
     assert!(leaf.is_idle() && leaf.unreturned_value().is_none());
 }
 
 #[test]
 fn root_can_be_evicted_only_if_its_value_is_empty() {
     let mut top = root(Policy::Exact);
-    for (bytes, may_vanish) in [(&b"a"[..], false), (b"", true)] {
+    for (bytes, may_evict) in [(&b"a"[..], false), (b"", true)] {
         top.acquire(NOW, request(1, ALL), &mut Fx::new());
         write(&mut top, 1, bytes);
         top.release(NOW, token(1), &mut Fx::new());
-        assert_eq!(top.is_idle(), may_vanish);
+        assert_eq!(top.is_idle(), may_evict);
     }
 }
 
@@ -202,7 +202,7 @@ fn recall_that_crosses_writers_return_preserves_value() {
     leaf.return_spare(NOW, &mut up);
     top.acquire(NOW, request(2, 1), &mut down);
     let (_, above, _) = run((&mut top, DEBTOR), &mut leaf, up, down);
-    assert_eq!((above, known(&top)), (vec![2], SURE_A));
+    assert_eq!((above, known(&top)), (vec![2], CURRENT_A));
 }
 
 #[test]
@@ -229,43 +229,43 @@ fn next_writer_replaces_the_value() {
         }
     }
     run((&mut top, OTHER), &mut other, Fx::new(), grant);
-    assert_eq!(known(&other), SURE_A);
+    assert_eq!(known(&other), CURRENT_A);
     write(&mut other, 2, b"b");
     other.release(NOW, token(2), &mut Fx::new());
-    send_home(&mut top, OTHER, &mut other);
+    return_unused(&mut top, OTHER, &mut other);
     assert_eq!(known(&top), Some((&b"b"[..], ValueState::Sure)));
 }
 
 #[test]
 fn relay_forwards_value_in_both_directions() {
-    let (mut top, mut middle, mut leaf) = (
+    let (mut top, mut relay, mut leaf) = (
         root(Policy::Exact),
         debtor(Policy::Exact),
         debtor(Policy::Exact),
     );
-    borrow(&mut top, DEBTOR, &mut middle, 1, ALL);
-    middle.release(NOW, token(1), &mut Fx::new());
-    borrow(&mut middle, OTHER, &mut leaf, 2, ALL);
+    borrow(&mut top, DEBTOR, &mut relay, 1, ALL);
+    relay.release(NOW, token(1), &mut Fx::new());
+    borrow(&mut relay, OTHER, &mut leaf, 2, ALL);
     write(&mut leaf, 2, b"a");
     leaf.release(NOW, token(2), &mut Fx::new());
-    send_home(&mut middle, OTHER, &mut leaf);
-    assert_eq!((known(&top), known(&middle)), (None, SURE_A));
-    send_home(&mut top, DEBTOR, &mut middle);
-    assert_eq!((known(&top), known(&middle)), (SURE_A, None));
-    borrow(&mut top, DEBTOR, &mut middle, 3, 1);
-    middle.release(NOW, token(3), &mut Fx::new());
-    borrow(&mut middle, OTHER, &mut leaf, 4, 1);
-    assert_eq!((known(&middle), known(&leaf)), (SURE_A, SURE_A));
+    return_unused(&mut relay, OTHER, &mut leaf);
+    assert_eq!((known(&top), known(&relay)), (None, CURRENT_A));
+    return_unused(&mut top, DEBTOR, &mut relay);
+    assert_eq!((known(&top), known(&relay)), (CURRENT_A, None));
+    borrow(&mut top, DEBTOR, &mut relay, 3, 1);
+    relay.release(NOW, token(3), &mut Fx::new());
+    borrow(&mut relay, OTHER, &mut leaf, 4, 1);
+    assert_eq!((known(&relay), known(&leaf)), (CURRENT_A, CURRENT_A));
 }
 
 #[test]
 fn losing_a_writer_marks_value_possibly_stale_until_next_write() {
     let (mut top, mut leaf) = written();
     leaf.release(NOW, token(1), &mut Fx::new());
-    send_home(&mut top, DEBTOR, &mut leaf);
+    return_unused(&mut top, DEBTOR, &mut leaf);
     borrow(&mut top, DEBTOR, &mut leaf, 2, ALL);
     top.on_debtor_down(NOW, DEBTOR, &mut Fx::new());
-    assert_eq!(known(&top), DOUBTFUL_A);
+    assert_eq!(known(&top), STALE_A);
     let version = top.value().expect("known").version;
     top.acquire(NOW, request(3, ALL), &mut Fx::new());
     write(&mut top, 3, b"b");
@@ -285,9 +285,9 @@ fn losing_the_first_writer_leaves_empty_possibly_stale_value() {
 fn losing_a_reader_does_not_affect_the_value() {
     let (mut top, mut leaf) = written();
     leaf.reduce(NOW, token(1), &Units(1), &mut Fx::new());
-    send_home(&mut top, DEBTOR, &mut leaf);
+    return_unused(&mut top, DEBTOR, &mut leaf);
     top.on_debtor_down(NOW, DEBTOR, &mut Fx::new());
-    assert_eq!(known(&top), SURE_A);
+    assert_eq!(known(&top), CURRENT_A);
 }
 
 #[test]
@@ -299,18 +299,18 @@ fn a_debtor_that_lost_its_creditor_forgets_the_value() {
 
 #[test]
 fn relay_reports_staleness_even_if_version_is_unchanged() {
-    let (mut top, mut middle) = written();
-    middle.release(NOW, token(1), &mut Fx::new());
-    send_home(&mut top, DEBTOR, &mut middle);
+    let (mut top, mut relay) = written();
+    relay.release(NOW, token(1), &mut Fx::new());
+    return_unused(&mut top, DEBTOR, &mut relay);
     // The relay borrows all credit, lends it to its debtor, and then loses that debtor.
-    borrow(&mut top, DEBTOR, &mut middle, 2, ALL);
-    middle.release(NOW, token(2), &mut Fx::new());
+    borrow(&mut top, DEBTOR, &mut relay, 2, ALL);
+    relay.release(NOW, token(2), &mut Fx::new());
     let mut leaf = debtor(Policy::Exact);
-    borrow(&mut middle, OTHER, &mut leaf, 3, ALL);
-    middle.on_debtor_down(NOW, OTHER, &mut Fx::new());
-    assert_eq!((known(&top), known(&middle)), (SURE_A, DOUBTFUL_A));
-    send_home(&mut top, DEBTOR, &mut middle);
-    assert_eq!(known(&top), DOUBTFUL_A);
+    borrow(&mut relay, OTHER, &mut leaf, 3, ALL);
+    relay.on_debtor_down(NOW, OTHER, &mut Fx::new());
+    assert_eq!((known(&top), known(&relay)), (CURRENT_A, STALE_A));
+    return_unused(&mut top, DEBTOR, &mut relay);
+    assert_eq!(known(&top), STALE_A);
 }
 
 #[test]
@@ -337,7 +337,7 @@ fn version_above_writers_fencing_limit_is_ignored() {
 fn an_older_version_does_not_replace_a_newer_one() {
     let (mut top, mut leaf) = written();
     leaf.release(NOW, token(1), &mut Fx::new());
-    send_home(&mut top, DEBTOR, &mut leaf);
+    return_unused(&mut top, DEBTOR, &mut leaf);
     borrow(&mut top, DEBTOR, &mut leaf, 2, ALL);
     let message = Message::Return {
         loan: LoanId { counter: 2, ..LOAN },
@@ -348,7 +348,7 @@ fn an_older_version_does_not_replace_a_newer_one() {
     };
     top.on_message(NOW, DEBTOR, message, &mut Fx::new())
         .expect("no violation");
-    assert_eq!((top.lent(), known(&top)), (&Units(ALL - 1), SURE_A));
+    assert_eq!((top.lent(), known(&top)), (&Units(ALL - 1), CURRENT_A));
 }
 
 #[test]
@@ -431,5 +431,5 @@ fn grant_that_crosses_full_return_restores_the_value() {
     }
     leaf.acquire(NOW, request(4, 1), &mut fx);
     assert_eq!(grants(&fx), [4]);
-    assert_eq!(known(&leaf), SURE_A);
+    assert_eq!(known(&leaf), CURRENT_A);
 }

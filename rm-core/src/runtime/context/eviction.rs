@@ -73,16 +73,16 @@ pub(in crate::runtime) enum Use {
 /// The action that a sweep takes on a resource.
 pub(in crate::runtime) enum EvictionVerdict<C> {
     /// Return the unused credit to the creditor, because the resource has been idle for too long.
-    Home,
+    Return,
     /// Return the unused credit only if the cache is over its limit. Contains the resource's
     /// effective age.
-    HomeIfCrowded(u32),
+    ReturnIfCrowded(u32),
     /// Free the resource and keep its compact ledger in the shard.
     CompactInShard(CompactOwner<C>, Age),
     /// Compact the ledger in place, because a handle to the resource still exists.
     CompactInCell,
     Stay,
-    Vanish,
+    Evict,
 }
 
 /// The state of one sweep.
@@ -98,7 +98,7 @@ pub(in crate::runtime) struct Round {
     /// Whether resources may be evicted. After an eviction, only the state common to all resources
     /// remains. At a member's lender, that can lose information while loans may still exist for
     /// which the lender has no ledger.
-    pub(in crate::runtime) may_vanish: bool,
+    pub(in crate::runtime) may_evict: bool,
     /// Whether any credit was used or transferred since the last sweep.
     pub(in crate::runtime) is_busy: bool,
 }
@@ -128,13 +128,14 @@ impl Age {
             return EvictionVerdict::Stay;
         };
         let unused = round.now.since(self.used_at);
-        let span = Duration::from_nanos(u64::from(unused) << Tick::SHIFT);
+        let duration = Duration::from_nanos(u64::from(unused) << Tick::SHIFT);
         // Consumable credit cannot be reused once it is returned, which leaves a gap. It is
         // therefore returned only when the cache is over its limit.
-        if T::LENDING == Lending::Loaned && budget.idle_time.is_some_and(|limit| span >= limit) {
-            EvictionVerdict::Home
+        if T::LENDING == Lending::Loaned && budget.idle_time.is_some_and(|limit| duration >= limit)
+        {
+            EvictionVerdict::Return
         } else if round.excess > 0 && debtors == 0 {
-            EvictionVerdict::HomeIfCrowded(unused >> self.reuses)
+            EvictionVerdict::ReturnIfCrowded(unused >> self.reuses)
         } else {
             EvictionVerdict::Stay
         }

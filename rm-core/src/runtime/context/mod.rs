@@ -21,19 +21,19 @@ use smallvec::{SmallVec, smallvec};
 
 use self::eviction::CacheBudget;
 use self::release_reasons::Reasons;
-use self::shutdown_report::WoundUpTypes;
+use self::shutdown_report::ShutDownTypes;
 use self::timers::Timers;
-use self::transaction_state::DueLooks;
+use self::transaction_state::DueProbes;
 use super::host::Host;
 use super::routing::lease_deadline::EndedSessions;
-use super::routing::mismatch::ToldCapitals;
+use super::routing::mismatch::AnnouncedCapitals;
 use super::routing::routes::Routes;
 use super::stats::hot_keys::HotKeys;
 use super::stats::observer::Observer;
 use super::stats::totals::DomainCounters;
 use crate::access::Forbidden;
 use crate::cluster::History;
-use crate::deadlock::schedule::Patrol;
+use crate::deadlock::schedule::ProbeSchedule;
 use crate::effect::{Borrower, Effects};
 use crate::id::{Class, Note, Order, PeerId, ResourceKey, Stamp, TypeId};
 use crate::inspect::HotResource;
@@ -72,7 +72,7 @@ pub(super) struct DomainContext {
     pub(super) role: Mutex<Role>,
     pub(super) routes: Mutex<Routes>,
     /// For a member's lender, the record of which resources it is the root of.
-    pub(super) tenure: Mutex<Option<Arc<History>>>,
+    pub(super) term: Mutex<Option<Arc<History>>>,
     /// For a lender, the time until which it may lend, in nanoseconds.
     pub(super) good_until: AtomicU64,
     /// Whether any request has had to wait because `good_until` had passed.
@@ -81,7 +81,7 @@ pub(super) struct DomainContext {
     pub(super) stamps: Mutex<HybridClock>,
     pub(super) seq: AtomicU64,
     pub(super) is_shut: AtomicBool,
-    pub(super) wound_up_types: WoundUpTypes,
+    pub(super) shut_down_types: ShutDownTypes,
     /// The number of messages received for unknown resource types.
     pub(super) unknown: AtomicU64,
     /// Counters for the decisions and losses of the domain's owners.
@@ -93,24 +93,24 @@ pub(super) struct DomainContext {
     /// The reasons for forced releases of this node's resources.
     pub(super) reasons: Reasons,
     /// Debtors that are unresponsive and may not be receiving this node's messages.
-    pub(super) silent: Silent,
+    pub(super) unresponsive: UnresponsiveDebtors,
     /// The per-type capitals that debtors have announced.
-    pub(super) told_capitals: ToldCapitals,
+    pub(super) announced_capitals: AnnouncedCapitals,
     /// Requests that are due to send a deadlock probe.
-    pub(super) looks: Arc<DueLooks>,
+    pub(super) probes: Arc<DueProbes>,
     /// This node's record of deadlock probes.
-    pub(super) patrol: Mutex<Patrol>,
+    pub(super) schedule: Mutex<ProbeSchedule>,
 }
 
 /// The set of unresponsive debtors, which may not be receiving this node's messages. A resource is
 /// notified if such a debtor is waiting for it or sends a request for it.
 #[derive(Debug, Default)]
-pub(super) struct Silent {
+pub(super) struct UnresponsiveDebtors {
     peers: Mutex<BTreeSet<PeerId>>,
     count: AtomicU64,
 }
 
-impl Silent {
+impl UnresponsiveDebtors {
     /// Adds a debtor. Returns `true` if it was not already in the set.
     pub(super) fn add(&self, debtor: PeerId) -> bool {
         let is_news = self.peers.lock().insert(debtor);
@@ -252,7 +252,7 @@ impl DomainContext {
 
     /// Adds the debtors that block each denied request to its blockers. They are listed as holders,
     /// ahead of older waiters.
-    pub(super) fn name_borrowers<T: ResourceType>(&self, fx: &mut Effects<T>) {
+    pub(super) fn report_borrowers<T: ResourceType>(&self, fx: &mut Effects<T>) {
         for Borrower { denial, peer } in fx.take_borrowers().into_iter().rev() {
             let holder = Blocker {
                 party: self.host.party(peer).unwrap_or_default(),
@@ -298,12 +298,12 @@ impl DomainContext {
         self.routes.lock()
     }
 
-    pub(super) fn tenure(&self) -> Option<Arc<History>> {
-        self.tenure.lock().clone()
+    pub(super) fn term(&self) -> Option<Arc<History>> {
+        self.term.lock().clone()
     }
 
     /// Returns `true` if no cluster membership limits how long this node may lend.
-    pub(super) fn lends_for_ever(&self) -> bool {
+    pub(super) fn lends_forever(&self) -> bool {
         // Acquire pairs with the release in `set_good_until`.
         self.good_until.load(Ordering::Acquire) == u64::MAX
     }

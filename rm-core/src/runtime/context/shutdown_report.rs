@@ -8,8 +8,8 @@ use std::sync::Arc;
 use crate::id::{Order, ResourceKey, TypeId};
 use crate::sync::Mutex;
 
-/// Maximum number of blockers that a [`WindUpReport`] lists.
-pub const IN_THE_WAY_MAX: usize = 64;
+/// Maximum number of blockers that a [`ShutdownReport`] lists.
+pub const SHUTDOWN_BLOCKERS_MAX: usize = 64;
 
 /// The scope of a graceful shutdown.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,12 +28,13 @@ pub enum Scope {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use = "the report shows whether any credit is still outstanding"]
 #[non_exhaustive]
-pub struct WindUpReport {
+pub struct ShutdownReport {
     /// Whether the shutdown finished, meaning that nothing in its scope is still held, lent or
     /// borrowed.
     pub is_complete: bool,
-    /// The blockers that remained when the timeout expired. At most [`IN_THE_WAY_MAX`] are listed.
-    pub in_the_way: Vec<InTheWay>,
+    /// The blockers that remained when the timeout expired. At most [`SHUTDOWN_BLOCKERS_MAX`] are
+    /// listed.
+    pub in_the_way: Vec<ShutdownBlocker>,
     /// The number of additional blockers that are not listed.
     pub omitted: u64,
 }
@@ -41,7 +42,7 @@ pub struct WindUpReport {
 /// A blocker that prevented a graceful shutdown from completing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct InTheWay {
+pub struct ShutdownBlocker {
     /// The type of the resource.
     pub type_id: TypeId,
     /// The human-readable name of the resource type.
@@ -49,7 +50,7 @@ pub struct InTheWay {
     /// The key of the resource.
     pub key: ResourceKey,
     /// The kind of use that blocks the shutdown.
-    pub what: Obstacle,
+    pub what: ShutdownBlockerKind,
     /// The name of the node that has the credit. Empty if unknown.
     pub node: String,
     /// The label of the holder's request. Empty if the request has no label or the label is
@@ -64,7 +65,7 @@ pub struct InTheWay {
 /// The kind of use that blocks a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
-pub enum Obstacle {
+pub enum ShutdownBlockerKind {
     /// A local holder has not released the resource.
     Held,
     /// A debtor has not returned its loan.
@@ -73,7 +74,7 @@ pub enum Obstacle {
     Returning,
 }
 
-impl fmt::Display for Obstacle {
+impl fmt::Display for ShutdownBlockerKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Held => "held",
@@ -83,19 +84,19 @@ impl fmt::Display for Obstacle {
     }
 }
 
-impl fmt::Display for InTheWay {
+impl fmt::Display for ShutdownBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}: {}", self.type_name, self.key, self.what)?;
         let with = match self.what {
-            Obstacle::Held => "by",
-            Obstacle::Lent => "to",
-            Obstacle::Returning => "by",
+            ShutdownBlockerKind::Held => "by",
+            ShutdownBlockerKind::Lent => "to",
+            ShutdownBlockerKind::Returning => "by",
         };
         if !self.node.is_empty() {
             write!(f, " {with} {}", self.node)?;
         }
         // A loan's credit is in the type's internal notation, which is meaningless to an operator.
-        if !self.mode.is_empty() && self.what != Obstacle::Lent {
+        if !self.mode.is_empty() && self.what != ShutdownBlockerKind::Lent {
             write!(f, " ({})", self.mode)?;
         }
         if !self.label.is_empty() {
@@ -108,9 +109,9 @@ impl fmt::Display for InTheWay {
     }
 }
 
-impl WindUpReport {
-    pub(in crate::runtime) fn push(&mut self, entry: impl FnOnce() -> InTheWay) {
-        if self.in_the_way.len() < IN_THE_WAY_MAX {
+impl ShutdownReport {
+    pub(in crate::runtime) fn push(&mut self, entry: impl FnOnce() -> ShutdownBlocker) {
+        if self.in_the_way.len() < SHUTDOWN_BLOCKERS_MAX {
             self.in_the_way.push(entry());
         } else {
             self.omitted += 1;
@@ -121,9 +122,9 @@ impl WindUpReport {
 /// The resource types for which a graceful shutdown has started, each with the `Order` of its
 /// shutdown.
 #[derive(Default)]
-pub(in crate::runtime) struct WoundUpTypes(Mutex<BTreeMap<TypeId, Order>>);
+pub(in crate::runtime) struct ShutDownTypes(Mutex<BTreeMap<TypeId, Order>>);
 
-impl WoundUpTypes {
+impl ShutDownTypes {
     /// Returns the `Order` of the type's graceful shutdown, if one has started.
     pub(in crate::runtime) fn of(&self, type_id: TypeId) -> Option<Order> {
         self.0.lock().get(&type_id).copied()
@@ -141,7 +142,7 @@ pub(in crate::runtime) trait Draining: Send + Sync {
     fn expect(&self);
 
     /// Records that one resource has finished shutting down.
-    fn on_wound_up(&self);
+    fn on_shutdown_complete(&self);
 
     /// Ends the shutdown because no more credit will be returned.
     fn stop(&self);

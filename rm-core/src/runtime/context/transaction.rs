@@ -73,11 +73,11 @@ impl Transaction {
     }
 
     fn born(context: &Arc<DomainContext>, born: Order, label: &str) -> Self {
-        let (timers, looks) = (&context.timers, &context.looks);
+        let (timers, probes) = (&context.timers, &context.probes);
         Self::bind(LabelledTransaction {
             label: label.into(),
             context: Arc::clone(context),
-            state: TransactionState::new(born, timers, looks),
+            state: TransactionState::new(born, timers, probes),
         })
     }
 

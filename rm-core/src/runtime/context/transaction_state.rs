@@ -22,7 +22,7 @@ pub(in crate::runtime) struct TransactionState {
     /// The `Order` assigned at creation, which serves as both ID and age. A smaller value is older.
     pub(in crate::runtime) born: Order,
     timers: Arc<Timers>,
-    looks: Arc<DueLooks>,
+    probes: Arc<DueProbes>,
     present: Mutex<Present>,
 }
 
@@ -36,12 +36,12 @@ impl TransactionState {
     pub(in crate::runtime) fn new(
         born: Order,
         timers: &Arc<Timers>,
-        looks: &Arc<DueLooks>,
+        probes: &Arc<DueProbes>,
     ) -> Arc<Self> {
         Arc::new(Self {
             born,
             timers: Arc::clone(timers),
-            looks: Arc::clone(looks),
+            probes: Arc::clone(probes),
             present: Mutex::default(),
         })
     }
@@ -67,13 +67,13 @@ pub(in crate::runtime) struct DeadlockSearch {
     pub(in crate::runtime) token: Token,
     pub(in crate::runtime) transaction: Arc<TransactionState>,
     own: Weak<Self>,
-    rhythm: Mutex<Rhythm>,
+    rhythm: Mutex<ProbeTimer>,
 }
 
 /// The probe count and probe timer of one request.
 #[derive(Default)]
-struct Rhythm {
-    looks: u32,
+struct ProbeTimer {
+    probes: u32,
     armed: Option<TimerKey>,
 }
 
@@ -104,13 +104,13 @@ impl DeadlockSearch {
 
     /// Schedules the next probe. Returns `true` if that is now the node's earliest deadline.
     pub(in crate::runtime) fn arm(&self, now: Time) -> bool {
-        let (looks, former) = {
+        let (probes, former) = {
             let mut rhythm = self.rhythm.lock();
-            let looks = rhythm.looks;
-            rhythm.looks = looks.saturating_add(1);
-            (looks, rhythm.armed.take())
+            let probes = rhythm.probes;
+            rhythm.probes = probes.saturating_add(1);
+            (probes, rhythm.armed.take())
         };
-        let at = now.after(schedule::pause(looks));
+        let at = now.after(schedule::pause(probes));
         let due: Weak<Self> = self.own.clone();
         let (entry, is_first) = self.transaction.timers.set(former, at, due);
         self.rhythm.lock().armed = Some(entry);
@@ -122,7 +122,7 @@ impl Due for DeadlockSearch {
     /// Queues the search. The domain sends the probe after it has processed its expired deadlines.
     fn on_due(&self, _: Time) {
         self.rhythm.lock().armed = None;
-        self.transaction.looks.add(&self.own);
+        self.transaction.probes.add(&self.own);
     }
 }
 
@@ -173,9 +173,9 @@ impl fmt::Debug for TransactionRef {
 
 /// The queue of requests whose deadlock probes are due but have not yet been sent by the domain.
 #[derive(Default)]
-pub(in crate::runtime) struct DueLooks(Mutex<Vec<Weak<DeadlockSearch>>>);
+pub(in crate::runtime) struct DueProbes(Mutex<Vec<Weak<DeadlockSearch>>>);
 
-impl DueLooks {
+impl DueProbes {
     fn add(&self, search: &Weak<DeadlockSearch>) {
         self.0.lock().push(search.clone());
     }

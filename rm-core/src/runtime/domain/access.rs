@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::Domain;
 use super::batches::{BatchJob, BatchProgress};
 use crate::access::{Access, Allowance, Forbidden};
-use crate::credit::Colour;
+use crate::credit::CompatibilityClass;
 use crate::error::PeerMisbehaved;
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::message::Message;
@@ -54,8 +54,12 @@ impl<T: ResourceType> AnyPermit for Table<T> {
                 resource.with_owner(|owner| found.extend(owner.beyond(&allowance)));
             }
             ShardEntry::Compact(compact, _) => {
-                compact.book.owner.any_loan(&mut |peer, loan| {
-                    if !self.may_have(&compact.key, peer, (loan, compact.book.owner.colour())) {
+                compact.ledger.owner.any_loan(&mut |peer, loan| {
+                    if !self.may_have(
+                        &compact.key,
+                        peer,
+                        (loan, compact.ledger.owner.compatibility_class()),
+                    ) {
                         found.insert(peer);
                     }
                     false
@@ -113,7 +117,7 @@ impl<T: ResourceType> Table<T> {
             let concerned = shard.iter_mut().filter(|place| match place {
                 ShardEntry::Live(..) => false,
                 ShardEntry::Compact(compact, _) => {
-                    self.lends_too_much(&compact.key, &compact.book.owner)
+                    self.lends_too_much(&compact.key, &compact.ledger.owner)
                 }
             });
             let woken: Vec<_> = concerned.map(|place| self.wake(place, seen)).collect();
@@ -126,17 +130,19 @@ impl<T: ResourceType> Table<T> {
     }
 
     fn lends_too_much(&self, key: &ResourceKey, owner: &CompactOwner<T::Credit>) -> bool {
-        owner.any_loan(&mut |peer, loan| !self.may_have(key, peer, (loan, owner.colour())))
+        owner.any_loan(&mut |peer, loan| {
+            !self.may_have(key, peer, (loan, owner.compatibility_class()))
+        })
     }
 
     fn may_have(
         &self,
         key: &ResourceKey,
         peer: PeerId,
-        (loan, colour): (&T::Credit, Option<Colour>),
+        (loan, class): (&T::Credit, Option<CompatibilityClass>),
     ) -> bool {
         let capital = self.capital(key);
-        let access = T::access(&level_in::<T>(loan, colour, &capital), &capital);
+        let access = T::access(&level_in::<T>(loan, class, &capital), &capital);
         let allowance = self.context.host.allowance(peer, T::ID, key);
         allowance.check(access).is_ok()
     }

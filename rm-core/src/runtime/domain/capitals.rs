@@ -46,16 +46,21 @@ impl Domain {
         };
         let strange = capitals.iter().filter(differs);
         let types = strange.map(|capital| capital.type_id);
-        self.context().told_capitals.add(debtor, types);
+        self.context().announced_capitals.add(debtor, types);
     }
 
     /// Returns `true` if `item` is a want or claim from a debtor that assumes a different capital
     /// than this node.
-    pub(super) fn is_unlike(&self, from: PeerId, item: &Item, table: &dyn AnyTable) -> bool {
+    pub(super) fn has_capital_mismatch(
+        &self,
+        from: PeerId,
+        item: &Item,
+        table: &dyn AnyTable,
+    ) -> bool {
         if !matches!(item.message, Message::Want(_) | Message::Claim(_)) {
             return false;
         }
-        let told = &self.context().told_capitals;
+        let told = &self.context().announced_capitals;
         let differs = match &item.capital {
             Some(said) => **said != table.capital_of(&item.key),
             // If the debtor announces capitals at all, it is assuming the type's default capital

@@ -35,7 +35,7 @@ impl<T: ResourceType> Resource<T> {
     pub fn poll_pass(&self, cx: &mut Context<'_>) -> Poll<()> {
         // Loom models have no async runtime, and each access to the fast-path word enlarges their
         // state space.
-        if !IS_MODELLED && self.gate().ends_stretch() {
+        if !IS_MODELLED && self.fast_path().is_yield_check_due() {
             return self.poll_proceed(cx);
         }
         Poll::Ready(())
@@ -44,7 +44,7 @@ impl<T: ResourceType> Resource<T> {
     /// Like `poll_pass`, but for a task that may have to take the resource's mutex.
     #[inline]
     pub(in crate::runtime) fn poll_ask(&self, cx: &mut Context<'_>) -> Poll<()> {
-        if !IS_MODELLED && self.gate().is_closed() {
+        if !IS_MODELLED && self.fast_path().is_closed() {
             return self.poll_proceed(cx);
         }
         self.poll_pass(cx)

@@ -11,14 +11,14 @@ use std::sync::Arc;
 
 use super::Domain;
 use super::batches::ByShard;
-use crate::cluster::{BOOK_LOANS_MAX, History, MissingBook, PART_BYTES, Stance};
+use crate::cluster::{History, LEDGER_LOANS_MAX, MissingLedger, PART_BYTES, RootStatus};
 use crate::credit::{Credit, Opaque};
 use crate::id::{PeerId, ResourceKey, TypeId};
-use crate::ledger::{Book, BookLoan, Lessee, Opening};
+use crate::ledger::{Ledger, LedgerLoan, LoanHolder, Opening};
 use crate::resource::ResourceType;
 use crate::runtime::resource::Resource;
 use crate::runtime::table::Table;
-use crate::runtime::table::erased::{AnyTable, GivenUp, IsMine, LenderTable, Lessees};
+use crate::runtime::table::erased::{AnyTable, GivenUp, IsMine, LenderTable, LoanHolders};
 use crate::sync::Ordering;
 use crate::time::Time;
 use crate::value::Value;
@@ -30,8 +30,8 @@ impl Domain {
     }
 
     /// Sets the root assignment that applies to resources created from now on.
-    pub(crate) fn set_tenure(&self, tenure: &History) {
-        self.set_tenure_to(Arc::new(tenure.clone()));
+    pub(crate) fn set_term(&self, term: &History) {
+        self.store_term(Arc::new(term.clone()));
     }
 
     /// Forbids lending at or after `until`. If `until` is later than `now`, suspended resources
@@ -63,12 +63,12 @@ impl Domain {
     pub(crate) fn give_up(
         &self,
         is_mine: &IsMine<'_>,
-        lessee: &mut dyn FnMut(PeerId) -> Lessee,
+        holder: &mut dyn FnMut(PeerId) -> LoanHolder,
     ) -> Vec<GivenUp> {
-        let lessee = RefCell::new(lessee);
-        let mut books = Vec::new();
-        self.each(|table| table.give_up(is_mine, &lessee, &mut books));
-        books
+        let holder = RefCell::new(holder);
+        let mut ledgers = Vec::new();
+        self.each(|table| table.give_up(is_mine, &holder, &mut ledgers));
+        ledgers
     }
 
     /// Opens one resource from a ledger, assigning the loans to the pseudo debtors in `peers`. If
@@ -77,12 +77,12 @@ impl Domain {
     pub(crate) fn open(
         &self,
         (type_id, key): (TypeId, &ResourceKey),
-        book: Book<Opaque>,
+        ledger: Ledger<Opaque>,
         peers: &[PeerId],
         unknown: PeerId,
     ) -> bool {
         let table = self.table(type_id);
-        table.is_none_or(|table| table.open(key, book, peers, unknown))
+        table.is_none_or(|table| table.open(key, ledger, peers, unknown))
     }
 
     /// Returns the types for which a resource with a possibly stale value was evicted.
@@ -104,19 +104,19 @@ impl Domain {
 
     /// Opens the recovering resources of one shard, using what is known about resources without a
     /// ledger. Returns the number of resources visited.
-    pub(crate) fn open_gathering(
+    pub(crate) fn open_recovering(
         &self,
         now: Time,
-        tenure: &History,
+        term: &History,
         (type_id, shard): (TypeId, usize),
     ) -> usize {
         let table = self.table(type_id);
-        table.map_or(0, |table| table.open_gathering(now, tenure, shard))
+        table.map_or(0, |table| table.open_recovering(now, term, shard))
     }
 }
 
 impl<T: ResourceType> LenderTable for Table<T> {
-    fn give_up(&self, is_mine: &IsMine<'_>, lessee: &Lessees<'_>, books: &mut Vec<GivenUp>) {
+    fn give_up(&self, is_mine: &IsMine<'_>, holder: &LoanHolders<'_>, ledgers: &mut Vec<GivenUp>) {
         for shard in &self.shards {
             let gone: Vec<_> = {
                 let mut shard = shard.lock();
@@ -137,11 +137,11 @@ impl<T: ResourceType> LenderTable for Table<T> {
                 gone
             };
             for resource in gone {
-                if let Some((book, is_collapsed)) = resource.close_loan(lessee) {
-                    books.push(GivenUp {
+                if let Some((ledger, is_collapsed)) = resource.close_loan(holder) {
+                    ledgers.push(GivenUp {
                         type_id: T::ID,
                         key: resource.key().clone(),
-                        book,
+                        ledger,
                         is_collapsed,
                     });
                 }
@@ -152,15 +152,15 @@ impl<T: ResourceType> LenderTable for Table<T> {
     fn open(
         &self,
         key: &ResourceKey,
-        book: Book<Opaque>,
+        ledger: Ledger<Opaque>,
         peers: &[PeerId],
         unknown: PeerId,
     ) -> bool {
         let capital = self.capital(key);
         let mut peers = peers.iter().copied();
-        let opening = book
+        let opening = ledger
             .try_map(|credit| credit.read::<T::Credit>())
-            .map(|book| Opening::of_book(book, |_| peers.next().unwrap_or(unknown)));
+            .map(|ledger| Opening::from_ledger(ledger, |_| peers.next().unwrap_or(unknown)));
         let opening = opening.ok().filter(|opening| opening.is_sound(&capital));
         let is_readable = opening.is_some();
         let opening = opening.unwrap_or_else(|| {
@@ -168,21 +168,21 @@ impl<T: ResourceType> LenderTable for Table<T> {
             Opening::unknown(unknown, capital)
         });
         let debtors: Vec<_> = opening.loans.iter().map(|loan| loan.peer).collect();
-        if let Some(resource) = self.resource_at_any_rate(key, &debtors) {
+        if let Some(resource) = self.resource_ignoring_limit(key, &debtors) {
             resource.open(opening);
         }
         is_readable
     }
 
-    fn open_gathering(&self, now: Time, tenure: &History, shard: usize) -> usize {
+    fn open_recovering(&self, now: Time, term: &History, shard: usize) -> usize {
         let live = self.shards[shard].lock().live();
-        for resource in live.iter().filter(|resource| resource.is_gathering()) {
+        for resource in live.iter().filter(|resource| resource.is_recovering()) {
             let key = resource.key();
-            if let Stance::Active(absent) = tenure.stance(now, T::ID, key) {
-                if let MissingBook::Unknown(peer, _) = absent {
+            if let RootStatus::Active(absent) = term.root_status(now, T::ID, key) {
+                if let MissingLedger::Unknown(peer, _) = absent {
                     self.shard(key).lock().note_known(key, &[peer]);
                 }
-                resource.open(self.opening_without_book(key, absent));
+                resource.open(self.opening_without_ledger(key, absent));
             }
         }
         live.len()
@@ -202,18 +202,18 @@ impl<T: ResourceType> LenderTable for Table<T> {
 
 impl<T: ResourceType> Table<T> {
     /// Returns the initial state for a resource that has no ledger.
-    pub(in crate::runtime) fn opening_without_book(
+    pub(in crate::runtime) fn opening_without_ledger(
         &self,
         key: &ResourceKey,
-        absent: MissingBook,
+        absent: MissingLedger,
     ) -> Opening<T::Credit> {
         match absent {
-            MissingBook::Free => Opening::free(),
-            MissingBook::Doubtful => Opening {
+            MissingLedger::Free => Opening::free(),
+            MissingLedger::Doubtful => Opening {
                 value: Some(Arc::new(Value::unknown())),
                 ..Opening::free()
             },
-            MissingBook::Unknown(peer, _) => Opening::unknown(peer, self.capital(key)),
+            MissingLedger::Unknown(peer, _) => Opening::unknown(peer, self.capital(key)),
         }
     }
 }
@@ -221,35 +221,35 @@ impl<T: ResourceType> Table<T> {
 impl<T: ResourceType> Resource<T> {
     /// Shuts down the resource's owner so that it makes no further decisions. If the resource was
     /// open, returns its ledger and whether the loans were collapsed.
-    fn close_loan(&self, lessee: &Lessees<'_>) -> Option<(Book<Opaque>, bool)> {
-        let mut book = None;
+    fn close_loan(&self, holder: &LoanHolders<'_>) -> Option<(Ledger<Opaque>, bool)> {
+        let mut ledger = None;
         self.lend(|owner, _, fx| {
             if self.context().is_shut() {
                 // A standalone server has holds of its own, which a ledger cannot describe.
                 owner.shut_down(fx);
             }
-            if !owner.is_gathering() {
-                let found = owner.book(|peer| (lessee.borrow_mut())(peer));
+            if !owner.is_recovering() {
+                let found = owner.ledger(|peer| (holder.borrow_mut())(peer));
                 let (found, is_collapsed) = collapse(found);
                 let opaque = found.try_map(|credit| Ok::<_, Infallible>(Opaque::of(&credit)));
-                book = opaque.ok().map(|book| (book, is_collapsed));
+                ledger = opaque.ok().map(|ledger| (ledger, is_collapsed));
             }
             owner.shut_down(fx);
         });
-        book
+        ledger
     }
 
     /// Returns `true` if the resource is recovering and has not been opened yet. A compact resource
     /// is never recovering.
-    fn is_gathering(&self) -> bool {
-        self.is_awake() && self.with_owner(|owner| owner.is_gathering())
+    fn is_recovering(&self) -> bool {
+        self.is_awake() && self.with_owner(|owner| owner.is_recovering())
     }
 
     /// Opens the resource unless it is already open.
     fn open(&self, opening: Opening<T::Credit>) {
         let epoch = self.context().epoch();
         self.lend(|owner, now, fx| {
-            if owner.is_gathering() {
+            if owner.is_recovering() {
                 owner.activate(now, epoch, opening, fx);
             }
         });
@@ -266,22 +266,22 @@ const LOAN_BYTES: usize = 64;
 
 /// Merges a ledger's loans into a single loan with an unknown holder if they are too numerous or do
 /// not fit in one part of a report. Returns the ledger and whether the loans were merged.
-fn collapse<C: Credit>(mut book: Book<C>) -> (Book<C>, bool) {
-    let bytes = |loan: &BookLoan<C>| Opaque::of(&loan.credit).0.len() + LOAN_BYTES;
-    let is_small = || book.loans.iter().map(bytes).sum::<usize>() <= PART_BYTES;
-    if book.loans.len() <= BOOK_LOANS_MAX && is_small() {
-        return (book, false);
+fn collapse<C: Credit>(mut ledger: Ledger<C>) -> (Ledger<C>, bool) {
+    let bytes = |loan: &LedgerLoan<C>| Opaque::of(&loan.credit).0.len() + LOAN_BYTES;
+    let is_small = || ledger.loans.iter().map(bytes).sum::<usize>() <= PART_BYTES;
+    if ledger.loans.len() <= LEDGER_LOANS_MAX && is_small() {
+        return (ledger, false);
     }
-    let loans = core::mem::take(&mut book.loans);
-    let sum = |lent: C, loan: &BookLoan<C>| {
+    let loans = core::mem::take(&mut ledger.loans);
+    let sum = |lent: C, loan: &LedgerLoan<C>| {
         let sum = lent.join(&loan.credit);
         sum.expect("the loans of a resource never add up to more than its capital")
     };
-    book.loans.push(BookLoan {
-        lessee: Lessee::Unknown,
+    ledger.loans.push(LedgerLoan {
+        lessee: LoanHolder::Unknown,
         credit: loans.iter().fold(C::empty(), sum),
-        id: book.last_loan,
+        id: ledger.last_loan,
         limit: loans.iter().map(|loan| loan.limit).max().unwrap_or(0),
     });
-    (book, true)
+    (ledger, true)
 }

@@ -186,7 +186,7 @@ impl<T: ResourceType> AnyInspect for Table<T> {
     ) -> Vec<Summary> {
         let now = self.context.host.now();
         let known = after.and_then(|after| self.walks.take(now, prefix, after));
-        let mut walk = known.unwrap_or_else(|| self.look(prefix, after, limit));
+        let mut walk = known.unwrap_or_else(|| self.scan(prefix, after, limit));
         let mut found: Vec<Summary> = Vec::new();
         let mut last = None;
         while found.len() < limit {
@@ -194,7 +194,7 @@ impl<T: ResourceType> AnyInspect for Table<T> {
                 if !walk.is_cut() {
                     return found;
                 }
-                walk = self.look(prefix, last.as_ref().or(after), limit);
+                walk = self.scan(prefix, last.as_ref().or(after), limit);
                 continue;
             };
             if is_visible(T::ID, &key) {
@@ -281,12 +281,12 @@ impl<T: ResourceType> AnyInspect for Table<T> {
 impl<T: ResourceType> Table<T> {
     /// Returns a cursor over the sorted names that follow `after`, sized for pages of `page`
     /// entries.
-    fn look(&self, prefix: &[u8], after: Option<&ResourceKey>, page: usize) -> ListCursor {
-        let mut look = NameScan::new(prefix, after, page);
+    fn scan(&self, prefix: &[u8], after: Option<&ResourceKey>, page: usize) -> ListCursor {
+        let mut inspect = NameScan::new(prefix, after, page);
         for shard in &self.shards {
-            shard.lock().keys().for_each(|key| look.add(key));
+            shard.lock().keys().for_each(|key| inspect.add(key));
         }
-        look.finish(self.context.host.now())
+        inspect.finish(self.context.host.now())
     }
 
     /// Returns a summary of the named resource, or `None` if it is gone or idle. Does not expand a

@@ -38,14 +38,14 @@ impl Domain {
         item: Item,
     ) -> Result<(), PeerMisbehaved> {
         // A cluster member may have lost its right to lend since the packet arrived.
-        let now = now.filter(|_| self.context().lends_for_ever());
+        let now = now.filter(|_| self.context().lends_forever());
         if let Message::Revoke { reason, .. } = &item.message {
             let (type_id, key) = (item.type_id, &item.key);
             self.context().reasons.note(type_id, key, reason);
         }
         match self.types().tables.get(&item.type_id) {
-            Some(table) if self.is_unlike(from, &item, &**table) => {
-                let why = mismatch::other_capital(&table.capital_in_words(&item.key));
+            Some(table) if self.has_capital_mismatch(from, &item, &**table) => {
+                let why = mismatch::other_capital(&table.describe_capital(&item.key));
                 self.context().turn_away(from, item, why);
                 Ok(())
             }

@@ -27,14 +27,14 @@ use rm_process::Process;
 
 use super::context::eviction::CacheBudget;
 use super::context::release_reasons::Reasons;
-use super::context::shutdown_report::{Drains, WoundUpTypes};
+use super::context::shutdown_report::{Drains, ShutDownTypes};
 use super::context::timers::Jobs;
-use super::context::{DomainContext, Silent};
+use super::context::{DomainContext, UnresponsiveDebtors};
 use super::error::AcquireError;
 use super::host::Host;
 use super::resource::Resource;
 use super::routing::lease_deadline::EndedSessions;
-use super::routing::mismatch::ToldCapitals;
+use super::routing::mismatch::AnnouncedCapitals;
 use super::routing::node_event::NodeEvent;
 use super::routing::routes::Routes;
 use super::settings::{DomainSettings, Role, UNKNOWN};
@@ -200,23 +200,23 @@ impl Domain {
             batch: settings.batch.max(1),
             role: Mutex::new(role),
             routes: Mutex::new(Routes::default()),
-            tenure: Mutex::new(None),
+            term: Mutex::new(None),
             good_until: AtomicU64::new(u64::MAX),
             has_suspended: AtomicBool::new(false),
             ended: Arc::new(EndedSessions::new()),
             stamps: Mutex::new(HybridClock::default()),
             seq: AtomicU64::new(0),
             is_shut: AtomicBool::new(false),
-            wound_up_types: WoundUpTypes::default(),
+            shut_down_types: ShutDownTypes::default(),
             unknown: AtomicU64::new(0),
             tally: DomainCounters::default(),
             plain_notes: Mutex::default(),
             hot_keys: HotKeys::default(),
             reasons: Reasons::default(),
-            silent: Silent::default(),
-            told_capitals: ToldCapitals::default(),
-            looks: Arc::default(),
-            patrol: Mutex::default(),
+            unresponsive: UnresponsiveDebtors::default(),
+            announced_capitals: AnnouncedCapitals::default(),
+            probes: Arc::default(),
+            schedule: Mutex::default(),
         };
         let types = Tables {
             tables: BTreeMap::new(),
@@ -407,7 +407,7 @@ impl Domain {
     pub fn on_deadline(&self, now: Time) {
         self.expire_leases(now);
         self.context().timers.run(now);
-        self.look_for_deadlocks(now);
+        self.send_due_probes(now);
     }
 
     /// Evicts or compacts idle resources. A debtor also returns credit that has been idle for too
@@ -451,8 +451,8 @@ impl Domain {
         (!self.is_inherited()).then_some(&**table)
     }
 
-    pub(super) fn set_tenure_to(&self, tenure: Arc<History>) {
-        *self.context().tenure.lock() = Some(tenure);
+    pub(super) fn store_term(&self, term: Arc<History>) {
+        *self.context().term.lock() = Some(term);
     }
 
     pub(super) fn set_good_until_to(&self, until: Time) {

@@ -49,8 +49,8 @@ impl Domain {
     #[must_use]
     pub fn is_held_over(&self, peer: PeerId) -> bool {
         let link = self.context().routes().find_peer(peer).cloned();
-        let is_still_so = |link: &Arc<CreditorLink>| link.held.is_still_so(peer);
-        if link.as_ref().is_some_and(is_still_so) {
+        let is_still_held = |link: &Arc<CreditorLink>| link.held.is_still_held(peer);
+        if link.as_ref().is_some_and(is_still_held) {
             return true;
         }
         let mut tables = self.types().tables.values();
@@ -70,7 +70,7 @@ impl Domain {
     /// because their credit comes from its own loans.
     #[doc(hidden)]
     #[must_use]
-    pub fn trusted_for(&self) -> Option<Duration> {
+    pub fn valid_for(&self) -> Option<Duration> {
         if let Role::Root { .. } = self.context().role() {
             return None;
         }
@@ -86,6 +86,12 @@ impl Domain {
         Some(deadline.map_or(Duration::ZERO, |deadline| deadline.since(now)))
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn trusted_for(&self) -> Option<Duration> {
+        self.valid_for()
+    }
+
     /// Reports that the session with the creditor has ended. All credit borrowed over it is lost.
     ///
     /// Loans to debtors came from that credit, so they are removed from the ledgers too. The
@@ -93,7 +99,7 @@ impl Domain {
     /// ended ([`on_debtor_down`](Self::on_debtor_down)), the node must neither send the creditor a
     /// disconnect message nor open a new session with it. Either would let the creditor immediately
     /// lend out credit that one of these debtors still considers valid. The debtors' leases end no
-    /// later than this node's ([`trusted_for`](Self::trusted_for)), so if this node's lease has
+    /// later than this node's ([`valid_for`](Self::valid_for)), so if this node's lease has
     /// expired, so have theirs.
     #[doc(hidden)]
     pub fn on_creditor_down(&self, peer: PeerId, why: LostReason) {
@@ -129,8 +135,8 @@ impl Domain {
     /// resources that the debtor used.
     #[doc(hidden)]
     pub fn take_back(&self, peer: PeerId) -> usize {
-        self.context().silent.remove(peer);
-        self.context().told_capitals.remove(peer);
+        self.context().unresponsive.remove(peer);
+        self.context().announced_capitals.remove(peer);
         let mut count = 0;
         self.each(|table| {
             let shards = 0..table.shards();
@@ -145,7 +151,7 @@ impl Domain {
     /// debtor is waiting for.
     #[doc(hidden)]
     pub fn on_debtor_heard(&self, peer: PeerId) {
-        if self.context().silent.remove(peer) {
+        if self.context().unresponsive.remove(peer) {
             self.tell(NodeEvent::DebtorHeard(peer));
         }
     }
@@ -153,9 +159,14 @@ impl Domain {
     /// Reports that a debtor is unresponsive. Nothing more is lent to it until it responds again.
     /// Visits only the resources that the debtor is waiting for.
     #[doc(hidden)]
-    pub fn on_debtor_silent(&self, peer: PeerId) {
-        if self.context().silent.add(peer) {
+    pub fn on_debtor_unresponsive(&self, peer: PeerId) {
+        if self.context().unresponsive.add(peer) {
             self.tell(NodeEvent::DebtorSilent(peer));
         }
+    }
+
+    #[doc(hidden)]
+    pub fn on_debtor_silent(&self, peer: PeerId) {
+        self.on_debtor_unresponsive(peer)
     }
 }

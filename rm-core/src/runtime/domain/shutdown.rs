@@ -25,7 +25,7 @@ use crate::id::{Class, Order, ResourceKey, TypeId};
 use crate::owner::Owner;
 use crate::resource::ResourceType;
 use crate::runtime::context::DomainContext;
-use crate::runtime::context::shutdown_report::{Draining, Scope, WindUpReport};
+use crate::runtime::context::shutdown_report::{Draining, Scope, ShutdownReport};
 use crate::runtime::context::timers::{Due, TimerKey};
 use crate::runtime::resource::Resource;
 use crate::runtime::unwind::shielded;
@@ -37,26 +37,26 @@ const TURN: usize = 1 << 14;
 /// The delay between two batches. A peer acknowledges the messages it has received within this
 /// time.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The future returned by [`Domain::wind_up`]. It completes when everything in its scope has shut
-/// down or the timeout expires.
+/// The future returned by [`Domain::shut_down_gracefully`]. It completes when everything in its
+/// scope has shut down or the timeout expires.
 ///
 /// # Cancel safety
 ///
 /// The shutdown starts when it is requested and continues if this future is dropped. Only the
 /// report is lost.
 #[must_use = "the report shows whether any credit is still outstanding"]
-pub struct WindUp {
+pub struct GracefulShutdown {
     domain: Domain,
     scope: Scope,
     drain: Arc<DrainProgress>,
 }
 
-impl Future for WindUp {
-    type Output = WindUpReport;
+impl Future for GracefulShutdown {
+    type Output = ShutdownReport;
 
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<WindUpReport> {
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<ShutdownReport> {
         if self.domain.is_inherited() {
-            return Poll::Ready(WindUpReport::default());
+            return Poll::Ready(ShutdownReport::default());
         }
         let mut state = self.drain.state.lock();
         let Some(end) = state.end else {
@@ -67,20 +67,20 @@ impl Future for WindUp {
             return Poll::Pending;
         };
         drop(state);
-        let mut report = WindUpReport {
+        let mut report = ShutdownReport {
             is_complete: end == DrainEnd::Complete,
-            ..WindUpReport::default()
+            ..ShutdownReport::default()
         };
         if !report.is_complete {
-            self.domain.list_in_the_way(&self.scope, &mut report);
+            self.domain.list_shutdown_blockers(&self.scope, &mut report);
         }
         Poll::Ready(report)
     }
 }
 
-impl fmt::Debug for WindUp {
+impl fmt::Debug for GracefulShutdown {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("WindUp")
+        f.debug_struct("GracefulShutdown")
             .field("scope", &self.scope)
             .finish_non_exhaustive()
     }
@@ -113,7 +113,7 @@ struct DrainState {
 enum DrainEnd {
     Complete,
     Stopped,
-    TimeIsOver,
+    TimedOut,
 }
 
 impl Draining for DrainProgress {
@@ -125,7 +125,7 @@ impl Draining for DrainProgress {
         self.state.lock().pending += 1;
     }
 
-    fn on_wound_up(&self) {
+    fn on_shutdown_complete(&self) {
         let mut state = self.state.lock();
         state.pending -= 1;
         let is_complete = state.is_told && state.pending == 0;
@@ -158,7 +158,11 @@ impl DrainProgress {
                 break;
             };
             if let Some(table) = domain.table(type_id) {
-                told += table.wind_up(shard, self.order, &(Arc::clone(drain) as Arc<dyn Draining>));
+                told += table.shut_down_gracefully(
+                    shard,
+                    self.order,
+                    &(Arc::clone(drain) as Arc<dyn Draining>),
+                );
             }
         }
         let mut state = self.state.lock();
@@ -168,7 +172,7 @@ impl DrainProgress {
         if is_complete {
             self.end(DrainEnd::Complete);
         } else if now >= self.deadline {
-            self.end(DrainEnd::TimeIsOver);
+            self.end(DrainEnd::TimedOut);
         }
         self.arm(now, domain.context());
     }
@@ -224,7 +228,7 @@ impl Due for DrainProgress {
 
 impl<T: ResourceType> Resource<T> {
     /// Starts a graceful shutdown of this resource without waiting for it to finish, like
-    /// [`Domain::wind_up`] for this resource alone.
+    /// [`Domain::shut_down_gracefully`] for this resource alone.
     ///
     /// From now on this node refuses requests for the resource. Waiting requests are denied, and
     /// current holders keep their holds. The name can be used again after the first
@@ -234,14 +238,14 @@ impl<T: ResourceType> Resource<T> {
             return;
         }
         let order = self.context().next_order(Class::New, Duration::ZERO);
-        self.wind_up(order, None);
+        self.shut_down_gracefully(order, None);
     }
 
     /// Returns `true` if the resource has been [closed](Self::close) or is shutting down with its
     /// node.
     #[must_use]
     pub fn is_closed(&self) -> bool {
-        self.is_inherited() || self.with_owner(Owner::is_winding_up)
+        self.is_inherited() || self.with_owner(Owner::is_shutting_down)
     }
 }
 
@@ -267,7 +271,7 @@ impl Domain {
     /// use std::time::Duration;
     /// use rm_core::runtime::Scope;
     ///
-    /// let end = domain.wind_up(Scope::Everything, Duration::from_secs(5));
+    /// let end = domain.shut_down_gracefully(Scope::Everything, Duration::from_secs(5));
     /// async {
     ///     for still in end.await.in_the_way {
     ///         println!("{still}");
@@ -275,7 +279,7 @@ impl Domain {
     /// }
     /// # }
     /// ```
-    pub fn wind_up(&self, scope: Scope, within: Duration) -> WindUp {
+    pub fn shut_down_gracefully(&self, scope: Scope, within: Duration) -> GracefulShutdown {
         let context = self.context();
         let now = context.host.now();
         let order = context.next_order(Class::New, Duration::ZERO);
@@ -287,7 +291,7 @@ impl Domain {
             state: Mutex::default(),
         });
         if self.is_inherited() {
-            return WindUp {
+            return GracefulShutdown {
                 domain: self.clone(),
                 scope,
                 drain,
@@ -303,7 +307,11 @@ impl Domain {
             Scope::Type(type_id) => self.close_type(*type_id, &drain),
             Scope::Resource(type_id, key) => {
                 if let Some(table) = self.table(*type_id) {
-                    table.wind_up_one(key, order, &(Arc::clone(&drain) as Arc<dyn Draining>));
+                    table.shut_down_one_gracefully(
+                        key,
+                        order,
+                        &(Arc::clone(&drain) as Arc<dyn Draining>),
+                    );
                 }
             }
         }
@@ -311,11 +319,16 @@ impl Domain {
         if context.is_shut() {
             drain.end(DrainEnd::Stopped);
         }
-        WindUp {
+        GracefulShutdown {
             domain: self.clone(),
             scope,
             drain,
         }
+    }
+
+    #[doc(hidden)]
+    pub fn wind_up(&self, scope: Scope, within: Duration) -> GracefulShutdown {
+        self.shut_down_gracefully(scope, within)
     }
 
     /// Closes a resource type. New resources of the type start out shut down, and existing ones are
@@ -324,12 +337,12 @@ impl Domain {
         let Some(table) = self.table(type_id) else {
             return;
         };
-        self.context().wound_up_types.add(type_id, drain.order);
+        self.context().shut_down_types.add(type_id, drain.order);
         let shards = (0..table.shards()).map(|shard| (type_id, shard));
         drain.state.lock().shards.extend(shards);
     }
 
-    fn list_in_the_way(&self, scope: &Scope, report: &mut WindUpReport) {
+    fn list_shutdown_blockers(&self, scope: &Scope, report: &mut ShutdownReport) {
         match scope {
             Scope::Everything => {
                 for type_id in self.type_ids() {
@@ -341,9 +354,9 @@ impl Domain {
         }
     }
 
-    fn list_type(&self, type_id: TypeId, key: Option<&ResourceKey>, report: &mut WindUpReport) {
+    fn list_type(&self, type_id: TypeId, key: Option<&ResourceKey>, report: &mut ShutdownReport) {
         if let Some(table) = self.table(type_id) {
-            table.list_in_the_way(key, report);
+            table.list_shutdown_blockers(key, report);
         }
     }
 }

@@ -9,7 +9,7 @@ use core::task::{Context, Poll, ready};
 use core::time::Duration;
 use std::sync::Arc;
 
-use super::request_span::Watched;
+use super::request_span::RequestTelemetry;
 use crate::error::{Denied, LostReason};
 use crate::id::{Note, Token};
 use crate::resource::ResourceType;
@@ -35,13 +35,13 @@ use crate::value::{Value, WriteError};
 /// use std::time::Duration;
 ///
 /// use rm_core::resource::ResourceType;
-/// use rm_core::runtime::{Acquire, AcquireError, Ask, Patience, Resource};
+/// use rm_core::runtime::{Acquire, AcquireError, Ask, WaitMode, Resource};
 ///
 /// async fn use_briefly<T: ResourceType>(
 ///     resource: &Resource<T>,
 ///     level: T::Level,
 /// ) -> Result<(), AcquireError> {
-///     let ask = Ask::new(level).patience(Patience::AtMost(Duration::from_secs(5)));
+///     let ask = Ask::new(level).wait_mode(WaitMode::AtMost(Duration::from_secs(5)));
 ///     let held = Acquire::new(resource, ask).await?;
 ///     println!("fencing token: {}", held.fence());
 ///     Ok(())
@@ -72,7 +72,7 @@ struct PendingAcquire {
     token: Token,
     since: Time,
     /// Tracing and metrics state, if either is enabled.
-    watched: Option<Watched>,
+    watched: Option<RequestTelemetry>,
 }
 
 impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
@@ -132,7 +132,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Future for Acquire<T, R> {
                     .resource
                     .take()
                     .expect("the resource was checked above");
-                return Poll::Ready(Ok(Held::new(resource, HoldKey::Gate(pass), fence)));
+                return Poll::Ready(Ok(Held::new(resource, HoldKey::FastPath(pass), fence)));
             }
         }
         this.poll_at_lock(cx)
@@ -143,11 +143,16 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
     /// Performs the first poll without the fast path, for lock types that have already tried
     /// [`Held::pass`] or do not use it.
     #[doc(hidden)]
-    pub fn poll_past_gate(&mut self, cx: &mut Context<'_>) -> Poll<Outcome<T, R>> {
+    pub fn poll_slow_path(&mut self, cx: &mut Context<'_>) -> Poll<Outcome<T, R>> {
         match &self.resource {
             Some(resource) if resource.poll_ask(cx).is_pending() => self.poll_early(cx),
             _ => self.poll_at_lock(cx),
         }
+    }
+
+    #[doc(hidden)]
+    pub fn poll_past_gate(&mut self, cx: &mut Context<'_>) -> Poll<Outcome<T, R>> {
+        self.poll_slow_path(cx)
     }
 
     /// Submits the request before the task yields, so that later requests queue behind it.
@@ -182,13 +187,13 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
             return Poll::Ready(Err(AcquireError::Inherited));
         }
         let decided = match &self.waiting {
-            None if self.ask.is_plain() && !Watched::may_be_traced() => {
+            None if self.ask.is_plain() && !RequestTelemetry::may_be_traced() => {
                 match resource.take_or_start(&self.ask, cx.waker()) {
                     Started::Cached(claim, fence) => {
                         return Poll::Ready(Ok(self.hold(claim, fence)));
                     }
                     started => {
-                        let watched = Watched::untraced(resource, &self.ask);
+                        let watched = RequestTelemetry::untraced(resource, &self.ask);
                         self.on_started(started, watched)
                     }
                 }
@@ -196,7 +201,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
             None if self.is_in_inherited_transaction() => {
                 return Poll::Ready(Err(AcquireError::Inherited));
             }
-            None => match resource.take_at_once(&self.ask) {
+            None => match resource.acquire_immediately(&self.ask) {
                 Some((claim, fence)) => return Poll::Ready(Ok(self.hold(claim, fence))),
                 None => self.start(cx),
             },
@@ -233,7 +238,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
             .resource
             .as_deref()
             .expect("an unfinished request has its resource");
-        let (watched, trace) = Watched::acquire(resource, &self.ask);
+        let (watched, trace) = RequestTelemetry::acquire(resource, &self.ask);
         let rare = self.rare.as_deref();
         let transaction = rare.and_then(|rare| rare.transaction.as_ref());
         let started = resource.start(&self.ask, (trace, transaction), cx.waker());
@@ -241,7 +246,11 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
     }
 
     /// Handles the owner's initial response. Returns `None` if the request has to wait.
-    fn on_started(&mut self, started: Started, mut watched: Option<Watched>) -> Option<Resolution> {
+    fn on_started(
+        &mut self,
+        started: Started,
+        mut watched: Option<RequestTelemetry>,
+    ) -> Option<Resolution> {
         let outcome = match started {
             Started::Cached(claim, fence) => {
                 if let Some(watched) = watched.take() {
@@ -326,7 +335,7 @@ struct Resolution {
     waited: Duration,
     /// The last holder to release the credit, if it belongs to a distributed trace.
     released_by: Option<Arc<Note>>,
-    watched: Option<Watched>,
+    watched: Option<RequestTelemetry>,
 }
 
 impl<T: ResourceType, R: ResourceRef<T>> Drop for Acquire<T, R> {
@@ -380,7 +389,7 @@ pub struct Held<T: ResourceType, R: Deref<Target = Resource<T>>> {
     pub(in crate::runtime) told: AtomicU32,
     /// Whether the hold outlives this value because the node keeps it or it was merged into another
     /// hold.
-    pub(super) is_handed_on: bool,
+    pub(super) is_transferred: bool,
 }
 
 impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
@@ -391,7 +400,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
             fence,
             claim,
             told: AtomicU32::new(0),
-            is_handed_on: false,
+            is_transferred: false,
         }
     }
 
@@ -408,7 +417,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     #[inline(always)]
     pub fn pass(resource: R, path: FastPath) -> Result<Self, R> {
         match resource.pass(path) {
-            Some((pass, fence)) => Ok(Self::new(resource, HoldKey::Gate(pass), fence)),
+            Some((pass, fence)) => Ok(Self::new(resource, HoldKey::FastPath(pass), fence)),
             None => Err(resource),
         }
     }
@@ -569,11 +578,11 @@ impl<T: ResourceType, R: ResourceRef<T>> crate::runtime::request::hold_check::Fe
 impl<T: ResourceType, R: ResourceRef<T>> Drop for Held<T, R> {
     #[inline]
     fn drop(&mut self) {
-        if self.is_handed_on {
+        if self.is_transferred {
             return;
         }
         match self.claim {
-            HoldKey::Gate(pass) => self.resource.leave_gate(pass),
+            HoldKey::FastPath(pass) => self.resource.leave_fast_path(pass),
             HoldKey::Slot(token) => self.resource.release(token),
         }
     }

@@ -18,14 +18,14 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 
 use super::acquire::Held;
-use super::request_span::Watched;
+use super::request_span::RequestTelemetry;
 use crate::credit::Credit;
 use crate::error::LostReason;
 use crate::id::Token;
 use crate::resource::ResourceType;
 use crate::runtime::context::transaction::Transaction;
 use crate::runtime::error::AcquireError;
-use crate::runtime::request::ask::Patience;
+use crate::runtime::request::ask::WaitMode;
 use crate::runtime::resource::{HoldKey, ResourceRef};
 use crate::time::Time;
 
@@ -98,7 +98,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         }
         let token = match (self.own(), self.claim) {
             (Some(token), _) | (None, HoldKey::Slot(token)) => token,
-            (None, HoldKey::Gate(_)) => {
+            (None, HoldKey::FastPath(_)) => {
                 assert!(
                     keep.covers(&self.credit()),
                     "a shared fast-path hold cannot be reduced, because other holders use it too"
@@ -126,7 +126,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         if self.resource.is_inherited() {
             let mut part = Self::new(self.resource.clone(), self.claim, self.fence);
             // Only one of the two values may leave the fast path.
-            part.is_handed_on = true;
+            part.is_transferred = true;
             return part;
         }
         let token = self.expect_own();
@@ -158,7 +158,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         match self.resource.merge(into, from) {
             Some(fence) => {
                 self.fence = fence;
-                other.is_handed_on = true;
+                other.is_transferred = true;
                 Ok(())
             }
             None => Err(other),
@@ -182,7 +182,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         }
         let token = self.expect_own();
         self.resource.keep(token)?;
-        self.is_handed_on = true;
+        self.is_transferred = true;
         Ok(())
     }
 
@@ -216,10 +216,10 @@ where
     /// `Some` until `into_held` takes it.
     held: Option<H>,
     to: T::Level,
-    patience: Patience,
+    wait_mode: WaitMode,
     state: ConvertState<T::Credit>,
     /// Tracing and metrics state, if either is enabled.
-    watched: Option<Box<Watched>>,
+    watched: Option<Box<RequestTelemetry>>,
     refers: PhantomData<fn() -> R>,
 }
 
@@ -233,7 +233,7 @@ where
         Self {
             held: Some(held),
             to,
-            patience: Patience::Forever,
+            wait_mode: WaitMode::Forever,
             state: ConvertState::New,
             watched: None,
             refers: PhantomData,
@@ -241,9 +241,14 @@ where
     }
 
     /// Sets how long the conversion may wait. If it is not granted in time, the hold is unchanged.
-    pub const fn patience(mut self, patience: Patience) -> Self {
-        self.patience = patience;
+    pub const fn wait_mode(mut self, wait_mode: WaitMode) -> Self {
+        self.wait_mode = wait_mode;
         self
+    }
+
+    #[doc(hidden)]
+    pub const fn patience(self, wait_mode: WaitMode) -> Self {
+        self.wait_mode(wait_mode)
     }
 
     /// Asserts that the conversion may block the current thread.
@@ -281,8 +286,13 @@ where
     }
 
     /// Sets how long the conversion may wait. If it is not granted in time, the hold is unchanged.
-    pub const fn set_patience(&mut self, patience: Patience) {
-        self.patience = patience;
+    pub const fn set_wait_mode(&mut self, wait_mode: WaitMode) {
+        self.wait_mode = wait_mode;
+    }
+
+    #[doc(hidden)]
+    pub const fn set_patience(&mut self, wait_mode: WaitMode) {
+        self.set_wait_mode(wait_mode)
     }
 
     /// Returns the hold in its current state, withdrawing the conversion if it is still waiting.
@@ -349,7 +359,7 @@ where
             ConvertState::Inherited => return Poll::Ready(Err(AcquireError::Inherited)),
             ConvertState::New => {
                 if let HoldKey::Slot(token) = held.claim
-                    && let Some(fence) = held.resource.convert_at_once(token, &this.to)
+                    && let Some(fence) = held.resource.convert_immediately(token, &this.to)
                 {
                     this.state = ConvertState::Done;
                     held.fence = fence;
@@ -361,8 +371,8 @@ where
                 };
                 let resource = &*held.resource;
                 let from = resource.credit_of(held.claim);
-                this.watched = Watched::convert(resource, &this.to).map(Box::new);
-                let poll = resource.convert(token, &this.to, this.patience, cx.waker());
+                this.watched = RequestTelemetry::convert(resource, &this.to).map(Box::new);
+                let poll = resource.convert(token, &this.to, this.wait_mode, cx.waker());
                 this.state = ConvertState::Waiting(token, from, resource.context().host.now());
                 (poll, Duration::ZERO)
             }

@@ -18,12 +18,12 @@ use crate::trace::TraceContext;
 /// The tracing and metrics state of an in-flight request that is not served from the cache.
 ///
 /// It exists only if a tracing subscriber or an observer is interested.
-pub(super) struct Watched {
+pub(super) struct RequestTelemetry {
     span: Span,
     mode: &'static str,
 }
 
-impl Watched {
+impl RequestTelemetry {
     /// Returns `true` if a request may get a span or a trace context. Both involve calling external
     /// code, which must not run under a lock.
     pub(super) fn may_be_traced() -> bool {

@@ -14,7 +14,7 @@ pub struct Ask<L> {
     /// The amount to acquire.
     pub level: L,
     /// How long to wait.
-    pub patience: Patience,
+    pub patience: WaitMode,
     /// Rarely used options.
     pub options: Option<Box<Options>>,
     /// The fast path that may grant the request. With `None`, the request gets its own hold.
@@ -46,7 +46,7 @@ impl<L> Ask<L> {
     pub const fn new(level: L) -> Self {
         Self {
             level,
-            patience: Patience::Forever,
+            patience: WaitMode::Forever,
             options: None,
             door: None,
         }
@@ -64,9 +64,15 @@ impl<L> Ask<L> {
 
     /// Sets how long the request waits.
     #[must_use]
-    pub const fn patience(mut self, patience: Patience) -> Self {
-        self.patience = patience;
+    pub const fn wait_mode(mut self, wait_mode: WaitMode) -> Self {
+        self.patience = wait_mode;
         self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn patience(self, wait_mode: WaitMode) -> Self {
+        self.wait_mode(wait_mode)
     }
 
     /// Sets the fast path that may grant the request.
@@ -122,7 +128,7 @@ impl<L> Ask<L> {
 /// The wait mode of a request, which determines how long it waits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Patience {
+pub enum WaitMode {
     /// Wait at most this long, measured from the first poll.
     AtMost(Duration),
     /// Wait indefinitely.
@@ -132,12 +138,12 @@ pub enum Patience {
     Try,
 }
 
-impl Patience {
+impl WaitMode {
     /// Returns the deadline of a request made at `now`. A `try` has none here, because the owner
     /// applies its own limit.
     pub(in crate::runtime) const fn deadline(self, now: Time) -> Option<Time> {
         match self {
-            Self::AtMost(span) => Some(now.after(span)),
+            Self::AtMost(duration) => Some(now.after(duration)),
             Self::Forever | Self::Try => None,
         }
     }

@@ -6,7 +6,7 @@
 use core::ops::Sub;
 use core::time::Duration;
 
-use super::ask::Patience;
+use super::ask::WaitMode;
 
 /// The wait limit that the caller set on a request. `I` is the caller's instant type, because this
 /// crate has no clock of its own.
@@ -32,22 +32,27 @@ impl<I: Copy + Ord + Sub<Output = Duration>> WaitLimit<I> {
 
     /// Returns the wait mode to use at the first poll. Calls `now` only if the limit is a deadline.
     #[inline]
-    pub fn patience(self, now: impl FnOnce() -> I) -> Patience {
+    pub fn wait_mode(self, now: impl FnOnce() -> I) -> WaitMode {
         match self {
-            Self::Forever => Patience::Forever,
-            Self::Never => Patience::Try,
-            Self::Within(timeout) => Patience::AtMost(timeout),
-            Self::Until(deadline) => Patience::AtMost(deadline - now().min(deadline)),
+            Self::Forever => WaitMode::Forever,
+            Self::Never => WaitMode::Try,
+            Self::Within(timeout) => WaitMode::AtMost(timeout),
+            Self::Until(deadline) => WaitMode::AtMost(deadline - now().min(deadline)),
         }
+    }
+
+    #[doc(hidden)]
+    pub fn patience(self, now: impl FnOnce() -> I) -> WaitMode {
+        self.wait_mode(now)
     }
 }
 
-impl<I> From<Patience> for WaitLimit<I> {
-    fn from(patience: Patience) -> Self {
-        match patience {
-            Patience::AtMost(timeout) => Self::Within(timeout),
-            Patience::Forever => Self::Forever,
-            Patience::Try => Self::Never,
+impl<I> From<WaitMode> for WaitLimit<I> {
+    fn from(wait_mode: WaitMode) -> Self {
+        match wait_mode {
+            WaitMode::AtMost(timeout) => Self::Within(timeout),
+            WaitMode::Forever => Self::Forever,
+            WaitMode::Try => Self::Never,
         }
     }
 }
@@ -84,7 +89,7 @@ macro_rules! wait_methods {
     };
 }
 
-/// Adds `label`, `trace`, `priority` and `gives_way` to a request that has
+/// Adds `label`, `trace`, `priority` and `yields_within` to a request that has
 /// `fn with_options(self, set: impl FnOnce(&mut Options)) -> Self`.
 #[doc(hidden)]
 #[macro_export]
@@ -118,8 +123,13 @@ macro_rules! option_methods {
         ///
         /// Use the guard's `wanted` method to learn of the waiter. If the guard is not released in
         /// time, it is lost. This has no effect on credit that is consumed permanently.
-        pub fn gives_way(self, within: ::core::time::Duration) -> Self {
+        pub fn yields_within(self, within: ::core::time::Duration) -> Self {
             self.with_options(|options| options.gives_way = Some(within))
+        }
+
+        #[doc(hidden)]
+        pub fn gives_way(self, within: ::core::time::Duration) -> Self {
+            self.yields_within(within)
         }
     };
 }

@@ -19,13 +19,13 @@ use core::mem;
 use core::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use super::{Parting, Resource, ResourceState};
+use super::{EndingHold, Resource, ResourceState};
 use crate::id::{PeerId, Token};
 use crate::owner::{CompactHold, level_in};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::runtime::context::eviction::{EvictionVerdict, Round};
-use crate::runtime::resource::compact::CompactBook;
+use crate::runtime::resource::compact::CompactLedger;
 use crate::runtime::resource::debtor_index::Concern;
 use crate::runtime::resource::slots::{SlotState, Slots};
 use crate::runtime::routing::routes::CreditorLink;
@@ -41,7 +41,7 @@ pub(super) enum ResourceCell<T: ResourceType> {
 
 /// A compact ledger, with the state needed by the resource's handles and its single holder.
 pub(super) struct CompactCell<T: ResourceType> {
-    book: CompactBook<T>,
+    ledger: CompactLedger<T>,
     policy: Policy,
     link: Option<Arc<CreditorLink>>,
     seen: u32,
@@ -52,9 +52,9 @@ pub(super) struct CompactCell<T: ResourceType> {
 }
 
 /// A locked ledger in full form.
-pub(in crate::runtime) struct LockedBook<'a, T: ResourceType>(MutexGuard<'a, ResourceCell<T>>);
+pub(in crate::runtime) struct LockedLedger<'a, T: ResourceType>(MutexGuard<'a, ResourceCell<T>>);
 
-impl<T: ResourceType> Deref for LockedBook<'_, T> {
+impl<T: ResourceType> Deref for LockedLedger<'_, T> {
     type Target = ResourceState<T>;
 
     #[inline]
@@ -66,7 +66,7 @@ impl<T: ResourceType> Deref for LockedBook<'_, T> {
     }
 }
 
-impl<T: ResourceType> DerefMut for LockedBook<'_, T> {
+impl<T: ResourceType> DerefMut for LockedLedger<'_, T> {
     #[inline]
     fn deref_mut(&mut self) -> &mut ResourceState<T> {
         match &mut *self.0 {
@@ -79,32 +79,34 @@ impl<T: ResourceType> DerefMut for LockedBook<'_, T> {
 impl<T: ResourceType> CompactCell<T> {
     /// Returns `true` if the cell has a hold on credit borrowed from `peer`.
     pub(super) fn is_held_over(&self, peer: PeerId) -> bool {
-        self.hold.is_some() && self.book.owner.creditor() == Some(peer)
+        self.hold.is_some() && self.ledger.owner.creditor() == Some(peer)
     }
 }
 
 impl<T: ResourceType> Resource<T> {
     /// Locks the resource and expands its ledger, without closing the fast path.
     #[inline]
-    pub(super) fn wake(&self) -> LockedBook<'_, T> {
+    pub(super) fn wake(&self) -> LockedLedger<'_, T> {
         visits::count(1);
-        let mut book = self.inner.lock();
-        if let ResourceCell::Compact(compact) = &*book {
+        let mut ledger = self.inner.lock();
+        if let ResourceCell::Compact(compact) = &*ledger {
             let inner = self.woken(compact);
-            *book = ResourceCell::Awake(inner);
+            *ledger = ResourceCell::Awake(inner);
         }
-        LockedBook(book)
+        LockedLedger(ledger)
     }
 
     #[cold]
     fn woken(&self, compact: &CompactCell<T>) -> Box<ResourceState<T>> {
         let capital = self.capital.clone();
-        let owner = compact.book.restore(&self.context, capital, compact.policy);
+        let owner = compact
+            .ledger
+            .restore(&self.context, capital, compact.policy);
         let mut inner = Box::new(ResourceState {
             link: compact.link.clone(),
-            age: compact.book.age,
+            age: compact.ledger.age,
             seen: compact.seen,
-            asked_acquires: compact.book.has_asked.into(),
+            asked_acquires: compact.ledger.has_asked.into(),
             slots: Slots::after(compact.generation),
             ..ResourceState::new(owner)
         });
@@ -127,7 +129,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Unlocks the resource after a caller has received its guard. If no other caller has used the
     /// ledger, it is compacted, because the caller may be holding a large number of locks.
-    pub(super) fn unlock_granted(&self, inner: LockedBook<'_, T>) {
+    pub(super) fn unlock_granted(&self, inner: LockedLedger<'_, T>) {
         let is_first = (inner.asked_acquires, inner.cached_acquires) == (1, 0);
         let compact = is_first.then(|| inner.compacted()).flatten();
         match compact.filter(|compact| compact.hold.is_some()) {
@@ -140,10 +142,10 @@ impl<T: ResourceType> Resource<T> {
     /// counts that the compact form does not keep.
     fn replace(
         &self,
-        mut inner: LockedBook<'_, T>,
+        mut inner: LockedLedger<'_, T>,
         compact: CompactCell<T>,
     ) -> Option<Box<ResourceState<T>>> {
-        inner.asked_acquires -= u64::from(compact.book.has_asked);
+        inner.asked_acquires -= u64::from(compact.ledger.has_asked);
         if let Some(armed) = inner.armed.take() {
             self.context.timers.remove(armed);
         }
@@ -169,19 +171,20 @@ impl<T: ResourceType> Resource<T> {
 
     /// Returns the eviction decision for a compact ledger without expanding it, or `None` if the
     /// ledger is in full form. `is_free` means that no handle remains.
-    pub(in crate::runtime) fn judge_compact(
+    pub(in crate::runtime) fn compact_verdict(
         &self,
         round: &mut Round,
         is_free: bool,
     ) -> Option<EvictionVerdict<T::Credit>> {
         visits::count(1);
-        let ResourceCell::Compact(CompactCell { book, hold, .. }) = &mut *self.inner.lock() else {
+        let ResourceCell::Compact(CompactCell { ledger, hold, .. }) = &mut *self.inner.lock()
+        else {
             return None;
         };
         // Relaxed: the flag is only set while the mutex is held.
         let was_used = self.used.swap(false, Ordering::Relaxed);
         if was_used || hold.is_some() {
-            book.age.refresh(round.now);
+            ledger.age.refresh(round.now);
         }
         if hold.is_some() {
             return Some(EvictionVerdict::Stay);
@@ -190,11 +193,11 @@ impl<T: ResourceType> Resource<T> {
         let verdict = if was_used {
             EvictionVerdict::Stay
         } else {
-            book.verdict(round)
+            ledger.verdict(round)
         };
         Some(match verdict {
             EvictionVerdict::Stay if is_free => {
-                EvictionVerdict::CompactInShard(book.owner.clone(), book.age)
+                EvictionVerdict::CompactInShard(ledger.owner.clone(), ledger.age)
             }
             verdict => verdict,
         })
@@ -205,21 +208,25 @@ impl<T: ResourceType> Resource<T> {
     pub(super) fn lock_or_release(
         &self,
         token: Token,
-        parting: &mut Option<Parting>,
-    ) -> Option<LockedBook<'_, T>> {
+        ending_hold: &mut Option<EndingHold>,
+    ) -> Option<LockedLedger<'_, T>> {
         visits::count(1);
         let mut cell = self.inner.lock();
         let ResourceCell::Compact(compact) = &mut *cell else {
-            return Some(self.close_gate(LockedBook(cell)));
+            return Some(self.close_fast_path(LockedLedger(cell)));
         };
         let hold = compact
             .hold
             .take_if(|_| token.generation == compact.generation)?;
         compact.generation = compact.generation.wrapping_add(1);
         if self.context.observer.is_some() {
-            let owner = &compact.book.owner;
-            let level = level_in::<T>(owner.held(&hold)?, owner.colour(), &self.capital);
-            *parting = Some((T::mode_name(&level, &self.capital), hold.since));
+            let owner = &compact.ledger.owner;
+            let level = level_in::<T>(
+                owner.held(&hold)?,
+                owner.compatibility_class(),
+                &self.capital,
+            );
+            *ending_hold = Some((T::mode_name(&level, &self.capital), hold.since));
         }
         None
     }
@@ -234,7 +241,7 @@ impl<T: ResourceType> Resource<T> {
                 let mut waiting = inner.owner.waiting();
                 waiting.any(|waiting| waiting.debtor == Some(debtor))
             }
-            (ResourceCell::Compact(compact), concern) => compact.book.concerns(debtor, concern),
+            (ResourceCell::Compact(compact), concern) => compact.ledger.concerns(debtor, concern),
         }
     }
 
@@ -242,7 +249,7 @@ impl<T: ResourceType> Resource<T> {
     pub(super) fn compact_totals(&self) -> Option<Totals> {
         let (totals, held_since) = self.read_compact(|compact| {
             (
-                compact.book.totals(),
+                compact.ledger.totals(),
                 compact.hold.as_ref().map(|hold| hold.since),
             )
         })?;
@@ -278,7 +285,7 @@ impl<T: ResourceType> ResourceState<T> {
             visited_at: _,
             asked_acquires,
         } = self;
-        let is_used = passing.is_booked() || !kept.is_empty();
+        let is_used = passing.is_recorded() || !kept.is_empty();
         let happens = !fx.is_empty() || next_link.is_some() || !drains.is_empty();
         if is_used || happens {
             return None;
@@ -291,7 +298,7 @@ impl<T: ResourceType> ResourceState<T> {
             (owner.compact()?, None, slots.generation())
         };
         Some(CompactCell {
-            book: CompactBook {
+            ledger: CompactLedger {
                 owner: compact,
                 age: *age,
                 has_asked: hold.is_some(),

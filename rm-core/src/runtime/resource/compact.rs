@@ -20,7 +20,7 @@ use crate::runtime::context::eviction::{Age, EvictionVerdict, Round};
 use crate::runtime::stats::totals::Totals;
 
 /// A compact ledger and its age.
-pub(in crate::runtime) struct CompactBook<T: ResourceType> {
+pub(in crate::runtime) struct CompactLedger<T: ResourceType> {
     pub(in crate::runtime) owner: CompactOwner<T::Credit>,
     pub(in crate::runtime) age: Age,
     /// Whether this ledger counts one cache miss, namely the request for the cell's hold, even
@@ -29,7 +29,7 @@ pub(in crate::runtime) struct CompactBook<T: ResourceType> {
     pub(super) has_asked: bool,
 }
 
-impl<T: ResourceType> CompactBook<T> {
+impl<T: ResourceType> CompactLedger<T> {
     /// Creates a compact ledger with no counted request.
     pub(in crate::runtime) const fn new(owner: CompactOwner<T::Credit>, age: Age) -> Self {
         Self {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::{Resource, ResourceState};
 use crate::credit::Opaque;
-use crate::deadlock::follow::{Obstacles, Older, Wait};
-use crate::deadlock::{Circle, Look};
+use crate::deadlock::follow::{Older, ProbeBlockers, Wait};
+use crate::deadlock::{Cycle, Probe};
 use crate::effect::Effect;
 use crate::error::Denied;
 use crate::id::{Order, PeerId, Token};
@@ -18,25 +18,25 @@ use crate::time::Time;
 impl<T: ResourceType> Resource<T> {
     /// Returns the definite blockers of the request that a probe has reached. `from` is the peer
     /// that sent the probe, or `None` for a local probe.
-    pub(in crate::runtime) fn in_the_way(
+    pub(in crate::runtime) fn find_blockers(
         &self,
         from: Option<PeerId>,
-        look: &Look,
-    ) -> Obstacles<Arc<TransactionState>> {
-        let Ok(level) = look.level.read_level::<T::Credit, T::Level>() else {
-            return Obstacles::default();
+        probe: &Probe,
+    ) -> ProbeBlockers<Arc<TransactionState>> {
+        let Ok(level) = probe.level.read_level::<T::Credit, T::Level>() else {
+            return ProbeBlockers::default();
         };
         let inner = self.lock();
         let creditor = inner.owner.creditor();
-        let found = inner.owner.in_the_way(Blocked {
+        let found = inner.owner.find_blockers(Blocked {
             level: &level,
-            want: look.want,
+            want: probe.want,
             from: match from {
                 Some(peer) if creditor == Some(peer) => AskedFrom::Creditor,
                 Some(peer) => AskedFrom::Debtor(peer),
                 None => AskedFrom::Here,
             },
-            turn: look.number,
+            turn: probe.number,
         });
         let mut holders: Vec<Arc<TransactionState>> = Vec::new();
         for transaction in found
@@ -49,7 +49,7 @@ impl<T: ResourceType> Resource<T> {
             }
         }
         self.unlock(inner);
-        Obstacles {
+        ProbeBlockers {
             holders,
             older: found.older.into_vec(),
             debtors: found.debtors,
@@ -61,17 +61,17 @@ impl<T: ResourceType> Resource<T> {
     /// probe has reached.
     pub(in crate::runtime) fn older(
         &self,
-        look: &Look,
+        probe: &Probe,
         request: Order,
     ) -> Older<Arc<TransactionState>> {
-        let Ok(level) = look.level.read_level::<T::Credit, T::Level>() else {
+        let Ok(level) = probe.level.read_level::<T::Credit, T::Level>() else {
             return Older::Gone;
         };
         let inner = self.lock();
         let found = match inner.owner.asker_of(request) {
             Some(Err(peer)) => Older::Below(peer),
             Some(Ok(_)) => {
-                let tokens = inner.owner.rivals_before(look.at().request, &level);
+                let tokens = inner.owner.older_conflicts(probe.at().request, &level);
                 let found = tokens.into_iter().filter_map(|token| {
                     let transaction = inner.slots.transaction(token).cloned();
                     Some((transaction, self.wait_of(&inner, token)?))
@@ -105,13 +105,13 @@ impl<T: ResourceType> Resource<T> {
 
     /// Denies a request that is part of a deadlock. Returns `true` if the request was still
     /// waiting.
-    pub(in crate::runtime) fn deny_in_circle(&self, request: Order, circle: &Arc<Circle>) -> bool {
+    pub(in crate::runtime) fn deny_in_cycle(&self, request: Order, cycle: &Arc<Cycle>) -> bool {
         let mut is_denied = false;
         self.input(|inner, now| {
             if let Some(Ok(token)) = inner.owner.asker_of(request) {
                 is_denied = inner.owner.cancel(now, token, &mut inner.fx);
-                let circle = Arc::clone(circle);
-                let why = Denied::InCircle { circle };
+                let cycle = Arc::clone(cycle);
+                let why = Denied::InCircle { circle: cycle };
                 if is_denied {
                     inner.fx.push(Effect::Deny { token, why });
                 }

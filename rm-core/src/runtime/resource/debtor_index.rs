@@ -37,7 +37,7 @@ pub(in crate::runtime) enum Concern {
 
 /// A 32-bit hash of a resource's name. Different resources may have the same hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::runtime) struct ShortName(pub(in crate::runtime) u32);
+pub(in crate::runtime) struct NameHash(pub(in crate::runtime) u32);
 
 /// One shard's index entries for all debtors.
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ pub(in crate::runtime) struct DebtorIndex {
 
 /// The resources related to one debtor. The list may contain duplicates.
 #[derive(Debug, Default)]
-struct DebtorResources(SmallVec<[ShortName; 5]>);
+struct DebtorResources(SmallVec<[NameHash; 5]>);
 
 impl DebtorIndex {
     /// Records that a debtor is related to a resource. `resources` is the number of resources in
@@ -57,9 +57,9 @@ impl DebtorIndex {
         &mut self,
         debtor: PeerId,
         concern: Concern,
-        name: ShortName,
+        name: NameHash,
         resources: usize,
-        is_true: impl FnMut(ShortName) -> bool,
+        is_true: impl FnMut(NameHash) -> bool,
     ) {
         let notes = self.of(concern).entry(debtor).or_default();
         notes.add(name, resources, is_true);
@@ -70,11 +70,11 @@ impl DebtorIndex {
         &mut self,
         debtor: PeerId,
         concern: Concern,
-        is_true: impl FnMut(ShortName) -> bool,
-    ) -> &[ShortName] {
+        is_true: impl FnMut(NameHash) -> bool,
+    ) -> &[NameHash] {
         match self.of(concern).get_mut(&debtor) {
             Some(notes) => {
-                notes.look_through(is_true);
+                notes.compact_entries(is_true);
                 &notes.0
             }
             None => &[],
@@ -82,10 +82,10 @@ impl DebtorIndex {
     }
 
     /// Removes a debtor from the index. Returns the resources that may still refer to it.
-    pub(in crate::runtime) fn remove(&mut self, debtor: PeerId) -> SmallVec<[ShortName; 5]> {
+    pub(in crate::runtime) fn remove(&mut self, debtor: PeerId) -> SmallVec<[NameHash; 5]> {
         self.waits.remove(&debtor);
         let mut notes = self.known.remove(&debtor).unwrap_or_default();
-        notes.drop_doubles();
+        notes.remove_duplicates();
         notes.0
     }
 
@@ -98,19 +98,14 @@ impl DebtorIndex {
 }
 
 impl DebtorResources {
-    fn add(
-        &mut self,
-        name: ShortName,
-        resources: usize,
-        mut is_true: impl FnMut(ShortName) -> bool,
-    ) {
+    fn add(&mut self, name: NameHash, resources: usize, mut is_true: impl FnMut(NameHash) -> bool) {
         if self.0.last() == Some(&name) {
             return;
         }
         if self.0.len() == self.0.capacity() {
-            self.drop_doubles();
-            if self.is_half_full() && !self.has_true_sample(resources, &mut is_true) {
-                self.look_through(is_true);
+            self.remove_duplicates();
+            if self.is_half_full() && !self.has_valid_sample(resources, &mut is_true) {
+                self.compact_entries(is_true);
             }
             if self.is_half_full() {
                 self.0.reserve_exact(self.0.capacity());
@@ -125,19 +120,19 @@ impl DebtorResources {
 
     /// Returns `true` if the list's length makes sampling appropriate and all sampled entries are
     /// valid. The entries are sorted by hash, so the sample is effectively random.
-    fn has_true_sample(&self, resources: usize, is_true: impl FnMut(ShortName) -> bool) -> bool {
+    fn has_valid_sample(&self, resources: usize, is_true: impl FnMut(NameHash) -> bool) -> bool {
         let count = self.0.len();
         let mut sample = (0..SAMPLE).map(|part| self.0[part * count / SAMPLE]);
         (2 * SAMPLE..=resources).contains(&count) && sample.all(is_true)
     }
 
     /// Removes stale and duplicate entries.
-    fn look_through(&mut self, mut is_true: impl FnMut(ShortName) -> bool) {
-        self.drop_doubles();
+    fn compact_entries(&mut self, mut is_true: impl FnMut(NameHash) -> bool) {
+        self.remove_duplicates();
         self.0.retain(|name| is_true(*name));
     }
 
-    fn drop_doubles(&mut self) {
+    fn remove_duplicates(&mut self) {
         self.0.sort_unstable();
         self.0.dedup();
     }
@@ -152,54 +147,54 @@ mod tests {
     #[test]
     fn valid_entries_are_kept_and_only_they_increase_capacity() {
         let mut debtors = DebtorIndex::default();
-        let mut looks = 0;
+        let mut checks = 0;
         for name in 0..10_000 {
             // The debtor keeps one resource in ten.
-            let is_true = |earlier: ShortName| earlier.0.is_multiple_of(10);
-            debtors.note(DEBTOR, Concern::Known, ShortName(name), 10_000, |earlier| {
-                looks += 1;
+            let is_true = |earlier: NameHash| earlier.0.is_multiple_of(10);
+            debtors.note(DEBTOR, Concern::Known, NameHash(name), 10_000, |earlier| {
+                checks += 1;
                 is_true(earlier)
             });
         }
         let room = debtors.known[&DEBTOR].0.capacity();
         assert!(room <= 4_000, "{room}");
-        assert!(looks <= 30_000, "{looks}");
+        assert!(checks <= 30_000, "{checks}");
         let known = debtors.list(DEBTOR, Concern::Known, |name| name.0.is_multiple_of(10));
         assert_eq!(known.len(), 1_000);
     }
 
     /// Returns the number of checks needed to add 10,000 valid entries in a shard with `resources`
     /// resources.
-    fn looks_among(resources: usize) -> usize {
+    fn checks_among(resources: usize) -> usize {
         let mut debtors = DebtorIndex::default();
-        let mut looks = 0;
+        let mut checks = 0;
         for name in 0..10_000 {
-            debtors.note(DEBTOR, Concern::Known, ShortName(name), resources, |_| {
-                looks += 1;
+            debtors.note(DEBTOR, Concern::Known, NameHash(name), resources, |_| {
+                checks += 1;
                 true
             });
         }
         assert_eq!(debtors.remove(DEBTOR).len(), 10_000);
-        looks
+        checks
     }
 
     #[test]
     fn all_valid_entries_cost_one_sample_per_doubling() {
-        let looks = looks_among(10_000);
-        assert!(looks <= 100, "{looks}");
+        let checks = checks_among(10_000);
+        assert!(checks <= 100, "{checks}");
     }
 
     #[test]
     fn sampling_is_skipped_when_entries_outnumber_resources() {
-        let looks = looks_among(1_000);
-        assert!(looks >= 5_000, "{looks}");
+        let checks = checks_among(1_000);
+        assert!(checks >= 5_000, "{checks}");
     }
 
     #[test]
     fn repeated_requests_for_one_resource_are_recorded_once() {
         let mut debtors = DebtorIndex::default();
         for round in 0..1_000 {
-            debtors.note(DEBTOR, Concern::Waits, ShortName(round % 2), 2, |_| true);
+            debtors.note(DEBTOR, Concern::Waits, NameHash(round % 2), 2, |_| true);
         }
         assert!(!debtors.waits[&DEBTOR].0.spilled());
         assert_eq!(debtors.list(DEBTOR, Concern::Waits, |_| true).len(), 2);

@@ -31,8 +31,8 @@ impl<T: ResourceType> Resource<T> {
             Denied::WouldDeadlock { blockers } => AcquireError::WouldDeadlock {
                 holders: named(blockers),
             },
-            Denied::InCircle { circle } => AcquireError::WouldDeadlock {
-                holders: circle.others.iter().map(Holder::in_circle).collect(),
+            Denied::InCircle { circle: cycle } => AcquireError::WouldDeadlock {
+                holders: cycle.others.iter().map(Holder::in_cycle).collect(),
             },
             Denied::NotAllowed { blockers } => {
                 let mut named = named(blockers).into_iter();
@@ -45,7 +45,7 @@ impl<T: ResourceType> Resource<T> {
                 }
             }
             Denied::Unlike { blockers } => AcquireError::Mismatch {
-                why: mismatch::in_words::<T>(&blockers, (self.key(), self.capital())),
+                why: mismatch::describe::<T>(&blockers, (self.key(), self.capital())),
             },
             Denied::Refused => AcquireError::Refused,
             Denied::Lost(why) => AcquireError::SessionLost(why),

@@ -17,26 +17,27 @@ use crate::owner::Owner;
 use crate::resource::ResourceType;
 use crate::runtime::context::DomainContext;
 use crate::runtime::fast_path::{
-    Contention, DEADLINE_MAX, FastPath, Gate, GateRefusal, GateTerms, Inside, Lease, Pass,
+    Contention, DEADLINE_MAX, FastPath, FastPathRefusal, FastPathState, FastPathTerms, Inside,
+    Lease, Pass,
 };
 use crate::runtime::resource::slots::SlotState;
 use crate::time::Time;
 
-use super::cell::LockedBook;
+use super::cell::LockedLedger;
 use super::{ClockPrecision, Resource, ResourceState};
 
 /// The key by which a resource identifies a holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::runtime) enum HoldKey {
     /// The holder entered through the fast path and leaves through it.
-    Gate(Pass),
+    FastPath(Pass),
     /// The holder has a slot.
     Slot(Token),
 }
 
 /// The fast path's state, as tracked under the mutex.
 #[derive(Debug, Default)]
-pub(super) struct Passing {
+pub(super) struct FastPathHolders {
     /// Whether the fast path is open. This becomes `false` when the resource is locked.
     is_open: bool,
     /// Whether the fast path was open when the resource was locked.
@@ -44,7 +45,7 @@ pub(super) struct Passing {
     /// The last time that a request opened the fast path.
     opened_at: Time,
     /// The ledger's hold for the fast-path holders, if there is one.
-    booked: Option<Booked>,
+    recorded: Option<Recorded>,
     /// Whether there were too many holders to admit more when the fast path was closed.
     is_full: bool,
     contention: Contention,
@@ -52,16 +53,16 @@ pub(super) struct Passing {
     entries: u32,
 }
 
-impl Passing {
+impl FastPathHolders {
     /// Returns `true` if the fast-path holders have a hold in the ledger.
-    pub(super) const fn is_booked(&self) -> bool {
-        self.booked.is_some()
+    pub(super) const fn is_recorded(&self) -> bool {
+        self.recorded.is_some()
     }
 }
 
 /// The single hold that represents all fast-path holders.
 #[derive(Clone, Copy, Debug)]
-struct Booked {
+struct Recorded {
     token: Token,
     path: FastPath,
 }
@@ -87,10 +88,10 @@ impl<T: ResourceType> Resource<T> {
     /// Enters the fast path if it is open. On success, no lock is taken.
     #[inline(always)]
     pub(in crate::runtime) fn pass(&self, path: FastPath) -> Option<(Pass, u64)> {
-        match self.gate.enter(path, &*self.context) {
+        match self.fast_path.enter(path, &*self.context) {
             Ok(entered) => Some(entered),
-            Err(GateRefusal::Shut) => None,
-            Err(GateRefusal::Last) => {
+            Err(FastPathRefusal::Shut) => None,
+            Err(FastPathRefusal::Last) => {
                 self.settle();
                 None
             }
@@ -99,8 +100,8 @@ impl<T: ResourceType> Resource<T> {
 
     /// Leaves the fast path.
     #[inline]
-    pub(in crate::runtime) fn leave_gate(&self, pass: Pass) {
-        if self.gate.leave(pass) {
+    pub(in crate::runtime) fn leave_fast_path(&self, pass: Pass) {
+        if self.fast_path.leave(pass) {
             self.settle();
         }
     }
@@ -112,11 +113,13 @@ impl<T: ResourceType> Resource<T> {
     /// Panics if the hold is an exclusive fast-path hold.
     pub(in crate::runtime) fn share(&self, claim: HoldKey) -> HoldKey {
         match claim {
-            HoldKey::Gate(pass @ Pass::Shared(_)) => {
-                self.gate.share(pass);
+            HoldKey::FastPath(pass @ Pass::Shared(_)) => {
+                self.fast_path.share(pass);
                 claim
             }
-            HoldKey::Gate(Pass::Alone) => panic!("an exclusive fast-path hold cannot be shared"),
+            HoldKey::FastPath(Pass::Exclusive) => {
+                panic!("an exclusive fast-path hold cannot be shared")
+            }
             HoldKey::Slot(_) if self.is_inherited() => claim,
             HoldKey::Slot(token) => {
                 let mut inner = self.lock();
@@ -129,8 +132,8 @@ impl<T: ResourceType> Resource<T> {
 
     /// Returns `true` if `claim` is a fast-path hold that is definitely still valid. Takes no lock.
     #[inline]
-    pub(in crate::runtime) fn is_good_inside(&self, claim: HoldKey) -> bool {
-        matches!(claim, HoldKey::Gate(_)) && self.gate.is_good(&*self.context)
+    pub(in crate::runtime) fn is_valid_fast_path_hold(&self, claim: HoldKey) -> bool {
+        matches!(claim, HoldKey::FastPath(_)) && self.fast_path.is_good(&*self.context)
     }
 
     /// Releases the ledger's hold after the last holder has left a closed fast path.
@@ -141,32 +144,35 @@ impl<T: ResourceType> Resource<T> {
         }
         let mut transition = self.enter(ClockPrecision::Exact);
         let (inner, now) = (&mut *transition.inner, transition.now);
-        if let Some(Booked { token, .. }) = inner.passing.booked
-            && self.gate.is_empty()
+        if let Some(Recorded { token, .. }) = inner.passing.recorded
+            && self.fast_path.is_empty()
         {
-            inner.passing.booked = None;
+            inner.passing.recorded = None;
             inner.end(now, token);
         }
         self.leave(transition);
     }
 
     /// Locks the resource and closes its fast path.
-    pub(in crate::runtime) fn lock(&self) -> LockedBook<'_, T> {
-        self.close_gate(self.wake())
+    pub(in crate::runtime) fn lock(&self) -> LockedLedger<'_, T> {
+        self.close_fast_path(self.wake())
     }
 
     /// Closes the fast path of a locked resource, which makes the ledger exact.
     #[inline]
-    pub(super) fn close_gate<'a>(&self, mut inner: LockedBook<'a, T>) -> LockedBook<'a, T> {
+    pub(super) fn close_fast_path<'a>(
+        &self,
+        mut inner: LockedLedger<'a, T>,
+    ) -> LockedLedger<'a, T> {
         if inner.passing.is_open {
-            let inside = self.gate.close();
+            let inside = self.fast_path.close();
             inner.on_closed(inside, &self.capital);
         }
         inner
     }
 
     /// Unlocks the resource, and reopens the fast path if it was open and may still be.
-    pub(in crate::runtime) fn unlock(&self, mut inner: LockedBook<'_, T>) {
+    pub(in crate::runtime) fn unlock(&self, mut inner: LockedLedger<'_, T>) {
         if core::mem::take(&mut inner.passing.was_open) {
             inner.reopen(self, None);
         }
@@ -179,9 +185,9 @@ impl<T: ResourceType> ResourceState<T> {
     pub(in crate::runtime) fn token(&self, claim: HoldKey) -> Token {
         match claim {
             HoldKey::Slot(token) => token,
-            HoldKey::Gate(_) => {
-                let booked = self.passing.booked.as_ref();
-                booked
+            HoldKey::FastPath(_) => {
+                let recorded = self.passing.recorded.as_ref();
+                recorded
                     .expect("fast-path holders have a hold in the ledger")
                     .token
             }
@@ -197,16 +203,16 @@ impl<T: ResourceType> ResourceState<T> {
     ) -> Option<Token> {
         match claim {
             HoldKey::Slot(token) => (!self.slots.is_shared(token)).then_some(token),
-            HoldKey::Gate(Pass::Alone) => {
-                let booked = self.passing.booked.take();
-                resource.gate.forget_alone();
+            HoldKey::FastPath(Pass::Exclusive) => {
+                let recorded = self.passing.recorded.take();
+                resource.fast_path.forget_exclusive();
                 Some(
-                    booked
+                    recorded
                         .expect("fast-path holders have a hold in the ledger")
                         .token,
                 )
             }
-            HoldKey::Gate(Pass::Shared(_)) => None,
+            HoldKey::FastPath(Pass::Shared(_)) => None,
         }
     }
 
@@ -224,7 +230,7 @@ impl<T: ResourceType> ResourceState<T> {
         };
         // First, return to the cache the credit of holders that have left.
         if path.is_none()
-            && let Some(Booked { token, .. }) = passing.booked.take()
+            && let Some(Recorded { token, .. }) = passing.recorded.take()
         {
             self.slots.remove(token);
             let is_back = self.owner.put_back(token);
@@ -235,16 +241,16 @@ impl<T: ResourceType> ResourceState<T> {
         }
         if inside.entries > 0 {
             self.cached_acquires += inside.entries;
-            self.owner.on_passed(inside.clock);
+            self.owner.on_fast_path_used(inside.clock);
         }
         if let Some(path) = path
-            && self.passing.booked.is_none()
+            && self.passing.recorded.is_none()
         {
-            self.book(path, inside.clock, capital);
+            self.record_entrants(path, inside.clock, capital);
         }
     }
 
-    fn book(&mut self, path: FastPath, clock: u64, capital: &T::Credit) {
+    fn record_entrants(&mut self, path: FastPath, clock: u64, capital: &T::Credit) {
         let fence = match path {
             FastPath::Shared => clock,
             FastPath::Sole => clock - 1,
@@ -253,8 +259,8 @@ impl<T: ResourceType> ResourceState<T> {
             .expect("the resource type defines the fast path that was used");
         let token = self.slots.insert(SlotState::Held(fence));
         let since = self.passing.opened_at;
-        self.owner.book_in(since, token, &level, fence);
-        self.passing.booked = Some(Booked { token, path });
+        self.owner.record_fast_holds(since, token, &level, fence);
+        self.passing.recorded = Some(Recorded { token, path });
     }
 
     /// Opens the fast path if the owner has nothing to decide. If `entrant` is given, opens it only
@@ -271,17 +277,17 @@ impl<T: ResourceType> ResourceState<T> {
                 (link.session, deadline.min(DEADLINE_MAX))
             }
         };
-        let opening = GateTerms {
+        let opening = FastPathTerms {
             sole,
             // An exclusive holder checks only the main word.
             sharded: self.passing.contention.is_hot() && entrant != Some(FastPath::Sole),
             clock: self.owner.fence().now(),
-            clock_end: self.owner.numbers_end(),
+            clock_end: self.owner.fast_path_fence_bound(),
             session,
             until,
         };
         self.passing.is_open = true;
-        resource.gate.open(opening, entrant)
+        resource.fast_path.open(opening, entrant)
     }
 
     /// Returns `None` if the fast path must stay closed. Otherwise returns whether exclusive
@@ -289,16 +295,16 @@ impl<T: ResourceType> ResourceState<T> {
     fn may_open(&self, resource: &Resource<T>) -> Option<bool> {
         let passes = |path| {
             let level = level_of::<T>(path, &resource.capital);
-            level.is_some_and(|level| self.owner.lets_pass(&level))
+            level.is_some_and(|level| self.owner.allows_fast_path(&level))
         };
-        match self.passing.booked {
+        match self.passing.recorded {
             None => {
                 // The exclusive fast path requires the shared one, so a type without a shared level
                 // has neither.
                 passes(FastPath::Shared).then(|| passes(FastPath::Sole))
             }
             // More holders may join the hold, unless it was lost or the counter is full.
-            Some(Booked { token, path }) => {
+            Some(Recorded { token, path }) => {
                 let is_held = matches!(self.slots.state(token), Some(SlotState::Held(_)));
                 let has_room = path == FastPath::Shared && !self.passing.is_full;
                 (has_room && is_held && self.owner.is_quiet()).then_some(false)
@@ -313,7 +319,7 @@ impl<T: ResourceType> ResourceState<T> {
         path: FastPath,
         now: Time,
     ) -> Option<(Pass, u64)> {
-        let Passing {
+        let FastPathHolders {
             contention,
             entries,
             opened_at,
@@ -328,20 +334,20 @@ impl<T: ResourceType> ResourceState<T> {
 
     /// Counts the guards of all valid holds. This exceeds the number of holds if some are shared.
     /// Guards of lost holds are not counted.
-    pub(super) fn holders(&self, gate: &Gate) -> u64 {
+    pub(super) fn holders(&self, fast_path: &FastPathState) -> u64 {
         let holds = self.owner.holds();
         holds
-            .map(|(token, _)| u64::from(self.guards(token, gate)))
+            .map(|(token, _)| u64::from(self.guards(token, fast_path)))
             .sum()
     }
 
     /// Counts the guards that share a hold.
-    fn guards(&self, token: Token, gate: &Gate) -> u32 {
-        match self.passing.booked {
+    fn guards(&self, token: Token, fast_path: &FastPathState) -> u32 {
+        match self.passing.recorded {
             // While there is an exclusive holder, the shared count includes only callers that are
             // about to back out.
-            Some(booked) if booked.token == token && booked.path == FastPath::Shared => {
-                gate.count().max(1)
+            Some(recorded) if recorded.token == token && recorded.path == FastPath::Shared => {
+                fast_path.count().max(1)
             }
             Some(_) | None => 1 + self.slots.sharers(token),
         }
@@ -392,7 +398,7 @@ impl<T: ResourceType> Resource<T> {
             return f(&empty, &|_| 0);
         }
         let inner = self.lock();
-        let result = f(&inner.owner, &|token| inner.guards(token, &self.gate));
+        let result = f(&inner.owner, &|token| inner.guards(token, &self.fast_path));
         self.unlock(inner);
         result
     }

@@ -17,7 +17,7 @@ use crate::error::{Denied, LostReason};
 use crate::id::{Class, Token};
 use crate::owner::Conversion;
 use crate::resource::ResourceType;
-use crate::runtime::request::ask::Patience;
+use crate::runtime::request::ask::WaitMode;
 use crate::runtime::resource::slots::SlotState;
 use crate::time::Time;
 
@@ -52,14 +52,18 @@ impl<T: ResourceType> Resource<T> {
 
     /// Converts an unshared hold to `to` immediately, if that affects no other request. Returns the
     /// new fencing token on success.
-    pub(in crate::runtime) fn convert_at_once(&self, token: Token, to: &T::Level) -> Option<u64> {
-        let (mut inner, now) = self.lock_in_good_time();
+    pub(in crate::runtime) fn convert_immediately(
+        &self,
+        token: Token,
+        to: &T::Level,
+    ) -> Option<u64> {
+        let (mut inner, now) = self.lock_with_valid_lease();
         now?;
         let is_held = matches!(inner.slots.state(token), Some(SlotState::Held(_)));
         if !is_held || inner.slots.is_shared(token) {
             return None;
         }
-        let fence = inner.owner.convert_at_once(token, to)?;
+        let fence = inner.owner.convert_immediately(token, to)?;
         inner.slots.resume(token, fence);
         Some(fence)
     }
@@ -70,7 +74,7 @@ impl<T: ResourceType> Resource<T> {
         &self,
         token: Token,
         to: &T::Level,
-        patience: Patience,
+        wait_mode: WaitMode,
         waker: &Waker,
     ) -> Poll<Result<u64, Denied>> {
         let mut transition = self.enter_to_ask();
@@ -83,8 +87,8 @@ impl<T: ResourceType> Resource<T> {
             let ResourceState { owner, fx, .. } = &mut *transition.inner;
             let order = self.context.next_order(Class::Convert, Duration::ZERO);
             let conversion = Conversion {
-                try_only: patience == Patience::Try,
-                deadline: patience.deadline(now),
+                try_only: wait_mode == WaitMode::Try,
+                deadline: wait_mode.deadline(now),
                 ..Conversion::new(token, order, to.clone())
             };
             owner.convert(now, conversion, fx);

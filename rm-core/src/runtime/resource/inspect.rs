@@ -11,7 +11,7 @@ impl<T: ResourceType> Resource<T> {
     pub(in crate::runtime) fn valid_until(&self, claim: HoldKey) -> Option<Time> {
         let inner = self.lock();
         let is_lost = inner.why_lost(inner.token(claim)).is_some();
-        let until = inner.trusted_until();
+        let until = inner.valid_until();
         self.unlock(inner);
         (!is_lost).then_some(until)
     }
@@ -19,14 +19,14 @@ impl<T: ResourceType> Resource<T> {
     /// Returns the borrowed credit and the time until which it is valid.
     pub(crate) fn trusted(&self) -> (T::Credit, Time) {
         let inner = self.lock();
-        let trusted = (inner.owner.borrowed().clone(), inner.trusted_until());
+        let trusted = (inner.owner.borrowed().clone(), inner.valid_until());
         self.unlock(inner);
         trusted
     }
 }
 
 impl<T: ResourceType> super::ResourceState<T> {
-    fn trusted_until(&self) -> Time {
+    fn valid_until(&self) -> Time {
         match &self.link {
             Some(link) => link.lease.deadline().unwrap_or(Time::ZERO),
             None => Time::MAX,

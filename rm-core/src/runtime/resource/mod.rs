@@ -35,8 +35,8 @@ use std::sync::{Arc, Weak};
 use smallvec::SmallVec;
 
 use self::cell::ResourceCell;
+use self::fast_path::FastPathHolders;
 pub(super) use self::fast_path::HoldKey;
-use self::fast_path::Passing;
 pub(super) use self::requests::{Decided, Started};
 use self::slots::{SlotState, Slots, WatcherId};
 use self::transition::ClockPrecision;
@@ -44,7 +44,7 @@ use super::context::DomainContext;
 use super::context::eviction::Age;
 use super::context::shutdown_report::Draining;
 use super::context::timers::{Due, TimerKey};
-use super::fast_path::Gate;
+use super::fast_path::FastPathState;
 use super::routing::routes::{CreditorLink, OpenClaim};
 use super::stats::observer::Subject;
 use super::stats::totals::Totals;
@@ -88,7 +88,7 @@ pub struct Resource<T: ResourceType> {
     capital: T::Credit,
     context: Arc<DomainContext>,
     /// The lock-free fast path.
-    gate: Gate,
+    fast_path: FastPathState,
     inner: Mutex<ResourceCell<T>>,
     /// Whether the resource has been used since the reclaimer's last visit.
     used: AtomicBool,
@@ -101,7 +101,7 @@ pub struct Resource<T: ResourceType> {
 pub(super) struct ResourceState<T: ResourceType> {
     owner: Owner<T>,
     slots: Slots,
-    passing: Passing,
+    passing: FastPathHolders,
     /// The session over which the owner borrowed its credit. Its lease limits the use of that
     /// credit. `None` at a root.
     link: Option<Arc<CreditorLink>>,
@@ -153,7 +153,7 @@ impl<T: ResourceType> Resource<T> {
             key,
             capital,
             context,
-            gate: Gate::new(),
+            fast_path: FastPathState::new(),
             inner: Mutex::new(ResourceCell::Awake(Box::new(inner))),
             used: AtomicBool::new(true),
             has_own_capital,
@@ -182,11 +182,11 @@ impl<T: ResourceType> Resource<T> {
     ///
     /// This does not read the clock. Credit with an expired lease can safely stay in the cache,
     /// because every acquisition checks the lease.
-    fn put_back_at_once(&self, token: Token, parting: &mut Option<Parting>) -> bool {
-        let Some(mut inner) = self.lock_or_release(token, parting) else {
+    fn release_immediately(&self, token: Token, ending_hold: &mut Option<EndingHold>) -> bool {
+        let Some(mut inner) = self.lock_or_release(token, ending_hold) else {
             return true;
         };
-        *parting = inner.parting(self, token);
+        *ending_hold = inner.ending_hold(self, token);
         let ResourceState { owner, slots, .. } = &mut *inner;
         let is_shared = slots.unshare(token);
         let is_back = !is_shared && slots.is_unwatched(token) && owner.put_back(token);
@@ -203,18 +203,18 @@ impl<T: ResourceType> Resource<T> {
         if self.is_inherited() {
             return;
         }
-        let mut parting = None;
-        if !self.put_back_at_once(token, &mut parting) {
+        let mut ending_hold = None;
+        if !self.release_immediately(token, &mut ending_hold) {
             let mut transition = self.enter(ClockPrecision::Exact);
             let (inner, now) = (&mut *transition.inner, transition.now);
-            parting = inner.parting(self, token);
+            ending_hold = inner.ending_hold(self, token);
             let hold = inner.owner.hold(token).filter(|hold| hold.is_wanted());
             let note = hold.and_then(|hold| hold.note.as_ref());
             transition.released_by = note.filter(|note| note.trace().is_some()).cloned();
             inner.end(now, token);
             self.leave(transition);
         }
-        if let (Some(observer), Some((mode, since))) = (&self.context.observer, parting) {
+        if let (Some(observer), Some((mode, since))) = (&self.context.observer, ending_hold) {
             let subject = Subject {
                 type_name: T::NAME,
                 mode,
@@ -228,7 +228,7 @@ impl<T: ResourceType> Resource<T> {
     /// Returns the reason that a hold was lost, or `None` if it is valid. Checks the lease against
     /// the clock.
     pub(super) fn lost(&self, claim: HoldKey) -> Option<LostReason> {
-        if self.is_good_inside(claim) {
+        if self.is_valid_fast_path_hold(claim) {
             return None;
         }
         if self.is_inherited() {
@@ -303,13 +303,17 @@ impl<T: ResourceType> Resource<T> {
     /// Starts a graceful shutdown, which refuses new requests and waits for outstanding credit to
     /// be returned. `drain` is notified on completion. Returns `true` if this produced any messages
     /// or other effects.
-    pub(super) fn wind_up(&self, order: Order, drain: Option<&Arc<dyn Draining>>) -> bool {
+    pub(super) fn shut_down_gracefully(
+        &self,
+        order: Order,
+        drain: Option<&Arc<dyn Draining>>,
+    ) -> bool {
         let mut is_busy = false;
         self.input(|inner, now| {
-            inner.owner.wind_up(now, order, &mut inner.fx);
+            inner.owner.shut_down_gracefully(now, order, &mut inner.fx);
             is_busy = !inner.fx.is_empty();
             if let Some(drain) = drain
-                && !inner.owner.is_wound_up()
+                && !inner.owner.is_shutdown_complete()
             {
                 drain.expect();
                 inner.drains.push(Arc::clone(drain));
@@ -337,8 +341,8 @@ impl<T: ResourceType> Resource<T> {
         totals
     }
 
-    pub(super) const fn gate(&self) -> &Gate {
-        &self.gate
+    pub(super) const fn fast_path(&self) -> &FastPathState {
+        &self.fast_path
     }
 
     pub(super) fn context(&self) -> &Arc<DomainContext> {
@@ -359,7 +363,7 @@ impl<T: ResourceType> ResourceState<T> {
         Self {
             owner,
             slots: Slots::default(),
-            passing: Passing::default(),
+            passing: FastPathHolders::default(),
             link: None,
             next_link: None,
             open_claim: None,
@@ -386,7 +390,7 @@ impl<T: ResourceType> ResourceState<T> {
         let waited = asked.map(|since| host.now().since(since));
         Totals {
             resources: 1,
-            holds: self.holders(&resource.gate),
+            holds: self.holders(&resource.fast_path),
             waiting: self.owner.waiting().len() as u64,
             loans: self.owner.loans().count() as u64,
             oldest_hold: held.unwrap_or_default(),
@@ -396,7 +400,7 @@ impl<T: ResourceType> ResourceState<T> {
     }
 
     /// Returns the details to report to the observer for a hold that is about to end.
-    fn parting(&self, resource: &Resource<T>, token: Token) -> Option<Parting> {
+    fn ending_hold(&self, resource: &Resource<T>, token: Token) -> Option<EndingHold> {
         resource.context.observer.as_ref()?;
         if self.slots.is_shared(token) {
             return None;
@@ -415,7 +419,7 @@ impl<T: ResourceType> ResourceState<T> {
 }
 
 /// The mode and start time of a hold that is ending.
-type Parting = (&'static str, Time);
+type EndingHold = (&'static str, Time);
 
 impl<T: ResourceType> Due for Resource<T> {
     fn on_due(&self, due: Time) {

@@ -61,7 +61,7 @@ impl<T: ResourceType> Resource<T> {
         // used.
         let is_try = matches!(&decoded, Message::Want(want) if want.try_only);
         let arrival = arrival.filter(|_| !is_try);
-        let is_silent = asked.is_some() && self.context.silent.has(from);
+        let is_unresponsive = asked.is_some() && self.context.unresponsive.has(from);
         let mut transition =
             self.enter(arrival.map_or(ClockPrecision::Exact, ClockPrecision::Arrival));
         if asked.is_some() {
@@ -72,12 +72,12 @@ impl<T: ResourceType> Resource<T> {
         if asked.is_some() {
             // The resource was not notified of the debtor's responsiveness while the debtor was not
             // waiting here.
-            inner.set_silent(now, from, is_silent);
+            inner.set_unresponsive(now, from, is_unresponsive);
         }
         let result = inner.owner.on_message(now, origin, decoded, &mut inner.fx);
-        if is_silent {
+        if is_unresponsive {
             // Repeat this, because the owner may not have known the debtor before this message.
-            inner.set_silent(now, from, is_silent);
+            inner.set_unresponsive(now, from, is_unresponsive);
         }
         let waits = asked.is_some_and(|order| !is_answered(&inner.fx, order));
         self.leave(transition);
@@ -104,10 +104,10 @@ impl<T: ResourceType> Resource<T> {
             }),
             NodeEvent::CreditorUp(link) => self.enqueue(link),
             NodeEvent::DebtorHeard(peer) => {
-                self.input_unused(|inner, now| inner.set_silent(now, peer, false))
+                self.input_unused(|inner, now| inner.set_unresponsive(now, peer, false))
             }
             NodeEvent::DebtorSilent(peer) => {
-                self.input_unused(|inner, now| inner.set_silent(now, peer, true))
+                self.input_unused(|inner, now| inner.set_unresponsive(now, peer, true))
             }
             NodeEvent::Epoch(epoch) => self.lend(|owner, now, fx| owner.on_epoch(now, epoch, fx)),
             NodeEvent::LeaseEnded => self.check_lease(),
@@ -125,10 +125,10 @@ impl<T: ResourceType> Resource<T> {
 }
 
 impl<T: ResourceType> ResourceState<T> {
-    fn set_silent(&mut self, now: Time, debtor: PeerId, is_silent: bool) {
+    fn set_unresponsive(&mut self, now: Time, debtor: PeerId, is_unresponsive: bool) {
         let Self { owner, fx, .. } = self;
-        if is_silent {
-            owner.on_debtor_silent(now, debtor, fx);
+        if is_unresponsive {
+            owner.on_debtor_unresponsive(now, debtor, fx);
         } else {
             owner.on_debtor_heard(now, debtor, fx);
         }

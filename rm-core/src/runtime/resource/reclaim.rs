@@ -55,7 +55,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Queues the messages that return unused credit to the creditor. The caller flushes once for
     /// many resources.
-    pub(in crate::runtime) fn send_home(&self) {
+    pub(in crate::runtime) fn return_unused(&self) {
         let mut transition = self.enter(ClockPrecision::Exact);
         let (inner, now) = (&mut *transition.inner, transition.now);
         inner.owner.return_spare(now, &mut inner.fx);

@@ -4,7 +4,7 @@
 use core::task::{Poll, Waker};
 use std::sync::Arc;
 
-use super::cell::LockedBook;
+use super::cell::LockedLedger;
 use super::fast_path::{self, HoldKey};
 use super::slots::SlotState;
 use super::transition::{ClockPrecision, Transition};
@@ -16,7 +16,7 @@ use crate::owner::Request;
 use crate::resource::ResourceType;
 use crate::runtime::context::transaction::Transaction;
 use crate::runtime::fast_path::FastPath;
-use crate::runtime::request::ask::{Ask, Patience};
+use crate::runtime::request::ask::{Ask, WaitMode};
 use crate::runtime::trace;
 use crate::sync::Ordering;
 use crate::time::Time;
@@ -34,7 +34,7 @@ impl<T: ResourceType> Resource<T> {
         let sees_cached = trace::sees_cached();
         let path = path.filter(|_| label.is_none() && !sees_cached);
         if let Some((pass, fence)) = path.and_then(|path| self.pass(path)) {
-            return Some((HoldKey::Gate(pass), fence));
+            return Some((HoldKey::FastPath(pass), fence));
         }
         if self.is_inherited() {
             return None;
@@ -55,7 +55,7 @@ impl<T: ResourceType> Resource<T> {
     /// Acquires cached credit, or else starts a request, while locking the mutex only once. This is
     /// for plain requests without a tracing span.
     pub(in crate::runtime) fn take_or_start(&self, ask: &Ask<T::Level>, waker: &Waker) -> Started {
-        let (mut inner, now) = self.lock_in_good_time();
+        let (mut inner, now) = self.lock_with_valid_lease();
         let taken = now.and_then(|now| inner.take(self, now, &ask.level, ask.door, None));
         if let Some((claim, fence)) = taken {
             return Started::Cached(claim, fence);
@@ -93,7 +93,7 @@ impl<T: ResourceType> Resource<T> {
             note = note.part_of(transaction.state().born);
         }
         let request = Request {
-            try_only: ask.patience == Patience::Try,
+            try_only: ask.patience == WaitMode::Try,
             deadline: ask.patience.deadline(now),
             note: Some(note),
             group: ask.options.as_ref().and_then(|options| options.group),
@@ -128,14 +128,17 @@ impl<T: ResourceType> Resource<T> {
 
     /// Grants a request immediately if that affects no other request. This is the short path for
     /// cache hits under the mutex.
-    pub(in crate::runtime) fn take_at_once(&self, ask: &Ask<T::Level>) -> Option<(HoldKey, u64)> {
+    pub(in crate::runtime) fn acquire_immediately(
+        &self,
+        ask: &Ask<T::Level>,
+    ) -> Option<(HoldKey, u64)> {
         if !ask.is_plain() {
             return None;
         }
         let sees_cached = trace::sees_cached();
         let path = ask.door.filter(|_| !sees_cached);
         let taken = {
-            let (mut inner, now) = self.lock_in_good_time();
+            let (mut inner, now) = self.lock_with_valid_lease();
             inner.take(self, now?, &ask.level, path, None)
         };
         if let Some((_, fence)) = taken
@@ -150,7 +153,7 @@ impl<T: ResourceType> Resource<T> {
     /// `None` if the lease has expired, because handling the expiry does affect other requests.
     ///
     /// The fast path stays closed until the next request that can use it reopens it.
-    pub(super) fn lock_in_good_time(&self) -> (LockedBook<'_, T>, Option<Time>) {
+    pub(super) fn lock_with_valid_lease(&self) -> (LockedLedger<'_, T>, Option<Time>) {
         let mut inner = self.lock();
         inner.leave_closed();
         let now = match &inner.link {
@@ -210,7 +213,7 @@ impl<T: ResourceType> ResourceState<T> {
                 "a fast-path request must use the level that its resource type defines for that path"
             );
             if let Some((pass, fence)) = self.open_for(resource, path, now) {
-                return Some((HoldKey::Gate(pass), fence));
+                return Some((HoldKey::FastPath(pass), fence));
             }
         }
         let token = self.slots.vacant();

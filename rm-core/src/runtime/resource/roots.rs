@@ -130,7 +130,7 @@ impl<T: ResourceType> Connect for Resource<T> {
         let links = inner.link.iter().chain(&inner.next_link);
         let is_over = links.into_iter().any(|link| link.peer == peer);
         let holds = if is_over {
-            inner.holders(&self.gate)
+            inner.holders(&self.fast_path)
         } else {
             0
         };
@@ -227,7 +227,7 @@ impl<T: ResourceType> ResourceState<T> {
 
     /// Suspends or resumes lending at a root, depending on whether its cluster membership is known
     /// to be valid.
-    pub(super) fn look_whether_it_may_lend(&mut self, context: &DomainContext, now: Time) {
+    pub(super) fn check_may_lend(&mut self, context: &DomainContext, now: Time) {
         if !self.owner.is_root() {
             return;
         }

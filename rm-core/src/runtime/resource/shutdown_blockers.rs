@@ -4,14 +4,20 @@ use super::Resource;
 use crate::credit::Credit as _;
 use crate::owner::Owner;
 use crate::resource::ResourceType;
-use crate::runtime::context::shutdown_report::{InTheWay, Obstacle, WindUpReport};
+use crate::runtime::context::shutdown_report::{
+    ShutdownBlocker, ShutdownBlockerKind, ShutdownReport,
+};
 
 impl<T: ResourceType> Resource<T> {
     /// Adds the blockers of this resource's graceful shutdown to `report`.
-    pub(in crate::runtime) fn list_in_the_way(&self, owner: &Owner<T>, report: &mut WindUpReport) {
+    pub(in crate::runtime) fn list_shutdown_blockers(
+        &self,
+        owner: &Owner<T>,
+        report: &mut ShutdownReport,
+    ) {
         let context = &self.context;
         let now = context.host.now();
-        let entry = |what| InTheWay {
+        let entry = |what| ShutdownBlocker {
             type_id: T::ID,
             type_name: T::NAME,
             key: self.key.clone(),
@@ -25,23 +31,23 @@ impl<T: ResourceType> Resource<T> {
         for (_, hold) in owner.holds() {
             is_free = false;
             let label = || hold.note.as_ref().map(|note| note.label.clone());
-            report.push(|| InTheWay {
+            report.push(|| ShutdownBlocker {
                 label: label().unwrap_or_default(),
                 mode: T::mode_name(&owner.level_held(&hold.credit), owner.capital()).to_owned(),
                 age: Some(now.since(hold.since)),
-                ..entry(Obstacle::Held)
+                ..entry(ShutdownBlockerKind::Held)
             });
         }
         for (peer, loan) in owner.loans() {
             is_free = false;
-            report.push(|| InTheWay {
+            report.push(|| ShutdownBlocker {
                 node: context.host.peer_name(peer),
                 mode: format!("{loan:?}"),
-                ..entry(Obstacle::Lent)
+                ..entry(ShutdownBlockerKind::Lent)
             });
         }
         if is_free && !owner.is_root() && !owner.borrowed().is_empty() {
-            report.push(|| entry(Obstacle::Returning));
+            report.push(|| entry(ShutdownBlockerKind::Returning));
         }
     }
 }

@@ -28,12 +28,12 @@ struct Slot {
     /// The caller's waker, which is woken at the next state change.
     waker: Option<Waker>,
     /// Rarely used state.
-    audience: Option<Box<Audience>>,
+    audience: Option<Box<SlotExtras>>,
 }
 
 /// The watchers of a hold and the notifications for them.
 #[derive(Debug, Default)]
-struct Audience {
+struct SlotExtras {
     /// The watchers to wake at the next state change.
     watchers: Vec<(WatcherId, Waker)>,
     /// The number of requests that have started waiting for this hold. `notice` is the latest one,

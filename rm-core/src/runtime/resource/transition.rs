@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use smallvec::SmallVec;
 use tracing::Level;
 
-use super::cell::LockedBook;
+use super::cell::LockedLedger;
 use super::{Resource, ResourceState};
 use crate::credit::Opaque;
 use crate::effect::Effect;
@@ -22,7 +22,7 @@ use crate::resource::ResourceType;
 use crate::runtime::context::DomainContext;
 use crate::runtime::context::shutdown_report::Draining;
 use crate::runtime::resource::slots::SlotState;
-use crate::runtime::trace::{self, Happened};
+use crate::runtime::trace::{self, DeferredEvent};
 use crate::runtime::unwind::shielded;
 use crate::session::packet::{CAPITAL_BYTES_MAX, Item};
 use crate::sync::Ordering;
@@ -42,7 +42,7 @@ pub(super) enum ClockPrecision {
 
 /// A state transition of a resource, which is locked for one input.
 pub(super) struct Transition<'a, T: ResourceType> {
-    pub(super) inner: LockedBook<'a, T>,
+    pub(super) inner: LockedLedger<'a, T>,
     pub(super) now: Time,
     pub(super) after: Deferred,
     /// The holder that releases the credit transferred in this transition, if it belongs to a
@@ -61,9 +61,9 @@ pub(super) struct Deferred {
     pub(super) flush: SmallVec<[PeerId; 4]>,
     pub(super) rearm: bool,
     /// The graceful shutdowns that were waiting for this resource.
-    pub(super) wound_up: Vec<Arc<dyn Draining>>,
+    pub(super) finished_shutdowns: Vec<Arc<dyn Draining>>,
     /// The events to emit to tracing subscribers.
-    pub(super) happened: Vec<Happened>,
+    pub(super) happened: Vec<DeferredEvent>,
 }
 
 impl<T: ResourceType> Resource<T> {
@@ -105,7 +105,7 @@ impl<T: ResourceType> Resource<T> {
     /// Begins a transition for a caller that already holds the lock.
     pub(super) fn begin<'a>(
         &'a self,
-        inner: LockedBook<'a, T>,
+        inner: LockedLedger<'a, T>,
         clock: ClockPrecision,
     ) -> Transition<'a, T> {
         let now = match clock {
@@ -134,7 +134,7 @@ impl<T: ResourceType> Resource<T> {
         }
         transition
             .inner
-            .look_whether_it_may_lend(&self.context, transition.now);
+            .check_may_lend(&self.context, transition.now);
         transition
     }
 
@@ -142,8 +142,8 @@ impl<T: ResourceType> Resource<T> {
     pub(super) fn leave(&self, mut transition: Transition<'_, T>) {
         self.apply(&mut transition);
         transition.after.spent = transition.inner.slots.take_spent();
-        if !transition.inner.drains.is_empty() && transition.inner.owner.is_wound_up() {
-            transition.after.wound_up = core::mem::take(&mut transition.inner.drains);
+        if !transition.inner.drains.is_empty() && transition.inner.owner.is_shutdown_complete() {
+            transition.after.finished_shutdowns = core::mem::take(&mut transition.inner.drains);
         }
         let Transition {
             inner,
@@ -175,7 +175,7 @@ impl<T: ResourceType> Resource<T> {
         } = transition;
         let inner = &mut **inner;
         inner.settle_link();
-        self.context.name_borrowers(&mut inner.fx);
+        self.context.report_borrowers(&mut inner.fx);
         self.context.count(&self.key, &mut inner.fx);
         if inner.fx.is_empty() && inner.owner.next_deadline().is_none() {
             return;
@@ -225,7 +225,7 @@ impl<T: ResourceType> Resource<T> {
                 Effect::Wanted { token, by } => {
                     if trace::may_listen(Level::DEBUG) {
                         let hold = owner.hold(token);
-                        after.happened.push(Happened::Barrier {
+                        after.happened.push(DeferredEvent::Barrier {
                             waiter: by.note.clone(),
                             holder: hold.and_then(|hold| hold.note.clone()),
                         });
@@ -262,7 +262,7 @@ impl<T: ResourceType> Resource<T> {
         );
         Item {
             type_id: T::ID,
-            capital: self.said_capital(&message),
+            capital: self.capital_to_announce(&message),
             let_go: released_by.filter(|_| moves_credit(&message)).cloned(),
             key: self.key.clone(),
             message,
@@ -271,7 +271,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Returns the capital to include in a want or claim. Returns `None` for the type's default
     /// capital, which the creditor already knows.
-    fn said_capital(&self, message: &Message<Opaque>) -> Option<Box<Opaque>> {
+    fn capital_to_announce(&self, message: &Message<Opaque>) -> Option<Box<Opaque>> {
         let asks = matches!(message, Message::Want(_) | Message::Claim(_));
         let capital = (self.has_own_capital && asks).then(|| Opaque::of(&self.capital));
         let capital = capital.filter(|capital| capital.0.len() <= CAPITAL_BYTES_MAX);
@@ -288,8 +288,8 @@ const fn moves_credit<C, L>(message: &Message<C, L>) -> bool {
 impl Deferred {
     fn on_lost(&mut self, why: LostReason) {
         match self.happened.last_mut() {
-            Some(Happened::Lost(same, holds)) if *same == why => *holds += 1,
-            _ => self.happened.push(Happened::Lost(why, 1)),
+            Some(DeferredEvent::Lost(same, holds)) if *same == why => *holds += 1,
+            _ => self.happened.push(DeferredEvent::Lost(why, 1)),
         }
     }
 
@@ -298,7 +298,7 @@ impl Deferred {
             && let Some(first) = steps.first()
             && trace::may_listen(Level::DEBUG)
         {
-            self.happened.push(Happened::Recall {
+            self.happened.push(DeferredEvent::Recall {
                 to,
                 steps: steps.len(),
                 waiter: first.note.clone(),
@@ -316,8 +316,8 @@ impl Deferred {
         if self.rearm {
             context.host.rearm();
         }
-        for drain in self.wound_up {
-            drain.on_wound_up();
+        for drain in self.finished_shutdowns {
+            drain.on_shutdown_complete();
         }
         for waker in self.wake {
             shielded(|| waker.wake());

@@ -19,7 +19,7 @@ struct ConnectList<R> {
     used: VecDeque<R>,
     /// Resources that only have cached credit.
     unused: VecDeque<R>,
-    is_under_way: bool,
+    is_in_flight: bool,
     /// The number of scans that are still adding resources.
     listings: usize,
     /// The epoch of the view for which all resources have been queued. Cleared when the creditor is
@@ -32,7 +32,7 @@ impl<R> Default for ConnectQueue<R> {
         let list = ConnectList {
             used: VecDeque::new(),
             unused: VecDeque::new(),
-            is_under_way: false,
+            is_in_flight: false,
             listings: 0,
             listed: None,
         };
@@ -72,7 +72,7 @@ impl<R> ConnectQueue<R> {
     pub(in crate::runtime) fn begin(&self) -> bool {
         let mut list = self.list.lock();
         let is_needed = list.listed.is_some() || !list.used.is_empty() || !list.unused.is_empty();
-        is_needed && !core::mem::replace(&mut list.is_under_way, true)
+        is_needed && !core::mem::replace(&mut list.is_in_flight, true)
     }
 
     /// Takes the next resource, preferring those in use.
@@ -93,14 +93,14 @@ impl<R> ConnectQueue<R> {
         if has_claims || !list.used.is_empty() || !list.unused.is_empty() {
             return None;
         }
-        list.is_under_way = false;
+        list.is_in_flight = false;
         Some(list.listed.take())
     }
 
     /// Returns `true` if the creditor has yet to be notified that all claims are complete.
     pub(in crate::runtime) fn is_busy(&self) -> bool {
         let list = self.list.lock();
-        list.listings > 0 || list.listed.is_some() || list.is_under_way
+        list.listings > 0 || list.listed.is_some() || list.is_in_flight
     }
 
     pub(in crate::runtime) fn has_room(&self) -> bool {

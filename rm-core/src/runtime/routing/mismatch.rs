@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use smallvec::smallvec;
 
-use crate::id::{Note, Party, PeerId, ResourceKey, TypeId};
+use crate::id::{Incarnation, Note, PeerId, ResourceKey, TypeId};
 use crate::message::{Blocker, BlockerKind, Blockers};
 use crate::resource::ResourceType;
 use crate::sync::{AtomicU64, Mutex, Ordering};
@@ -13,13 +13,13 @@ use crate::sync::{AtomicU64, Mutex, Ordering};
 /// The debtors that have announced their capitals, each with the types whose capital differs from
 /// this node's.
 #[derive(Debug, Default)]
-pub(in crate::runtime) struct ToldCapitals {
+pub(in crate::runtime) struct AnnouncedCapitals {
     others: Mutex<BTreeMap<PeerId, Vec<TypeId>>>,
     /// The total number of mismatched types. When it is zero, message handling skips the lookup.
     count: AtomicU64,
 }
 
-impl ToldCapitals {
+impl AnnouncedCapitals {
     /// Returns `true` if the debtor has announced its capitals.
     pub(in crate::runtime) fn has(&self, debtor: PeerId) -> bool {
         self.others.lock().contains_key(&debtor)
@@ -77,7 +77,7 @@ pub(in crate::runtime) fn other_capital(here: &str) -> Blockers {
 
 fn blocker(what: &str, here: &str) -> Blockers {
     smallvec![Blocker {
-        party: Party::default(),
+        party: Incarnation::default(),
         kind: BlockerKind::Rule,
         note: Some(Note::new(what, here, "")),
         value: None,
@@ -85,7 +85,7 @@ fn blocker(what: &str, here: &str) -> Blockers {
 }
 
 /// Describes a mismatch that a creditor reported, including this node's own capital.
-pub(in crate::runtime) fn in_words<T: ResourceType>(
+pub(in crate::runtime) fn describe<T: ResourceType>(
     blockers: &Blockers,
     (key, capital): (&ResourceKey, &T::Credit),
 ) -> String {

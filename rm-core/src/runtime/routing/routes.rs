@@ -89,7 +89,7 @@ pub(in crate::runtime) struct HeldResource(Mutex<Option<Weak<dyn Connect>>>);
 
 impl HeldResource {
     /// Returns `true` if the resource still has such a hold.
-    pub(in crate::runtime) fn is_still_so(&self, peer: PeerId) -> bool {
+    pub(in crate::runtime) fn is_still_held(&self, peer: PeerId) -> bool {
         let resource = self.0.lock().as_ref().and_then(Weak::upgrade);
         resource.is_some_and(|resource| resource.holds_over(peer) > 0)
     }

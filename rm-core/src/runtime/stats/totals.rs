@@ -194,7 +194,7 @@ impl DomainCounters {
     }
 
     /// Counts sent deadlock probes.
-    pub(in crate::runtime) fn count_looks(&self, sent: u64) {
+    pub(in crate::runtime) fn count_probes(&self, sent: u64) {
         add(&self.looks, sent);
     }
 

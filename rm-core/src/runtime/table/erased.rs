@@ -9,13 +9,13 @@ use std::sync::{Arc, Weak};
 use crate::cluster::History;
 use crate::command::Force;
 use crate::credit::Opaque;
-use crate::deadlock::follow::{Obstacles, Older, Wait};
-use crate::deadlock::{Circle, Look};
+use crate::deadlock::follow::{Older, ProbeBlockers, Wait};
+use crate::deadlock::{Cycle, Probe};
 use crate::error::PeerMisbehaved;
 use crate::id::{NodeId, Order, PeerId, ResourceKey, Token, TypeId};
 use crate::inspect::{LongWait, ResourceView, Summary};
-use crate::ledger::{Book, Lessee};
-use crate::runtime::context::shutdown_report::{Draining, WindUpReport};
+use crate::ledger::{Ledger, LoanHolder};
+use crate::runtime::context::shutdown_report::{Draining, ShutdownReport};
 use crate::runtime::context::transaction_state::TransactionState;
 use crate::runtime::request::hold_check::HoldState;
 use crate::runtime::resource::loans::Lent;
@@ -54,14 +54,14 @@ pub(in crate::runtime) trait AnyTable:
     /// debtor with the same configuration would include it in its requests.
     fn has_own_capital(&self, key: &ResourceKey) -> bool;
     /// Returns a resource's capital in human-readable form.
-    fn capital_in_words(&self, key: &ResourceKey) -> String;
+    fn describe_capital(&self, key: &ResourceKey) -> String;
     fn shards(&self) -> usize;
     /// Starts the graceful shutdown of the resources in one shard. Returns the number that produced
     /// messages or other effects.
-    fn wind_up(&self, shard: usize, order: Order, drain: &Arc<dyn Draining>) -> usize;
-    fn wind_up_one(&self, key: &ResourceKey, order: Order, drain: &Arc<dyn Draining>);
+    fn shut_down_gracefully(&self, shard: usize, order: Order, drain: &Arc<dyn Draining>) -> usize;
+    fn shut_down_one_gracefully(&self, key: &ResourceKey, order: Order, drain: &Arc<dyn Draining>);
     /// Adds the shutdown blockers of the resource `key`, or of all resources, to `report`.
-    fn list_in_the_way(&self, key: Option<&ResourceKey>, report: &mut WindUpReport);
+    fn list_shutdown_blockers(&self, key: Option<&ResourceKey>, report: &mut ShutdownReport);
 }
 
 /// A function that returns a peer's name and node ID, as far as its session knows them.
@@ -152,23 +152,27 @@ pub(in crate::runtime) trait AnyRelease {
 
 /// The type-erased table operations for deadlock detection.
 pub(in crate::runtime) trait AnyWaits {
-    fn in_the_way(&self, from: Option<PeerId>, look: &Look) -> Obstacles<Arc<TransactionState>>;
-    fn older(&self, look: &Look, request: Order) -> Older<Arc<TransactionState>>;
+    fn find_blockers(
+        &self,
+        from: Option<PeerId>,
+        probe: &Probe,
+    ) -> ProbeBlockers<Arc<TransactionState>>;
+    fn older(&self, probe: &Probe, request: Order) -> Older<Arc<TransactionState>>;
     /// Returns the wait-for edge of a local request, if it is still waiting.
     fn wait(&self, key: &ResourceKey, token: Token) -> Option<Wait>;
     /// Denies a request that is part of a deadlock. Returns `true` if the request was still
     /// waiting.
-    fn deny_in_circle(&self, key: &ResourceKey, request: Order, circle: &Arc<Circle>) -> bool;
+    fn deny_in_cycle(&self, key: &ResourceKey, request: Order, cycle: &Arc<Cycle>) -> bool;
 }
 
 /// A function that maps a session or pseudo debtor to its loan holder.
-pub(crate) type Lessees<'a> = RefCell<&'a mut dyn FnMut(PeerId) -> Lessee>;
+pub(crate) type LoanHolders<'a> = RefCell<&'a mut dyn FnMut(PeerId) -> LoanHolder>;
 
 /// A ledger that was removed from a domain.
 pub(crate) struct GivenUp {
     pub(crate) type_id: TypeId,
     pub(crate) key: ResourceKey,
-    pub(crate) book: Book<Opaque>,
+    pub(crate) ledger: Ledger<Opaque>,
     /// Whether the loans were merged into one loan with an unknown holder.
     pub(crate) is_collapsed: bool,
 }
@@ -178,18 +182,18 @@ pub(crate) type IsMine<'a> = dyn Fn(TypeId, &ResourceKey) -> bool + 'a;
 
 /// The type-erased table operations for a cluster member's lender.
 pub(in crate::runtime) trait LenderTable {
-    fn give_up(&self, is_mine: &IsMine<'_>, lessee: &Lessees<'_>, books: &mut Vec<GivenUp>);
+    fn give_up(&self, is_mine: &IsMine<'_>, holder: &LoanHolders<'_>, ledgers: &mut Vec<GivenUp>);
     /// Opens a resource from a ledger. If the ledger is unreadable, records the entire capital as
     /// lent to `unknown` and returns `false`.
     fn open(
         &self,
         key: &ResourceKey,
-        book: Book<Opaque>,
+        ledger: Ledger<Opaque>,
         peers: &[PeerId],
         unknown: PeerId,
     ) -> bool;
     /// Opens the recovering resources of one shard. Returns the number of resources visited.
-    fn open_gathering(&self, now: Time, tenure: &History, shard: usize) -> usize;
+    fn open_recovering(&self, now: Time, term: &History, shard: usize) -> usize;
     /// Resumes lending for the resources of one shard. Returns the number of resources visited.
     fn resume(&self, shard: usize) -> usize;
     fn has_doubts(&self) -> bool;

@@ -13,7 +13,7 @@ use crate::message::{Message, Want};
 use crate::owner::{FirstLoan, Owner};
 use crate::resource::ResourceType;
 use crate::runtime::context::eviction::Age;
-use crate::runtime::resource::compact::CompactBook;
+use crate::runtime::resource::compact::CompactLedger;
 use crate::runtime::stats::hot_keys::Moved;
 use crate::runtime::table::shard::{CompactResource, HighWaterMarks, ShardEntry};
 use crate::session::packet::Item;
@@ -46,7 +46,7 @@ impl<T: ResourceType> Table<T> {
         };
         locked.insert(ShardEntry::of_compact(Box::new(CompactResource {
             key: key.clone(),
-            book: CompactBook::new(first.book, Age::default()),
+            ledger: CompactLedger::new(first.ledger, Age::default()),
         })));
         locked.note_known(key, &[from]);
         self.note_filled(key);
@@ -82,8 +82,8 @@ impl<T: ResourceType> Table<T> {
         numbers: HighWaterMarks,
     ) -> Option<FirstLoan<T::Credit>> {
         let context = &self.context;
-        let ends = context.is_shut() || context.wound_up_types.of(T::ID).is_some();
-        if ends || context.is_suspended(now) || context.silent.has(from) {
+        let ends = context.is_shut() || context.shut_down_types.of(T::ID).is_some();
+        if ends || context.is_suspended(now) || context.unresponsive.has(from) {
             return None;
         }
         let Message::Want(want) = &item.message else {

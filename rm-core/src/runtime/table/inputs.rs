@@ -6,14 +6,14 @@ use std::sync::{Arc, Weak};
 
 use smallvec::SmallVec;
 
-use super::{NoResource, SHARDS, Table, VALUE_HOME_WEIGHT, VALUES_HOME_BYTES_MAX};
+use super::{NoResource, RETURNED_VALUE_BYTES_MAX, RETURNED_VALUE_WEIGHT, SHARDS, Table};
 use crate::credit::Opaque;
 use crate::error::PeerMisbehaved;
 use crate::id::{Order, PeerId, ResourceKey};
 use crate::message::{Blockers, Message};
 use crate::owner::{Owner, WaitingView};
 use crate::resource::ResourceType;
-use crate::runtime::context::shutdown_report::{Draining, WindUpReport};
+use crate::runtime::context::shutdown_report::{Draining, ShutdownReport};
 use crate::runtime::resource::Resource;
 use crate::runtime::resource::debtor_index::Concern;
 use crate::runtime::routing::node_event::NodeEvent;
@@ -52,7 +52,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
             return Ok(());
         }
         let is_made = Cell::new(false);
-        match self.found_or_made(from, &item, &is_made) {
+        match self.find_or_create(from, &item, &is_made) {
             Ok(resource) => {
                 if resource.on_message(now, from, item.message, (may_have, item.let_go))? {
                     let shard = self.shard(&item.key);
@@ -117,23 +117,23 @@ impl<T: ResourceType> AnyTable for Table<T> {
         SHARDS
     }
 
-    fn wind_up(&self, shard: usize, order: Order, drain: &Arc<dyn Draining>) -> usize {
+    fn shut_down_gracefully(&self, shard: usize, order: Order, drain: &Arc<dyn Draining>) -> usize {
         let mut busy = 0;
         self.each_of(shard, |resource| {
-            busy += usize::from(resource.wind_up(order, Some(drain)));
+            busy += usize::from(resource.shut_down_gracefully(order, Some(drain)));
         });
         busy
     }
 
-    fn wind_up_one(&self, key: &ResourceKey, order: Order, drain: &Arc<dyn Draining>) {
+    fn shut_down_one_gracefully(&self, key: &ResourceKey, order: Order, drain: &Arc<dyn Draining>) {
         if let Some(resource) = self.find(key) {
-            resource.wind_up(order, Some(drain));
+            resource.shut_down_gracefully(order, Some(drain));
         }
     }
 
-    fn list_in_the_way(&self, key: Option<&ResourceKey>, report: &mut WindUpReport) {
+    fn list_shutdown_blockers(&self, key: Option<&ResourceKey>, report: &mut ShutdownReport) {
         let mut add = |resource: &Arc<Resource<T>>| {
-            resource.with_owner(|owner| resource.list_in_the_way(owner, report));
+            resource.with_owner(|owner| resource.list_shutdown_blockers(owner, report));
         };
         match key {
             Some(key) => self.find(key).iter().for_each(add),
@@ -166,12 +166,12 @@ impl<T: ResourceType> AnyTable for Table<T> {
     }
 
     fn return_values(&self) {
-        let mut room = VALUES_HOME_BYTES_MAX;
+        let mut room = RETURNED_VALUE_BYTES_MAX;
         // A debtor's resource that has a value is never compacted.
         self.each_awake(|resource| {
             let weight = resource
                 .unreturned_bytes()
-                .map(|bytes| bytes + VALUE_HOME_WEIGHT);
+                .map(|bytes| bytes + RETURNED_VALUE_WEIGHT);
             if let Some(left) = weight.and_then(|weight| room.checked_sub(weight)) {
                 room = left;
                 resource.return_spare();
@@ -204,7 +204,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
         capital != self.usual_capital && Opaque::of(&capital).0.len() <= CAPITAL_BYTES_MAX
     }
 
-    fn capital_in_words(&self, key: &ResourceKey) -> String {
+    fn describe_capital(&self, key: &ResourceKey) -> String {
         format!("{:?}", self.capital(key))
     }
 
@@ -229,7 +229,7 @@ impl<T: ResourceType> Table<T> {
             let ShardEntry::Compact(compact, _) = place else {
                 return false;
             };
-            let former = compact.book.owner.creditor();
+            let former = compact.ledger.owner.creditor();
             let routes = self.context.routes();
             let former = former.and_then(|peer| routes.find_peer(peer));
             let root = adoption.view.root_id(T::ID, place.key());
@@ -246,7 +246,7 @@ impl<T: ResourceType> Table<T> {
     /// caller must drop them after unlocking the shard.
     fn take_borrowed(&self, shard: &mut Shard<T>, peer: PeerId) -> Vec<ShardEntry<T>> {
         // These resources have no holders to notify.
-        let lost = shard.take_compact(|compact| compact.book.owner.creditor() == Some(peer));
+        let lost = shard.take_compact(|compact| compact.ledger.owner.creditor() == Some(peer));
         let lost: Vec<_> = lost.into_iter().map(ShardEntry::of_compact).collect();
         for place in &lost {
             self.on_gone(shard, place);

@@ -34,7 +34,7 @@ use std::sync::Arc;
 
 use crossbeam_utils::CachePadded;
 
-use self::pagination::Walks;
+use self::pagination::ListCursors;
 use self::quota::Quota;
 use self::shard::{HighWaterMarks, Shard, ShardEntry};
 use super::context::DomainContext;
@@ -42,7 +42,7 @@ use super::resource::Resource;
 use super::resource::debtor_index::Concern;
 use super::routing::mismatch::any_resource;
 use super::settings::{Role, UNKNOWN};
-use crate::cluster::{MissingBook, Stance};
+use crate::cluster::{MissingLedger, RootStatus};
 use crate::effect::Effects;
 use crate::id::{LoanId, PeerId, ResourceKey};
 use crate::message::Message;
@@ -58,9 +58,10 @@ use crate::time::Time;
 const SHARDS: usize = if IS_MODELLED { 1 } else { u64::BITS as usize };
 
 /// Maximum total size of the values that are returned in one call, because more might not fit in
-/// the session's send window. Each value is charged `VALUE_HOME_WEIGHT` in addition to its length.
-const VALUES_HOME_BYTES_MAX: usize = 16 << 20;
-const VALUE_HOME_WEIGHT: usize = 256;
+/// the session's send window. Each value is charged `RETURNED_VALUE_WEIGHT` in addition to its
+/// length.
+const RETURNED_VALUE_BYTES_MAX: usize = 16 << 20;
+const RETURNED_VALUE_WEIGHT: usize = 256;
 
 /// Maximum number of compact resources that are expanded at a time when a debtor's session ends.
 const WOKEN_MAX: usize = 256;
@@ -85,7 +86,7 @@ pub(super) struct Table<T: ResourceType> {
     /// The number of resources created for each debtor.
     quotas: Mutex<BTreeMap<PeerId, Quota>>,
     /// The cursors of paginated listings in progress.
-    pub(super) walks: Walks,
+    pub(super) walks: ListCursors,
 }
 
 /// The reason that a resource was not created.
@@ -110,7 +111,7 @@ impl<T: ResourceType> Table<T> {
             filled: 0.into(),
             has_unflushed: AtomicBool::new(false),
             quotas: Mutex::new(BTreeMap::new()),
-            walks: Walks::default(),
+            walks: ListCursors::default(),
         }
     }
 
@@ -123,7 +124,7 @@ impl<T: ResourceType> Table<T> {
 
     /// Like `resource`, but ignores the limit, because existing loans must be recorded. `debtors`
     /// are about to get loans of the resource.
-    pub(super) fn resource_at_any_rate(
+    pub(super) fn resource_ignoring_limit(
         &self,
         key: &ResourceKey,
         debtors: &[PeerId],
@@ -131,14 +132,14 @@ impl<T: ResourceType> Table<T> {
         self.resource_within(key, u64::MAX, debtors, || true).ok()
     }
 
-    /// Returns the resource `key`. Creates it if it is missing, `may_be_made` returns `true` and
+    /// Returns the resource `key`. Creates it if it is missing, `may_create` returns `true` and
     /// there are fewer than `most` resources. Records `debtors` as known to the resource.
     fn resource_within(
         &self,
         key: &ResourceKey,
         most: u64,
         debtors: &[PeerId],
-        may_be_made: impl FnOnce() -> bool,
+        may_create: impl FnOnce() -> bool,
     ) -> Result<Arc<Resource<T>>, NoResource> {
         let shard = self.shard(key);
         let resource = {
@@ -149,7 +150,7 @@ impl<T: ResourceType> Table<T> {
                 shard.note_known(key, debtors);
                 return Ok(resource);
             }
-            if !may_be_made() {
+            if !may_create() {
                 return Err(NoResource::Unwelcome);
             }
             // Relaxed: slightly exceeding the limit is harmless.
@@ -186,8 +187,8 @@ impl<T: ResourceType> Table<T> {
         if self.context.is_shut() {
             resource.shut_down();
         }
-        if let Some(order) = self.context.wound_up_types.of(T::ID) {
-            resource.wind_up(order, None);
+        if let Some(order) = self.context.shut_down_types.of(T::ID) {
+            resource.shut_down_gracefully(order, None);
         }
         (resource, absent)
     }
@@ -226,7 +227,7 @@ impl<T: ResourceType> Table<T> {
         };
         let mut owner = Owner::root(settings, capital, epoch, fence, loan);
         owner.set_policy(self.policy(key));
-        let Some(tenure) = self.context.tenure() else {
+        let Some(term) = self.context.term() else {
             if is_doubtful {
                 owner.doubt_value();
             }
@@ -236,17 +237,17 @@ impl<T: ResourceType> Table<T> {
             return owner;
         };
         let now = now();
-        match tenure.stance(now, T::ID, key) {
+        match term.root_status(now, T::ID, key) {
             // A new root owner is already in the state that recovering and then opening as free
             // would produce.
-            Stance::Active(MissingBook::Free) if loan.epoch <= epoch => {}
-            Stance::Active(absent) => {
+            RootStatus::Active(MissingLedger::Free) if loan.epoch <= epoch => {}
+            RootStatus::Active(absent) => {
                 owner.gather(epoch);
-                let opening = self.opening_without_book(key, absent);
+                let opening = self.opening_without_ledger(key, absent);
                 // There are no requests yet, so there are no effects to apply.
                 owner.activate(now, epoch, opening, &mut Effects::new());
             }
-            Stance::Gathering | Stance::NotMine => {
+            RootStatus::Recovering | RootStatus::NotMine => {
                 owner.gather(epoch);
                 return owner;
             }
@@ -273,17 +274,17 @@ impl<T: ResourceType> Table<T> {
             ShardEntry::Live(resource, _) => return Arc::clone(resource),
             ShardEntry::Compact(compact, _) => compact,
         };
-        let creditor = compact.book.owner.creditor();
+        let creditor = compact.ledger.owner.creditor();
         let link = creditor.and_then(|peer| self.context.routes().find_peer(peer).cloned());
         let resource = if creditor.is_some() && link.is_none() {
             // The session has ended, so the borrowed credit is lost.
-            let numbers = HighWaterMarks::of_compact(&compact.book.owner);
+            let numbers = HighWaterMarks::of_compact(&compact.ledger.owner);
             self.fresh(&compact.key, numbers).0
         } else {
             let (capital, policy) = (self.capital(&compact.key), self.policy(&compact.key));
-            let owner = compact.book.restore(&self.context, capital, policy);
+            let owner = compact.ledger.restore(&self.context, capital, policy);
             let resource = self.resource_of(&compact.key, owner);
-            resource.go_on(link, compact.book.age, seen);
+            resource.go_on(link, compact.ledger.age, seen);
             if self.context.is_shut() {
                 resource.shut_down();
             }
@@ -397,7 +398,7 @@ impl<T: ResourceType> Table<T> {
 
     /// Returns the resource that a message refers to. Some messages create a missing resource,
     /// subject to the table's limit and the debtor's quota. `is_made` is set in that case.
-    fn found_or_made(
+    fn find_or_create(
         &self,
         from: PeerId,
         item: &Item,
@@ -411,7 +412,7 @@ impl<T: ResourceType> Table<T> {
         let debtors = if is_debtors { &[from][..] } else { &[] };
         let find = |is_full: &Cell<bool>| {
             self.resource_within(&item.key, most, debtors, || {
-                let is_welcome = self.makes_a_resource(item);
+                let is_welcome = self.creates_resource(item);
                 is_full.set(is_welcome && is_debtors && !take());
                 is_made.set(is_welcome && !is_full.get());
                 is_made.get()
@@ -451,14 +452,14 @@ impl<T: ResourceType> Table<T> {
     /// about any other resource was misrouted during a view change and will be resent to the
     /// correct root.
     fn is_mine(&self, key: &ResourceKey) -> bool {
-        let tenure = self.context.tenure();
-        tenure.is_none_or(|tenure| tenure.is_mine(T::ID, key))
+        let term = self.context.term();
+        term.is_none_or(|term| term.is_mine(T::ID, key))
     }
 
     /// Returns `true` if the message creates a missing resource. Only a debtor's want or claim
     /// does, or a creditor's grant, which must not be lost. Any other message about a missing
     /// resource is stale and can be ignored.
-    fn makes_a_resource(&self, item: &Item) -> bool {
+    fn creates_resource(&self, item: &Item) -> bool {
         match item.message {
             Message::Want(_) => self.is_mine(&item.key),
             Message::Claim(_) => self.is_mine(&item.key),

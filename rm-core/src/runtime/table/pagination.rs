@@ -8,8 +8,8 @@
 //! resource created during a listing may be missing from it. Requesting the same page again
 //! triggers a new scan.
 //!
-//! **Limits.** The cache holds at most [`WALKS_MAX`] listings of [`PAGES_AHEAD`] pages each, for at
-//! most [`GOOD_FOR`].
+//! **Limits.** The cache holds at most [`CURSORS_MAX`] listings of [`PAGES_AHEAD`] pages each, for
+//! at most [`GOOD_FOR`].
 
 use core::time::Duration;
 
@@ -20,13 +20,13 @@ use crate::time::Time;
 /// The number of pages of names that one scan collects.
 const PAGES_AHEAD: usize = 256;
 /// Maximum number of cached listings. A further listing replaces the oldest.
-const WALKS_MAX: usize = 4;
+const CURSORS_MAX: usize = 4;
 /// How long the result of a scan is reused.
 const GOOD_FOR: Duration = Duration::from_secs(10);
 
 /// The cursors of one table's listings in progress.
 #[derive(Debug, Default)]
-pub(in crate::runtime) struct Walks(Mutex<Vec<ListCursor>>);
+pub(in crate::runtime) struct ListCursors(Mutex<Vec<ListCursor>>);
 
 /// The upcoming names of a listing.
 #[derive(Debug)]
@@ -38,10 +38,10 @@ pub(in crate::runtime) struct ListCursor {
     names: Vec<ResourceKey>,
     /// Whether more names follow those in `names`.
     is_cut: bool,
-    looked_at: Time,
+    checked_at: Time,
 }
 
-impl Walks {
+impl ListCursors {
     /// Takes the cursor that continues after the name `after`, if one is cached and has not
     /// expired.
     pub(in crate::runtime) fn take(
@@ -64,10 +64,10 @@ impl Walks {
         let mut walks = self.0.lock();
         let oldest = || {
             let ages = walks.iter().enumerate();
-            ages.min_by_key(|(_, walk)| walk.looked_at)
+            ages.min_by_key(|(_, walk)| walk.checked_at)
                 .map(|(place, _)| place)
         };
-        let place = oldest().filter(|_| walks.len() >= WALKS_MAX);
+        let place = oldest().filter(|_| walks.len() >= CURSORS_MAX);
         let former = place.map(|place| walks.swap_remove(place));
         walks.push(walk);
         drop(walks);
@@ -103,7 +103,7 @@ impl ListCursor {
     }
 
     fn is_good(&self, now: Time) -> bool {
-        now.since(self.looked_at) < GOOD_FOR
+        now.since(self.checked_at) < GOOD_FOR
     }
 }
 
@@ -165,7 +165,7 @@ impl<'a> NameScan<'a> {
             after: self.after.cloned(),
             names: self.names,
             is_cut: self.last.is_some(),
-            looked_at: now,
+            checked_at: now,
         }
     }
 }
@@ -179,10 +179,10 @@ mod tests {
     }
 
     fn walk(count: usize, after: Option<&ResourceKey>) -> ListCursor {
-        let mut look = NameScan::new(b"x", after, 1);
+        let mut inspect = NameScan::new(b"x", after, 1);
         // Shuffle the names. 7 is coprime with the counts used below.
-        (0..count).for_each(|number| look.add(&name(number * 7 % count)));
-        look.finish(Time::ZERO)
+        (0..count).for_each(|number| inspect.add(&name(number * 7 % count)));
+        inspect.finish(Time::ZERO)
     }
 
     #[test]
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn cursor_resumes_once_and_only_at_its_position() {
-        let walks = Walks::default();
+        let walks = ListCursors::default();
         walks.keep(walk(100, None), name(3));
         assert!(walks.take(Time::ZERO, b"x", &name(4)).is_none());
         assert!(walks.take(Time::ZERO, b"", &name(3)).is_none());
@@ -208,11 +208,11 @@ mod tests {
 
     #[test]
     fn expired_and_excess_cursors_are_discarded() {
-        let walks = Walks::default();
-        for number in 0..2 * WALKS_MAX {
+        let walks = ListCursors::default();
+        for number in 0..2 * CURSORS_MAX {
             walks.keep(walk(100, None), name(number));
         }
-        assert_eq!(walks.0.lock().len(), WALKS_MAX);
+        assert_eq!(walks.0.lock().len(), CURSORS_MAX);
         walks.tidy(Time::ZERO.after(GOOD_FOR));
         assert_eq!(walks.0.lock().len(), 0);
     }

@@ -44,7 +44,7 @@ use crate::id::PeerId;
 use crate::owner::CompactOwner;
 use crate::resource::ResourceType;
 use crate::runtime::context::eviction::{Age, CacheBudget, EvictionVerdict, Round, Tick, Use};
-use crate::runtime::resource::compact::CompactBook;
+use crate::runtime::resource::compact::CompactLedger;
 use crate::runtime::resource::{Resource, ResourceState};
 use crate::runtime::settings::Role;
 use crate::runtime::stats::totals::Totals;
@@ -58,7 +58,7 @@ const VISITS_OVER_BUDGET: usize = 16;
 
 /// Maximum number of resources that return their credit per insertion. It is more than one so that
 /// an overfull cache shrinks.
-const HOME_AT_INSERT: u64 = 2;
+const RETURNS_PER_INSERT: u64 = 2;
 
 /// The number of resources per shard that one sweep visits. It is small enough that the returns
 /// from all shards fit in a session's send window.
@@ -98,9 +98,9 @@ impl<T: ResourceType> Table<T> {
             Role::Root { .. } => None,
         };
         let now = self.context.host.now();
-        let tenure = self.context.tenure();
+        let term = self.context.term();
         Round {
-            may_vanish: tenure.is_none_or(|tenure| tenure.grace(now).is_zero()),
+            may_evict: term.is_none_or(|term| term.grace(now).is_zero()),
             now: Tick::at(now),
             is_root: budget.is_none(),
             budget,
@@ -117,7 +117,7 @@ impl<T: ResourceType> Table<T> {
         } else {
             VISITS_OVER_BUDGET
         };
-        round.excess = round.excess.min(HOME_AT_INSERT);
+        round.excess = round.excess.min(RETURNS_PER_INSERT);
         self.reclaim(shard, visits, &mut round);
     }
 
@@ -162,7 +162,7 @@ impl<T: ResourceType> Table<T> {
 
     /// Flushes any queued returns. Returns `true` if more can be queued immediately.
     fn flush_returns(&self) -> bool {
-        // Acquire pairs with the release in `send_home`.
+        // Acquire pairs with the release in `return_unused`.
         if !self.has_unflushed.swap(false, Ordering::Acquire) {
             return true;
         }
@@ -174,7 +174,7 @@ impl<T: ResourceType> Table<T> {
 
     /// Advances the hand over `visits` resources of a shard.
     fn reclaim(&self, shard: &Mutex<Shard<T>>, visits: usize, round: &mut Round) {
-        let mut homeward = Vec::new();
+        let mut returning = Vec::new();
         // These are dropped after the lock is released.
         let (mut gone, mut emptied) = (Vec::new(), Vec::new());
         let creditors;
@@ -193,9 +193,9 @@ impl<T: ResourceType> Table<T> {
                 round.is_busy |= !matches!(verdict, EvictionVerdict::Stay);
                 match verdict {
                     EvictionVerdict::Stay => {}
-                    EvictionVerdict::HomeIfCrowded(age) => crowd.push((age, shard.hand())),
-                    EvictionVerdict::Home => {
-                        homeward.push(self.wake(place, seen));
+                    EvictionVerdict::ReturnIfCrowded(age) => crowd.push((age, shard.hand())),
+                    EvictionVerdict::Return => {
+                        returning.push(self.wake(place, seen));
                         shard.totals.idle_returns += 1;
                     }
                     EvictionVerdict::CompactInShard(compact, age) => {
@@ -210,7 +210,7 @@ impl<T: ResourceType> Table<T> {
                         counted.for_each(|counted| shard.totals.add(&counted));
                         emptied.extend(former);
                     }
-                    EvictionVerdict::Vanish => {
+                    EvictionVerdict::Evict => {
                         let place = shard.remove_at_hand();
                         gone.extend(place.inspect(|place| self.on_gone(&mut shard, place)));
                     }
@@ -219,26 +219,26 @@ impl<T: ResourceType> Table<T> {
             // Evict the oldest first.
             crowd.sort_unstable_by_key(|&(age, _)| core::cmp::Reverse(age));
             for (_, place) in crowd.into_iter().take(round.excess as usize) {
-                homeward.extend(shard.at(place).map(|place| self.wake(place, seen)));
+                returning.extend(shard.at(place).map(|place| self.wake(place, seen)));
                 shard.totals.evictions += 1;
                 round.excess -= 1;
             }
         }
         drop((gone, emptied));
-        self.send_home(homeward, shard);
+        self.return_unused(returning, shard);
     }
 
     /// Queues the messages that return credit. No request is waiting for them, so they do not get
     /// their own packet. They are sent with the next packet, usually the new resource's want, or by
     /// the next sweep. A return that carries a written value is sent immediately.
-    fn send_home(&self, homeward: Vec<Arc<Resource<T>>>, shard: &Mutex<Shard<T>>) {
-        if homeward.is_empty() {
+    fn return_unused(&self, returning: Vec<Arc<Resource<T>>>, shard: &Mutex<Shard<T>>) {
+        if returning.is_empty() {
             return;
         }
         let mut has_value = false;
-        for resource in &homeward {
+        for resource in &returning {
             has_value |= resource.unreturned_bytes().is_some();
-            resource.send_home();
+            resource.return_unused();
         }
         // Release pairs with the swap in `flush_returns`, which then flushes the messages queued
         // above.
@@ -249,7 +249,7 @@ impl<T: ResourceType> Table<T> {
                 .iter()
                 .for_each(|&peer| self.context.host.flush(peer));
         }
-        self.compact_again(shard, homeward.into());
+        self.compact_again(shard, returning.into());
     }
 
     /// Decides what to do with the resource in a shard entry.
@@ -265,24 +265,24 @@ impl<T: ResourceType> Table<T> {
             // pointless cache miss.
             ShardEntry::Compact(..) if round.is_root => return EvictionVerdict::Stay,
             ShardEntry::Compact(compact, _) => {
-                let former = compact.book.owner.creditor();
+                let former = compact.ledger.owner.creditor();
                 return if former.is_some_and(|peer| !creditors.contains(&peer)) {
                     // Its credit was lost when that session ended.
-                    EvictionVerdict::Vanish
+                    EvictionVerdict::Evict
                 } else {
-                    compact.book.verdict(round)
+                    compact.ledger.verdict(round)
                 };
             }
         };
         // A count of 1 means that only the shard refers to the resource. We hold the shard's lock,
         // so no other thread can reach it.
         let is_free = Arc::strong_count(resource) == 1;
-        if let Some(verdict) = resource.judge_compact(round, is_free) {
+        if let Some(verdict) = resource.compact_verdict(round, is_free) {
             return verdict;
         }
         resource.visit(|found, age, owner| {
-            if is_free && round.may_vanish && found.used != Use::Now && owner.is_idle() {
-                return EvictionVerdict::Vanish;
+            if is_free && round.may_evict && found.used != Use::Now && owner.is_idle() {
+                return EvictionVerdict::Evict;
             }
             if found.is_only_held && !is_free {
                 age.refresh(round.now);
@@ -319,7 +319,7 @@ impl<T: ResourceType> Table<T> {
             }
             ShardEntry::Compact(compact, _) => shard
                 .numbers
-                .add(HighWaterMarks::of_compact(&compact.book.owner)),
+                .add(HighWaterMarks::of_compact(&compact.ledger.owner)),
         }
     }
 
@@ -355,13 +355,13 @@ impl<T: ResourceType> Table<T> {
         if !is_same || Arc::strong_count(resource) > 2 {
             return None;
         }
-        let tenure = self.context.tenure();
+        let term = self.context.term();
         let now = self.context.host.now();
-        let may_vanish = tenure.is_none_or(|tenure| tenure.grace(now).is_zero());
+        let may_evict = term.is_none_or(|term| term.grace(now).is_zero());
         let (is_idle, compact, age) = resource.visit(|found, age, owner| {
             let is_free = found.used != Use::Now;
             (
-                is_free && may_vanish && owner.is_idle(),
+                is_free && may_evict && owner.is_idle(),
                 owner.compact().filter(|_| is_free),
                 *age,
             )
@@ -393,8 +393,8 @@ fn compact_in_shard<T: ResourceType>(
     owner: CompactOwner<T::Credit>,
     age: Age,
 ) -> ShardEntry<T> {
-    let (key, book) = (place.key().clone(), CompactBook::new(owner, age));
-    let compact = ShardEntry::of_compact(Box::new(CompactResource { key, book }));
+    let (key, ledger) = (place.key().clone(), CompactLedger::new(owner, age));
+    let compact = ShardEntry::of_compact(Box::new(CompactResource { key, ledger }));
     core::mem::replace(place, compact)
 }
 

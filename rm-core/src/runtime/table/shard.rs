@@ -23,8 +23,8 @@ use crate::id::{LoanId, PeerId, ResourceKey};
 use crate::owner::{CompactOwner, Owner};
 use crate::resource::ResourceType;
 use crate::runtime::resource::Resource;
-use crate::runtime::resource::compact::CompactBook;
-use crate::runtime::resource::debtor_index::{Concern, DebtorIndex, ShortName};
+use crate::runtime::resource::compact::CompactLedger;
+use crate::runtime::resource::debtor_index::{Concern, DebtorIndex, NameHash};
 use crate::runtime::stats::totals::Totals;
 use crate::runtime::stats::visits;
 
@@ -37,14 +37,14 @@ const ROOM_MIN: usize = 64;
 /// One resource and its name hash. The hash fits in the padding next to the enum tag, and lets the
 /// table grow without reading the resources.
 pub(in crate::runtime) enum ShardEntry<T: ResourceType> {
-    Live(Arc<Resource<T>>, ShortName),
-    Compact(Box<CompactResource<T>>, ShortName),
+    Live(Arc<Resource<T>>, NameHash),
+    Compact(Box<CompactResource<T>>, NameHash),
 }
 
 /// A compact resource, consisting of a name and a compact ledger.
 pub(in crate::runtime) struct CompactResource<T: ResourceType> {
     pub(in crate::runtime) key: ResourceKey,
-    pub(in crate::runtime) book: CompactBook<T>,
+    pub(in crate::runtime) ledger: CompactLedger<T>,
 }
 
 impl<T: ResourceType> ShardEntry<T> {
@@ -58,7 +58,7 @@ impl<T: ResourceType> ShardEntry<T> {
         Self::Compact(compact, name)
     }
 
-    const fn name(&self) -> ShortName {
+    const fn name(&self) -> NameHash {
         let (Self::Live(_, name) | Self::Compact(_, name)) = self;
         *name
     }
@@ -82,14 +82,14 @@ impl<T: ResourceType> ShardEntry<T> {
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         match self {
             Self::Live(resource, _) => resource.concerns(debtor, concern),
-            Self::Compact(compact, _) => compact.book.concerns(debtor, concern),
+            Self::Compact(compact, _) => compact.ledger.concerns(debtor, concern),
         }
     }
 
     pub(in crate::runtime) fn totals(&self) -> Totals {
         match self {
             Self::Live(resource, _) => resource.totals(),
-            Self::Compact(compact, _) => compact.book.totals(),
+            Self::Compact(compact, _) => compact.ledger.totals(),
         }
     }
 }
@@ -208,7 +208,7 @@ impl<T: ResourceType> Shard<T> {
 
     /// Removes a debtor from the index. Returns name hashes that cover all resources that know it,
     /// for use with [`named`](Self::named).
-    pub(in crate::runtime) fn forget(&mut self, debtor: PeerId) -> SmallVec<[ShortName; 5]> {
+    pub(in crate::runtime) fn forget(&mut self, debtor: PeerId) -> SmallVec<[NameHash; 5]> {
         self.debtors.remove(debtor)
     }
 
@@ -216,7 +216,7 @@ impl<T: ResourceType> Shard<T> {
     /// collision.
     pub(in crate::runtime) fn named(
         &mut self,
-        name: ShortName,
+        name: NameHash,
     ) -> impl Iterator<Item = &mut ShardEntry<T>> {
         let places = self.places.iter_hash_mut(spread(name));
         places.filter(move |place| is_named(place, name))
@@ -336,13 +336,13 @@ impl<T: ResourceType> Shard<T> {
 
 fn named<T: ResourceType>(
     places: &HashTable<ShardEntry<T>>,
-    name: ShortName,
+    name: NameHash,
 ) -> impl Iterator<Item = &ShardEntry<T>> {
     let places = places.iter_hash(spread(name));
     places.filter(move |place| is_named(place, name))
 }
 
-fn is_named<T: ResourceType>(place: &ShardEntry<T>, name: ShortName) -> bool {
+fn is_named<T: ResourceType>(place: &ShardEntry<T>, name: NameHash) -> bool {
     visits::count(1);
     place.name() == name
 }
@@ -351,8 +351,8 @@ fn rehash<T: ResourceType>(place: &ShardEntry<T>) -> u64 {
     spread(place.name())
 }
 
-fn short_name(key: &ResourceKey) -> ShortName {
-    ShortName(key.hash() as u32)
+fn short_name(key: &ResourceKey) -> NameHash {
+    NameHash(key.hash() as u32)
 }
 
 /// Returns the hash that locates `key` in the shard's hash table.
@@ -362,6 +362,6 @@ fn place_of(key: &ResourceKey) -> u64 {
 
 /// Spreads a name hash over 64 bits, because the hash table uses both the lowest and the highest
 /// bits.
-const fn spread(name: ShortName) -> u64 {
+const fn spread(name: NameHash) -> u64 {
     (name.0 as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }

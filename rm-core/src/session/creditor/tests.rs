@@ -120,7 +120,7 @@ fn data(ack: u64, first: u64, items: &[Item]) -> Body {
     Body::Data { ack, first, items }
 }
 
-fn gone(why: &VoidReason) -> Body {
+fn gone(why: &TerminationReason) -> Body {
     Body::Gone {
         reason: why.to_string(),
     }
@@ -138,8 +138,11 @@ fn loans_are_reclaimed_one_lease_wait_after_last_renewal() {
     );
     assert_eq!(bench.session.take_back_at(), Some(ms(4_000 + WAIT)));
     assert_eq!(bench.tick(4_000 + WAIT - 1), [Silent]);
-    assert_eq!(bench.tick(4_000 + WAIT), [Void(VoidReason::TakenBack)]);
-    assert_eq!(bench.sent(), [gone(&VoidReason::TakenBack)]);
+    assert_eq!(
+        bench.tick(4_000 + WAIT),
+        [Void(TerminationReason::TakenBack)]
+    );
+    assert_eq!(bench.sent(), [gone(&TerminationReason::TakenBack)]);
     assert_eq!(bench.session.take_back_at(), None);
     assert_eq!(bench.session.next_tick(), None);
     assert!(!bench.session.is_connected());
@@ -150,7 +153,7 @@ fn debtor_that_never_renews_gets_no_credit_and_times_out() {
     let mut bench = Bench::new();
     assert!(!bench.session.may_lend(ms(1)));
     assert_eq!(bench.session.take_back_at(), Some(ms(WAIT)));
-    assert_eq!(bench.tick(WAIT), [Void(VoidReason::TakenBack)]);
+    assert_eq!(bench.tick(WAIT), [Void(TerminationReason::TakenBack)]);
 }
 
 #[test]
@@ -183,8 +186,8 @@ fn suspended_creditor_answers_no_renewal_until_membership_is_valid() {
 fn relay_grants_and_waits_for_no_more_than_its_own_lease() {
     let mut bench = Bench::new();
     bench.packet(100, Body::Renew { sent: 77, heard: 0 });
-    let mut answer = |span| {
-        let membership = Membership::Within(Duration::from_secs(span));
+    let mut answer = |duration| {
+        let membership = Membership::Within(Duration::from_secs(duration));
         bench.session.transmit(membership, Window::default())
     };
     assert_eq!(
@@ -237,7 +240,7 @@ fn renewal_after_reclaim_is_not_answered() {
         ),
         []
     );
-    assert_eq!(bench.sent(), [gone(&VoidReason::TakenBack)]);
+    assert_eq!(bench.sent(), [gone(&TerminationReason::TakenBack)]);
     assert_eq!(bench.sent(), []);
 }
 
@@ -255,7 +258,7 @@ fn session_survives_broken_connection_until_lease_expires() {
     bench.session.push(grant(1)).unwrap();
     assert!(bench.session.has_unsent() && !bench.session.is_connected());
     assert_eq!(bench.sent(), []);
-    assert_eq!(bench.tick(100 + WAIT), [Void(VoidReason::TakenBack)]);
+    assert_eq!(bench.tick(100 + WAIT), [Void(TerminationReason::TakenBack)]);
     assert_eq!(bench.sent(), []);
 }
 
@@ -264,7 +267,7 @@ fn bye_or_later_session_terminates_session_immediately() {
     let mut bench = Bench::renewed();
     let reason = || "done".to_owned();
     let bye = bench.packet(200, Body::Bye { reason: reason() });
-    assert_eq!(bye, [Void(VoidReason::Bye { reason: reason() })]);
+    assert_eq!(bye, [Void(TerminationReason::Bye { reason: reason() })]);
     assert_eq!(bench.session.take_back_at(), None);
     assert_eq!(bench.sent(), []);
 
@@ -272,7 +275,7 @@ fn bye_or_later_session_terminates_session_immediately() {
     bench.session.on_disconnect(&mut bench.fx);
     bench.fx = SessionEffects::new();
     bench.session.on_superseded(&mut bench.fx);
-    assert_eq!(bench.fx.as_slice(), [Void(VoidReason::Superseded)]);
+    assert_eq!(bench.fx.as_slice(), [Void(TerminationReason::Superseded)]);
 }
 
 #[test]
@@ -349,7 +352,7 @@ fn reconnecting_does_not_renew_lease() {
     }
     assert_eq!(bench.session.take_back_at(), Some(ms(100 + WAIT)));
     bench.fx = SessionEffects::new();
-    assert_eq!(bench.tick(100 + WAIT), [Void(VoidReason::TakenBack)]);
+    assert_eq!(bench.tick(100 + WAIT), [Void(TerminationReason::TakenBack)]);
 }
 
 #[test]

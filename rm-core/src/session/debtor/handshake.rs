@@ -27,7 +27,7 @@ impl DebtorSession {
                 hello,
                 said: false,
                 until: now.after(config.patience),
-                patience: config.patience,
+                timeout: config.patience,
             },
             link: SessionLink::new(now, SessionSide::Debtor, config.window),
         }
@@ -37,7 +37,7 @@ impl DebtorSession {
         let DebtorState::Connecting {
             hello,
             said,
-            patience,
+            timeout,
             ..
         } = &self.state
         else {
@@ -56,9 +56,9 @@ impl DebtorSession {
                     },
                     creditor: welcome.boot,
                     resuming: None,
-                    patience: *patience,
+                    timeout: *timeout,
                     terms,
-                    lease: DebtorLease::new(now, terms).with_patience(now, *patience),
+                    lease: DebtorLease::new(now, terms).with_timeout(now, *timeout),
                     heard: 0,
                     renew_due: true,
                     in_jeopardy: false,

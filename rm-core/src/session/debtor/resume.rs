@@ -8,7 +8,7 @@
 use crate::time::Time;
 
 use super::super::effect::{
-    EndReason, Misbehaviour, Refusal, SessionEffect, SessionEffects, VoidReason,
+    EndReason, Misbehaviour, Refusal, SessionEffect, SessionEffects, TerminationReason,
 };
 use super::super::link::unexpected;
 use super::super::packet::{Body, RefuseCode, WIRE_VERSION, Welcome};
@@ -34,11 +34,11 @@ impl DebtorSession {
         if let DebtorState::Live(live) = &mut self.state
             && !self.link.is_over()
         {
-            let patience = live.patience.min(live.terms.length() / 4);
+            let timeout = live.timeout.min(live.terms.length() / 4);
             live.renew_due = false;
             live.resuming = Some(Resuming {
                 said: false,
-                until: now.after(patience),
+                until: now.after(timeout),
             });
             self.link.on_connection(now);
         }
@@ -106,7 +106,7 @@ impl DebtorSession {
             }
             // The missing items cannot be recovered. Send `Bye` so that the creditor need not wait
             // for the lease.
-            Err(why) => self.void_with_bye(VoidReason::Gap(why), fx),
+            Err(why) => self.terminate_with_bye(TerminationReason::Gap(why), fx),
         }
     }
 }

@@ -15,7 +15,7 @@ use SessionEffect::{
 
 const L: Duration = Duration::from_secs(10);
 /// `trust(L)` in milliseconds.
-const TRUST: u64 = 9_780;
+const VALIDITY: u64 = 9_780;
 const BATCH: Window = Window {
     items: 3,
     bytes: usize::MAX,
@@ -149,7 +149,7 @@ fn ack(at: u64) -> Body {
 
 fn extended(sent: u64) -> SessionEffect {
     Extended {
-        deadline: ms(sent + TRUST),
+        deadline: ms(sent + VALIDITY),
     }
 }
 
@@ -158,7 +158,7 @@ fn data(ack: u64, first: u64, items: &[Item]) -> Body {
     Body::Data { ack, first, items }
 }
 
-fn bye(why: &VoidReason) -> Body {
+fn bye(why: &TerminationReason) -> Body {
     Body::Bye {
         reason: why.to_string(),
     }
@@ -188,10 +188,10 @@ fn debtor_sends_one_hello_and_renews_right_after_welcome() {
 fn first_renewal_answer_makes_lease_valid() {
     let mut bench = Bench::welcomed();
     bench.sent(120);
-    assert!(!bench.session.is_trusted(ms(130)));
+    assert!(!bench.session.is_valid(ms(130)));
     assert_eq!(bench.packet(130, ack(120)), [extended(120)]);
-    assert!(bench.session.is_trusted(ms(120 + TRUST - 1)));
-    assert!(!bench.session.is_trusted(ms(120 + TRUST)));
+    assert!(bench.session.is_valid(ms(120 + VALIDITY - 1)));
+    assert!(!bench.session.is_valid(ms(120 + VALIDITY)));
 }
 
 #[test]
@@ -230,8 +230,8 @@ fn jeopardy_is_reported_once_and_cleared_by_answer() {
     let mut bench = Bench::live();
     bench.tick(2_600);
     bench.sent(2_600);
-    let deadline = ms(100 + TRUST);
-    let jeopardy = 100 + TRUST - 2_500;
+    let deadline = ms(100 + VALIDITY);
+    let jeopardy = 100 + VALIDITY - 2_500;
     assert_eq!(bench.tick(jeopardy - 1), [Silent]);
     assert_eq!(bench.tick(jeopardy), [JeopardyStarted { deadline }]);
     assert_eq!(bench.tick(jeopardy + 1), []);
@@ -245,10 +245,13 @@ fn lease_expiry_terminates_session_without_bye() {
     bench.tick(5_110);
     bench.sent(5_110);
     bench.tick(9_000);
-    assert_eq!(bench.tick(100 + TRUST - 1), []);
-    assert_eq!(bench.session.next_tick(), Some(ms(100 + TRUST)));
-    assert_eq!(bench.tick(100 + TRUST), [Void(VoidReason::Expired)]);
-    assert_eq!(bench.sent(100 + TRUST), []);
+    assert_eq!(bench.tick(100 + VALIDITY - 1), []);
+    assert_eq!(bench.session.next_tick(), Some(ms(100 + VALIDITY)));
+    assert_eq!(
+        bench.tick(100 + VALIDITY),
+        [Void(TerminationReason::Expired)]
+    );
+    assert_eq!(bench.sent(100 + VALIDITY), []);
     assert!(!bench.session.is_connected());
     assert_eq!(bench.session.next_tick(), None);
 }
@@ -260,19 +263,22 @@ fn answer_after_deadline_does_not_revive_session() {
     bench.sent(2_600);
     // The process was paused, and this packet is its first input.
     let effects = bench.packet(20_000, ack(2_600));
-    assert_eq!(effects, [Void(VoidReason::Expired)]);
+    assert_eq!(effects, [Void(TerminationReason::Expired)]);
     assert_eq!(bench.packet(20_001, ack(2_600)), []);
-    assert!(!bench.session.is_trusted(ms(200)));
+    assert!(!bench.session.is_valid(ms(200)));
 }
 
 #[test]
 fn nothing_is_transmitted_after_deadline() {
     let mut bench = Bench::live();
     bench.session.push(want(1)).unwrap();
-    assert_eq!(bench.sent(100 + TRUST), []);
-    assert!(bench.session.void_reason().is_none());
-    assert_eq!(bench.tick(100 + TRUST), [Void(VoidReason::Expired)]);
-    assert_eq!(bench.sent(100 + TRUST), []);
+    assert_eq!(bench.sent(100 + VALIDITY), []);
+    assert!(bench.session.termination_reason().is_none());
+    assert_eq!(
+        bench.tick(100 + VALIDITY),
+        [Void(TerminationReason::Expired)]
+    );
+    assert_eq!(bench.sent(100 + VALIDITY), []);
 }
 
 #[test]
@@ -280,14 +286,14 @@ fn debtor_gives_up_if_welcome_or_first_answer_times_out() {
     let mut bench = Bench::new();
     bench.sent(0);
     assert_eq!(bench.session.next_tick(), Some(ms(3_000)));
-    assert_eq!(bench.tick(3_000), [Void(VoidReason::Unanswered)]);
-    assert_eq!(bench.sent(3_000), [bye(&VoidReason::Unanswered)]);
+    assert_eq!(bench.tick(3_000), [Void(TerminationReason::Unanswered)]);
+    assert_eq!(bench.sent(3_000), [bye(&TerminationReason::Unanswered)]);
 
     let mut bench = Bench::welcomed();
     bench.sent(100);
     bench.packet(3_000, data(0, 1, &[]));
     assert_eq!(bench.session.next_tick(), Some(ms(3_100)));
-    assert_eq!(bench.tick(3_100), [Void(VoidReason::Unanswered)]);
+    assert_eq!(bench.tick(3_100), [Void(TerminationReason::Unanswered)]);
 }
 
 #[test]
@@ -297,21 +303,24 @@ fn lease_stays_valid_until_deadline_after_connection_breaks() {
         bench.disconnect(200),
         [Disconnected(EndReason::Disconnected)]
     );
-    assert!(bench.session.is_trusted(ms(100 + TRUST - 1)));
+    assert!(bench.session.is_valid(ms(100 + VALIDITY - 1)));
     assert!(!bench.session.is_connected() && bench.session.can_resume());
     // The broken connection carries no more packets in either direction.
     bench.session.push(want(1)).unwrap();
     assert_eq!(bench.packet(300, ack(100)), []);
     assert_eq!(bench.sent(300), []);
-    let deadline = ms(100 + TRUST);
+    let deadline = ms(100 + VALIDITY);
     assert_eq!(bench.tick(9_000), [JeopardyStarted { deadline }]);
-    assert_eq!(bench.tick(100 + TRUST), [Void(VoidReason::Expired)]);
-    assert_eq!(bench.sent(100 + TRUST), []);
+    assert_eq!(
+        bench.tick(100 + VALIDITY),
+        [Void(TerminationReason::Expired)]
+    );
+    assert_eq!(bench.sent(100 + VALIDITY), []);
 }
 
 #[test]
 fn a_connection_that_breaks_before_anything_can_be_borrowed_ends_the_session() {
-    let disconnected = || Void(VoidReason::Ended(EndReason::Disconnected));
+    let disconnected = || Void(TerminationReason::Ended(EndReason::Disconnected));
     assert_eq!(Bench::new().disconnect(1), [disconnected()]);
     assert_eq!(Bench::welcomed().disconnect(101), [disconnected()]);
 }
@@ -321,9 +330,9 @@ fn bye_while_disconnected_terminates_session_immediately() {
     let mut bench = Bench::live();
     bench.disconnect(200);
     bench.session.bye(ms(201), "done", &mut bench.fx);
-    assert_eq!(bench.fx.as_slice(), [Void(VoidReason::Closed)]);
+    assert_eq!(bench.fx.as_slice(), [Void(TerminationReason::Closed)]);
     assert_eq!(bench.sent(201), []);
-    assert!(!bench.session.is_trusted(ms(201)));
+    assert!(!bench.session.is_valid(ms(201)));
 }
 
 #[test]
@@ -349,7 +358,7 @@ fn bye_does_not_wait_for_acks_of_earlier_items() {
         queued += 1;
         bench.session.push(want(queued)).unwrap();
     }
-    let under_way = bench.sent(290);
+    let in_flight = bench.sent(290);
     assert!(bench.session.has_unsent());
     bench.session.bye(ms(300), "done", &mut bench.fx);
     let last = bench.sent(300);
@@ -358,7 +367,7 @@ fn bye_does_not_wait_for_acks_of_earlier_items() {
         _ => 0,
     };
     assert_eq!(
-        under_way.iter().chain(&last).map(items).sum::<u64>(),
+        in_flight.iter().chain(&last).map(items).sum::<u64>(),
         queued
     );
     assert!(matches!(last.last(), Some(Body::Bye { .. })));
@@ -380,12 +389,12 @@ fn bye_from_creditor_keeps_lease_and_gone_ends_it() {
     let mut bench = Bench::live();
     let stopped = bench.packet(200, Body::Bye { reason: reason() });
     assert_eq!(stopped, [Ended(EndReason::Bye { reason: reason() })]);
-    assert!(bench.session.is_trusted(ms(201)));
+    assert!(bench.session.is_valid(ms(201)));
 
     let mut bench = Bench::live();
     let gone = bench.packet(200, Body::Gone { reason: reason() });
-    assert_eq!(gone, [Void(VoidReason::Gone { reason: reason() })]);
-    assert!(!bench.session.is_trusted(ms(201)));
+    assert_eq!(gone, [Void(TerminationReason::Gone { reason: reason() })]);
+    assert!(!bench.session.is_valid(ms(201)));
 }
 
 #[test]
@@ -396,7 +405,7 @@ fn refusal_includes_creditors_text() {
     let refused = bench.packet(5, Body::Refuse { code, text });
     let text = "full".to_owned();
     let why = EndReason::Refused(Refusal { code, text });
-    assert_eq!(refused, [Void(VoidReason::Ended(why))]);
+    assert_eq!(refused, [Void(TerminationReason::Ended(why))]);
     assert_eq!(bench.sent(5), []);
 }
 
@@ -486,7 +495,7 @@ fn protocol_violation_ends_connection_but_not_lease() {
         let mut bench = Bench::live();
         let effects = bench.packet(200, body);
         assert_eq!(effects, [Ended(EndReason::Misbehaved(why))]);
-        assert!(bench.session.is_trusted(ms(201)) && !bench.session.is_connected());
+        assert!(bench.session.is_valid(ms(201)) && !bench.session.is_connected());
     }
 }
 
@@ -507,7 +516,7 @@ fn a_grant_before_the_first_answer_is_refused() {
     let why = EndReason::Misbehaved(Misbehaviour::GrantBeforeAck);
     assert_eq!(
         bench.packet(102, data(0, 2, &[grant(1)])),
-        [Void(VoidReason::Ended(why))]
+        [Void(TerminationReason::Ended(why))]
     );
 }
 
@@ -532,7 +541,7 @@ fn mismatched_welcome_is_refused() {
         assert!(
             matches!(
                 effects[..],
-                [Void(VoidReason::Ended(EndReason::Misbehaved(_)))]
+                [Void(TerminationReason::Ended(EndReason::Misbehaved(_)))]
             ),
             "{effects:?}"
         );

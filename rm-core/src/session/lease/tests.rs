@@ -3,7 +3,7 @@
 use super::*;
 
 const L: Duration = Duration::from_secs(10);
-const TRUST: Duration = Duration::from_millis(9_780);
+const VALIDITY: Duration = Duration::from_millis(9_780);
 const WAIT: Duration = Duration::from_millis(10_220);
 
 fn ms(millis: u64) -> Time {
@@ -31,16 +31,16 @@ fn a_lease_is_from_one_second_to_one_hour() {
 
 #[test]
 fn validity_is_rounded_down_and_wait_up() {
-    assert_eq!(LeaseTerms::trust(L), TRUST);
+    assert_eq!(LeaseTerms::local_validity(L), VALIDITY);
     assert_eq!(LeaseTerms::wait(L), WAIT);
     let odd = L + Duration::from_nanos(1);
-    assert_eq!(LeaseTerms::trust(odd), TRUST);
+    assert_eq!(LeaseTerms::local_validity(odd), VALIDITY);
     assert_eq!(LeaseTerms::wait(odd), WAIT + Duration::from_nanos(2));
 }
 
 #[test]
 fn duration_below_guard_gives_no_validity_and_longest_does_not_overflow() {
-    assert_eq!(LeaseTerms::trust(GUARD), Duration::ZERO);
+    assert_eq!(LeaseTerms::local_validity(GUARD), Duration::ZERO);
     let forever = Duration::from_nanos(u64::MAX);
     assert_eq!(LeaseTerms::wait(Duration::MAX), forever + GUARD);
 }
@@ -50,12 +50,12 @@ fn validity_starts_at_send_time_and_ends_at_deadline() {
     let mut lease = DebtorLease::new(ms(0), terms());
     assert_eq!(lease.renew_at(), ms(0));
     lease.on_renew_sent(ms(100));
-    assert!(!lease.is_trusted(ms(100)));
+    assert!(!lease.is_valid(ms(100)));
     assert_eq!(lease.on_renew_ack(ms(5_000), ms(100), L), Renewed::Extended);
-    assert_eq!(lease.deadline(), Some(ms(100).after(TRUST)));
+    assert_eq!(lease.deadline(), Some(ms(100).after(VALIDITY)));
     assert_eq!(lease.jeopardy_at(), Some(ms(100 + 9_780 - 2_500)));
-    assert!(lease.is_trusted(ms(9_879)));
-    assert!(!lease.is_trusted(ms(9_880)));
+    assert!(lease.is_valid(ms(9_879)));
+    assert!(!lease.is_valid(ms(9_880)));
     assert_eq!(lease.renew_at(), ms(2_600));
 }
 
@@ -71,7 +71,7 @@ fn answer_without_outstanding_renewal_changes_nothing() {
     }
     assert_eq!(lease.on_renew_ack(ms(200), ms(100), L), Renewed::Extended);
     assert_eq!(lease.on_renew_ack(ms(200), ms(100), L), Renewed::Unchanged);
-    assert_eq!(lease.deadline(), Some(ms(100).after(TRUST)));
+    assert_eq!(lease.deadline(), Some(ms(100).after(VALIDITY)));
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn older_answer_never_shortens_lease() {
         lease.on_renew_ack(ms(5_100), ms(5_000), brief),
         Renewed::Unchanged
     );
-    assert_eq!(lease.deadline(), Some(ms(2_500).after(TRUST)));
+    assert_eq!(lease.deadline(), Some(ms(2_500).after(VALIDITY)));
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn answer_may_grant_less_than_full_lease_but_never_more() {
     assert_eq!(lease.deadline(), Some(ms(4_880)));
     lease.on_renew_sent(ms(10));
     lease.on_renew_ack(ms(11), ms(10), Duration::MAX);
-    assert_eq!(lease.deadline(), Some(ms(10).after(TRUST)));
+    assert_eq!(lease.deadline(), Some(ms(10).after(VALIDITY)));
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn expired_lease_is_not_revived_by_answer() {
     );
     assert_eq!(lease.deadline(), None);
     // The lease stays expired even when queried with an earlier time.
-    assert!(lease.is_over(ms(5)) && !lease.is_trusted(ms(5)));
+    assert!(lease.is_over(ms(5)) && !lease.is_valid(ms(5)));
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn creditor_waits_exactly_for_longest_granted_lease() {
 #[test]
 fn a_clock_that_moved_by_more_than_an_eighth_of_the_lease_has_jumped() {
     let mut watch = JumpWatch::new(ms(0), terms());
-    assert_eq!(watch.look(ms(1_250)), ClockLook::Steady);
-    assert_eq!(watch.look(ms(2_501)), ClockLook::Jumped);
-    assert_eq!(watch.look(ms(2_502)), ClockLook::Steady);
+    assert_eq!(watch.check(ms(1_250)), ClockCheck::Steady);
+    assert_eq!(watch.check(ms(2_501)), ClockCheck::Jumped);
+    assert_eq!(watch.check(ms(2_502)), ClockCheck::Steady);
 }

@@ -181,11 +181,11 @@ fn at_most_half_of_window_is_in_flight() {
 #[test]
 fn in_flight_limit_applies_to_large_windows() {
     let mut outgoing = Outgoing::new(ALL);
-    for n in 0..=UNDER_WAY.items as u64 {
+    for n in 0..=IN_FLIGHT.items as u64 {
         outgoing.push(want(n)).unwrap();
     }
     let (_, items) = outgoing.next_batch(ALL).unwrap();
-    assert_eq!(items.len(), UNDER_WAY.items);
+    assert_eq!(items.len(), IN_FLIGHT.items);
     assert_eq!(outgoing.next_batch(ALL), None);
     outgoing.close();
     assert_eq!(outgoing.next_batch(ALL).unwrap().1.len(), 1);

@@ -15,7 +15,7 @@ use crate::resource::{Lending, ResourceType};
     clippy::exhaustive_structs,
     reason = "the ledgers account for every place where credit can be"
 )]
-pub struct Books<C> {
+pub struct Ledgers<C> {
     /// The credit borrowed from the owner's creditor. At the root, this is the capital.
     pub borrowed: C,
     /// The unused credit.
@@ -29,9 +29,9 @@ pub struct Books<C> {
 impl<T: ResourceType> Cluster<T> {
     /// Returns a breakdown of the credit at `node`.
     #[must_use]
-    pub fn books(&self, node: usize) -> Books<T::Credit> {
+    pub fn ledgers(&self, node: usize) -> Ledgers<T::Credit> {
         let owner = &self.owners[node];
-        Books {
+        Ledgers {
             borrowed: owner.borrowed().clone(),
             cached: owner.cached().clone(),
             held: total(owner.holds().map(|(_, hold)| &hold.credit)),
@@ -39,14 +39,20 @@ impl<T: ResourceType> Cluster<T> {
         }
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn books(&self, node: usize) -> Ledgers<T::Credit> {
+        self.ledgers(node)
+    }
+
     pub(super) fn check(&self) {
         self.owners.iter().for_each(Owner::check);
         let here = self.owners.iter().map(Owner::cached);
-        let under_way = self
-            .under_way
+        let in_flight = self
+            .in_flight
             .iter()
             .filter_map(|mail| mail.message.credit());
-        let all = total(here.chain(self.holds_of_all()).chain(under_way));
+        let all = total(here.chain(self.holds_of_all()).chain(in_flight));
         // Joining overlapping credits fails, so this also shows that no unit is in two places.
         let is_whole = match T::LENDING {
             Lending::Loaned => all == self.capital,
@@ -75,9 +81,9 @@ impl<T: ResourceType> Cluster<T> {
         let on_link = |mail: &&Mail<T>| {
             (mail.from, mail.to) == (debtor, creditor) || (mail.from, mail.to) == (creditor, debtor)
         };
-        let under_way = self.under_way.iter().filter(on_link);
-        let under_way = under_way.filter_map(|mail| mail.message.credit());
-        let borrowed = total(iter::once(self.owners[debtor].borrowed()).chain(under_way));
+        let in_flight = self.in_flight.iter().filter(on_link);
+        let in_flight = in_flight.filter_map(|mail| mail.message.credit());
+        let borrowed = total(iter::once(self.owners[debtor].borrowed()).chain(in_flight));
         assert_eq!(
             loan,
             borrowed,
@@ -96,12 +102,12 @@ impl<T: ResourceType> Cluster<T> {
 impl<T: ResourceType> fmt::Display for Cluster<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for node in 0..self.owners.len() {
-            let Books {
+            let Ledgers {
                 borrowed,
                 cached,
                 held,
                 lent,
-            } = self.books(node);
+            } = self.ledgers(node);
             let name = self.tree.name(node);
             let waiting = self.owners[node].waiting().len();
             writeln!(
@@ -110,7 +116,7 @@ impl<T: ResourceType> fmt::Display for Cluster<T> {
                  {lent:?}; {waiting} waiting",
             )?;
         }
-        for Mail { from, to, message } in &self.under_way {
+        for Mail { from, to, message } in &self.in_flight {
             let (from, to) = (self.tree.name(*from), self.tree.name(*to));
             writeln!(f, "{from} -> {to}: {message:?}")?;
         }

@@ -3,36 +3,36 @@
 use std::cell::RefCell;
 
 use super::part::debtor;
-use super::world::{ROOT, World, born, key, party};
-use crate::deadlock::Look;
-use crate::deadlock::follow::{Ground, Obstacles, Older, Standing};
-use crate::deadlock::schedule::Patrol;
-use crate::id::{Order, Party, PeerId};
+use super::world::{ROOT, World, born, incarnation, key};
+use crate::deadlock::Probe;
+use crate::deadlock::follow::{NodeView, Older, ProbeBlockers, TransactionSnapshot};
+use crate::deadlock::schedule::ProbeSchedule;
+use crate::id::{Incarnation, Order, PeerId};
 use crate::resource::ResourceType;
 
 /// The view of one node. The node's transaction is that of the task with the same number.
 pub(super) struct Site<'a, A: ResourceType, B: ResourceType> {
     world: &'a World<A, B>,
     node: usize,
-    patrol: RefCell<Patrol>,
+    schedule: RefCell<ProbeSchedule>,
 }
 
 impl<'a, A: ResourceType, B: ResourceType> Site<'a, A, B> {
     pub(super) fn new(world: &'a World<A, B>, node: usize) -> Self {
-        let patrol = RefCell::new(world.patrols[node].clone());
+        let schedule = RefCell::new(world.schedules[node].clone());
         Self {
             world,
             node,
-            patrol,
+            schedule,
         }
     }
 
-    pub(super) fn into_patrol(self) -> Patrol {
-        self.patrol.into_inner()
+    pub(super) fn into_schedule(self) -> ProbeSchedule {
+        self.schedule.into_inner()
     }
 
-    pub(super) fn present(&self, node: usize) -> Standing {
-        let doer = &self.world.doers[node];
+    pub(super) fn present(&self, node: usize) -> TransactionSnapshot {
+        let doer = &self.world.task_states[node];
         let wait = doer.waits_for().and_then(|(is_first, token)| {
             if is_first {
                 self.world.first.wait((node, token), &key(true))
@@ -40,7 +40,7 @@ impl<'a, A: ResourceType, B: ResourceType> Site<'a, A, B> {
                 self.world.second.wait((node, token), &key(false))
             }
         });
-        Standing {
+        TransactionSnapshot {
             born: born(node),
             given_back: doer.given_back,
             waits: wait.into_iter().collect(),
@@ -49,22 +49,22 @@ impl<'a, A: ResourceType, B: ResourceType> Site<'a, A, B> {
 
     /// Returns this node's task if the task is a transaction. The root has no task.
     fn transaction(&self) -> Option<usize> {
-        let doer = self.world.doers.get(self.node);
+        let doer = self.world.task_states.get(self.node);
         doer.filter(|doer| doer.is_transaction).map(|_| self.node)
     }
 }
 
-impl<A: ResourceType, B: ResourceType> Ground for Site<'_, A, B> {
+impl<A: ResourceType, B: ResourceType> NodeView for Site<'_, A, B> {
     type Transaction = usize;
 
-    fn obstacles(&self, from: Option<PeerId>, look: &Look) -> Obstacles<usize> {
-        let found = if look.at().key == key(true) {
-            self.world.first.in_the_way(self.node, from, look)
+    fn obstacles(&self, from: Option<PeerId>, probe: &Probe) -> ProbeBlockers<usize> {
+        let found = if probe.at().key == key(true) {
+            self.world.first.find_blockers(self.node, from, probe)
         } else {
-            self.world.second.in_the_way(self.node, from, look)
+            self.world.second.find_blockers(self.node, from, probe)
         };
         let holder = self.transaction().filter(|_| !found.holds.is_empty());
-        Obstacles {
+        ProbeBlockers {
             holders: holder.into_iter().collect(),
             older: found.older.into_vec(),
             debtors: found.debtors,
@@ -72,8 +72,8 @@ impl<A: ResourceType, B: ResourceType> Ground for Site<'_, A, B> {
         }
     }
 
-    fn older(&self, look: &Look, request: Order) -> Older<usize> {
-        let is_first = look.at().key == key(true);
+    fn older(&self, probe: &Probe, request: Order) -> Older<usize> {
+        let is_first = probe.at().key == key(true);
         let asker = if is_first {
             self.world.first.asker_of(self.node, request)
         } else {
@@ -81,13 +81,13 @@ impl<A: ResourceType, B: ResourceType> Ground for Site<'_, A, B> {
         };
         match asker {
             Some(Ok(token)) => {
-                let are_rivals = if is_first {
-                    self.world.first.are_rivals(self.node, token, look)
+                let do_conflict = if is_first {
+                    self.world.first.do_conflict(self.node, token, probe)
                 } else {
-                    self.world.second.are_rivals(self.node, token, look)
+                    self.world.second.do_conflict(self.node, token, probe)
                 };
                 let wait = self.present(self.node).waits.pop();
-                let wait = wait.filter(|_| are_rivals);
+                let wait = wait.filter(|_| do_conflict);
                 wait.map_or(Older::Gone, |wait| {
                     Older::Here(vec![(self.transaction(), wait)])
                 })
@@ -97,28 +97,28 @@ impl<A: ResourceType, B: ResourceType> Ground for Site<'_, A, B> {
         }
     }
 
-    fn standing(&self, of: &usize) -> Standing {
+    fn standing(&self, of: &usize) -> TransactionSnapshot {
         self.present(*of)
     }
 
-    fn run_of(&self, peer: PeerId) -> Option<Party> {
-        let mut nodes = 0..self.world.doers.len();
-        nodes.find(|node| debtor(*node) == peer).map(party)
+    fn run_of(&self, peer: PeerId) -> Option<Incarnation> {
+        let mut nodes = 0..self.world.task_states.len();
+        nodes.find(|node| debtor(*node) == peer).map(incarnation)
     }
 
-    fn admits(&self, look: &Look, request: Order) -> bool {
-        self.patrol.borrow_mut().admits(look, request)
+    fn admits(&self, probe: &Probe, request: Order) -> bool {
+        self.schedule.borrow_mut().admits(probe, request)
     }
 
-    fn admits_to(&self, look: &Look, to: PeerId, want: Option<&Order>) -> bool {
-        self.patrol.borrow_mut().admits_to(look, to, want)
+    fn admits_to(&self, probe: &Probe, to: PeerId, want: Option<&Order>) -> bool {
+        self.schedule.borrow_mut().admits_to(probe, to, want)
     }
 
-    fn on_first_back(&self, look: &Look) -> bool {
-        self.patrol.borrow_mut().on_first_back(look)
+    fn on_first_back(&self, probe: &Probe) -> bool {
+        self.schedule.borrow_mut().on_first_back(probe)
     }
 
-    fn on_second_back(&self, look: &Look) -> bool {
-        self.patrol.borrow_mut().on_second_back(look)
+    fn on_second_back(&self, probe: &Probe) -> bool {
+        self.schedule.borrow_mut().on_second_back(probe)
     }
 }

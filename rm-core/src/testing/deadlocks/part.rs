@@ -3,14 +3,14 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::world::{NOW, ROOT, party};
+use super::world::{NOW, ROOT, incarnation};
 use crate::credit::Opaque;
-use crate::deadlock::Look;
+use crate::deadlock::Probe;
 use crate::deadlock::follow::Wait;
 use crate::effect::{Effect, Effects};
 use crate::id::{LoanId, Order, PeerId, Token};
 use crate::message::Message;
-use crate::owner::{AskedFrom, Blocked, Owner, OwnerObstacles, Request, Settings};
+use crate::owner::{AskedFrom, Blocked, Owner, OwnerBlockers, Request, Settings};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::testing::any_key;
@@ -38,7 +38,7 @@ impl<T: ResourceType> Part<T> {
         let capital = resource_type.capital(&any_key());
         let settings = |node| {
             let settings = Settings::default().with_policy(Policy::Exact);
-            Arc::new(settings.with_party(party(node), ""))
+            Arc::new(settings.with_incarnation(incarnation(node), ""))
         };
         let debtor = |node| {
             let mut owner = Owner::debtor(settings(node), capital.clone(), 0, LoanId::default());
@@ -125,23 +125,23 @@ impl<T: ResourceType> Part<T> {
     }
 
     /// Returns the definite blockers of the request that the probe has reached.
-    pub(super) fn in_the_way(
+    pub(super) fn find_blockers(
         &self,
         node: usize,
         from: Option<PeerId>,
-        look: &Look,
-    ) -> OwnerObstacles {
-        let level = look.level.read_level::<T::Credit, T::Level>();
+        probe: &Probe,
+    ) -> OwnerBlockers {
+        let level = probe.level.read_level::<T::Credit, T::Level>();
         let level = level.expect("the probe carries a valid level");
-        self.owners[node].in_the_way(Blocked {
+        self.owners[node].find_blockers(Blocked {
             level: &level,
-            want: look.want,
+            want: probe.want,
             from: match from {
                 Some(ROOT) => AskedFrom::Creditor,
                 Some(peer) => AskedFrom::Debtor(peer),
                 None => AskedFrom::Here,
             },
-            turn: look.number,
+            turn: probe.number,
         })
     }
 
@@ -150,11 +150,11 @@ impl<T: ResourceType> Part<T> {
     }
 
     /// Returns `true` if the given request conflicts with the request that the probe has reached.
-    pub(super) fn are_rivals(&self, node: usize, token: Token, look: &Look) -> bool {
+    pub(super) fn do_conflict(&self, node: usize, token: Token, probe: &Probe) -> bool {
         let owner = &self.owners[node];
-        let level = look.level.read_level::<T::Credit, T::Level>();
+        let level = probe.level.read_level::<T::Credit, T::Level>();
         let asked = owner.asked_by(token).zip(level.ok());
-        asked.is_some_and(|(waiting, level)| owner.are_rivals(waiting.level, &level))
+        asked.is_some_and(|(waiting, level)| owner.do_conflict(waiting.level, &level))
     }
 
     pub(super) fn wait(

@@ -4,9 +4,9 @@ use super::node_view::Site;
 use super::part::{Part, Said};
 use super::{Lock, Scenario};
 use crate::deadlock::follow::{begin, follow};
-use crate::deadlock::schedule::Patrol;
-use crate::deadlock::{Link, Look};
-use crate::id::{Boot, Class, NodeId, Order, Party, PeerId, ResourceKey, Stamp, Token};
+use crate::deadlock::schedule::ProbeSchedule;
+use crate::deadlock::{Link, Probe};
+use crate::id::{Boot, Class, Incarnation, NodeId, Order, PeerId, ResourceKey, Stamp, Token};
 use crate::resource::ResourceType;
 use crate::time::Time;
 
@@ -19,8 +19,8 @@ pub(super) const ROOT: PeerId = PeerId(1_000);
 /// livelock.
 const MESSAGES_MAX: usize = 10_000;
 
-pub(super) const fn party(node: usize) -> Party {
-    Party {
+pub(super) const fn incarnation(node: usize) -> Incarnation {
+    Incarnation {
         node: NodeId(node as u64 + 1),
         boot: Boot(0),
     }
@@ -31,7 +31,7 @@ const fn order(node: usize, moment: u64) -> Order {
     Order {
         class: Class::New,
         stamp: Stamp(moment),
-        party: party(node),
+        party: incarnation(node),
         seq: moment,
     }
 }
@@ -46,23 +46,23 @@ pub(super) fn key(is_first: bool) -> ResourceKey {
 pub(super) struct World<A: ResourceType, B: ResourceType> {
     pub(super) first: Part<A>,
     pub(super) second: Part<B>,
-    pub(super) doers: Vec<Doer>,
+    pub(super) task_states: Vec<TaskState>,
     /// Probes in flight, each with its destination node and the sender's peer ID at that node.
-    looks: Vec<(usize, PeerId, Look)>,
-    pub(super) patrols: Vec<Patrol>,
+    probes: Vec<(usize, PeerId, Probe)>,
+    pub(super) schedules: Vec<ProbeSchedule>,
     moment: u64,
     withdrawals: u8,
 }
 
 /// The state of one task.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Doer {
+pub(super) struct TaskState {
     pub(super) is_transaction: bool,
     stage: Stage,
     /// Number of locks that the task has requested so far.
     asked: u32,
     pub(super) given_back: u64,
-    looks: u8,
+    probes: u8,
     /// Whether the task has a probe in flight and was stuck at some point since that probe started.
     was_stuck: bool,
     is_denied: bool,
@@ -76,7 +76,7 @@ enum Stage {
     Waits(bool),
 }
 
-impl Doer {
+impl TaskState {
     /// Returns the pending request, if any: whether it is for the first resource, and its token.
     pub(super) const fn waits_for(&self) -> Option<(bool, Token)> {
         match self.stage {
@@ -110,28 +110,31 @@ pub(super) const fn born(node: usize) -> Order {
 impl<A: ResourceType, B: ResourceType> World<A, B> {
     pub(super) fn new(scenario: &Scenario<A, B>) -> Self {
         let nodes = scenario.tasks.len();
-        let doer = |task: &super::Task<_, _>| Doer {
+        let doer = |task: &super::Task<_, _>| TaskState {
             is_transaction: task.is_transaction,
             stage: Stage::Runs,
             asked: 0,
             given_back: 0,
-            looks: scenario.looks,
+            probes: scenario.looks,
             was_stuck: false,
             is_denied: false,
         };
         Self {
             first: Part::new(&scenario.types.0, nodes),
             second: Part::new(&scenario.types.1, nodes),
-            doers: scenario.tasks.iter().map(doer).collect(),
-            looks: Vec::new(),
-            patrols: vec![Patrol::default(); nodes + 1],
+            task_states: scenario.tasks.iter().map(doer).collect(),
+            probes: Vec::new(),
+            schedules: vec![ProbeSchedule::default(); nodes + 1],
             moment: 100,
             withdrawals: scenario.withdrawals,
         }
     }
 
     pub(super) fn denials(&self) -> usize {
-        self.doers.iter().filter(|doer| doer.is_denied).count()
+        self.task_states
+            .iter()
+            .filter(|doer| doer.is_denied)
+            .count()
     }
 
     /// Returns `true` if no messages other than probes are in flight.
@@ -148,8 +151,8 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
             next.tidy(scenario);
             all.push(changed.map(|()| next));
         };
-        for node in 0..self.doers.len() {
-            let doer = &self.doers[node];
+        for node in 0..self.task_states.len() {
+            let doer = &self.task_states[node];
             match doer.stage {
                 Stage::Done => {}
                 Stage::Runs => add(&mut |next| {
@@ -170,10 +173,10 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
                             Ok(())
                         });
                     }
-                    if doer.is_transaction && doer.looks > 0 {
+                    if doer.is_transaction && doer.probes > 0 {
                         add(&mut |next| {
-                            next.doers[node].looks -= 1;
-                            next.look(scenario, node)
+                            next.task_states[node].probes -= 1;
+                            next.send_probe(scenario, node)
                         });
                     }
                 }
@@ -182,53 +185,55 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
                 if self.first.has_mail(node, is_up) {
                     add(&mut |next| {
                         let said = next.first.deliver(node, is_up);
-                        next.doers[node].hear(said);
+                        next.task_states[node].hear(said);
                         Ok(())
                     });
                 }
                 if self.second.has_mail(node, is_up) {
                     add(&mut |next| {
                         let said = next.second.deliver(node, is_up);
-                        next.doers[node].hear(said);
+                        next.task_states[node].hear(said);
                         Ok(())
                     });
                 }
             }
         }
-        for index in 0..self.looks.len() {
+        for index in 0..self.probes.len() {
             // Probe loss needs no transition, because it is equivalent to a probe that is never
             // delivered.
-            add(&mut |next| next.take_look(scenario, index));
+            add(&mut |next| next.handle_probe(scenario, index));
         }
         all
     }
 
     /// Normalizes the state and recomputes its derived fields.
     fn tidy(&mut self, scenario: &Scenario<A, B>) {
-        self.looks
-            .sort_by_key(|(to, from, look)| (*to, *from, look.number, look.path.len()));
-        if self.looks.is_empty() {
+        self.probes
+            .sort_by_key(|(to, from, probe)| (*to, *from, probe.number, probe.path.len()));
+        if self.probes.is_empty() {
             // Records of finished probes have no observable effect.
-            self.patrols.fill(Patrol::default());
+            self.schedules.fill(ProbeSchedule::default());
         }
-        for node in 0..self.doers.len() {
-            let looks = |(.., look): &(usize, PeerId, Look)| look.looker() == Some(born(node));
-            let is_looking = self.looks.iter().any(looks);
-            let was_stuck = self.doers[node].was_stuck;
-            self.doers[node].was_stuck = is_looking && (was_stuck || self.is_stuck(scenario, node));
+        for node in 0..self.task_states.len() {
+            let probes =
+                |(.., probe): &(usize, PeerId, Probe)| probe.initiator() == Some(born(node));
+            let is_probing = self.probes.iter().any(probes);
+            let was_stuck = self.task_states[node].was_stuck;
+            self.task_states[node].was_stuck =
+                is_probing && (was_stuck || self.is_stuck(scenario, node));
         }
     }
 
     /// Makes a running task request its next lock, or release all locks if its script is finished.
     fn step(&mut self, scenario: &Scenario<A, B>, node: usize) {
-        let asked = self.doers[node].asked;
+        let asked = self.task_states[node].asked;
         let Some(lock) = scenario.tasks[node].locks.get(asked as usize) else {
             self.give_back(node);
             return;
         };
         self.moment += 1;
         let order = order(node, self.moment);
-        let doer = &mut self.doers[node];
+        let doer = &mut self.task_states[node];
         doer.asked += 1;
         let said = match lock {
             Lock::First(level) => {
@@ -241,21 +246,21 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
                     .acquire(node, token(asked), order, level.clone())
             }
         };
-        self.doers[node].hear(said);
+        self.task_states[node].hear(said);
     }
 
     /// Cancels a task's pending request. The task continues without the lock.
     fn withdraw(&mut self, node: usize) {
-        match self.doers[node].waits_for() {
+        match self.task_states[node].waits_for() {
             Some((true, token)) => self.first.cancel(node, token),
             Some((false, token)) => self.second.cancel(node, token),
             None => {}
         }
-        self.doers[node].stage = Stage::Runs;
+        self.task_states[node].stage = Stage::Runs;
     }
 
     fn release_all(&mut self, node: usize) {
-        for index in 0..self.doers[node].asked {
+        for index in 0..self.task_states[node].asked {
             self.first.release(node, token(index));
             self.second.release(node, token(index));
         }
@@ -264,15 +269,15 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
     /// Releases all locks of a task and marks the task as done.
     fn give_back(&mut self, node: usize) {
         self.release_all(node);
-        let doer = &mut self.doers[node];
+        let doer = &mut self.task_states[node];
         doer.given_back += 1;
         doer.stage = Stage::Done;
     }
 
     /// Starts a deadlock probe for a waiting task.
-    fn look(&mut self, scenario: &Scenario<A, B>, node: usize) -> Result<(), String> {
-        self.doers[node].was_stuck = self.is_stuck(scenario, node);
-        let number = self.patrols[node].next_number();
+    fn send_probe(&mut self, scenario: &Scenario<A, B>, node: usize) -> Result<(), String> {
+        self.task_states[node].was_stuck = self.is_stuck(scenario, node);
+        let number = self.schedules[node].next_number();
         let standing = Site::new(self, node).present(node);
         let wait = standing.waits.first().cloned();
         let Some(wait) = wait else {
@@ -281,30 +286,30 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         self.follow(node, None, begin(number, &standing, &wait))
     }
 
-    fn take_look(&mut self, _: &Scenario<A, B>, index: usize) -> Result<(), String> {
-        let (to, from, look) = self.looks.remove(index);
-        self.follow(to, Some(from), look)
+    fn handle_probe(&mut self, _: &Scenario<A, B>, index: usize) -> Result<(), String> {
+        let (to, from, probe) = self.probes.remove(index);
+        self.follow(to, Some(from), probe)
     }
 
-    fn follow(&mut self, node: usize, from: Option<PeerId>, look: Look) -> Result<(), String> {
+    fn follow(&mut self, node: usize, from: Option<PeerId>, probe: Probe) -> Result<(), String> {
         let mut out = Vec::new();
         let site = Site::new(self, node);
-        let circle = follow(&site, from, look, &mut out);
-        let patrol = site.into_patrol();
-        self.patrols[node] = patrol;
-        let root = self.doers.len();
-        for (to, look) in out {
+        let cycle = follow(&site, from, probe, &mut out);
+        let schedule = site.into_schedule();
+        self.schedules[node] = schedule;
+        let root = self.task_states.len();
+        for (to, probe) in out {
             let (to, from) = match to {
                 ROOT => (root, super::part::debtor(node)),
                 peer => (peer.0 as usize - 1, ROOT),
             };
-            self.looks.push((to, from, look));
+            self.probes.push((to, from, probe));
         }
-        circle.map_or(Ok(()), |path| self.deny(node, &path))
+        cycle.map_or(Ok(()), |path| self.deny(node, &path))
     }
 
     fn deny(&mut self, node: usize, path: &[Link]) -> Result<(), String> {
-        let doer = &mut self.doers[node];
+        let doer = &mut self.task_states[node];
         if !doer.was_stuck {
             let names: Vec<_> = path.iter().map(|link| link.request.party.node.0).collect();
             return Err(format!(
@@ -322,15 +327,15 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
     /// without a transaction released their locks, and all running tasks finished. Tasks without a
     /// transaction keep their pending requests.
     fn is_stuck(&self, scenario: &Scenario<A, B>, node: usize) -> bool {
-        if self.doers[node].waits_for().is_none() || !self.doers[node].is_transaction {
+        if self.task_states[node].waits_for().is_none() || !self.task_states[node].is_transaction {
             return false;
         }
         let mut world = self.clone();
         for _ in 0..MESSAGES_MAX {
             let mut is_quiet = true;
-            for other in 0..world.doers.len() {
-                let is_transaction = world.doers[other].is_transaction;
-                match world.doers[other].stage {
+            for other in 0..world.task_states.len() {
+                let is_transaction = world.task_states[other].is_transaction;
+                match world.task_states[other].stage {
                     Stage::Waits(_) if is_transaction && other > node => {
                         world.withdraw(other);
                         world.give_back(other);
@@ -345,7 +350,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
                 }
                 is_quiet &= !world.deliver_all(other);
             }
-            if world.doers[node].waits_for().is_none() {
+            if world.task_states[node].waits_for().is_none() {
                 return false;
             }
             if is_quiet {
@@ -361,12 +366,12 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         for is_up in [true, false] {
             while self.first.has_mail(node, is_up) {
                 let said = self.first.deliver(node, is_up);
-                self.doers[node].hear(said);
+                self.task_states[node].hear(said);
                 is_busy = true;
             }
             while self.second.has_mail(node, is_up) {
                 let said = self.second.deliver(node, is_up);
-                self.doers[node].hear(said);
+                self.task_states[node].hear(said);
                 is_busy = true;
             }
         }
@@ -375,7 +380,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
 
     /// Returns the nodes whose transaction is the youngest in a deadlock.
     pub(super) fn stuck(&self, scenario: &Scenario<A, B>) -> Vec<usize> {
-        let nodes = 0..self.doers.len();
+        let nodes = 0..self.task_states.len();
         nodes
             .filter(|node| self.is_stuck(scenario, *node))
             .collect()
@@ -385,16 +390,18 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
     /// and no probe is lost.
     pub(super) fn finds_one(&self, scenario: &Scenario<A, B>) -> bool {
         let mut world = self.clone();
-        world.looks.clear();
-        for node in 0..world.doers.len() {
-            if world.doers[node].waits_for().is_none() || !world.doers[node].is_transaction {
+        world.probes.clear();
+        for node in 0..world.task_states.len() {
+            if world.task_states[node].waits_for().is_none()
+                || !world.task_states[node].is_transaction
+            {
                 continue;
             }
-            if world.look(scenario, node).is_err() {
+            if world.send_probe(scenario, node).is_err() {
                 return false;
             }
-            while !world.looks.is_empty() {
-                if world.take_look(scenario, 0).is_err() {
+            while !world.probes.is_empty() {
+                if world.handle_probe(scenario, 0).is_err() {
                     return false;
                 }
             }

@@ -12,7 +12,7 @@ use super::channel::Channel;
 use super::plan::Plan;
 use super::store::Store;
 use super::world::{Phase, World};
-use crate::credit::{Colour, Credit};
+use crate::credit::{CompatibilityClass, Credit};
 use crate::message::{Claim, Claimed, Grant, Message, Steps, Want};
 use crate::owner::view::{
     FenceHashing, LinkNumbers, NumberKind, OWN_LINK, hash_order, hash_step, hash_value,
@@ -99,9 +99,9 @@ impl World {
             }
         }
         if plan.clocks == FenceHashing::Kept {
-            for &((credit, colour), fence) in &self.ended {
+            for &((credit, class), fence) in &self.ended {
                 scratch.add(credit.number());
-                scratch.add(number_of(colour));
+                scratch.add(number_of(class));
                 scratch.add_long(fence);
             }
         }
@@ -109,8 +109,8 @@ impl World {
     }
 }
 
-fn number_of(colour: Option<Colour>) -> u32 {
-    colour.map_or(0, |Colour(number)| 1 + u32::from(number))
+fn number_of(class: Option<CompatibilityClass>) -> u32 {
+    class.map_or(0, |CompatibilityClass(number)| 1 + u32::from(number))
 }
 
 /// Hashes a message except for its link numbers, which are recorded in `numbers` instead. As with
@@ -173,11 +173,11 @@ pub(super) fn hash_message<C: Credit, L: Hash>(
                 fence,
                 limit: _,
                 value,
-                colour,
+                colour: class,
             } = grant;
             numbers.note_loan(OWN_LINK, *loan);
             numbers.note_version(OWN_LINK, *version);
-            (4_u8, delta, colour, fenced(fence)).hash(state);
+            (4_u8, delta, class, fenced(fence)).hash(state);
             hash_order(order, state);
             hash_value(value.as_ref(), clocks, state);
             hash_steps(steps, state);
@@ -196,10 +196,10 @@ pub(super) fn hash_message<C: Credit, L: Hash>(
             delta,
             fence,
             value,
-            colour,
+            colour: class,
         } => {
             numbers.note_loan(OWN_LINK, *loan);
-            (7_u8, delta, colour, fenced(fence)).hash(state);
+            (7_u8, delta, class, fenced(fence)).hash(state);
             hash_value(value.as_ref(), clocks, state);
         }
         Message::Revoke { loan, reason: _ } => {
@@ -230,7 +230,7 @@ fn hash_claim<C: Credit>(
         amount,
         fence,
         value,
-        colour,
+        colour: class,
     } = claim;
     numbers.note_loan(OWN_LINK, *loan);
     let fence = if clocks == FenceHashing::Kept {
@@ -238,7 +238,7 @@ fn hash_claim<C: Credit>(
     } else {
         0
     };
-    (13_u8, epoch, amount, fence, colour).hash(state);
+    (13_u8, epoch, amount, fence, class).hash(state);
     hash_value(value.as_ref(), clocks, state);
 }
 

@@ -10,7 +10,7 @@ use super::plan::{Fault, Plan};
 use super::script::Step;
 use super::store::{CreditId, Store};
 use super::world::{ClientState, Phase, World};
-use crate::credit::{Colour, Credit, Level};
+use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::id::{Order, PeerId};
 use crate::message::{Grant, Message};
 use crate::owner::Owner;
@@ -37,18 +37,18 @@ impl<'a, T: ResourceType> Checked<'a, T> {
     /// Checks a newly discovered state.
     pub(super) fn check(&self) -> Result<(), Fault> {
         match T::LENDING {
-            Lending::Loaned => self.check_books()?,
+            Lending::Loaned => self.check_ledgers()?,
             Lending::UsedUp => self.check_total()?,
         }
         self.check_exclusion()?;
-        self.check_colours()?;
+        self.check_classes()?;
         self.check_values()?;
         if self.world.is_quiet() {
             let pending = self.pending_requests();
             self.check_progress(&pending)?;
             self.check_nothing_left_over(&pending)?;
-            self.check_both_books_of_wants()?;
-            self.check_wind_ups()?;
+            self.check_wants_on_both_sides()?;
+            self.check_shutdowns()?;
         }
         Ok(())
     }
@@ -79,14 +79,14 @@ impl<'a, T: ResourceType> Checked<'a, T> {
     }
 
     /// Checks that all credit that a creditor records as lent is at the debtor or in flight.
-    fn check_books(&self) -> Result<(), Fault> {
+    fn check_ledgers(&self) -> Result<(), Fault> {
         for debtor in 1..self.world.owners.len() {
             let creditor = self.plan.tree.creditor(debtor);
-            let under_way = self
-                .under_way(Channel::down(debtor))
-                .chain(self.under_way(Channel::up(debtor)));
+            let in_flight = self
+                .in_flight(Channel::down(debtor))
+                .chain(self.in_flight(Channel::up(debtor)));
             let there = self.owner(debtor).borrowed().clone();
-            let all = under_way
+            let all = in_flight
                 .into_iter()
                 .try_fold(there, |sum, delta| sum.join(delta));
             let lent = self.owner(creditor).loan(PeerId(debtor as u64));
@@ -110,9 +110,9 @@ impl<'a, T: ResourceType> Checked<'a, T> {
     /// Checks that no unit of consumable credit is in two places.
     fn check_total(&self) -> Result<(), Fault> {
         let here = self.owners().map(|owner| owner.borrowed());
-        let under_way = (0..self.world.queues.len()).flat_map(|channel| self.under_way(channel));
+        let in_flight = (0..self.world.queues.len()).flat_map(|channel| self.in_flight(channel));
         let total = here
-            .chain(under_way)
+            .chain(in_flight)
             .try_fold(T::Credit::empty(), |sum, credit| sum.join(credit));
         match total {
             Some(total) if self.plan.capital.covers(&total) => Ok(()),
@@ -121,7 +121,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
     }
 
     /// Returns the credit in flight on a channel.
-    fn under_way(&self, channel: usize) -> impl Iterator<Item = &'a T::Credit> {
+    fn in_flight(&self, channel: usize) -> impl Iterator<Item = &'a T::Credit> {
         self.messages(channel).filter_map(Message::credit)
     }
 
@@ -175,29 +175,36 @@ impl<'a, T: ResourceType> Checked<'a, T> {
 
     /// Checks that all credit subject to compatibility classes is in the same class (or none yet),
     /// and that all owners, messages and holders that record the class agree.
-    fn check_colours(&self) -> Result<(), Fault> {
+    fn check_classes(&self) -> Result<(), Fault> {
         let all = T::coloured(&self.plan.capital);
         if all.is_empty() {
             return Ok(());
         }
-        let is_coloured = |credit: &T::Credit| !credit.restrict(&all).is_empty();
-        let here = |owner: &Owner<T>| is_coloured(&owner.borrowed().less(owner.lent()));
+        let is_classified = |credit: &T::Credit| !credit.restrict(&all).is_empty();
+        let here = |owner: &Owner<T>| is_classified(&owner.borrowed().less(owner.lent()));
         let known = self
             .owners()
-            .filter(|owner| owner.colour().is_some() || here(owner))
-            .map(Owner::colour);
-        let under_way = (0..self.world.queues.len()).flat_map(|channel| self.messages(channel));
-        let sent = under_way.filter_map(|message| match message {
-            Message::Grant(Grant { delta, colour, .. }) | Message::Return { delta, colour, .. } => {
-                is_coloured(delta).then_some(*colour)
-            }
+            .filter(|owner| owner.compatibility_class().is_some() || here(owner))
+            .map(Owner::compatibility_class);
+        let in_flight = (0..self.world.queues.len()).flat_map(|channel| self.messages(channel));
+        let sent = in_flight.filter_map(|message| match message {
+            Message::Grant(Grant {
+                delta,
+                colour: class,
+                ..
+            })
+            | Message::Return {
+                delta,
+                colour: class,
+                ..
+            } => is_classified(delta).then_some(*class),
             _ => None,
         });
         let held = self.world.clients.iter().map(|client| client.colour);
         let held = held.filter(Option::is_some);
-        let mut colours = known.chain(sent).chain(held);
-        let first = colours.next();
-        match colours.find(|&colour| Some(colour) != first) {
+        let mut classes = known.chain(sent).chain(held);
+        let first = classes.next();
+        match classes.find(|&class| Some(class) != first) {
             None => Ok(()),
             Some(other) => Err(Fault(format!(
                 "credit of two compatibility classes is in use: {first:?} and {other:?}"
@@ -206,14 +213,18 @@ impl<'a, T: ResourceType> Checked<'a, T> {
     }
 
     /// Returns the current compatibility class. Only valid in a quiescent state.
-    fn colour(&self) -> Option<Colour> {
-        self.owners().find_map(Owner::colour)
+    fn compatibility_class(&self) -> Option<CompatibilityClass> {
+        self.owners().find_map(Owner::compatibility_class)
     }
 
     /// Returns the level that a request waits for in a quiescent state. A request outside the
     /// current compatibility class waits for all credit that is subject to classes.
-    fn reckoned(&self, ask: &T::Credit, colour: Option<Colour>) -> T::Level {
-        reckoned::<T>(&level::<T>(ask, colour), self.colour(), &self.plan.capital)
+    fn reckoned(&self, ask: &T::Credit, class: Option<CompatibilityClass>) -> T::Level {
+        reckoned::<T>(
+            &level::<T>(ask, class),
+            self.compatibility_class(),
+            &self.plan.capital,
+        )
     }
 
     fn pending_requests(&self) -> Vec<Pending<T::Level>> {
@@ -227,18 +238,18 @@ impl<'a, T: ResourceType> Checked<'a, T> {
             let (need, try_only) = match &plan.clients[index].steps[step] {
                 Step::Acquire {
                     ask,
-                    colour,
+                    colour: class,
                     try_only,
-                } => (self.reckoned(ask, *colour), *try_only),
-                Step::Convert { to, colour } => {
+                } => (self.reckoned(ask, *class), *try_only),
+                Step::Convert { to, colour: class } => {
                     let has = T::Level::of(store.credit(client.holds));
-                    (self.reckoned(to, *colour).beyond(&has), false)
+                    (self.reckoned(to, *class).beyond(&has), false)
                 }
                 Step::Cancel
                 | Step::Reduce { .. }
                 | Step::Release
                 | Step::ReturnSpare
-                | Step::WindUp
+                | Step::GracefulShutdown
                 | Step::WriteValue => continue,
             };
             pending.push(Pending {
@@ -287,7 +298,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         let is_over = |order: &Order| {
             let is_pending = pending.iter().any(|request| request.order.seq == order.seq);
             // A graceful shutdown never counts as finished.
-            !is_pending && !plan.is_wind_up(*order)
+            !is_pending && !plan.is_shutdown_order(*order)
         };
         let fault = |node: usize, what: &str, order: Order| {
             let (node, request) = (plan.tree.name(node), plan.request_name(order));
@@ -299,7 +310,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
             if let Some(waiting) = owner.waiting().find(|waiting| is_over(&waiting.order)) {
                 return fault(node, "collects credit for", waiting.order);
             }
-            if let Some((order, _)) = owner.standing_wants().find(|(order, _)| is_over(order)) {
+            if let Some((order, _)) = owner.pending_wants().find(|(order, _)| is_over(order)) {
                 return fault(node, "has an outstanding want for", order);
             }
             let borrowed = owner.borrowed();
@@ -314,10 +325,10 @@ impl<'a, T: ResourceType> Checked<'a, T> {
 
     /// Checks graceful shutdowns in a quiescent state. A shutdown may only be incomplete if a
     /// holder at or below that owner blocks it, and the owner must not keep free credit.
-    fn check_wind_ups(&self) -> Result<(), Fault> {
+    fn check_shutdowns(&self) -> Result<(), Fault> {
         let plan = self.plan;
         for (node, owner) in self.owners().enumerate() {
-            if !owner.is_winding_up() || owner.is_wound_up() {
+            if !owner.is_shutting_down() || owner.is_shutdown_complete() {
                 continue;
             }
             let is_below = |mut place: usize| {
@@ -349,14 +360,14 @@ impl<'a, T: ResourceType> Checked<'a, T> {
 
     /// Checks that, in a quiescent state, every want queued at a creditor is also outstanding at
     /// its debtor with the same version.
-    fn check_both_books_of_wants(&self) -> Result<(), Fault> {
+    fn check_wants_on_both_sides(&self) -> Result<(), Fault> {
         let plan = self.plan;
         for (node, owner) in self.owners().enumerate() {
             for (peer, order, version) in owner.debtors_wants() {
                 let debtor = peer.0 as usize;
                 if !self
                     .owner(debtor)
-                    .standing_wants()
+                    .pending_wants()
                     .any(|want| want == (order, version))
                 {
                     return Err(Fault(format!(

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::script::{self, Client, Place, Step, Tree};
 use super::store::{MessageId, Registers, Store};
-use crate::credit::{Colour, Level};
+use crate::credit::{CompatibilityClass, Level};
 use crate::effect::Effects;
 use crate::id::{Order, PeerId, Token};
 use crate::owner::view::FenceHashing;
@@ -41,10 +41,13 @@ impl<T: ResourceType> Plan<T> {
     }
 
     /// Returns `true` if `order` belongs to a graceful shutdown.
-    pub(super) fn is_wind_up(&self, order: Order) -> bool {
+    pub(super) fn is_shutdown_order(&self, order: Order) -> bool {
         let place = self.requests.get(order.seq as usize);
         place.is_some_and(|place| {
-            matches!(self.clients[place.client].steps[place.step], Step::WindUp)
+            matches!(
+                self.clients[place.client].steps[place.step],
+                Step::GracefulShutdown
+            )
         })
     }
 
@@ -56,15 +59,21 @@ impl<T: ResourceType> Plan<T> {
     }
 
     /// Returns the credit and compatibility class that a client requests at `step`.
-    pub(super) fn asked(&self, client: usize, step: usize) -> (&T::Credit, Option<Colour>) {
+    pub(super) fn asked(
+        &self,
+        client: usize,
+        step: usize,
+    ) -> (&T::Credit, Option<CompatibilityClass>) {
         match &self.clients[client].steps[step] {
-            Step::Acquire { ask, colour, .. } => (ask, *colour),
-            Step::Convert { to, colour } => (to, *colour),
+            Step::Acquire {
+                ask, colour: class, ..
+            } => (ask, *class),
+            Step::Convert { to, colour: class } => (to, *class),
             Step::Cancel
             | Step::Reduce { .. }
             | Step::Release
             | Step::ReturnSpare
-            | Step::WindUp
+            | Step::GracefulShutdown
             | Step::WriteValue => {
                 unreachable!("a client only waits after an acquire or convert step")
             }
@@ -117,10 +126,10 @@ impl<T: ResourceType> Plan<T> {
         match &self.clients[client].steps[step] {
             Step::Acquire {
                 ask,
-                colour,
+                colour: class,
                 try_only,
             } => {
-                let ask = level::<T>(ask, *colour);
+                let ask = level::<T>(ask, *class);
                 let request = Request {
                     try_only: *try_only,
                     ..Request::new(token, self.order(client, step), ask)
@@ -131,9 +140,9 @@ impl<T: ResourceType> Plan<T> {
                 let is_there = owner.cancel(now, token, fx);
                 assert!(is_there, "the waiting request or conversion exists");
             }
-            Step::Convert { to, colour } => {
+            Step::Convert { to, colour: class } => {
                 let order = self.order(client, step);
-                let to = level::<T>(to, *colour);
+                let to = level::<T>(to, *class);
                 owner.convert(now, Conversion::new(token, order, to), fx);
             }
             Step::Reduce { keep } => {
@@ -145,7 +154,7 @@ impl<T: ResourceType> Plan<T> {
             }
             Step::Release => owner.release(now, token, fx),
             Step::ReturnSpare => owner.return_spare(now, fx),
-            Step::WindUp => owner.wind_up(now, self.order(client, step), fx),
+            Step::GracefulShutdown => owner.shut_down_gracefully(now, self.order(client, step), fx),
             Step::WriteValue => {
                 let wrote = owner.write_value(token, &[client as u8, step as u8]);
                 wrote.expect("a script only writes while it holds the whole capital");

@@ -53,7 +53,7 @@ use crate::resource::ResourceType;
 use crate::testing::compatibility::differ;
 
 /// A summary of where in the tree steps are enabled.
-struct Unrest {
+struct EnabledSteps {
     /// For each node, the number of enabled steps in its subtree, excluding the link to its
     /// creditor.
     below: SmallVec<[u32; 8]>,
@@ -128,7 +128,7 @@ impl<T: ResourceType> Plan<T> {
         }
     }
 
-    fn unrest(&self, world: &World, actions: &Actions) -> Unrest {
+    fn unrest(&self, world: &World, actions: &Actions) -> EnabledSteps {
         let mut below: SmallVec<[u32; 8]> = SmallVec::from_elem(0, self.tree.len());
         for action in actions {
             if let Action::Client(client) = action {
@@ -136,7 +136,7 @@ impl<T: ResourceType> Plan<T> {
             }
         }
         let has_message = world.queues.iter().map(|&q| q != QueueId::EMPTY).collect();
-        let mut unrest = Unrest { below, has_message };
+        let mut unrest = EnabledSteps { below, has_message };
         // Debtors have higher numbers than their creditors.
         for debtor in (1..self.tree.len()).rev() {
             let part = unrest.below[debtor] + unrest.on_link(debtor);
@@ -146,7 +146,7 @@ impl<T: ResourceType> Plan<T> {
     }
 
     /// Returns the smallest cluster that contains `node`.
-    fn cluster(&self, node: usize, unrest: &Unrest) -> Members {
+    fn cluster(&self, node: usize, unrest: &EnabledSteps) -> Members {
         let mut members: Members = SmallVec::from_elem(false, self.tree.len());
         members[node] = true;
         loop {
@@ -174,7 +174,7 @@ impl<T: ResourceType> Plan<T> {
 /// A flag for each node: whether it is in the cluster.
 type Members = SmallVec<[bool; 8]>;
 
-impl Unrest {
+impl EnabledSteps {
     fn on_link(&self, debtor: usize) -> u32 {
         let on = |channel: usize| u32::from(self.has_message[channel]);
         on(Channel::up(debtor)) + on(Channel::down(debtor))

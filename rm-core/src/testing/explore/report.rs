@@ -109,10 +109,12 @@ impl<T: ResourceType> Plan<T> {
         let Some(place) = self.requests.get(order.seq as usize) else {
             return format!("an unknown request {order}");
         };
-        let (ask, colour) = match &self.clients[place.client].steps[place.step] {
-            Step::Acquire { ask, colour, .. } => (ask, *colour),
-            Step::Convert { to, colour } => (to, *colour),
-            Step::WindUp => {
+        let (ask, class) = match &self.clients[place.client].steps[place.step] {
+            Step::Acquire {
+                ask, colour: class, ..
+            } => (ask, *class),
+            Step::Convert { to, colour: class } => (to, *class),
+            Step::GracefulShutdown => {
                 let client = self.client_name(place.client);
                 return format!("{client}'s shutdown (#{})", order.seq);
             }
@@ -127,7 +129,7 @@ impl<T: ResourceType> Plan<T> {
         format!(
             "{}'s {} (#{})",
             self.client_name(place.client),
-            mode::<T>(ask, colour, self),
+            mode::<T>(ask, class, self),
             order.seq
         )
     }
@@ -147,7 +149,7 @@ impl<T: ResourceType> Plan<T> {
                 trace,
                 "{:>4}  {}",
                 index + 1,
-                self.action_in_words(&world, &store, action)
+                self.describe_action(&world, &store, action)
             );
             // A panic or violation here is the fault that the search found. It is printed at the
             // end of the trace.
@@ -155,7 +157,7 @@ impl<T: ResourceType> Plan<T> {
                 break;
             };
             for told in &outcome.told {
-                let _ = writeln!(trace, "        {}", self.told_in_words(&store, told));
+                let _ = writeln!(trace, "        {}", self.describe_told(&store, told));
             }
             if world.settle(self, &mut store, node, &outcome).is_err() {
                 break;
@@ -163,7 +165,7 @@ impl<T: ResourceType> Plan<T> {
             let _ = writeln!(
                 trace,
                 "        {}",
-                self.books_in_words(&world, &store, node)
+                self.describe_ledgers(&world, &store, node)
             );
             last = Some(node);
         }
@@ -171,7 +173,7 @@ impl<T: ResourceType> Plan<T> {
             let _ = writeln!(
                 trace,
                 "  end:  {}",
-                self.books_in_words(&world, &store, node)
+                self.describe_ledgers(&world, &store, node)
             );
         }
         let _ = writeln!(trace, "  => {}", found.fault.0);
@@ -185,7 +187,7 @@ impl<T: ResourceType> Plan<T> {
         }
     }
 
-    fn action_in_words(&self, world: &World, store: &Store<T>, action: Action) -> String {
+    fn describe_action(&self, world: &World, store: &Store<T>, action: Action) -> String {
         match action {
             Action::Client(client) => {
                 let client = usize::from(client);
@@ -195,25 +197,25 @@ impl<T: ResourceType> Plan<T> {
                 let what = match &self.clients[client].steps[state.step()] {
                     Step::Acquire {
                         ask,
-                        colour,
+                        colour: class,
                         try_only,
                     } => {
                         let verb = if *try_only { "tries" } else { "asks for" };
-                        format!("{verb} {} {ask:?}", mode::<T>(ask, *colour, self))
+                        format!("{verb} {} {ask:?}", mode::<T>(ask, *class, self))
                     }
                     Step::Cancel if state.phase == Phase::Holding => {
                         "cancels, but was already granted".into()
                     }
                     Step::Cancel => "cancels".into(),
-                    Step::Convert { to, colour } => {
-                        format!("converts to {} {to:?}", mode::<T>(to, *colour, self))
+                    Step::Convert { to, colour: class } => {
+                        format!("converts to {} {to:?}", mode::<T>(to, *class, self))
                     }
                     Step::Reduce { keep } => {
                         format!("reduces to {} {keep:?}", mode::<T>(keep, None, self))
                     }
                     Step::Release => "releases".into(),
                     Step::ReturnSpare => "makes its node return unused credit".into(),
-                    Step::WindUp => "makes its node shut down".into(),
+                    Step::GracefulShutdown => "makes its node shut down".into(),
                     Step::WriteValue => "writes the value".into(),
                 };
                 format!("{name} at {node} {what}")
@@ -223,13 +225,13 @@ impl<T: ResourceType> Plan<T> {
                 let (from, to) = Channel::of(index).ends(&self.tree);
                 let (from, to) = (self.tree.name(from), self.tree.name(to));
                 let message = store.messages(world.queues[index]).next();
-                let message = message.map_or_else(String::new, |m| self.message_in_words(m));
+                let message = message.map_or_else(String::new, |m| self.describe_message(m));
                 format!("{to} receives from {from}: {message}")
             }
         }
     }
 
-    fn told_in_words(&self, store: &Store<T>, told: &Told) -> String {
+    fn describe_told(&self, store: &Store<T>, told: &Told) -> String {
         let client = |index: u32| self.client_name(index as usize);
         match told {
             Told::Deny { token, why } => format!("{} is denied: {why}", client(token.index)),
@@ -247,7 +249,7 @@ impl<T: ResourceType> Plan<T> {
                 };
                 format!(
                     "to {name}: {}",
-                    self.message_in_words(store.message(*message))
+                    self.describe_message(store.message(*message))
                 )
             }
             Told::Wanted { token, order } => {
@@ -257,11 +259,11 @@ impl<T: ResourceType> Plan<T> {
         }
     }
 
-    fn message_in_words(&self, message: &Message<T::Credit, T::Level>) -> String {
+    fn describe_message(&self, message: &Message<T::Credit, T::Level>) -> String {
         render::of_message(message, &|order| self.request_name(*order))
     }
 
-    fn books_in_words(&self, world: &World, store: &Store<T>, node: usize) -> String {
+    fn describe_ledgers(&self, world: &World, store: &Store<T>, node: usize) -> String {
         let owner = store.owner(world.owners[node]);
         let mut text = format!(
             "[{}: borrowed {:?}, cached {:?}",
@@ -279,7 +281,7 @@ impl<T: ResourceType> Plan<T> {
         for waiting in owner.waiting() {
             let _ = write!(text, ", waits: {}", self.request_name(waiting.order));
         }
-        for (order, version) in owner.standing_wants() {
+        for (order, version) in owner.pending_wants() {
             let _ = write!(
                 text,
                 ", wants for {} v{}",

@@ -9,8 +9,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::credit::{Colour, Credit};
-use crate::id::{Class, NodeId, Order, Party, Stamp};
+use crate::credit::{CompatibilityClass, Credit};
+use crate::id::{Class, Incarnation, NodeId, Order, Stamp};
 
 /// Maximum number of request orders in one exploration.
 pub const ORDERS_MAX: usize = 10_000;
@@ -102,20 +102,20 @@ impl Tree {
 pub(super) enum Step<C> {
     Acquire {
         ask: C,
-        colour: Option<Colour>,
+        colour: Option<CompatibilityClass>,
         try_only: bool,
     },
     Cancel,
     Convert {
         to: C,
-        colour: Option<Colour>,
+        colour: Option<CompatibilityClass>,
     },
     Reduce {
         keep: C,
     },
     Release,
     ReturnSpare,
-    WindUp,
+    GracefulShutdown,
     WriteValue,
 }
 
@@ -195,8 +195,14 @@ impl<C> Client<C> {
     /// requests and returns all its credit. Like a request, the shutdown has a position in the
     /// request order.
     #[must_use]
+    pub fn shut_down_gracefully(self) -> Self {
+        self.then(Step::GracefulShutdown)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
     pub fn wind_up(self) -> Self {
-        self.then(Step::WindUp)
+        self.shut_down_gracefully()
     }
 
     /// Appends a step that writes the value, which requires holding the whole capital. Every later
@@ -212,12 +218,20 @@ impl<C> Client<C> {
     ///
     /// Panics if the last step is not an acquire or a conversion.
     #[must_use]
-    pub fn in_colour(mut self, of: Colour) -> Self {
+    pub fn in_class(mut self, of: CompatibilityClass) -> Self {
         match self.steps.last_mut() {
-            Some(Step::Acquire { colour, .. } | Step::Convert { colour, .. }) => *colour = Some(of),
+            Some(Step::Acquire { colour: class, .. } | Step::Convert { colour: class, .. }) => {
+                *class = Some(of)
+            }
             _ => panic!("only an acquire or convert step can have a compatibility class"),
         }
         self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_colour(self, of: CompatibilityClass) -> Self {
+        self.in_class(of)
     }
 
     fn then(mut self, step: Step<C>) -> Self {
@@ -238,7 +252,7 @@ impl<C> Client<C> {
                 | Step::Convert { .. }
                 | Step::Reduce { .. }
                 | Step::ReturnSpare
-                | Step::WindUp
+                | Step::GracefulShutdown
                 | Step::WriteValue => {}
             }
         }
@@ -269,14 +283,18 @@ impl<C> Client<C> {
     }
 
     /// Returns every amount of credit that the script requests, with its compatibility class.
-    pub(super) fn asks(&self) -> impl Iterator<Item = (&C, Option<Colour>)> {
+    pub(super) fn asks(&self) -> impl Iterator<Item = (&C, Option<CompatibilityClass>)> {
         self.steps.iter().filter_map(|step| match step {
-            Step::Acquire { ask, colour, .. } => Some((ask, *colour)),
-            Step::Convert { to, colour } => Some((to, *colour)),
+            Step::Acquire {
+                ask, colour: class, ..
+            } => Some((ask, *class)),
+            Step::Convert { to, colour: class } => Some((to, *class)),
             Step::Reduce { keep } => Some((keep, None)),
-            Step::Cancel | Step::Release | Step::ReturnSpare | Step::WindUp | Step::WriteValue => {
-                None
-            }
+            Step::Cancel
+            | Step::Release
+            | Step::ReturnSpare
+            | Step::GracefulShutdown
+            | Step::WriteValue => None,
         })
     }
 
@@ -297,7 +315,7 @@ impl<C> Client<C> {
                     return Some("acquires while it already has a hold");
                 }
                 Step::Acquire { .. } => holds = true,
-                Step::ReturnSpare | Step::WindUp => {}
+                Step::ReturnSpare | Step::GracefulShutdown => {}
                 _ if !holds => {
                     return Some(
                         "releases, converts, reduces or cancels without a hold or request",
@@ -327,7 +345,7 @@ pub(super) fn requests<C: Credit>(clients: &[Client<C>]) -> Vec<Place> {
     for (client, script) in clients.iter().enumerate() {
         for (step, what) in script.steps.iter().enumerate() {
             let class = match what {
-                Step::Acquire { .. } | Step::WindUp => Class::New,
+                Step::Acquire { .. } | Step::GracefulShutdown => Class::New,
                 Step::Convert { .. } => Class::Convert,
                 Step::Cancel
                 | Step::Reduce { .. }
@@ -442,9 +460,9 @@ pub(super) fn order_of(number: usize, age: usize, place: Place, node: usize) -> 
     Order {
         class: place.class,
         stamp: Stamp(1 + age as u64),
-        party: Party {
+        party: Incarnation {
             node: NodeId(node as u64),
-            ..Party::default()
+            ..Incarnation::default()
         },
         seq: number as u64,
     }

@@ -15,7 +15,7 @@ use super::mode::{Mode, mode};
 use super::plan::{Fault, Input, Plan};
 use super::script::{Client, Step};
 use super::store::{CreditId, Outcome, OwnerId, QueueId, Store, Told};
-use crate::credit::{Colour, Credit, Level};
+use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::effect::Effects;
 use crate::error::Denied;
 use crate::id::{LoanId, PeerId, Token};
@@ -45,7 +45,7 @@ pub(super) struct ClientState {
     /// The credit that the client holds.
     pub(super) holds: CreditId,
     /// The compatibility class of the client's hold.
-    pub(super) colour: Option<Colour>,
+    pub(super) colour: Option<CompatibilityClass>,
     /// The fencing token of the client's hold.
     pub(super) fence: u64,
 }
@@ -195,10 +195,10 @@ impl World {
             step: step as u8,
         };
         if matches!(what, Step::Acquire { .. }) {
-            self.note_company(index);
+            self.note_contention(index);
         }
         let client = &mut self.clients[index];
-        let (holds, colour) = (client.holds, client.colour);
+        let (holds, class) = (client.holds, client.colour);
         client.next += 1;
         match (what, phase) {
             (Step::Acquire { .. }, _) => client.phase = Phase::Waiting,
@@ -221,7 +221,7 @@ impl World {
             }
             (Step::Reduce { .. }, _) => self.end_hold(index, Phase::Holding),
             (Step::Release, _) => self.end_hold(index, Phase::Idle),
-            (Step::ReturnSpare | Step::WindUp, _) => {}
+            (Step::ReturnSpare | Step::GracefulShutdown, _) => {}
             (Step::WriteValue, _) => self.written = Some([index as u8, step as u8]),
         }
         let outcome = store.outcome(plan, self.owners[script.place], input)?;
@@ -229,7 +229,7 @@ impl World {
         if let Step::Reduce { keep } = what {
             let keep = T::Level::of(keep).draw(store.credit(holds));
             let client = &mut self.clients[index];
-            client.colour = kept::<T>(colour, &keep, &plan.capital);
+            client.colour = kept::<T>(class, &keep, &plan.capital);
             (client.holds, client.fence) = (store.keep_credit(&keep), outcome.fence);
         }
         Ok((script.place, outcome))
@@ -237,7 +237,7 @@ impl World {
 
     /// Updates the `is_alone` flags for a new request. The request is uncontended if all clients
     /// are idle and no message is in flight. All other pending requests become contended.
-    fn note_company(&mut self, index: usize) {
+    fn note_contention(&mut self, index: usize) {
         let is_there = |client: &ClientState| client.phase != Phase::Idle;
         let is_alone = self.is_quiet() && !self.clients.iter().any(is_there);
         for client in &mut self.clients {
@@ -293,7 +293,7 @@ impl World {
         (granted, fence): (CreditId, u64),
     ) -> Result<(), Fault> {
         let (index, step) = self.pending(plan, node, token)?;
-        let ((asked, colour), credit) = (plan.asked(index, step), store.credit(granted));
+        let ((asked, class), credit) = (plan.asked(index, step), store.credit(granted));
         if asked != credit && !T::Level::of(credit).reaches(&T::Level::of(asked)) {
             return Err(Fault(format!(
                 "client {} asked for {asked:?} and is granted {credit:?}",
@@ -304,9 +304,9 @@ impl World {
         if converts {
             self.end_hold(index, Phase::Holding);
         }
-        for &((ended, ended_colour), ended_fence) in &self.ended {
+        for &((ended, ended_class), ended_fence) in &self.ended {
             let ended = store.credit(ended);
-            let conflicts = ended.conflicts(credit, &plan.capital) || differ(ended_colour, colour);
+            let conflicts = ended.conflicts(credit, &plan.capital) || differ(ended_class, class);
             if T::LENDING == Lending::UsedUp && !converts && ended.conflicts(credit, &plan.capital)
             {
                 return Err(Fault(format!(
@@ -314,8 +314,8 @@ impl World {
                 )));
             }
             if ended_fence >= fence && conflicts {
-                let begins = mode::<T>(credit, colour, plan);
-                let ended = mode::<T>(ended, ended_colour, plan);
+                let begins = mode::<T>(credit, class, plan);
+                let ended = mode::<T>(ended, ended_class, plan);
                 return Err(Fault(format!(
                     "the token of this {begins}, {fence:#x}, is not above {ended_fence:#x}, \
                      the token of an earlier {ended}"
@@ -325,7 +325,7 @@ impl World {
         let client = &mut self.clients[index];
         client.phase = Phase::Holding;
         client.holds = granted;
-        client.colour = colour;
+        client.colour = class;
         client.fence = fence;
         Ok(())
     }
@@ -341,7 +341,7 @@ impl World {
         let (index, step) = self.pending(plan, node, token)?;
         let script = &plan.clients[index];
         let is_try = matches!(script.steps[step], Step::Acquire { try_only: true, .. });
-        let is_closing = *why == Denied::ShuttingDown && self.winds_up_above(plan, store, node);
+        let is_closing = *why == Denied::ShuttingDown && self.shuts_down_above(plan, store, node);
         let client = &mut self.clients[index];
         // No request has a deadline or exceeds the capital, so few denial reasons are valid.
         match (client.phase, why) {
@@ -372,14 +372,14 @@ impl World {
     }
 
     /// Returns `true` if `node` or any of its ancestors is shutting down gracefully.
-    fn winds_up_above<T: ResourceType>(
+    fn shuts_down_above<T: ResourceType>(
         &self,
         plan: &Plan<T>,
         store: &Store<T>,
         node: usize,
     ) -> bool {
-        store.owner(self.owners[node]).is_winding_up()
-            || node != 0 && self.winds_up_above(plan, store, plan.tree.creditor(node))
+        store.owner(self.owners[node]).is_shutting_down()
+            || node != 0 && self.shuts_down_above(plan, store, plan.tree.creditor(node))
     }
 
     /// Returns the client that is waiting for the outcome of `token`, and the step that made the

@@ -20,27 +20,27 @@ use super::report::Counts;
 use crate::credit::Level as _;
 use crate::id::ResourceKey;
 use crate::resource::ResourceType;
-use crate::runtime::{Acquire, AcquireError, Ask, Domain, FastPath, Handle, Held, Patience};
+use crate::runtime::{Acquire, AcquireError, Ask, Domain, FastPath, Handle, Held, WaitMode};
 use crate::testing::random::Random;
 use crate::time::Time;
 use crate::value::READ_ONLY_LABEL;
 
 /// A wake flag that is set when a process has a future to poll.
 #[derive(Debug, Default)]
-pub(super) struct Bell(AtomicBool);
+pub(super) struct WakeFlag(AtomicBool);
 
-impl Bell {
+impl WakeFlag {
     pub(super) fn waker(self: &Arc<Self>) -> Waker {
         Waker::from(Arc::clone(self))
     }
 
-    pub(super) fn has_rung(&self) -> bool {
+    pub(super) fn take_woken(&self) -> bool {
         // `Relaxed` is sufficient because the simulation is single-threaded.
         self.0.swap(false, Ordering::Relaxed)
     }
 }
 
-impl Wake for Bell {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -84,7 +84,7 @@ pub(super) struct Holding<T: ResourceType> {
     pub(super) resource: usize,
     pub(super) credit: T::Credit,
     until: Time,
-    look_at: Time,
+    check_at: Time,
     wrote: Option<u64>,
 }
 
@@ -95,7 +95,7 @@ impl<T: ResourceType> Caller<T> {
             Self::Idle(_) if is_closing => Time::MAX,
             Self::Idle(at) => *at,
             Self::Asking(asking) => asking.drop_at,
-            Self::Holding(holding) => holding.until.min(holding.look_at),
+            Self::Holding(holding) => holding.until.min(holding.check_at),
         }
     }
 
@@ -231,10 +231,10 @@ fn ask<T: ResourceType>(
     let mut ask = Ask::new(level);
     let mut drop_at = Time::MAX;
     match stage.random.below(16) {
-        0 => ask = ask.patience(Patience::Try),
+        0 => ask = ask.wait_mode(WaitMode::Try),
         1 => {
             let most = Duration::from_millis(1 + stage.random.below(10_000));
-            ask = ask.patience(Patience::AtMost(most));
+            ask = ask.wait_mode(WaitMode::AtMost(most));
         }
         2 => drop_at = stage.now.after(stage.plan.think.draw(stage.random)),
         3..=6 if T::PROTECTS_VALUE => ask.options().label = Some(READ_ONLY_LABEL.into()),
@@ -255,7 +255,7 @@ fn ask<T: ResourceType>(
     stage
         .out
         .note(|| format!("  caller {name:?} asks {resource} for {:?}", ask.level));
-    let is_bounded = ask.patience != Patience::Forever;
+    let is_bounded = ask.patience != WaitMode::Forever;
     let is_read_only = ask.options.is_some();
     Ok(Caller::Asking(Asking {
         read_since: is_read_only.then(|| stage.oracle.written(resource)),
@@ -291,7 +291,7 @@ fn begin<T: ResourceType>(
             stage.out.note(|| format!("    and writes {number}"));
         }
     }
-    let span = if stage.is_closing {
+    let duration = if stage.is_closing {
         Duration::from_millis(10)
     } else {
         stage.plan.hold.draw(stage.random)
@@ -304,8 +304,8 @@ fn begin<T: ResourceType>(
         held,
         resource,
         credit,
-        until: stage.now.after(span),
-        look_at: stage.now.after(stage.plan.look.draw(stage.random)),
+        until: stage.now.after(duration),
+        check_at: stage.now.after(stage.plan.look.draw(stage.random)),
         wrote,
     })
 }
@@ -313,11 +313,11 @@ fn begin<T: ResourceType>(
 impl<T: ResourceType> Holding<T> {
     /// Performs any action that is due. Returns `true` if the hold has ended.
     fn step(&mut self, name: (usize, usize), stage: &mut Stage<'_, T>) -> Result<bool, Fault> {
-        let is_due = stage.now >= self.until || stage.now >= self.look_at;
+        let is_due = stage.now >= self.until || stage.now >= self.check_at;
         if !is_due {
             return Ok(false);
         }
-        self.look_at = stage.now.after(stage.plan.look.draw(stage.random));
+        self.check_at = stage.now.after(stage.plan.look.draw(stage.random));
         if !self.held.is_valid() {
             stage
                 .out

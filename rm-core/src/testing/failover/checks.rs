@@ -23,7 +23,7 @@ struct Known<T: ResourceType> {
     /// The time until which holders may be unaware of a forced release.
     excused: Time,
     /// Whether a forcibly released holder may have written the latest value.
-    is_vague: bool,
+    is_last_write_unknown: bool,
 }
 
 impl<T: ResourceType> Oracle<T> {
@@ -33,7 +33,7 @@ impl<T: ResourceType> Oracle<T> {
             tokens: Vec::new(),
             written: None,
             excused: Time::ZERO,
-            is_vague: false,
+            is_last_write_unknown: false,
         };
         Self {
             resources: capitals.into_iter().map(known).collect(),
@@ -49,7 +49,7 @@ impl<T: ResourceType> Oracle<T> {
     pub(super) fn excuse(&mut self, resource: usize, until: Time) {
         let known = &mut self.resources[resource];
         known.excused = until;
-        known.is_vague = true;
+        known.is_last_write_unknown = true;
     }
 
     /// Returns `true` if some holders may still be unaware of a forced release.
@@ -105,7 +105,7 @@ impl<T: ResourceType> Oracle<T> {
             return Ok(());
         }
         counts.sure += 1;
-        if self.resources[resource].is_vague {
+        if self.resources[resource].is_last_write_unknown {
             return Ok(());
         }
         let written = self.resources[resource].written;
@@ -128,7 +128,7 @@ impl<T: ResourceType> Oracle<T> {
         let known = &self.resources[resource];
         known
             .written
-            .filter(|_| !known.is_vague)
+            .filter(|_| !known.is_last_write_unknown)
             .unwrap_or_default()
     }
 
@@ -140,8 +140,10 @@ impl<T: ResourceType> Oracle<T> {
         since: u64,
     ) -> Result<(), Fault> {
         let number = |value: &Value| value.bytes[..].try_into().map_or(0, u64::from_le_bytes);
-        let is_vague = self.resources[resource].is_vague;
-        if value.is_some_and(|value| is_vague || value.is_doubtful() || number(value) >= since) {
+        let is_last_write_unknown = self.resources[resource].is_last_write_unknown;
+        if value.is_some_and(|value| {
+            is_last_write_unknown || value.is_doubtful() || number(value) >= since
+        }) {
             return Ok(());
         }
         Err(Fault(format!(
@@ -153,11 +155,11 @@ impl<T: ResourceType> Oracle<T> {
     pub(super) fn on_written(&mut self, now: Time, resource: usize, number: u64) {
         let known = &mut self.resources[resource];
         known.written = Some(number);
-        known.is_vague &= now < known.excused;
+        known.is_last_write_unknown &= now < known.excused;
     }
 
     /// Checks that the total credit under valid leases does not exceed the capital.
-    pub(super) fn check_trusted<'a>(
+    pub(super) fn check_valid_credit<'a>(
         &self,
         resource: usize,
         trusted: impl Iterator<Item = &'a T::Credit>,

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use rm_process::Unpoisoned as _;
 
-use crate::id::{Party, PeerId};
+use crate::id::{Incarnation, PeerId};
 use crate::runtime::Host;
 use crate::session::packet::Item;
 use crate::time::Time;
@@ -49,7 +49,7 @@ pub(super) struct DriftingHost {
 #[derive(Debug, Default)]
 struct Inner {
     queue: VecDeque<(PeerId, Item)>,
-    parties: BTreeMap<PeerId, Party>,
+    parties: BTreeMap<PeerId, Incarnation>,
     /// The creditors to which all claims have been sent, each with the epoch of the view.
     claimed: Vec<(PeerId, u32)>,
 }
@@ -79,8 +79,8 @@ impl DriftingHost {
     }
 
     /// Records the process incarnation of a debtor.
-    pub(super) fn introduce(&self, peer: PeerId, party: Party) {
-        self.inner().parties.insert(peer, party);
+    pub(super) fn introduce(&self, peer: PeerId, incarnation: Incarnation) {
+        self.inner().parties.insert(peer, incarnation);
     }
 
     pub(super) fn forget(&self, peer: PeerId) {
@@ -107,7 +107,7 @@ impl Host for DriftingHost {
         self.inner().claimed.push((creditor, epoch));
     }
 
-    fn party(&self, peer: PeerId) -> Option<Party> {
+    fn party(&self, peer: PeerId) -> Option<Incarnation> {
         self.inner().parties.get(&peer).copied()
     }
 

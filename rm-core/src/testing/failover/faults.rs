@@ -15,7 +15,7 @@ use crate::time::Time;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ill {
+enum FaultKind {
     Break,
     CleanUp,
     Crash,
@@ -30,60 +30,60 @@ enum Ill {
     SlowStore,
 }
 
-const EVERYTHING: [Ill; 17] = [
-    Ill::Break,
-    Ill::Break,
-    Ill::CleanUp,
-    Ill::Crash,
-    Ill::Crash,
-    Ill::CutGroup,
-    Ill::CutFromStore,
-    Ill::CutFromStore,
-    Ill::CutOneWay,
-    Ill::CutOneWay,
-    Ill::CutTwoWays,
-    Ill::Drain,
-    Ill::Outage,
-    Ill::Pause,
-    Ill::Pause,
-    Ill::Release(Force::Polite),
-    Ill::SlowStore,
+const EVERYTHING: [FaultKind; 17] = [
+    FaultKind::Break,
+    FaultKind::Break,
+    FaultKind::CleanUp,
+    FaultKind::Crash,
+    FaultKind::Crash,
+    FaultKind::CutGroup,
+    FaultKind::CutFromStore,
+    FaultKind::CutFromStore,
+    FaultKind::CutOneWay,
+    FaultKind::CutOneWay,
+    FaultKind::CutTwoWays,
+    FaultKind::Drain,
+    FaultKind::Outage,
+    FaultKind::Pause,
+    FaultKind::Pause,
+    FaultKind::Release(Force::Polite),
+    FaultKind::SlowStore,
 ];
 
-const MOVES: [Ill; 9] = [
-    Ill::Break,
-    Ill::CleanUp,
-    Ill::CutFromStore,
-    Ill::CutGroup,
-    Ill::CutOneWay,
-    Ill::CutTwoWays,
-    Ill::Drain,
-    Ill::Drain,
-    Ill::Outage,
+const MOVES: [FaultKind; 9] = [
+    FaultKind::Break,
+    FaultKind::CleanUp,
+    FaultKind::CutFromStore,
+    FaultKind::CutGroup,
+    FaultKind::CutOneWay,
+    FaultKind::CutTwoWays,
+    FaultKind::Drain,
+    FaultKind::Drain,
+    FaultKind::Outage,
 ];
 
-const STANDALONE: [Ill; 7] = [
-    Ill::Break,
-    Ill::Crash,
-    Ill::Crash,
-    Ill::Crash,
-    Ill::CutOneWay,
-    Ill::CutTwoWays,
-    Ill::Pause,
+const STANDALONE: [FaultKind; 7] = [
+    FaultKind::Break,
+    FaultKind::Crash,
+    FaultKind::Crash,
+    FaultKind::Crash,
+    FaultKind::CutOneWay,
+    FaultKind::CutTwoWays,
+    FaultKind::Pause,
 ];
 
 /// A scheduled event that ends a fault or starts its next phase.
 #[derive(Clone, Copy, Debug)]
-enum Cure {
+enum FollowUp {
     /// Breaks all connections of a process.
     Break(usize),
     /// Blocks traffic from the first process to the second until the given time.
     Cut(usize, usize, Time),
     Drain(usize),
     EndOutage,
-    Mend(usize),
+    Repair(usize),
     Restart(usize),
-    Quicken,
+    RestoreStoreLatency,
 }
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -93,17 +93,17 @@ const SECOND: Duration = Duration::from_secs(1);
 pub(super) struct Faults {
     random: Random,
     next: Time,
-    cures: Vec<(Time, Cure)>,
+    follow_ups: Vec<(Time, FollowUp)>,
 }
 
 impl Faults {
     pub(super) fn new<T: ResourceType>(world: &mut World<T>) -> Self {
         let mut random = world.random.fork();
-        let mut cures = Vec::new();
+        let mut follow_ups = Vec::new();
         let has_visits = world.plan.kind == Kind::Visits;
         for index in (0..world.plan.late).filter(|_| !has_visits) {
             let at = world.now.after(part(&mut random, 2 * LEASE));
-            cures.push((at, Cure::Restart(index)));
+            follow_ups.push((at, FollowUp::Restart(index)));
         }
         let first = match world.plan.kind {
             Kind::Deaths | Kind::Restarts => LEASE,
@@ -113,21 +113,21 @@ impl Faults {
         Self {
             random,
             next: world.now.after(first),
-            cures,
+            follow_ups,
         }
     }
 
     pub(super) fn next_at(&self) -> Time {
-        let cures = self.cures.iter().map(|(at, _)| *at);
-        cures.min().unwrap_or(Time::MAX).min(self.next)
+        let follow_ups = self.follow_ups.iter().map(|(at, _)| *at);
+        follow_ups.min().unwrap_or(Time::MAX).min(self.next)
     }
 
     /// Runs a scheduled follow-up event if one is due, and otherwise injects the next fault.
     pub(super) fn strike<T: ResourceType>(&mut self, world: &mut World<T>) -> Result<(), Fault> {
-        let due = self.cures.iter().position(|(at, _)| *at <= world.now);
+        let due = self.follow_ups.iter().position(|(at, _)| *at <= world.now);
         if let Some(due) = due {
-            let (_, cure) = self.cures.swap_remove(due);
-            return cure_it(world, cure);
+            let (_, cure) = self.follow_ups.swap_remove(due);
+            return run_follow_up(world, cure);
         }
         if world.plan.stops_cleanly && world.plan.members > 1 && self.random.one_in(3) {
             self.stop_all(world);
@@ -136,16 +136,16 @@ impl Faults {
         match world.plan.kind {
             Kind::Everything | Kind::Forced | Kind::Moves | Kind::Standalone => {
                 self.next = world.now.after(part(&mut self.random, world.plan.gap));
-                let all: &[Ill] = match world.plan.kind {
+                let all: &[FaultKind] = match world.plan.kind {
                     Kind::Moves => &MOVES,
                     Kind::Standalone => &STANDALONE,
                     _ => &EVERYTHING,
                 };
                 let mut ill = all[self.random.below(all.len() as u64) as usize];
                 if world.plan.kind == Kind::Forced && self.random.one_in(4) {
-                    ill = Ill::Release(Force::Now);
+                    ill = FaultKind::Release(Force::Now);
                 }
-                self.befall(world, ill)
+                self.inject_fault(world, ill)
             }
             Kind::Deaths | Kind::Heirs => {
                 // A borrower list is only distributed once the lender no longer waits for credit
@@ -155,7 +155,7 @@ impl Faults {
                 let index = self.random.below(world.plan.members as u64) as usize;
                 self.kill(world, index, LEASE)?;
                 if world.plan.kind == Kind::Heirs {
-                    self.come_late(world);
+                    self.start_late_client(world);
                 }
                 Ok(())
             }
@@ -175,14 +175,18 @@ impl Faults {
     }
 
     #[expect(clippy::too_many_lines, reason = "one arm for each fault")]
-    fn befall<T: ResourceType>(&mut self, world: &mut World<T>, ill: Ill) -> Result<(), Fault> {
+    fn inject_fault<T: ResourceType>(
+        &mut self,
+        world: &mut World<T>,
+        ill: FaultKind,
+    ) -> Result<(), Fault> {
         let now = world.now;
         let members = world.plan.members as u64;
         let all = world.processes.len() as u64;
         let index = self.random.below(all) as usize;
         let other = self.random.below(all) as usize;
         let member = self.random.below(members) as usize;
-        let until = now.after(self.span());
+        let until = now.after(self.duration());
         world.out.note(|| {
             format!(
                 "{:.3} {ill:?} of {index}, {other}, {member} until {until}",
@@ -191,12 +195,12 @@ impl Faults {
         });
         *world.out.counts.faults.entry(ill.name()).or_default() += 1;
         match ill {
-            Ill::Break => {
+            FaultKind::Break => {
                 if let Some(id) = world.network.any() {
                     world.network.break_one(now, id);
                 }
             }
-            Ill::CleanUp => {
+            FaultKind::CleanUp => {
                 let records = &world.coordinator.store().snapshot().records;
                 let which = self.random.below(records.len() as u64) as usize;
                 if let Some(key) = records.keys().nth(which).cloned() {
@@ -204,7 +208,7 @@ impl Faults {
                     world.coordinator.news(now);
                 }
             }
-            Ill::Crash => {
+            FaultKind::Crash => {
                 let index = if self.random.percent(60) {
                     member
                 } else {
@@ -212,41 +216,41 @@ impl Faults {
                 };
                 return self.kill(world, index, 2 * LEASE);
             }
-            Ill::CutFromStore => {
+            FaultKind::CutFromStore => {
                 world.coordinator.cut(member);
-                self.cures.push((until, Cure::Mend(member)));
+                self.follow_ups.push((until, FollowUp::Repair(member)));
             }
-            Ill::CutOneWay => world.network.cut(index, other, until),
-            Ill::CutTwoWays => {
+            FaultKind::CutOneWay => world.network.cut(index, other, until),
+            FaultKind::CutTwoWays => {
                 world.network.cut(index, other, until);
                 world.network.cut(other, index, until);
             }
-            Ill::CutGroup => self.cut_group(world, until),
-            Ill::Drain => {
+            FaultKind::CutGroup => self.cut_group(world, until),
+            FaultKind::Drain => {
                 drain(world, member);
                 let back = now.after(part(&mut self.random, 3 * LEASE));
-                self.cures.push((back, Cure::Restart(member)));
+                self.follow_ups.push((back, FollowUp::Restart(member)));
             }
-            Ill::Outage => {
+            FaultKind::Outage => {
                 world.coordinator.begin_outage();
-                self.cures.push((until, Cure::EndOutage));
+                self.follow_ups.push((until, FollowUp::EndOutage));
             }
-            Ill::Pause => {
+            FaultKind::Pause => {
                 let process = &mut world.processes[index];
                 process.paused_until = process.paused_until.max(until);
             }
-            Ill::Release(force) => {
+            FaultKind::Release(force) => {
                 let resource = self.random.below(world.keys.len() as u64) as usize;
                 return world.release(resource, force);
             }
-            Ill::SlowStore => {
+            FaultKind::SlowStore => {
                 world.coordinator.set_network(Way {
                     delay_rare: LEASE / 2,
                     rare_percent: 30,
                     lost_percent: 10,
                     ..CALM
                 });
-                self.cures.push((until, Cure::Quicken));
+                self.follow_ups.push((until, FollowUp::RestoreStoreLatency));
             }
         }
         Ok(())
@@ -258,13 +262,13 @@ impl Faults {
         let first = self.random.below(members as u64) as usize;
         let mut at = world.now;
         for index in (0..members).map(|step| (first + step) % members) {
-            self.cures.push((at, Cure::Drain(index)));
+            self.follow_ups.push((at, FollowUp::Drain(index)));
             at = at.after(2 * SECOND + part(&mut self.random, 2 * SECOND));
         }
         let spread = [SECOND / 2, 2 * SECOND, 2 * LEASE][self.random.below(3) as usize];
         for index in 0..members {
             let back = at.after(part(&mut self.random, spread));
-            self.cures.push((back, Cure::Restart(index)));
+            self.follow_ups.push((back, FollowUp::Restart(index)));
         }
         *world.out.counts.faults.entry("all stopped").or_default() += 1;
         self.next = at.after(spread + part(&mut self.random, LEASE));
@@ -284,18 +288,18 @@ impl Faults {
             }
             if inside[from] && from_store && from < world.plan.members {
                 world.coordinator.cut(from);
-                self.cures.push((until, Cure::Mend(from)));
+                self.follow_ups.push((until, FollowUp::Repair(from)));
             }
         }
     }
 
     /// Starts a client just after a member has died, while another member is briefly paused.
-    fn come_late<T: ResourceType>(&mut self, world: &mut World<T>) {
+    fn start_late_client<T: ResourceType>(&mut self, world: &mut World<T>) {
         let index = self.random.below(world.plan.members as u64) as usize;
         world.processes[index].paused_until = world.now.after(part(&mut self.random, 3 * SECOND));
         let newcomer = world.processes.len() - 1;
         let comes = world.now.after(part(&mut self.random, SECOND));
-        self.cures.push((comes, Cure::Restart(newcomer)));
+        self.follow_ups.push((comes, FollowUp::Restart(newcomer)));
     }
 
     /// Adds a member and removes it later, so that its resources move to it and back. One client is
@@ -335,18 +339,20 @@ impl Faults {
             }
         };
         for other in others {
-            self.cures.push((from, Cure::Cut(other, client, until)));
+            self.follow_ups
+                .push((from, FollowUp::Cut(other, client, until)));
             if luck < 2 {
-                self.cures.push((from, Cure::Cut(client, other, until)));
+                self.follow_ups
+                    .push((from, FollowUp::Cut(client, other, until)));
             }
         }
         if luck == 0 {
             // The packets sent to the client in the meantime are lost.
             let at = goes.after(SECOND);
-            self.cures.push((at, Cure::Break(client)));
+            self.follow_ups.push((at, FollowUp::Break(client)));
         }
-        self.cures.push((comes, Cure::Restart(guest)));
-        self.cures.push((goes, Cure::Drain(guest)));
+        self.follow_ups.push((comes, FollowUp::Restart(guest)));
+        self.follow_ups.push((goes, FollowUp::Drain(guest)));
         *world.out.counts.faults.entry("visit").or_default() += 1;
         world.out.note(|| {
             format!(
@@ -376,7 +382,7 @@ impl Faults {
             }
         }
         world.coordinator.cut(member);
-        self.cures.push((root_back, Cure::Mend(member)));
+        self.follow_ups.push((root_back, FollowUp::Repair(member)));
         *world
             .out
             .counts
@@ -412,12 +418,12 @@ impl Faults {
             world.save(index);
         }
         world.kill(index, is_told);
-        self.cures.push((back, Cure::Restart(index)));
+        self.follow_ups.push((back, FollowUp::Restart(index)));
         Ok(())
     }
 
     /// Returns a random fault duration, biased toward short faults.
-    fn span(&mut self) -> Duration {
+    fn duration(&mut self) -> Duration {
         let most = match self.random.below(4) {
             0 => 2 * LEASE,
             1 => LEASE,
@@ -428,10 +434,10 @@ impl Faults {
 
     /// Ends all faults and restarts all stopped processes.
     pub(super) fn heal<T: ResourceType>(&mut self, world: &mut World<T>) -> Result<(), Fault> {
-        for (_, cure) in core::mem::take(&mut self.cures) {
-            cure_it(world, cure)?;
+        for (_, cure) in core::mem::take(&mut self.follow_ups) {
+            run_follow_up(world, cure)?;
         }
-        world.network.mend(world.now);
+        world.network.repair(world.now);
         for index in 0..world.processes.len() {
             let process = &mut world.processes[index];
             process.paused_until = process.paused_until.min(world.now);
@@ -448,7 +454,7 @@ impl Faults {
     }
 }
 
-impl Ill {
+impl FaultKind {
     const fn name(self) -> &'static str {
         match self {
             Self::Break => "connection broken",
@@ -480,15 +486,15 @@ fn drain<T: ResourceType>(world: &mut World<T>, index: usize) {
     }
 }
 
-fn cure_it<T: ResourceType>(world: &mut World<T>, cure: Cure) -> Result<(), Fault> {
+fn run_follow_up<T: ResourceType>(world: &mut World<T>, cure: FollowUp) -> Result<(), Fault> {
     match cure {
-        Cure::Cut(from, to, until) => world.network.cut(from, to, until),
-        Cure::Break(index) => world.network.break_all(world.now, index),
-        Cure::Drain(index) => drain(world, index),
-        Cure::EndOutage => world.coordinator.end_outage(),
-        Cure::Mend(member) => world.coordinator.mend(world.now, member),
-        Cure::Quicken => world.coordinator.set_network(CALM),
-        Cure::Restart(index) => {
+        FollowUp::Cut(from, to, until) => world.network.cut(from, to, until),
+        FollowUp::Break(index) => world.network.break_all(world.now, index),
+        FollowUp::Drain(index) => drain(world, index),
+        FollowUp::EndOutage => world.coordinator.end_outage(),
+        FollowUp::Repair(member) => world.coordinator.repair(world.now, member),
+        FollowUp::RestoreStoreLatency => world.coordinator.set_network(CALM),
+        FollowUp::Restart(index) => {
             if world.processes[index].live.is_none() {
                 world.start(index)?;
                 prove(world, index);

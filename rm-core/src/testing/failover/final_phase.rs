@@ -16,7 +16,7 @@ use crate::resource::ResourceType;
 pub(super) const HEALED: Duration = Duration::from_secs(60);
 /// Maximum number of attempts to return all credit to the roots. An attempt can fail if a member
 /// that was evicted late rejoins during it.
-const HOME_MAX: usize = 3;
+const RETURN_ATTEMPTS_MAX: usize = 3;
 /// The time allowed for the remaining credit to return to the roots.
 const SETTLED: Duration = Duration::from_secs(5);
 
@@ -35,21 +35,21 @@ impl<T: ResourceType> World<T> {
         let waited = self.now.since(healed);
         self.out.counts.longest_healing = waited;
         if !self.is_quiet() {
-            return Err(Fault(self.who_is_not_quiet()));
+            return Err(Fault(self.describe_stuck_processes()));
         }
-        let mut is_home = Ok(());
-        for _ in 0..HOME_MAX {
-            is_home = self.bring_home();
-            if is_home.is_ok() {
+        let mut is_returned = Ok(());
+        for _ in 0..RETURN_ATTEMPTS_MAX {
+            is_returned = self.return_all_credit();
+            if is_returned.is_ok() {
                 break;
             }
         }
-        is_home
+        is_returned
     }
 
     /// Waits for the credit of unknown debtors to expire, which takes one lease. Then returns all
     /// unused credit and checks that it reaches the roots.
-    fn bring_home(&mut self) -> Result<(), Fault> {
+    fn return_all_credit(&mut self) -> Result<(), Fault> {
         self.go_on(self.now.after(LEASE * 3), Self::is_known)?;
         for process in &mut self.processes {
             if let Some(live) = &mut process.live {
@@ -66,7 +66,7 @@ impl<T: ResourceType> World<T> {
         if !self.is_known() {
             return Err(Fault("a lender is still waiting".into()));
         }
-        self.check_home()
+        self.check_all_returned()
     }
 
     /// Returns `true` if all callers are idle and the lenders of all members are active.
@@ -79,7 +79,9 @@ impl<T: ResourceType> World<T> {
             let is_active = |it: &super::driver::Lending| it.lender.is_active();
             let lends = match live.seat {
                 Seat::Client => true,
-                Seat::Alone | Seat::Coordinated(_) => live.lending.as_ref().is_some_and(is_active),
+                Seat::Exclusive | Seat::Coordinated(_) => {
+                    live.lending.as_ref().is_some_and(is_active)
+                }
             };
             is_idle && lends && live.borrower.is_settled()
         })
@@ -97,7 +99,7 @@ impl<T: ResourceType> World<T> {
         })
     }
 
-    fn who_is_not_quiet(&self) -> String {
+    fn describe_stuck_processes(&self) -> String {
         use core::fmt::Write as _;
         let leases = HEALED.as_secs_f64() / LEASE.as_secs_f64();
         let mut words = format!("{leases:.1} leases after the last fault ended:");
@@ -133,7 +135,7 @@ impl<T: ResourceType> World<T> {
 
     /// Checks that all credit is back at the roots, and that no orphaned or unconfirmed loan
     /// remains.
-    fn check_home(&self) -> Result<(), Fault> {
+    fn check_all_returned(&self) -> Result<(), Fault> {
         for (index, key) in self.keys.iter().enumerate() {
             let mut found = 0;
             for process in &self.processes {
@@ -155,14 +157,14 @@ impl<T: ResourceType> World<T> {
                 let root = lending.domain.resource::<T>(key);
                 let root = root.map_err(|why| Fault(format!("{name}: {why}")))?;
                 let what = root.with_owner(|owner| {
-                    let is_home = owner.cached() == self.oracle.capital(index);
-                    (!is_home || owner.is_silent()).then(|| {
+                    let is_returned = owner.cached() == self.oracle.capital(index);
+                    (!is_returned || owner.is_inactive()).then(|| {
                         let loans: Vec<_> = owner.loans().collect();
                         format!(
                             "resource {index}: {:?} at its root {name}, {loans:?} lent; \
                              unresponsive: {}",
                             owner.cached(),
-                            owner.is_silent()
+                            owner.is_inactive()
                         )
                     })
                 });

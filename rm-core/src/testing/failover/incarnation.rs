@@ -3,7 +3,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use super::callers::{Bell, Caller, Stage};
+use super::callers::{Caller, Stage, WakeFlag};
 use super::driver::{Borrower, Fault, Lending, Outbox};
 use super::network::{Arrival, ConnectionId, Side, What};
 use super::plan::LEASE;
@@ -31,7 +31,7 @@ pub(super) enum Ticket {
 pub(super) enum Seat {
     Client,
     /// A standalone server, which uses its epoch as its registration.
-    Alone,
+    Exclusive,
     Coordinated(Box<Coordination>),
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Live<T: ResourceType> {
     pub(super) callers: Vec<Caller<T>>,
     /// Handles that keep the resources from being evicted.
     pub(super) handles: Vec<Handle<T>>,
-    pub(super) bell: Arc<Bell>,
+    pub(super) bell: Arc<WakeFlag>,
     pub(super) boot: Boot,
     /// The most recent registration that has ended permanently.
     pub(super) over: Option<u64>,
@@ -57,18 +57,23 @@ pub(super) struct Live<T: ResourceType> {
 }
 
 impl<T: ResourceType> Live<T> {
-    pub(super) fn on_delivery(&mut self, local: Time, life: u32, delivery: Delivery<Ticket>) {
+    pub(super) fn on_delivery(
+        &mut self,
+        local: Time,
+        incarnation: u32,
+        delivery: Delivery<Ticket>,
+    ) {
         let Seat::Coordinated(machine) = &mut self.seat else {
             return;
         };
         match delivery {
-            Delivery::Answer(Ticket::Register(of), it) if of == life => {
+            Delivery::Answer(Ticket::Register(of), it) if of == incarnation => {
                 machine.on_registered(local, it);
             }
-            Delivery::Answer(Ticket::Beat(of, beat), it) if of == life => {
+            Delivery::Answer(Ticket::Beat(of, beat), it) if of == incarnation => {
                 machine.on_heartbeat(local, beat, it);
             }
-            Delivery::Answer(Ticket::Propose(of), it) if of == life => {
+            Delivery::Answer(Ticket::Propose(of), it) if of == incarnation => {
                 machine.on_proposed(local, it);
             }
             Delivery::Answer(_, Answer::Done { .. } | Answer::Refused | Answer::Unknown) => {}
@@ -208,7 +213,7 @@ impl<T: ResourceType> Live<T> {
                 caller.step((index, number), &self.borrower.domain, &waker, stage)?;
                 self.borrower.hand_over(local, stage.out)?;
             }
-            has_rung = self.bell.has_rung();
+            has_rung = self.bell.take_woken();
         }
         Ok(())
     }

@@ -19,10 +19,10 @@ use crate::view::View;
 
 /// Without faults, the maximum time until a member learns that other members have recorded a new
 /// debtor.
-const LIST_PATIENCE: Duration = Duration::from_secs(1);
+const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum time from a successor becoming active until all live debtors have claimed their credit.
-const CLAIMS_PATIENCE: Duration = Duration::from_secs(5);
+const CLAIMS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<T: ResourceType> World<T> {
     /// Checks the invariants that must hold at all times.
@@ -36,10 +36,10 @@ impl<T: ResourceType> World<T> {
             let trusted = self.trusted.iter().zip(&self.processes);
             let trusted = trusted.filter_map(|(loans, process)| {
                 let (loan, until) = &loans[resource];
-                let is_trusted = !loan.is_empty() && process.clock.read(self.now) < *until;
-                is_trusted.then_some(loan)
+                let is_valid = !loan.is_empty() && process.clock.read(self.now) < *until;
+                is_valid.then_some(loan)
             });
-            self.oracle.check_trusted(resource, trusted)?;
+            self.oracle.check_valid_credit(resource, trusted)?;
         }
         self.check_members()
     }
@@ -128,27 +128,27 @@ impl<T: ResourceType> World<T> {
             }
         }
         if self.is_complete {
-            self.check_nothing_is_waited_for()?;
+            self.check_no_grace_wait()?;
         }
         if self.plan.kind == Kind::Heirs {
-            self.check_heirs()?;
+            self.check_successors()?;
         }
         // If packets can be delayed, the acknowledgment of a borrower list can be delayed too.
         if self.plan.keeps_holds && self.out.counts.faults.is_empty() {
-            self.check_sessions_are_had()?;
+            self.check_sessions_are_admitted()?;
         }
         Ok(())
     }
 
     /// Checks that no successor waits out a full lease when all borrowers are alive and have
     /// therefore claimed their credit.
-    fn check_heirs(&self) -> Result<(), Fault> {
+    fn check_successors(&self) -> Result<(), Fault> {
         for process in &self.processes {
             let lending = process.live.as_ref().and_then(|live| live.lending.as_ref());
             let local = process.clock.read(self.now);
             if let Some(lending) = lending.filter(|lending| lending.lender.is_active())
                 && let left = lending.lender.grace(local)
-                && (LEASE / 100..LEASE - CLAIMS_PATIENCE).contains(&left)
+                && (LEASE / 100..LEASE - CLAIMS_TIMEOUT).contains(&left)
             {
                 let name = process.name.escape_ascii();
                 return Err(Fault(format!(
@@ -161,11 +161,11 @@ impl<T: ResourceType> World<T> {
 
     /// Checks that no borrower waits for a session because its lender cannot report it to another
     /// member.
-    fn check_sessions_are_had(&self) -> Result<(), Fault> {
+    fn check_sessions_are_admitted(&self) -> Result<(), Fault> {
         for process in &self.processes {
             let lending = process.live.as_ref().and_then(|live| live.lending.as_ref());
             let local = process.clock.read(self.now);
-            if lending.is_some_and(|it| it.lender.keeps_borrowers_waiting(local, LIST_PATIENCE)) {
+            if lending.is_some_and(|it| it.lender.keeps_borrowers_waiting(local, LIST_TIMEOUT)) {
                 let name = process.name.escape_ascii();
                 return Err(Fault(format!("{name} keeps borrowers waiting")));
             }
@@ -176,7 +176,7 @@ impl<T: ResourceType> World<T> {
     /// Checks that no root waits out a lease while no member has ever left. In that case, some
     /// member knows the state of every resource. A wait of a few milliseconds is allowed, because
     /// that is how a possibly lost value is signaled.
-    fn check_nothing_is_waited_for(&self) -> Result<(), Fault> {
+    fn check_no_grace_wait(&self) -> Result<(), Fault> {
         for process in &self.processes {
             let lending = process.live.as_ref().and_then(|live| live.lending.as_ref());
             let local = process.clock.read(self.now);
@@ -214,16 +214,19 @@ pub(super) fn words(body: &Body) -> String {
             format!("Data from {first}, ack {ack}:{items}")
         }
         Body::Report(report) => {
-            let book = |it: &crate::cluster::ReportedBook| {
+            let ledger = |it: &crate::cluster::ReportedLedger| {
                 format!(
                     " {} of {} with {:?} left: {:?};",
                     it.key, it.version, it.remaining, it.book
                 )
             };
-            let books: String = report.books.iter().map(book).collect();
+            let ledgers: String = report.books.iter().map(ledger).collect();
             let past = report.past.iter().map(|it| (it.view.epoch(), it.remaining));
             let past: Vec<_> = past.collect();
-            format!("Report {} by {}: {past:?}{books}", report.epoch, report.reg)
+            format!(
+                "Report {} by {}: {past:?}{ledgers}",
+                report.epoch, report.reg
+            )
         }
         Body::View(view) => view.to_string(),
         other => format!("{other:?}"),

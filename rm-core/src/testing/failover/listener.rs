@@ -10,7 +10,7 @@ use core::task::{Context, Poll};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::callers::Bell;
+use super::callers::WakeFlag;
 use super::driver::Fault;
 use super::report::Counts;
 use crate::resource::ResourceType;
@@ -33,7 +33,7 @@ pub(super) struct Listener<T: ResourceType> {
 struct Notification<R> {
     /// `None` after the future has completed.
     future: Option<Pin<Box<dyn Future<Output = R>>>>,
-    bell: Arc<Bell>,
+    bell: Arc<WakeFlag>,
 }
 
 impl<T: ResourceType> Listener<T> {
@@ -84,7 +84,7 @@ impl<T: ResourceType> Listener<T> {
 
 impl<R> Notification<R> {
     fn new(future: impl Future<Output = R> + 'static) -> Self {
-        let bell = Arc::<Bell>::default();
+        let bell = Arc::<WakeFlag>::default();
         // A new task is polled once without a wake-up.
         bell.waker().wake();
         Self {
@@ -94,7 +94,7 @@ impl<R> Notification<R> {
     }
 
     fn poll_if_woken(&mut self) -> Poll<R> {
-        let Some(future) = self.future.as_mut().filter(|_| self.bell.has_rung()) else {
+        let Some(future) = self.future.as_mut().filter(|_| self.bell.take_woken()) else {
             return Poll::Pending;
         };
         let waker = self.bell.waker();

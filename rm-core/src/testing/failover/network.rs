@@ -60,7 +60,7 @@ pub(super) enum What {
 struct End {
     process: usize,
     /// The incarnation number of the process.
-    life: u32,
+    incarnation: u32,
     /// The arrival time of the last queued event. Later events must not arrive before it.
     last: Time,
     is_closed: bool,
@@ -133,7 +133,7 @@ impl Network {
     }
 
     /// Heals all partitions.
-    pub(super) fn mend(&mut self, now: Time) {
+    pub(super) fn repair(&mut self, now: Time) {
         for cut in self.cut.iter_mut().flatten() {
             *cut = now.min(*cut);
         }
@@ -150,9 +150,9 @@ impl Network {
 
     /// Opens a connection between two processes.
     pub(super) fn connect(&mut self, now: Time, id: ConnectionId, ends: [(usize, u32); 2]) {
-        let ends = ends.map(|(process, life)| End {
+        let ends = ends.map(|(process, incarnation)| End {
             process,
-            life,
+            incarnation,
             last: now,
             is_closed: false,
             is_broken: false,
@@ -286,9 +286,9 @@ impl Network {
     ) -> Option<(usize, Arrival)> {
         let ((at, _), flight) = self.flights.pop_first()?;
         let until = self.cut[flight.from][flight.to];
-        let life = lives(flight.to);
+        let incarnation = lives(flight.to);
         let (side, id) = match flight.cargo {
-            Cargo::Loose(arrival) => return life.map(|_| (flight.to, arrival)),
+            Cargo::Loose(arrival) => return incarnation.map(|_| (flight.to, arrival)),
             Cargo::Next(..) if at < until => {
                 self.put(until, flight);
                 return None;
@@ -304,9 +304,9 @@ impl Network {
         let ends = self.connections.get_mut(&id)?;
         let end = &mut ends[side as usize];
         let what = end.queue.pop_front()?;
-        if end.is_closed || life != Some(end.life) {
+        if end.is_closed || incarnation != Some(end.incarnation) {
             // If the process has restarted, its host resets the connection.
-            if life.is_some() && !matches!(what, What::Broken) {
+            if incarnation.is_some() && !matches!(what, What::Broken) {
                 self.notice(at, id, side.other());
             }
             return None;

@@ -15,13 +15,13 @@ pub(super) const LEASE: Duration = Duration::from_secs(15);
 
 /// A distribution of random durations.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Spans {
+pub(super) struct TimeRange {
     pub(super) usual: Duration,
     pub(super) rare: Duration,
     pub(super) rare_percent: u32,
 }
 
-impl Spans {
+impl TimeRange {
     pub(super) fn draw(self, random: &mut Random) -> Duration {
         let most = if random.percent(self.rare_percent) {
             self.rare
@@ -47,9 +47,9 @@ pub(super) struct Plan<T: ResourceType> {
     pub(super) windows: Windows,
     pub(super) delays: Delays,
     pub(super) policy: Policy,
-    pub(super) think: Spans,
-    pub(super) hold: Spans,
-    pub(super) look: Spans,
+    pub(super) think: TimeRange,
+    pub(super) hold: TimeRange,
+    pub(super) look: TimeRange,
     /// The duration of the fault injection phase.
     pub(super) span: Duration,
     /// Maximum time between two faults.
@@ -109,7 +109,7 @@ impl<T: ResourceType> Plan<T> {
             Policy::adaptive(2),
             Policy::Max,
         ];
-        let spans = |usual, rare, rare_percent| Spans {
+        let spans = |usual, rare, rare_percent| TimeRange {
             usual,
             rare,
             rare_percent,

@@ -13,11 +13,11 @@ use super::network::Arrival;
 use super::plan::{LEASE, Plan};
 use crate::cluster::{Lender, SavedLedgers};
 use crate::coordination::{Command, Coordination, Record, RecordState, Transaction};
-use crate::id::{Boot, NodeId, Party, ResourceKey};
+use crate::id::{Boot, Incarnation, NodeId, ResourceKey};
 use crate::owner::Settings;
 use crate::resource::ResourceType;
 use crate::runtime::{Domain, DomainSettings, Host, Role};
-use crate::session::{ClockLook, LeaseTerms};
+use crate::session::{ClockCheck, LeaseTerms};
 use crate::testing::coordinator::Delivery;
 use crate::time::Time;
 use crate::view::{Member, MemberState, RootId, View};
@@ -38,7 +38,7 @@ pub(super) struct Disk {
     pub(super) epoch: u32,
     pub(super) lease: Duration,
     /// The incarnations that may have borrowed credit, if known.
-    pub(super) borrowers: Option<BTreeSet<Party>>,
+    pub(super) borrowers: Option<BTreeSet<Incarnation>>,
 }
 
 /// One in this many restarts follows a machine failure, after which the borrower list on disk may
@@ -50,7 +50,7 @@ pub(super) struct Process<T: ResourceType> {
     pub(super) index: usize,
     pub(super) name: Vec<u8>,
     pub(super) clock: Clock,
-    pub(super) life: u32,
+    pub(super) incarnation: u32,
     pub(super) live: Option<Live<T>>,
     pub(super) paused_until: Time,
     pub(super) inbox: VecDeque<Input>,
@@ -73,13 +73,13 @@ impl<T: ResourceType> Process<T> {
         fake_host: &Arc<DriftingHost>,
     ) -> Domain {
         let name = self.name.escape_ascii().to_string();
-        let party = Party {
+        let incarnation = Incarnation {
             node: NodeId::of_name(&self.name),
             boot,
         };
         let mut owner = Settings::default()
             .with_policy(plan.policy)
-            .with_party(party, &name);
+            .with_incarnation(incarnation, &name);
         owner.fence_room = 4;
         let mut settings = DomainSettings::new(&name, owner);
         settings.idle_time = Some(LEASE);
@@ -97,20 +97,20 @@ impl<T: ResourceType> Process<T> {
         seat: Option<Seat>,
         boot: u64,
     ) {
-        self.life += 1;
+        self.incarnation += 1;
         self.inbox.clear();
         self.paused_until = Time::ZERO;
         let boot = Boot(boot);
         let fake_host = Arc::new(DriftingHost::default());
         fake_host.set(self.clock, now);
         let domain = self.domain(plan, boot, Role::Debtor, &fake_host);
-        let party = Party {
+        let incarnation = Incarnation {
             node: NodeId::of_name(&self.name),
             boot,
         };
         let handles = keys.iter().map(|key| domain.resource(key));
         let handles = handles.collect::<Result<_, _>>().unwrap_or_default();
-        let borrower = Borrower::new(&self.name, party, domain, fake_host, plan.windows);
+        let borrower = Borrower::new(&self.name, incarnation, domain, fake_host, plan.windows);
         let only_lends = plan.kind == Kind::Heirs && matches!(seat, Some(Seat::Coordinated(_)));
         let callers = if only_lends { 0 } else { plan.callers };
         let callers = (0..callers).map(|_| Caller::Idle(now));
@@ -245,7 +245,7 @@ impl<T: ResourceType> Process<T> {
         let mut has_jumped = false;
         if let Some(lending) = &mut live.lending {
             lending.fake_host.set(self.clock, now);
-            has_jumped = lending.look(local) == ClockLook::Jumped;
+            has_jumped = lending.check(local) == ClockCheck::Jumped;
         }
         if stage.random.percent(25) {
             // Sometimes a caller runs before the process reads its inputs.
@@ -261,7 +261,7 @@ impl<T: ResourceType> Process<T> {
             match input {
                 Input::Network(arrival) => live.on_arrival(local, arrival, stage.out)?,
                 Input::Store(delivery) => {
-                    live.on_delivery(local, self.life, delivery);
+                    live.on_delivery(local, self.incarnation, delivery);
                     self.sync(stage, requests)?;
                 }
             }
@@ -277,7 +277,7 @@ impl<T: ResourceType> Process<T> {
             live.sweep(local, stage.out)?;
         }
         if let Some(lending) = &mut live.lending
-            && matches!(live.seat, Seat::Alone)
+            && matches!(live.seat, Seat::Exclusive)
         {
             if lending.lender.is_active() && lending.lender.grace(local).is_zero() {
                 // All leases from earlier incarnations have expired, so only the current lease
@@ -295,7 +295,7 @@ impl<T: ResourceType> Process<T> {
     /// Passes the membership state from the coordination state machine to the lender.
     fn sync(&mut self, stage: &mut Stage<'_, T>, requests: &mut Requests) -> Result<(), Fault> {
         let local = self.clock.read(stage.now);
-        let life = self.life;
+        let incarnation = self.incarnation;
         let Some(live) = &mut self.live else {
             return Ok(());
         };
@@ -304,9 +304,9 @@ impl<T: ResourceType> Process<T> {
         };
         while let Some(command) = machine.poll(local, FIRST_EPOCH) {
             requests.push(match command {
-                Command::Register(it) => (Ticket::Register(life), it),
-                Command::Heartbeat(beat, it) => (Ticket::Beat(life, beat), it),
-                Command::Propose(it) => (Ticket::Propose(life), it),
+                Command::Register(it) => (Ticket::Register(incarnation), it),
+                Command::Heartbeat(beat, it) => (Ticket::Beat(incarnation, beat), it),
+                Command::Propose(it) => (Ticket::Propose(incarnation), it),
             });
         }
         let (reg, good) = (machine.reg(), machine.good_until());
@@ -347,7 +347,7 @@ impl<T: ResourceType> Process<T> {
                 self.saved = Some(saved);
             }
             if live.is_draining
-                && (saves || lending.lender.is_relieved())
+                && (saves || lending.lender.is_handed_over())
                 && let Seat::Coordinated(machine) = &mut live.seat
             {
                 machine.leave(local);

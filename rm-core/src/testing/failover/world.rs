@@ -85,7 +85,7 @@ impl<T: ResourceType> World<T> {
                     per_mille: 1_000 - DRIFT_PER_MILLE + off,
                     wall: random.below(2_000_000_000),
                 },
-                life: 0,
+                incarnation: 0,
                 live: None,
                 paused_until: Time::ZERO,
                 inbox: std::collections::VecDeque::new(),
@@ -154,7 +154,7 @@ impl<T: ResourceType> World<T> {
         let seat = if index >= self.plan.members {
             Seat::Client
         } else if is_alone {
-            Seat::Alone
+            Seat::Exclusive
         } else {
             Seat::Coordinated(process.coordination(self.now, run))
         };
@@ -214,7 +214,7 @@ impl<T: ResourceType> World<T> {
     pub(super) fn save(&mut self, index: usize) {
         let process = &mut self.processes[index];
         let live = process.live.as_mut();
-        let live = live.filter(|live| matches!(live.seat, Seat::Alone));
+        let live = live.filter(|live| matches!(live.seat, Seat::Exclusive));
         if let Some(lending) = live.and_then(|live| live.lending.as_mut()) {
             lending.fake_host.set(process.clock, self.now);
             process.saved = lending.save(process.clock.read(self.now), &mut self.out);
@@ -237,7 +237,7 @@ impl<T: ResourceType> World<T> {
         until: Time,
         is_over: impl Fn(&Self) -> bool,
     ) -> Result<(), Fault> {
-        self.look_at_all();
+        self.refresh_all();
         loop {
             self.out.counts.events += 1;
             if self.out.counts.events > EVENTS_MAX {
@@ -291,7 +291,7 @@ impl<T: ResourceType> World<T> {
             processes[index]
                 .live
                 .as_ref()
-                .map(|_| processes[index].life)
+                .map(|_| processes[index].incarnation)
         };
         let Some((index, arrival)) = self.network.step(lives) else {
             return Ok(());
@@ -303,7 +303,7 @@ impl<T: ResourceType> World<T> {
     }
 
     /// Refreshes a process's cached wake-up time and valid credit.
-    pub(super) fn look_at(&mut self, index: usize) {
+    pub(super) fn refresh_process(&mut self, index: usize) {
         let process = &self.processes[index];
         self.due[index] = process.next_at(self.now, self.is_closing);
         for (resource, trusted) in self.trusted[index].iter_mut().enumerate() {
@@ -315,14 +315,14 @@ impl<T: ResourceType> World<T> {
     }
 
     /// Refreshes the cached state of all processes.
-    fn look_at_all(&mut self) {
-        (0..self.processes.len()).for_each(|index| self.look_at(index));
+    fn refresh_all(&mut self) {
+        (0..self.processes.len()).for_each(|index| self.refresh_process(index));
     }
 
     /// Runs one step of a process unless it is paused, and passes its output to the network.
     pub(super) fn work(&mut self, index: usize) -> Result<(), Fault> {
         if self.now < self.processes[index].paused_until {
-            self.look_at(index);
+            self.refresh_process(index);
             return Ok(());
         }
         let asked: Vec<_> = self.processes[index]
@@ -362,13 +362,13 @@ impl<T: ResourceType> World<T> {
                 .submit(self.now, index, ticket, transaction);
         }
         self.carry(index);
-        self.let_go(index)?;
-        self.look_at(index);
+        self.disconnect(index)?;
+        self.refresh_process(index);
         Ok(())
     }
 
     /// If the member has left the cluster, disconnects it from its creditors and stops it.
-    fn let_go(&mut self, index: usize) -> Result<(), Fault> {
+    fn disconnect(&mut self, index: usize) -> Result<(), Fault> {
         let live = self.processes[index].live.as_mut();
         let Some(live) = live.filter(|live| live.has_left()) else {
             return Ok(());
@@ -421,7 +421,10 @@ impl<T: ResourceType> World<T> {
                     let Some(to) = self.processes.iter().find(is_it) else {
                         continue;
                     };
-                    let ends = [(index, self.processes[index].life), (to.index, to.life)];
+                    let ends = [
+                        (index, self.processes[index].incarnation),
+                        (to.index, to.incarnation),
+                    ];
                     self.network.connect(self.now, id, ends);
                 }
                 Out::Close(side, id) => self.network.close(self.now, id, side),

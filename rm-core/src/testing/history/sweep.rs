@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Amount, Record, Violation, What, conflict, in_words};
+use super::{Amount, Record, Violation, What, conflict, describe};
 use crate::credit::Credit;
 
 /// An interval during which a request held an unchanged amount.
@@ -55,14 +55,14 @@ impl<'a, A: Amount> Hold<'a, A> {
         Some(ended.at.saturating_add(ended.uncertainty))
     }
 
-    fn in_words(&self) -> String {
+    fn describe(&self) -> String {
         let until = match self.ended {
             Some(ended) => format!("until {} (+-{})", ended.at, ended.uncertainty),
             None => "and no end was recorded".into(),
         };
         format!(
             "{} held {:?} from {} (+-{}) {until}, token {:#x}",
-            in_words(self.began),
+            describe(self.began),
             self.amount,
             self.began.at,
             self.began.uncertainty,
@@ -104,14 +104,14 @@ pub(super) fn overlap<A: Amount>(capital: &A::Credit, holds: &[Hold<'_, A>]) -> 
         let conflict = others.find(|(amount, _)| conflict(*amount, hold.amount, capital));
         if let Some((_, others)) = conflict {
             let other = others.first().expect("empty groups are removed");
-            let (one, other) = (hold.in_words(), holds[*other].in_words());
+            let (one, other) = (hold.describe(), holds[*other].describe());
             let what = format!("two conflicting holds overlap: {one}; {other}");
             return Some(Violation { at, what });
         }
         match total.join(hold.amount.credit()) {
             Some(sum) if capital.covers(&sum) => total = sum,
             Some(_) | None => {
-                let (one, others) = (hold.in_words(), held.iter().map(|(_, all)| all.len()));
+                let (one, others) = (hold.describe(), held.iter().map(|(_, all)| all.len()));
                 let what = format!(
                     "with {} other holds totaling {total:?}, more is held than the capital, \
                      {capital:?}: {one}",
@@ -168,7 +168,7 @@ pub(super) fn falling_token<A: Amount>(
             other.fence >= hold.fence && conflict(other.amount, hold.amount, capital)
         };
         if let Some(&other) = ended.iter().find(falls) {
-            let (one, other) = (hold.in_words(), holds[other].in_words());
+            let (one, other) = (hold.describe(), holds[other].describe());
             let what = format!("a fencing token did not increase: {other}; then {one}");
             return Some(Violation { at, what });
         }

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use proptest::strategy::Strategy;
 
 use super::memory::check_lengths;
-use super::{BrokenLaw, LawSettings, WILD_BYTES_MAX, check};
+use super::{BrokenLaw, LawSettings, RANDOM_BYTES_MAX, check};
 use crate::credit::Malformed;
 
 /// The encoder and decoder of one type of value.
@@ -33,27 +33,27 @@ pub(super) fn check_bytes<V>(
     let Codec {
         encode,
         decode,
-        laws: [is_frugal, is_answered, is_written_so, is_value],
+        laws: [allocation_law, is_answered, canonical_law, is_value],
     } = *codec;
     let values = Rc::new(values);
     // Check lengths first. Mutated encodings can also contain huge lengths, which could exhaust
     // memory.
     let encodings = Rc::clone(&values).prop_map(move |value| encode(&value));
-    check_lengths(is_frugal, encodings, decode, settings)?;
-    let bent = (values, 0..WAYS, 0..WILD_BYTES_MAX, 1..=u8::MAX)
+    check_lengths(allocation_law, encodings, decode, settings)?;
+    let bent = (values, 0..WAYS, 0..RANDOM_BYTES_MAX, 1..=u8::MAX)
         .prop_map(move |(value, way, place, by)| bent(encode(&value), way, place, by));
     let is_canonical = |bytes: &Vec<u8>| decode(bytes).is_ok_and(|v| encode(&v) != *bytes);
     let is_unsound = |bytes: &Vec<u8>| decode(bytes).is_ok_and(|v| !is_sound(&v));
     check(is_answered, &bent, settings, |bytes| {
         matches!(decode(bytes), Ok(_) | Err(Malformed))
     })?;
-    check(is_written_so, &bent, settings, |bytes| !is_canonical(bytes))?;
+    check(canonical_law, &bent, settings, |bytes| !is_canonical(bytes))?;
     check(is_value, &bent, settings, |bytes| !is_unsound(bytes))?;
-    let wild = proptest::collection::vec(proptest::num::u8::ANY, 0..WILD_BYTES_MAX);
+    let wild = proptest::collection::vec(proptest::num::u8::ANY, 0..RANDOM_BYTES_MAX);
     check(is_answered, &wild, settings, |bytes| {
         matches!(decode(bytes), Ok(_) | Err(Malformed))
     })?;
-    check(is_written_so, &wild, settings, |bytes| !is_canonical(bytes))?;
+    check(canonical_law, &wild, settings, |bytes| !is_canonical(bytes))?;
     check(is_value, &wild, settings, |bytes| !is_unsound(bytes))
 }
 

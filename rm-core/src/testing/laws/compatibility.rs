@@ -9,29 +9,29 @@ use proptest::sample::select;
 use proptest::strategy::{Just, Strategy};
 
 use super::{BrokenLaw, LawSettings, check, samples};
-use crate::credit::{Colour, Credit, InColour, Level};
+use crate::credit::{CompatibilityClass, Credit, InClass, Level};
 use crate::resource::ResourceType;
 use crate::testing::quiet::quietly;
 
 /// Maximum number of compatibility classes to test. A type typically has only two or three.
-const COLOURS_MAX: usize = 6;
+const CLASSES_MAX: usize = 6;
 
 /// Tests a type's compatibility class methods. A type without classes passes trivially.
-pub(super) fn check_colours<T: ResourceType>(
+pub(super) fn check_classes<T: ResourceType>(
     capital: &T::Credit,
     strategy: impl Strategy<Value = T::Credit> + 'static,
     settings: LawSettings,
 ) -> Result<(), BrokenLaw> {
     let once = settings.with_cases(1);
-    let all = (0..=u8::MAX).map(Colour);
-    let told: HashSet<Colour> = all
-        .filter_map(|colour| tinted::<T>(capital, colour))
+    let all = (0..=u8::MAX).map(CompatibilityClass);
+    let told: HashSet<CompatibilityClass> = all
+        .filter_map(|class| with_class_of::<T>(capital, class))
         .filter_map(|level| T::colour_of(&level))
         .collect();
-    let has_colours = !told.is_empty();
-    // A type that uses `InColour` as its level, or declares credit subject to classes, is expected
+    let has_classes = !told.is_empty();
+    // A type that uses `InClass` as its level, or declares credit subject to classes, is expected
     // to have at least two classes.
-    let is_meant = TypeId::of::<T::Level>() == TypeId::of::<InColour<T::Credit>>()
+    let is_meant = TypeId::of::<T::Level>() == TypeId::of::<InClass<T::Credit>>()
         || !T::coloured(capital).is_empty();
     check(
         "a type has compatibility classes  =>  `in_colour` sets a request's class and \
@@ -40,20 +40,20 @@ pub(super) fn check_colours<T: ResourceType>(
         once,
         |_| !is_meant || told.len() > 1,
     )?;
-    let colours = of_requests::<T>(capital);
+    let classes = of_requests::<T>(capital);
     check(
         "a request has a compatibility class  =>  read(write(request)) has it too",
         &Just(()),
         once,
-        |()| !has_colours || !colours.is_empty(),
+        |()| !has_classes || !classes.is_empty(),
     )?;
-    if colours.is_empty() {
+    if classes.is_empty() {
         return Ok(());
     }
-    let level = |colour| T::in_colour(T::Level::of(capital), colour);
+    let level = |class| T::in_colour(T::Level::of(capital), class);
     check(
         "in_colour(a, one) == in_colour(a, other)  <=>  colour_of returns the same class for both",
-        &(select(colours.clone()), select(colours.clone())),
+        &(select(classes.clone()), select(classes.clone())),
         settings,
         |&(one, other)| {
             let (one, other) = (level(one), level(other));
@@ -63,16 +63,16 @@ pub(super) fn check_colours<T: ResourceType>(
     check(
         "a request has a compatibility class  =>  `coloured` returns the credit that has a \
          class; otherwise two classes can be held concurrently",
-        &select(colours.clone()),
+        &select(classes.clone()),
         settings,
         |_| !T::coloured(capital).is_empty(),
     )?;
     check(
         "at_least, beyond, plus and only_where keep the compatibility class of a request",
-        &(samples(strategy, capital), select(colours)),
+        &(samples(strategy, capital), select(classes)),
         settings,
-        |((a, b, _), colour)| {
-            let (a, b) = (T::in_colour(T::Level::of(a), *colour), T::Level::of(b));
+        |((a, b, _), class)| {
+            let (a, b) = (T::in_colour(T::Level::of(a), *class), T::Level::of(b));
             let made = [
                 a.at_least(&b),
                 a.beyond(&b),
@@ -87,24 +87,29 @@ pub(super) fn check_colours<T: ResourceType>(
 
 /// Returns the compatibility classes that requests of this type can have and that survive encoding,
 /// up to a fixed maximum.
-pub(in crate::testing) fn of_requests<T: ResourceType>(capital: &T::Credit) -> Vec<Colour> {
+pub(in crate::testing) fn of_requests<T: ResourceType>(
+    capital: &T::Credit,
+) -> Vec<CompatibilityClass> {
     let plain = T::Level::of(capital);
-    let is_one = |colour: &Colour| {
-        tinted::<T>(capital, *colour).is_some_and(|level| {
+    let is_one = |class: &CompatibilityClass| {
+        with_class_of::<T>(capital, *class).is_some_and(|level| {
             (level != plain || T::colour_of(&level).is_some()) && travels::<T>(&level)
         })
     };
     (0..=u8::MAX)
-        .map(Colour)
+        .map(CompatibilityClass)
         .filter(is_one)
-        .take(COLOURS_MAX)
+        .take(CLASSES_MAX)
         .collect()
 }
 
 /// Returns the level for the whole capital in the given class, or `None` if the type panics. The
 /// result is unspecified for a class that the type does not have.
-fn tinted<T: ResourceType>(capital: &T::Credit, colour: Colour) -> Option<T::Level> {
-    let tint = || T::in_colour(T::Level::of(capital), colour);
+fn with_class_of<T: ResourceType>(
+    capital: &T::Credit,
+    class: CompatibilityClass,
+) -> Option<T::Level> {
+    let tint = || T::in_colour(T::Level::of(capital), class);
     quietly(|| catch_unwind(AssertUnwindSafe(tint))).ok()
 }
 

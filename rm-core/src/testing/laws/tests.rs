@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::credit::{Bits, Colour, InColour};
+use crate::credit::{Bits, CompatibilityClass, InClass};
 use crate::id::{ResourceKey, TypeId};
 use crate::testing::faulty::*;
 
@@ -137,18 +137,18 @@ fn type_that_advances_fencing_counter_too_rarely_is_detected() {
     assert_eq!(law(loan), Err("b <= a, b ticks  =>  a may tick"));
 }
 
-const FORGETS_ITS_COLOURS: u8 = 1;
-const FORGETS_TO_TELL_A_COLOUR: u8 = 2;
-const FORGETS_TO_GIVE_A_COLOUR: u8 = 3;
-const GIVES_ONE_COLOUR_ONLY: u8 = 4;
+const FORGETS_ITS_CLASSES: u8 = 1;
+const FORGETS_TO_REPORT_A_CLASS: u8 = 2;
+const FORGETS_TO_ASSIGN_A_CLASS: u8 = 3;
+const ASSIGNS_ONE_CLASS_ONLY: u8 = 4;
 
 /// A type with compatibility classes and at most one injected bug.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Coloured<const FAULT: u8>;
+struct Classified<const FAULT: u8>;
 
-impl<const FAULT: u8> ResourceType for Coloured<FAULT> {
+impl<const FAULT: u8> ResourceType for Classified<FAULT> {
     type Credit = Units<SOUND>;
-    type Level = InColour<Units<SOUND>>;
+    type Level = InClass<Units<SOUND>>;
 
     const ID: TypeId = TypeId(9);
 
@@ -160,23 +160,23 @@ impl<const FAULT: u8> ResourceType for Coloured<FAULT> {
 
     fn coloured(capital: &Units<SOUND>) -> Units<SOUND> {
         match FAULT {
-            FORGETS_ITS_COLOURS => Units(0),
+            FORGETS_ITS_CLASSES => Units(0),
             _ => *capital,
         }
     }
 
-    fn colour_of(ask: &Self::Level) -> Option<Colour> {
+    fn colour_of(ask: &Self::Level) -> Option<CompatibilityClass> {
         match FAULT {
-            FORGETS_ITS_COLOURS | FORGETS_TO_TELL_A_COLOUR => None,
+            FORGETS_ITS_CLASSES | FORGETS_TO_REPORT_A_CLASS => None,
             _ => ask.colour,
         }
     }
 
-    fn in_colour(ask: Self::Level, colour: Colour) -> Self::Level {
+    fn in_colour(ask: Self::Level, class: CompatibilityClass) -> Self::Level {
         match FAULT {
-            FORGETS_ITS_COLOURS | FORGETS_TO_GIVE_A_COLOUR => ask,
-            GIVES_ONE_COLOUR_ONLY => InColour::new(ask.amount, Colour(1)),
-            _ => InColour::new(ask.amount, colour),
+            FORGETS_ITS_CLASSES | FORGETS_TO_ASSIGN_A_CLASS => ask,
+            ASSIGNS_ONE_CLASS_ONLY => InClass::new(ask.amount, CompatibilityClass(1)),
+            _ => InClass::new(ask.amount, class),
         }
     }
 }
@@ -185,14 +185,14 @@ impl<const FAULT: u8> ResourceType for Coloured<FAULT> {
 fn incomplete_compatibility_class_support_is_detected() {
     fn check<const FAULT: u8>() -> Result<(), BrokenLaw> {
         let units = (0..12_u64).prop_map(Units);
-        check_type(&Coloured::<FAULT>, units, LawSettings::default())
+        check_type(&Classified::<FAULT>, units, LawSettings::default())
     }
     assert_eq!(check::<SOUND>(), Ok(()));
     for outcome in [
-        check::<FORGETS_ITS_COLOURS>(),
-        check::<FORGETS_TO_TELL_A_COLOUR>(),
-        check::<FORGETS_TO_GIVE_A_COLOUR>(),
-        check::<GIVES_ONE_COLOUR_ONLY>(),
+        check::<FORGETS_ITS_CLASSES>(),
+        check::<FORGETS_TO_REPORT_A_CLASS>(),
+        check::<FORGETS_TO_ASSIGN_A_CLASS>(),
+        check::<ASSIGNS_ONE_CLASS_ONLY>(),
     ] {
         let broken = outcome.expect_err("two classes would be held concurrently");
         assert!(

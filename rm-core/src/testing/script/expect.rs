@@ -126,13 +126,13 @@ impl<T: ResourceType> Parser<'_, T> {
             }
             Some("not") if tokens.take("wound") => {
                 tokens.expect("up")?;
-                let is_wound_up = false;
-                return Ok(Expectation::WoundUp { node, is_wound_up });
+                let is_done = false;
+                return Ok(Expectation::ShutdownComplete { node, is_done });
             }
             Some("wound") => {
                 tokens.expect("up")?;
-                let is_wound_up = true;
-                return Ok(Expectation::WoundUp { node, is_wound_up });
+                let is_done = true;
+                return Ok(Expectation::ShutdownComplete { node, is_done });
             }
             Some("not") => {
                 tokens.expect("recalled")?;

@@ -12,7 +12,7 @@ use crate::credit::Credit;
 use crate::id::GroupId;
 use crate::policy::Policy;
 use crate::resource::ResourceType;
-use crate::runtime::Patience;
+use crate::runtime::WaitMode;
 use crate::testing::cluster::ROOT;
 use crate::testing::explore::{NODES_MAX, Tree};
 
@@ -107,11 +107,11 @@ impl<T: ResourceType> Parser<'_, T> {
                 self.expectations(&mut tokens)?;
             }
             _ if first.starts_with(|c: char| c.is_ascii_digit()) => {
-                let span = tokens.duration()?;
+                let duration = tokens.duration()?;
                 if !tokens.take("pass") && !tokens.take("passes") {
                     return Err(format!("`pass` is expected {}", tokens.place()));
                 }
-                self.push(Step::Pass(span))?;
+                self.push(Step::Pass(duration))?;
             }
             _ => self.named(&mut tokens)?,
         }
@@ -127,7 +127,7 @@ impl<T: ResourceType> Parser<'_, T> {
         match tokens.peek() {
             Some("<") => self.link(&names, tokens),
             Some("at") => self.acquire(&names, tokens),
-            Some(":") => self.row_of_books(&names, tokens),
+            Some(":") => self.ledger_row(&names, tokens),
             _ => match self.subjects(&names)? {
                 Subjects::Nodes(nodes) => self.at_nodes(&nodes, tokens),
                 Subjects::Requests(requests) => self.of_requests(&requests, tokens),
@@ -203,8 +203,8 @@ impl<T: ResourceType> Parser<'_, T> {
         let node = tokens.name("the name of a node")?;
         let node = self.node(node)?;
         tokens.expect(":")?;
-        let (ask, patience) = self.patient_ask(tokens)?;
-        let options = self.options(patience, tokens)?;
+        let (ask, wait_mode) = self.ask_with_wait_mode(tokens)?;
+        let options = self.options(wait_mode, tokens)?;
         for name in names {
             self.check_unused(name)?;
             self.requests.push((*name).into());
@@ -215,22 +215,22 @@ impl<T: ResourceType> Parser<'_, T> {
     }
 
     /// Parses a level with its wait mode, such as `try write` or `write within 5 s`.
-    fn patient_ask(&self, tokens: &mut Tokens<'_>) -> Reading<(T::Level, Patience)> {
+    fn ask_with_wait_mode(&self, tokens: &mut Tokens<'_>) -> Reading<(T::Level, WaitMode)> {
         let tries = tokens.take("try");
         let ask = self.language.ask(tokens)?;
-        let patience = match (tries, tokens.take("within")) {
+        let wait_mode = match (tries, tokens.take("within")) {
             (true, true) => {
                 return Err("a `try` does not wait; remove either `try` or `within`".into());
             }
-            (true, false) => Patience::Try,
-            (false, true) => Patience::AtMost(tokens.duration()?),
-            (false, false) => Patience::Forever,
+            (true, false) => WaitMode::Try,
+            (false, true) => WaitMode::AtMost(tokens.duration()?),
+            (false, false) => WaitMode::Forever,
         };
-        Ok((ask, patience))
+        Ok((ask, wait_mode))
     }
 
     /// Parses the options that follow a request's level. Each option may appear at most once.
-    fn options(&mut self, patience: Patience, tokens: &mut Tokens<'_>) -> Reading<Options> {
+    fn options(&mut self, wait_mode: WaitMode, tokens: &mut Tokens<'_>) -> Reading<Options> {
         let rank = self.rank(tokens)?;
         let group = if tokens.take("in") {
             tokens.expect("group")?;
@@ -238,7 +238,7 @@ impl<T: ResourceType> Parser<'_, T> {
         } else {
             None
         };
-        let gives_way = if tokens.take("giving") {
+        let yields_within = if tokens.take("giving") {
             tokens.expect("way")?;
             tokens.expect("within")?;
             Some(tokens.duration()?)
@@ -246,10 +246,10 @@ impl<T: ResourceType> Parser<'_, T> {
             None
         };
         Ok(Options {
-            patience,
+            patience: wait_mode,
             rank,
             group,
-            gives_way,
+            gives_way: yields_within,
         })
     }
 
@@ -283,11 +283,11 @@ impl<T: ResourceType> Parser<'_, T> {
             Some("cancel") => self.push_each(requests, Step::Cancel),
             Some("convert") => {
                 tokens.expect("to")?;
-                let (to, patience) = self.patient_ask(tokens)?;
+                let (to, wait_mode) = self.ask_with_wait_mode(tokens)?;
                 self.push_each(requests, |request| Step::Convert {
                     request,
                     to: to.clone(),
-                    patience,
+                    patience: wait_mode,
                 })
             }
             Some("reduce") => {
@@ -335,7 +335,7 @@ impl<T: ResourceType> Parser<'_, T> {
             }
             Some("wind") => {
                 tokens.expect("up")?;
-                self.push_each(nodes, Step::WindUp)
+                self.push_each(nodes, Step::GracefulShutdown)
             }
             _ => {
                 let verbs = "`caches`, `returns spare`, `loses its session`, `shuts down`, `winds up` or `<`";
@@ -351,7 +351,7 @@ impl<T: ResourceType> Parser<'_, T> {
     }
 
     /// Parses a further row of `expect books`, such as `T: cached all - 2 read, lent 2 read`.
-    fn row_of_books(&mut self, names: &[&str], tokens: &mut Tokens<'_>) -> Reading<()> {
+    fn ledger_row(&mut self, names: &[&str], tokens: &mut Tokens<'_>) -> Reading<()> {
         let [name] = names else {
             return Err("a `books` row must name exactly one node".into());
         };

@@ -71,7 +71,7 @@ impl<T: ResourceType> Play<'_, T> {
     fn step(&mut self, step: &Step<T>) -> Result<(), Unmet> {
         match step {
             Step::Acquire { node, ask, options } => self.acquire(*node, ask, options)?,
-            Step::Books(rows) => self.books(rows)?,
+            Step::Books(rows) => self.ledgers(rows)?,
             Step::Cache { node, credit } => self.cache(*node, credit)?,
             Step::Cancel(request) => {
                 self.check_waits(*request)?;
@@ -80,15 +80,15 @@ impl<T: ResourceType> Play<'_, T> {
             Step::Convert {
                 request,
                 to,
-                patience,
+                patience: wait_mode,
             } => {
                 self.check_holds(*request)?;
                 self.check_does_not_wait(*request)?;
                 let asked = self.asked[*request];
-                self.cluster.convert(asked, to.clone(), *patience);
+                self.cluster.convert(asked, to.clone(), *wait_mode);
             }
             Step::Deliver { from, to } => {
-                if self.cluster.under_way(*from, *to) == 0 {
+                if self.cluster.in_flight(*from, *to) == 0 {
                     let (from, to) = (self.node(*from), self.node(*to));
                     let expected = format!("a message is in flight from {from} to {to}");
                     return Err(unmet(expected, "there is none"));
@@ -99,7 +99,7 @@ impl<T: ResourceType> Play<'_, T> {
             Step::DeliverAll => self.arrived += self.cluster.deliver_all(),
             Step::Expect(expectation) => self.expect(expectation)?,
             Step::LoseSession(node) => self.cluster.lose(*node),
-            Step::Pass(span) => self.cluster.advance(*span),
+            Step::Pass(duration) => self.cluster.advance(*duration),
             Step::Reduce { request, keep } => self.reduce(*request, keep)?,
             Step::Release(request) => {
                 self.check_holds(*request)?;
@@ -108,7 +108,7 @@ impl<T: ResourceType> Play<'_, T> {
             Step::ReturnSpare(node) => self.cluster.return_spare(*node),
             Step::Settle => self.arrived += self.cluster.settle(),
             Step::ShutDown(node) => self.cluster.shut_down(*node),
-            Step::WindUp(node) => self.cluster.wind_up(*node),
+            Step::GracefulShutdown(node) => self.cluster.shut_down_gracefully(*node),
         }
         Ok(())
     }
@@ -229,12 +229,12 @@ impl<T: ResourceType> Play<'_, T> {
                 place,
                 credit,
             } => {
-                let books = self.cluster.books(*node);
+                let ledgers = self.cluster.ledgers(*node);
                 let found = match place {
-                    Place::Borrowed => books.borrowed,
-                    Place::Cached => books.cached,
-                    Place::Held => books.held,
-                    Place::Lent => books.lent,
+                    Place::Borrowed => ledgers.borrowed,
+                    Place::Cached => ledgers.cached,
+                    Place::Held => ledgers.held,
+                    Place::Lent => ledgers.lent,
                 };
                 same(
                     &format!("{place:?} at {} is", self.node(*node)),
@@ -250,11 +250,11 @@ impl<T: ResourceType> Play<'_, T> {
                     &found,
                 )
             }
-            Expectation::WoundUp { node, is_wound_up } => {
-                let found = self.cluster.is_wound_up(*node);
+            Expectation::ShutdownComplete { node, is_done } => {
+                let found = self.cluster.is_shutdown_complete(*node);
                 same(
                     &format!("the graceful shutdown status of {} is", self.node(*node)),
-                    is_wound_up,
+                    is_done,
                     &found,
                 )
             }
@@ -331,13 +331,13 @@ impl<T: ResourceType> Play<'_, T> {
     }
 
     /// Compares all ledgers with the expected rows. Omitted entries must be empty.
-    fn books(&self, rows: &[Row<T::Credit>]) -> Result<(), Unmet> {
+    fn ledgers(&self, rows: &[Row<T::Credit>]) -> Result<(), Unmet> {
         for node in 0..self.cluster.size() {
             let empty = T::Credit::empty();
             let row = rows.iter().find(|row| row.node == node);
             let said = row.map_or([&empty; 3], |row| [&row.cached, &row.held, &row.lent]);
-            let books = self.cluster.books(node);
-            let found = [&books.cached, &books.held, &books.lent];
+            let ledgers = self.cluster.ledgers(node);
+            let found = [&ledgers.cached, &ledgers.held, &ledgers.lent];
             let what = format!("cached, held and lent at {} are", self.node(node));
             same(&what, &said, &found)?;
         }

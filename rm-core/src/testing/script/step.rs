@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use crate::id::GroupId;
 use crate::resource::ResourceType;
-use crate::runtime::Patience;
+use crate::runtime::WaitMode;
 
 /// A step with its line number.
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ pub(super) enum Rank {
 /// The parsed form of [`cluster::Options`](crate::testing::cluster::Options).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Options {
-    pub(super) patience: Patience,
+    pub(super) patience: WaitMode,
     pub(super) rank: Rank,
     pub(super) group: Option<GroupId>,
     pub(super) gives_way: Option<Duration>,
@@ -51,7 +51,7 @@ pub(super) enum Step<T: ResourceType> {
     Convert {
         request: usize,
         to: T::Level,
-        patience: Patience,
+        patience: WaitMode,
     },
     Deliver {
         from: usize,
@@ -69,7 +69,7 @@ pub(super) enum Step<T: ResourceType> {
     ReturnSpare(usize),
     Settle,
     ShutDown(usize),
-    WindUp(usize),
+    GracefulShutdown(usize),
 }
 
 /// The expected credit of one node.
@@ -121,9 +121,9 @@ pub(super) enum Expectation<C> {
         node: usize,
         is_recalled: bool,
     },
-    WoundUp {
+    ShutdownComplete {
         node: usize,
-        is_wound_up: bool,
+        is_done: bool,
     },
     /// The fencing tokens of two requests have the given ordering.
     Tokens {

@@ -8,9 +8,9 @@ use super::clients::{Ask, Clients, halves};
 use super::oracle::Fault;
 use super::report::Group;
 use super::world::{Cause, World};
-use crate::credit::{Colour, Credit, Level};
+use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::error::Denied;
-use crate::id::{Class, Order, Party, Stamp, Token};
+use crate::id::{Class, Incarnation, Order, Stamp, Token};
 use crate::owner::{Conversion, Request};
 use crate::resource::{Lending, ResourceType};
 use crate::testing::compatibility::{kept, level};
@@ -57,7 +57,7 @@ pub(super) struct Client<'a, T: ResourceType> {
     /// The held credit, which is empty if the client has no hold.
     pub(super) holds: T::Credit,
     /// The compatibility class of the hold.
-    pub(super) colour: Option<Colour>,
+    pub(super) colour: Option<CompatibilityClass>,
     fence: u64,
     /// The remaining hold time after a conversion.
     hold_left: u64,
@@ -77,7 +77,7 @@ impl<'a, T: ResourceType> Client<'a, T> {
             order: Order {
                 class: Class::New,
                 stamp: Stamp::default(),
-                party: Party::default(),
+                party: Incarnation::default(),
                 seq: 0,
             },
             asked_at: 0,
@@ -94,7 +94,7 @@ impl<'a, T: ResourceType> Client<'a, T> {
     }
 
     /// Returns the held credit and its compatibility class.
-    pub(super) fn mode(&self) -> (T::Credit, Option<Colour>) {
+    pub(super) fn mode(&self) -> (T::Credit, Option<CompatibilityClass>) {
         (self.holds.clone(), self.colour)
     }
 
@@ -154,7 +154,7 @@ impl<T: ResourceType> World<'_, T> {
     }
 
     fn begin(&mut self, client: usize) -> Result<(), Fault> {
-        self.note_company(client);
+        self.note_contention(client);
         let kind = self.clients[client].kind;
         let random = &mut self.choices;
         let ask = match &kind.ask {
@@ -162,11 +162,11 @@ impl<T: ResourceType> World<'_, T> {
             None => T::Level::of(&self.plan.capital),
         };
         let try_only = random.percent(kind.tries);
-        let patience = kind.deadline.draw(random);
+        let timeout = kind.deadline.draw(random);
         let cancel_after = kind.cancel.draw(random);
         let takes_first = random.one_in(2);
         self.clients[client].round += 1;
-        let deadline = patience.map(|patience| self.now.saturating_add(patience));
+        let deadline = timeout.map(|timeout| self.now.saturating_add(timeout));
         self.clients[client].try_only = try_only;
         self.clients[client].deadline = deadline;
         self.ask(client, ask, Class::New, Phase::Waiting);
@@ -198,7 +198,7 @@ impl<T: ResourceType> World<'_, T> {
 
     /// Records whether a client's new request is uncontended, meaning that all clients are idle and
     /// no message is in flight.
-    fn note_company(&mut self, client: usize) {
+    fn note_contention(&mut self, client: usize) {
         let is_alone = self.engaged == 0 && self.is_quiet();
         self.alone = is_alone.then_some(client as u32);
     }
@@ -255,7 +255,7 @@ impl<T: ResourceType> World<'_, T> {
         if phase == Phase::Waiting {
             self.record(client, What::Cancelled);
         }
-        self.go_on_without(client, phase);
+        self.continue_after_failure(client, phase);
         let waited = self.input(node, cause, |owner, now, fx| owner.cancel(now, token, fx))?;
         if waited {
             Ok(())
@@ -268,7 +268,7 @@ impl<T: ResourceType> World<'_, T> {
     }
 
     /// Continues a client's script after a request made in `phase` was denied or canceled.
-    fn go_on_without(&mut self, client: usize, phase: Phase) {
+    fn continue_after_failure(&mut self, client: usize, phase: Phase) {
         if phase == Phase::Converting {
             self.enter(client, Phase::Holding);
             let left = self.clients[client].hold_left;
@@ -299,8 +299,8 @@ impl<T: ResourceType> World<'_, T> {
             self.schedule_client(client, left, Act::Release);
             return Ok(());
         }
-        let colour = T::colour_of(&to);
-        if (colour.is_none() || colour == self.clients[client].colour)
+        let class = T::colour_of(&to);
+        if (class.is_none() || class == self.clients[client].colour)
             && let Some(keep) = to.draw_all(&holds)
         {
             return self.reduce(client, keep);
@@ -323,12 +323,12 @@ impl<T: ResourceType> World<'_, T> {
         self.note(|world| format!("{} reduces to {to:?}", world.client_name(client)));
         let state = &self.clients[client];
         let (node, holds, left) = (state.node as usize, state.holds.clone(), state.hold_left);
-        let colour = kept::<T>(state.colour, &to, &self.plan.capital);
+        let class = kept::<T>(state.colour, &to, &self.plan.capital);
         self.oracle.on_end(state.mode(), state.fence);
-        self.oracle.on_reduce((to.clone(), colour))?;
+        self.oracle.on_reduce((to.clone(), class))?;
         self.use_up(&holds.less(&to))?;
         self.clients[client].holds = to.clone();
-        self.clients[client].colour = colour;
+        self.clients[client].colour = class;
         self.enter(client, Phase::Holding);
         self.schedule_client(client, left, Act::Release);
         let (token, cause) = (self.token(client), self.cause(client));
@@ -377,8 +377,8 @@ impl<T: ResourceType> World<'_, T> {
     fn end_hold(&mut self, client: usize) -> T::Credit {
         let state = &mut self.clients[client];
         let holds = core::mem::replace(&mut state.holds, T::Credit::empty());
-        let colour = state.colour.take();
-        self.oracle.on_end((holds.clone(), colour), state.fence);
+        let class = state.colour.take();
+        self.oracle.on_end((holds.clone(), class), state.fence);
         holds
     }
 
@@ -405,9 +405,9 @@ impl<T: ResourceType> World<'_, T> {
         let owner = self.nodes[node].owner.as_ref();
         let hold = owner.and_then(|owner| owner.hold(token));
         let asked = &self.clients[client].asked;
-        let colour = T::colour_of(asked);
+        let class = T::colour_of(asked);
         let holds = match hold {
-            Some(hold) if level::<T>(&hold.credit, colour) == *asked && hold.fence == fence => {
+            Some(hold) if level::<T>(&hold.credit, class) == *asked && hold.fence == fence => {
                 hold.credit.clone()
             }
             Some(_) | None => {
@@ -418,9 +418,9 @@ impl<T: ResourceType> World<'_, T> {
             }
         };
         self.use_up(&before.less(&holds))?;
-        self.oracle.on_grant((holds.clone(), colour), fence)?;
+        self.oracle.on_grant((holds.clone(), class), fence)?;
         let state = &mut self.clients[client];
-        (state.holds, state.colour, state.fence) = (holds.clone(), colour, fence);
+        (state.holds, state.colour, state.fence) = (holds.clone(), class, fence);
         self.check_value(client)?;
         self.note_bypasses(client)?;
         self.note_wait(client, hops)?;
@@ -468,13 +468,13 @@ impl<T: ResourceType> World<'_, T> {
         let kind = self.clients[client].kind;
         let random = &mut self.choices;
         let stuck = kind.stuck.draw(random);
-        let span = stuck.unwrap_or_else(|| kind.hold.draw(random));
+        let duration = stuck.unwrap_or_else(|| kind.hold.draw(random));
         if random.percent(kind.convert) {
-            let (first, left) = halves(span);
+            let (first, left) = halves(duration);
             self.clients[client].hold_left = left;
             self.schedule_client(client, first, Act::Change);
         } else {
-            self.schedule_client(client, span, Act::Release);
+            self.schedule_client(client, duration, Act::Release);
         }
     }
 
@@ -492,7 +492,7 @@ impl<T: ResourceType> World<'_, T> {
         // Consumable credit is never recalled.
         let is_alone =
             T::LENDING == Lending::Loaned && self.alone == Some(client as u32) && answered;
-        let is_closed = *why == Denied::ShuttingDown && self.winds_up_above(node);
+        let is_closed = *why == Denied::ShuttingDown && self.shuts_down_above(node);
         let group = &mut self.groups[state.group as usize].1;
         match (phase, why) {
             (Phase::Converting | Phase::Waiting, _) if is_closed => group.closed += 1,
@@ -517,7 +517,7 @@ impl<T: ResourceType> World<'_, T> {
         if is_closed && phase == Phase::Waiting {
             self.enter(client, Phase::Idle);
         } else {
-            self.go_on_without(client, phase);
+            self.continue_after_failure(client, phase);
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ use crate::testing::history;
 const DEBTORS_CHECKED: u64 = 64;
 
 /// If more requests than this are waiting, holders are notified only of the oldest ones.
-const WAITS_TOLD: usize = 64;
+const NOTIFIED_WAITERS_MAX: usize = 64;
 
 impl<T: ResourceType> World<'_, T> {
     /// Returns the interval, in events, between global checks. The interval grows with the size of
@@ -43,12 +43,12 @@ impl<T: ResourceType> World<'_, T> {
         if self.event - self.summed_at >= self.world_size() {
             self.check_sum()?;
         }
-        if self.is_quiet() && self.event - self.looked_at >= self.world_size() {
-            self.looked_at = self.event;
+        if self.is_quiet() && self.event - self.checked_at >= self.world_size() {
+            self.checked_at = self.event;
             self.check_progress()?;
             self.check_nothing_left_over()?;
             self.check_notices()?;
-            self.check_wind_ups()?;
+            self.check_shutdowns()?;
         }
         Ok(())
     }
@@ -66,13 +66,13 @@ impl<T: ResourceType> World<'_, T> {
         let lent = lender.and_then(|owner| owner.loan(peer)).unwrap_or(&empty);
         let link = &self.nodes[debtor];
         let borrowed = link.owner.as_ref().map_or(&empty, |owner| owner.borrowed());
-        if borrowed.join(&link.under_way).as_ref() == Some(lent) {
+        if borrowed.join(&link.in_flight).as_ref() == Some(lent) {
             return Ok(());
         }
         Err(Fault(format!(
             "the ledgers disagree: node {creditor} has lent node {debtor} {lent:?}, which \
              has {borrowed:?}, and {:?} is in flight",
-            link.under_way
+            link.in_flight
         )))
     }
 
@@ -87,7 +87,7 @@ impl<T: ResourceType> World<'_, T> {
         };
         add(&self.gone)?;
         for node in &self.nodes {
-            add(&node.under_way)?;
+            add(&node.in_flight)?;
             if let Some(owner) = &node.owner {
                 add(owner.cached())?;
             }
@@ -107,7 +107,7 @@ impl<T: ResourceType> World<'_, T> {
     fn check_progress(&self) -> Result<(), Fault> {
         let mut free = self.issued.less(self.oracle.held_total());
         let mut owners = self.nodes.iter().filter_map(|node| node.owner.as_ref());
-        let colour = owners.find_map(|owner| owner.colour());
+        let class = owners.find_map(|owner| owner.compatibility_class());
         for (_, client) in self.oracle.waiting() {
             let state = &self.clients[client as usize];
             let name = self.client_name(client as usize);
@@ -117,7 +117,7 @@ impl<T: ResourceType> World<'_, T> {
                 )));
             }
             // Consumable credit is never recalled.
-            let asked = reckoned::<T>(&state.asked, colour, &self.plan.capital);
+            let asked = reckoned::<T>(&state.asked, class, &self.plan.capital);
             let need = asked.beyond(&T::Level::of(&state.holds));
             if T::LENDING == Lending::Loaned && need.draw_all(&free).is_some() {
                 return Err(Fault(format!(
@@ -147,14 +147,14 @@ impl<T: ResourceType> World<'_, T> {
             }
         }
         self.check_nothing_left_over()?;
-        self.check_wind_ups()
+        self.check_shutdowns()
     }
 
     /// Checks that, in a quiescent state, every holder that blocks a request has been notified at
     /// least once during its hold.
     fn check_notices(&self) -> Result<(), Fault> {
         let waiting: Vec<_> = self.oracle.waiting().map(|(_, client)| client).collect();
-        if T::LENDING == Lending::UsedUp || waiting.len() > WAITS_TOLD {
+        if T::LENDING == Lending::UsedUp || waiting.len() > NOTIFIED_WAITERS_MAX {
             return Ok(());
         }
         let capital = &self.plan.capital;
@@ -162,12 +162,12 @@ impl<T: ResourceType> World<'_, T> {
             if state.told || state.holds.is_empty() {
                 continue;
             }
-            let is_in_the_way = |&&other: &&u32| {
+            let is_blocking = |&&other: &&u32| {
                 let asked = &self.clients[other as usize].asked;
                 let conflicts = asked.draw(capital).conflicts(&state.holds, capital);
                 other as usize != client && (conflicts || differ(T::colour_of(asked), state.colour))
             };
-            if let Some(&other) = waiting.iter().find(is_in_the_way) {
+            if let Some(&other) = waiting.iter().find(is_blocking) {
                 return Err(Fault(format!(
                     "the system is idle, but {} was not notified that {} waits for its credit",
                     self.client_name(client),
@@ -210,7 +210,7 @@ impl<T: ResourceType> World<'_, T> {
             if let Some(waiting) = owner.waiting().find(|waiting| is_over(&waiting.order)) {
                 return fault("collects credit for", waiting.order);
             }
-            if let Some((order, _)) = owner.standing_wants().find(|(order, _)| is_over(order)) {
+            if let Some((order, _)) = owner.pending_wants().find(|(order, _)| is_over(order)) {
                 return fault("has an outstanding want for", order);
             }
             let borrowed = owner.borrowed();

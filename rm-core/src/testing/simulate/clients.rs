@@ -9,7 +9,7 @@
 use core::fmt;
 use std::sync::Arc;
 
-use super::duration::Span;
+use super::duration::DurationRange;
 use crate::resource::ResourceType;
 use crate::testing::random::Random;
 
@@ -34,13 +34,13 @@ pub(super) enum Place {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sometimes {
     pub(super) percent: u32,
-    pub(super) span: Span,
+    pub(super) span: DurationRange,
 }
 
 impl Sometimes {
     const NEVER: Self = Self {
         percent: 0,
-        span: Span::NONE,
+        span: DurationRange::NONE,
     };
 
     /// Returns a random duration if the event occurs this time.
@@ -60,9 +60,9 @@ pub struct Clients<T: ResourceType> {
     pub(super) each: u32,
     pub(super) name: Option<&'static str>,
     pub(super) rounds: u64,
-    pub(super) start: Span,
-    pub(super) think: Span,
-    pub(super) hold: Span,
+    pub(super) start: DurationRange,
+    pub(super) think: DurationRange,
+    pub(super) hold: DurationRange,
     pub(super) stuck: Sometimes,
     pub(super) ask: Option<DrawAsk<T>>,
     pub(super) tries: u32,
@@ -109,9 +109,9 @@ impl<T: ResourceType> Clients<T> {
             each: 1,
             name: None,
             rounds: u64::MAX,
-            start: Span::NONE,
-            think: Span::NONE,
-            hold: Span::NONE,
+            start: DurationRange::NONE,
+            think: DurationRange::NONE,
+            hold: DurationRange::NONE,
             stuck: Sometimes::NEVER,
             ask: None,
             tries: 0,
@@ -148,30 +148,30 @@ impl<T: ResourceType> Clients<T> {
 
     /// Sets the delay before each client's first round.
     #[must_use]
-    pub fn starting(mut self, after: impl Into<Span>) -> Self {
+    pub fn starting(mut self, after: impl Into<DurationRange>) -> Self {
         self.start = after.into();
         self
     }
 
     /// Sets the think time between rounds.
     #[must_use]
-    pub fn thinking(mut self, span: impl Into<Span>) -> Self {
-        self.think = span.into();
+    pub fn thinking(mut self, duration: impl Into<DurationRange>) -> Self {
+        self.think = duration.into();
         self
     }
 
     /// Sets the duration of each hold.
     #[must_use]
-    pub fn holding(mut self, span: impl Into<Span>) -> Self {
-        self.hold = span.into();
+    pub fn holding(mut self, duration: impl Into<DurationRange>) -> Self {
+        self.hold = duration.into();
         self
     }
 
-    /// Makes the hold last for `span` instead of the usual duration in `percent` percent of the
+    /// Makes the hold last for `duration` instead of the usual duration in `percent` percent of the
     /// rounds.
     #[must_use]
-    pub fn stuck(mut self, percent: u32, span: impl Into<Span>) -> Self {
-        self.stuck = sometimes(percent, span);
+    pub fn stuck(mut self, percent: u32, duration: impl Into<DurationRange>) -> Self {
+        self.stuck = sometimes(percent, duration);
         self
     }
 
@@ -190,18 +190,18 @@ impl<T: ResourceType> Clients<T> {
         self
     }
 
-    /// Gives `percent` percent of the requests a timeout of `patience`.
+    /// Gives `percent` percent of the requests a timeout of `timeout`.
     #[must_use]
-    pub fn with_deadline(mut self, percent: u32, patience: impl Into<Span>) -> Self {
-        self.deadline = sometimes(percent, patience);
+    pub fn with_deadline(mut self, percent: u32, timeout: impl Into<DurationRange>) -> Self {
+        self.deadline = sometimes(percent, timeout);
         self
     }
 
     /// In `percent` percent of the rounds, cancels the request if it is still waiting after
-    /// `patience`.
+    /// `timeout`.
     #[must_use]
-    pub fn cancelling(mut self, percent: u32, patience: impl Into<Span>) -> Self {
-        self.cancel = sometimes(percent, patience);
+    pub fn cancelling(mut self, percent: u32, timeout: impl Into<DurationRange>) -> Self {
+        self.cancel = sometimes(percent, timeout);
         self
     }
 
@@ -240,10 +240,10 @@ impl<T: ResourceType> Clients<T> {
     }
 }
 
-fn sometimes(percent: u32, span: impl Into<Span>) -> Sometimes {
+fn sometimes(percent: u32, duration: impl Into<DurationRange>) -> Sometimes {
     Sometimes {
         percent,
-        span: span.into(),
+        span: duration.into(),
     }
 }
 

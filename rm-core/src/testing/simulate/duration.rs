@@ -8,7 +8,7 @@ use crate::time::saturating_nanos;
 /// A distribution of durations, which is sampled on each use. A [`Duration`] converts into a
 /// constant distribution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Span {
+pub struct DurationRange {
     least: u64,
     most: u64,
     shape: Shape,
@@ -20,7 +20,7 @@ enum Shape {
     HeavyTail,
 }
 
-impl Span {
+impl DurationRange {
     /// A constant duration of zero.
     pub const NONE: Self = Self::nanos(0, 0, Shape::Even);
 
@@ -67,9 +67,9 @@ impl Span {
                     Some(scale) if scale >> doublings == self.least => scale,
                     Some(_) | None => self.most(),
                 };
-                let span = scale.saturating_add(random.below(scale));
-                if span < self.most() {
-                    span
+                let duration = scale.saturating_add(random.below(scale));
+                if duration < self.most() {
+                    duration
                 } else {
                     self.most()
                 }
@@ -78,7 +78,7 @@ impl Span {
     }
 }
 
-impl From<Duration> for Span {
+impl From<Duration> for DurationRange {
     fn from(length: Duration) -> Self {
         Self::between(length, length)
     }
@@ -94,16 +94,16 @@ mod tests {
     fn every_distribution_stays_within_its_bounds() {
         let mut random = Random::new(1);
         let spans = [
-            Span::NONE,
+            DurationRange::NONE,
             MS.into(),
-            Span::between(MS, 3 * MS),
-            Span::heavy_tail(MS, 500 * MS),
-            Span::heavy_tail(MS, Duration::MAX),
+            DurationRange::between(MS, 3 * MS),
+            DurationRange::heavy_tail(MS, 500 * MS),
+            DurationRange::heavy_tail(MS, Duration::MAX),
         ];
-        for span in spans {
+        for duration in spans {
             for _ in 0..1_000 {
-                let drawn = span.draw(&mut random);
-                assert!((span.least..=span.most()).contains(&drawn));
+                let drawn = duration.draw(&mut random);
+                assert!((duration.least..=duration.most()).contains(&drawn));
             }
         }
     }
@@ -111,12 +111,12 @@ mod tests {
     #[test]
     fn a_heavy_tail_is_mostly_short_and_sometimes_very_long() {
         let mut random = Random::new(1);
-        let span = Span::heavy_tail(MS, 1_000 * MS);
-        let drawn: Vec<u64> = (0..10_000).map(|_| span.draw(&mut random)).collect();
+        let duration = DurationRange::heavy_tail(MS, 1_000 * MS);
+        let drawn: Vec<u64> = (0..10_000).map(|_| duration.draw(&mut random)).collect();
         let longer = |times: u64| {
             drawn
                 .iter()
-                .filter(|&&span| span > times * 1_000_000)
+                .filter(|&&duration| duration > times * 1_000_000)
                 .count()
         };
         assert!(longer(4) < 3_000 && longer(100) > 20);

@@ -59,11 +59,11 @@ pub(super) struct Fairness {
 
 impl Fairness {
     pub(super) fn new<T: ResourceType>(plan: &Plan<T>) -> Self {
-        let (stalls, span) = plan.stall;
-        let stall = if stalls > 0 { span.most() } else { 0 };
+        let (stalls, duration) = plan.stall;
+        let stall = if stalls > 0 { duration.most() } else { 0 };
         let is_lent = T::LENDING == Lending::Loaned;
-        let has_colours = !T::coloured(&plan.capital).is_empty();
-        let is_kept = is_lent && !has_colours && plan.tree.is_flat();
+        let has_classes = !T::coloured(&plan.capital).is_empty();
+        let is_kept = is_lent && !has_classes && plan.tree.is_flat();
         Self {
             is_kept,
             bounds_bypass: plan.bounds_bypass,
@@ -155,7 +155,7 @@ impl<T: ResourceType> World<'_, T> {
         let Some(most) = self.due_max(client) else {
             return Ok(());
         };
-        if due <= most || self.now - since.max(self.speaks_since(client)) <= most {
+        if due <= most || self.now - since.max(self.propagation_start(client)) <= most {
             return Ok(());
         }
         Err(Fault(format!(
@@ -180,7 +180,7 @@ impl<T: ResourceType> World<'_, T> {
 
     /// Returns the latest time at which a waiting request can have started to propagate from its
     /// node.
-    fn speaks_since(&self, client: usize) -> u64 {
+    fn propagation_start(&self, client: usize) -> u64 {
         let state = &self.clients[client];
         let is_older_try = |(_, other): (Order, u32)| {
             let other = &self.clients[other as usize];
@@ -196,10 +196,10 @@ impl<T: ResourceType> World<'_, T> {
         }
         let returned = self.nodes[state.node as usize].returned_at;
         let returned = returned.filter(|&at| at >= state.asked_at);
-        let asks_anew = returned.map(|at| at.saturating_add(self.fairness.round_trips(1)));
+        let asks_again = returned.map(|at| at.saturating_add(self.fairness.round_trips(1)));
         let alone = self.fairness.older_over(state.node, state.order);
         let since = state.asked_at.max(alone.unwrap_or_default());
-        since.max(asks_anew.unwrap_or_default()).min(self.now)
+        since.max(asks_again.unwrap_or_default()).min(self.now)
     }
 
     /// Records the requests that this grant overtakes, and checks that overtaking them is allowed.
@@ -223,7 +223,7 @@ impl<T: ResourceType> World<'_, T> {
             let word = (links as u64).saturating_mul(self.fairness.delay_max);
             if self.fairness.bounds_bypass()
                 && !other.try_only
-                && self.now - self.speaks_since(passed) > word
+                && self.now - self.propagation_start(passed) > word
             {
                 return Err(self.passed(client, passed, &format!("{links} links away")));
             }

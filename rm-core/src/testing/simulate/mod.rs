@@ -50,7 +50,7 @@
 //! # use rm_core::resource::ResourceType;
 //! use std::time::Duration;
 //!
-//! use rm_core::testing::simulate::{Clients, Failure, Simulation, Span, Tree};
+//! use rm_core::testing::simulate::{Clients, Failure, Simulation, DurationRange, Tree};
 //!
 //! # #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 //! # struct Semaphore;
@@ -64,11 +64,11 @@
 //! const MS: Duration = Duration::from_millis(1);
 //!
 //! let report = Simulation::new(&Semaphore, Tree::uniform(50, 3))
-//!     .delay(Span::heavy_tail(MS, 100 * MS))
+//!     .delay(DurationRange::heavy_tail(MS, 100 * MS))
 //!     .clients(
 //!         Clients::at_leaves()
 //!             .asking(|random| Units(1 + random.below(3)))
-//!             .thinking(Span::between(MS, 50 * MS))
+//!             .thinking(DurationRange::between(MS, 50 * MS))
 //!             .holding(2 * MS)
 //!             .trying(10),
 //!     )
@@ -96,9 +96,11 @@ use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+#[doc(hidden)]
+pub use self::DurationRange as Span;
 pub use self::clients::Clients;
 use self::clients::Place;
-pub use self::duration::Span;
+pub use self::duration::DurationRange;
 pub use self::report::{Failure, Group, Report};
 pub use self::tree::{NODES_MAX, Tree};
 use self::world::World;
@@ -144,9 +146,9 @@ struct Plan<T: ResourceType> {
     settings: Arc<Settings>,
     clients: Vec<Clients<T>>,
     /// The distribution of message delays.
-    delay: Span,
+    delay: DurationRange,
     /// The stall frequency (one in this many messages) and the stall duration.
-    stall: (u64, Span),
+    stall: (u64, DurationRange),
     /// Maximum clock skew of a node, in nanoseconds.
     skew: u64,
     until: u64,
@@ -158,7 +160,7 @@ struct Plan<T: ResourceType> {
     records: bool,
     sabotage: Option<Sabotage>,
     /// The nodes that shut down gracefully, each with its start time.
-    wind_ups: Vec<(u32, u64)>,
+    shutdowns: Vec<(u32, u64)>,
 }
 
 /// A builder for a simulation. See the module documentation for an example.
@@ -188,7 +190,7 @@ impl<T: ResourceType> Simulation<T> {
                 settings: Arc::new(settings),
                 clients: Vec::new(),
                 delay: Duration::from_millis(1).into(),
-                stall: (0, Span::NONE),
+                stall: (0, DurationRange::NONE),
                 skew: 0,
                 until: 1_000_000_000,
                 events_max: EVENTS_MAX,
@@ -196,7 +198,7 @@ impl<T: ResourceType> Simulation<T> {
                 bounds_bypass: false,
                 records: false,
                 sabotage: None,
-                wind_ups: Vec::new(),
+                shutdowns: Vec::new(),
             },
             seed: None,
             replay: None,
@@ -230,15 +232,15 @@ impl<T: ResourceType> Simulation<T> {
 
     /// Sets the message delay between adjacent nodes. A message never overtakes an earlier message
     /// on the same link. Defaults to 1 ms.
-    pub fn delay(mut self, delay: impl Into<Span>) -> Self {
+    pub fn delay(mut self, delay: impl Into<DurationRange>) -> Self {
         self.plan.delay = delay.into();
         self
     }
 
     /// Stalls the link for one in `one_in` messages. A stalled link delivers nothing in that
-    /// direction for `span`.
-    pub fn stalling(mut self, one_in: u64, span: impl Into<Span>) -> Self {
-        self.plan.stall = (one_in, span.into());
+    /// direction for `duration`.
+    pub fn stalling(mut self, one_in: u64, duration: impl Into<DurationRange>) -> Self {
+        self.plan.stall = (one_in, duration.into());
         self
     }
 
@@ -261,7 +263,7 @@ impl<T: ResourceType> Simulation<T> {
     ///
     /// Panics if the node does not exist, or if the type's credit is consumable and therefore never
     /// returned.
-    pub fn winding_up(mut self, node: usize, after: Duration) -> Self {
+    pub fn shutting_down(mut self, node: usize, after: Duration) -> Self {
         assert!(
             node < self.plan.tree.len(),
             "cannot shut down node {node}: it is not in the tree"
@@ -270,9 +272,14 @@ impl<T: ResourceType> Simulation<T> {
             T::LENDING == Lending::Loaned,
             "cannot simulate a graceful shutdown with consumable credit, which is never returned"
         );
-        let wind_up = (node as u32, saturating_nanos(after));
-        self.plan.wind_ups.push(wind_up);
+        let shut_down_gracefully = (node as u32, saturating_nanos(after));
+        self.plan.shutdowns.push(shut_down_gracefully);
         self
+    }
+
+    #[doc(hidden)]
+    pub fn winding_up(self, node: usize, after: Duration) -> Self {
+        self.shutting_down(node, after)
     }
 
     /// Sets the maximum number of events. A run that exceeds it fails.

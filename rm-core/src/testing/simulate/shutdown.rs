@@ -12,32 +12,35 @@ use crate::resource::ResourceType;
 pub(super) const NO_CLIENT: u32 = u32::MAX;
 
 impl<T: ResourceType> World<'_, T> {
-    pub(super) fn wind_up(&mut self, node: usize) -> Result<usize, Fault> {
+    pub(super) fn shut_down_gracefully(&mut self, node: usize) -> Result<usize, Fault> {
         self.note(|_| format!("node {node} starts a graceful shutdown"));
         let seq = (node as u64) << 32 | u64::from(NO_CLIENT);
         let order = self.order_at(node, Class::New, seq);
         self.alone = None;
         let cause = Cause { hops: 0, group: 0 };
-        self.input(node, cause, |owner, now, fx| owner.wind_up(now, order, fx))?;
+        self.input(node, cause, |owner, now, fx| {
+            owner.shut_down_gracefully(now, order, fx)
+        })?;
         Ok(node)
     }
 
     /// Returns `true` if `node` or any of its ancestors is shutting down gracefully.
-    pub(super) fn winds_up_above(&self, node: usize) -> bool {
+    pub(super) fn shuts_down_above(&self, node: usize) -> bool {
         let mut path = self.plan.tree.path(node);
         path.any(|above| {
             let owner = self.nodes[above].owner.as_ref();
-            owner.is_some_and(|owner| owner.is_winding_up())
+            owner.is_some_and(|owner| owner.is_shutting_down())
         })
     }
 
     /// Checks graceful shutdowns in a quiescent state. A shutdown must be complete unless there is
     /// a holder at or below the node, and the node must not keep free credit.
-    pub(super) fn check_wind_ups(&self) -> Result<(), Fault> {
-        for &(node, _) in &self.plan.wind_ups {
+    pub(super) fn check_shutdowns(&self) -> Result<(), Fault> {
+        for &(node, _) in &self.plan.shutdowns {
             let node = node as usize;
             let owner = self.nodes[node].owner.as_ref();
-            let owner = owner.filter(|owner| owner.is_winding_up() && !owner.is_wound_up());
+            let owner =
+                owner.filter(|owner| owner.is_shutting_down() && !owner.is_shutdown_complete());
             let Some(owner) = owner else {
                 continue;
             };

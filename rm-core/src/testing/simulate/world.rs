@@ -20,7 +20,7 @@ use super::shutdown::NO_CLIENT;
 use super::{Found, Plan, Sabotage};
 use crate::credit::Credit;
 use crate::effect::{Effect, Effects};
-use crate::id::{Boot, Class, LoanId, NodeId, Order, Party, PeerId, Stamp};
+use crate::id::{Boot, Class, Incarnation, LoanId, NodeId, Order, PeerId, Stamp};
 use crate::message::{Grant, Message};
 use crate::owner::Owner;
 use crate::resource::{Lending, ResourceType};
@@ -104,7 +104,7 @@ struct Mail<T: ResourceType> {
 pub(super) struct Node<T: ResourceType> {
     pub(super) owner: Option<Box<Owner<T>>>,
     /// The credit in flight on the link, in both directions.
-    pub(super) under_way: T::Credit,
+    pub(super) in_flight: T::Credit,
     /// The earliest possible arrival time of the next message on the link, upward and downward.
     clear: [u64; 2],
     clock: HybridClock,
@@ -152,10 +152,10 @@ pub(super) struct World<'a, T: ResourceType> {
     pub(super) written: Option<u64>,
     /// The links that the current event used, identified by their debtors.
     pub(super) used: Vec<u32>,
-    /// The event numbers of the last global credit sum and, in `looked_at`, of the last
+    /// The event numbers of the last global credit sum and, in `checked_at`, of the last
     /// quiescent-state check.
     pub(super) summed_at: u64,
-    pub(super) looked_at: u64,
+    pub(super) checked_at: u64,
     trace_from: u64,
     trace: String,
 }
@@ -166,7 +166,7 @@ impl<'a, T: ResourceType> World<'a, T> {
         let (network, choices) = (random.fork(), random.fork());
         let node = |debtors| Node {
             owner: None,
-            under_way: T::Credit::empty(),
+            in_flight: T::Credit::empty(),
             clear: [0; 2],
             clock: HybridClock::default(),
             skew: CLOCK_START - plan.skew + random.below(2 * plan.skew + 1),
@@ -213,13 +213,13 @@ impl<'a, T: ResourceType> World<'a, T> {
             written: None,
             used: Vec::new(),
             summed_at: 0,
-            looked_at: 0,
+            checked_at: 0,
             trace_from,
             trace: String::new(),
         };
         world.settle_clients();
         world.fairness.limit(world.clients.len());
-        for &(node, at) in &plan.wind_ups {
+        for &(node, at) in &plan.shutdowns {
             world.schedule(at, Event::WindUp { node });
         }
         world
@@ -280,7 +280,7 @@ impl<'a, T: ResourceType> World<'a, T> {
             let acted = match event {
                 Event::Client { client, turn, act } => self.act(client as usize, turn, act)?,
                 Event::Deadline { node } => Some(self.on_deadline(node as usize)?),
-                Event::WindUp { node } => Some(self.wind_up(node as usize)?),
+                Event::WindUp { node } => Some(self.shut_down_gracefully(node as usize)?),
                 Event::Deliver {
                     debtor,
                     to_debtor,
@@ -336,12 +336,12 @@ impl<'a, T: ResourceType> World<'a, T> {
             stamp,
         } = self.mail.remove(mail);
         self.note(|world| {
-            let message = world.in_words(&message);
+            let message = world.describe(&message);
             format!("node {to} receives from node {from}: {message}")
         });
         if let Some(credit) = message.credit() {
             let link = &mut self.nodes[debtor];
-            link.under_way = link.under_way.less(credit);
+            link.in_flight = link.in_flight.less(credit);
         }
         self.used.push(debtor as u32);
         self.nodes[to].clock.observe(stamp);
@@ -429,7 +429,7 @@ impl<'a, T: ResourceType> World<'a, T> {
             )));
         }
         let debtor = if to_debtor { to } else { node };
-        self.note(|world| format!("    to node {to}: {}", world.in_words(&message)));
+        self.note(|world| format!("    to node {to}: {}", world.describe(&message)));
         self.used.push(debtor as u32);
         self.groups[cause.group as usize].1.messages += 1;
         if matches!(message, Message::Return { .. }) {
@@ -448,16 +448,16 @@ impl<'a, T: ResourceType> World<'a, T> {
             value.take_if(|_| self.plan.sabotage == Some(Sabotage::LoseValue(self.values_sent)));
         }
         let mut delay = self.plan.delay.draw(&mut self.network);
-        let (stalls, span) = self.plan.stall;
+        let (stalls, duration) = self.plan.stall;
         if self.network.one_in(stalls) && self.now <= self.plan.until {
-            delay = delay.saturating_add(span.draw(&mut self.network));
+            delay = delay.saturating_add(duration.draw(&mut self.network));
         }
         let link = &mut self.nodes[debtor];
         let clear = &mut link.clear[usize::from(to_debtor)];
         let at = self.now.saturating_add(delay).max(*clear);
         *clear = at;
         if let Some(credit) = message.credit().filter(|_| copies > 0) {
-            link.under_way = both(&link.under_way, credit)?;
+            link.in_flight = both(&link.in_flight, credit)?;
         }
         for _ in 0..copies {
             let mail = self.mail.insert(Mail {
@@ -522,7 +522,7 @@ impl<'a, T: ResourceType> World<'a, T> {
         Order {
             class,
             stamp: place.clock.next(clock),
-            party: Party {
+            party: Incarnation {
                 node: NodeId(node as u64),
                 boot: Boot(0),
             },
@@ -548,7 +548,7 @@ impl<'a, T: ResourceType> World<'a, T> {
         }
     }
 
-    fn in_words(&self, message: &Message<T::Credit, T::Level>) -> String {
+    fn describe(&self, message: &Message<T::Credit, T::Level>) -> String {
         render::of_message(message, &request_name)
     }
 }

@@ -234,7 +234,7 @@ impl Trial {
                 for (node, point) in places {
                     let ran = once(Some(Incident { fault, node, point }))?;
                     passed.faults += 1;
-                    passed.losses += u64::from(ran.has_struck_a_holder);
+                    passed.losses += u64::from(ran.has_hit_holder);
                 }
             }
         }

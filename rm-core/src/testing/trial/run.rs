@@ -33,7 +33,7 @@ pub(super) struct Incident {
 pub(super) struct Ran {
     pub(super) nodes: usize,
     pub(super) points: usize,
-    pub(super) has_struck_a_holder: bool,
+    pub(super) has_hit_holder: bool,
 }
 
 /// The details of a failed run.
@@ -96,17 +96,17 @@ fn play(
 ) -> Result<Ran, String> {
     let mut random = Random::new(seed);
     let mut points = 0;
-    let mut has_struck_a_holder = false;
+    let mut has_hit_holder = false;
     for _ in 0..TURNS_MAX {
         if let Some(it) = incident.take_if(|it| it.point == points) {
             let mut world = world.borrow_mut();
-            has_struck_a_holder |= world.holds(it.node);
+            has_hit_holder |= world.holds(it.node);
             world.fail(it.fault, it.node);
         }
         let choices = world.borrow().choices();
         if choices.is_empty() {
             if is_over(&mut world.borrow_mut(), &mut random) {
-                return rest(&world.borrow(), points, has_struck_a_holder);
+                return rest(&world.borrow(), points, has_hit_holder);
             }
             continue;
         }
@@ -135,13 +135,13 @@ fn is_over(world: &mut World, random: &mut Random) -> bool {
     false
 }
 
-fn rest(world: &World, points: usize, has_struck_a_holder: bool) -> Result<Ran, String> {
+fn rest(world: &World, points: usize, has_hit_holder: bool) -> Result<Ran, String> {
     let unfinished = world.unfinished();
     if unfinished.is_empty() {
         return Ok(Ran {
             nodes: world.nodes(),
             points,
-            has_struck_a_holder,
+            has_hit_holder,
         });
     }
     Err(format!(

@@ -98,11 +98,11 @@ impl Node {
         .await;
     }
 
-    /// Waits for `span` of simulated time without taking real time. This also creates a point.
+    /// Waits for `duration` of simulated time without taking real time. This also creates a point.
     ///
     /// This method is cancel safe.
-    pub async fn sleep(&self, span: Duration) {
-        let end = self.world.borrow().now().after(span);
+    pub async fn sleep(&self, duration: Duration) {
+        let end = self.world.borrow().now().after(duration);
         poll_fn(|cx| {
             let mut world = self.world.borrow_mut();
             if world.now() >= end {

@@ -24,7 +24,7 @@ use std::task::Wake;
 use super::{Fault, Register};
 use crate::error::LostReason;
 use crate::fake::FakeNetwork;
-use crate::id::{Boot, NodeId, Party, PeerId};
+use crate::id::{Boot, Incarnation, NodeId, PeerId};
 use crate::owner::Settings;
 use crate::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
 use crate::testing::render;
@@ -269,7 +269,7 @@ impl World {
         }
         self.post.clock.set(time);
         // A trial never delivers deadlock probes, so drop them before they accumulate.
-        self.post.lose_looks();
+        self.post.drop_probes();
         self.note(&format!("the clock advances to {time}"));
         self.server.on_deadline(time);
         for process in self.nodes.iter().filter(|it| it.state == State::Runs) {
@@ -405,11 +405,11 @@ impl fmt::Debug for World {
 }
 
 fn domain(post: &Arc<Post>, name: &str, role: Role, types: &[Register]) -> Domain {
-    let party = Party {
+    let incarnation = Incarnation {
         node: NodeId::of_name(name.as_bytes()),
         boot: Boot(1),
     };
-    let owner = Settings::default().with_party(party, name);
+    let owner = Settings::default().with_incarnation(incarnation, name);
     let host = Arc::clone(post) as Arc<dyn Host>;
     let domain = Domain::new(DomainSettings::new(name, owner), role, host);
     types

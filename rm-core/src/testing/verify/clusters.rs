@@ -13,7 +13,7 @@ use super::scenarios::Ask;
 use super::{Budget, Failed, policies};
 use crate::resource::{Lending, ResourceType};
 use crate::testing::random::Random;
-use crate::testing::simulate::{Clients, Report, Simulation, Span, Tree, seeds};
+use crate::testing::simulate::{Clients, DurationRange, Report, Simulation, Tree, seeds};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -98,11 +98,11 @@ pub(super) fn simulate<T: ResourceType>(
 }
 
 /// Returns the message delay distribution for a seed. Odd seeds get occasional very long delays.
-fn delay(seed: u64) -> Span {
+fn delay(seed: u64) -> DurationRange {
     if seed.is_multiple_of(2) {
-        Span::between(MS / 2, 2 * MS)
+        DurationRange::between(MS / 2, 2 * MS)
     } else {
-        Span::heavy_tail(MS / 10, 100 * MS)
+        DurationRange::heavy_tail(MS / 10, 100 * MS)
     }
 }
 
@@ -113,12 +113,12 @@ fn clients<T: ResourceType>(asks: &[Ask<T::Credit>]) -> Clients<T> {
     let clients = Clients::everywhere()
         .each(2)
         .rounds(6)
-        .thinking(Span::between(MS, 20 * MS))
-        .holding(Span::between(MS / 10, 4 * MS))
+        .thinking(DurationRange::between(MS, 20 * MS))
+        .holding(DurationRange::between(MS / 10, 4 * MS))
         .asking(any.clone())
         .trying(10)
-        .with_deadline(10, Span::between(MS, 30 * MS))
-        .cancelling(10, Span::between(MS / 10, 20 * MS))
+        .with_deadline(10, DurationRange::between(MS, 30 * MS))
+        .cancelling(10, DurationRange::between(MS / 10, 20 * MS))
         .returning_spare(10);
     match T::LENDING {
         Lending::Loaned => clients.converting(30, move |random, _| any(random)),

@@ -8,7 +8,7 @@
 use core::fmt;
 
 use super::Budget;
-use crate::credit::{Colour, Credit};
+use crate::credit::{CompatibilityClass, Credit};
 use crate::resource::{Lending, ResourceType};
 use crate::testing::compatibility::{differ, level};
 use crate::testing::explore::{Client, Orders, Tree};
@@ -16,13 +16,13 @@ use crate::testing::laws::compatibility::of_requests;
 
 /// Maximum number of compatibility classes to test. Two conflicting classes exercise all the
 /// relevant behavior.
-const COLOURS_MAX: usize = 2;
+const CLASSES_MAX: usize = 2;
 
 /// A client's request: an amount of credit and an optional compatibility class.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Ask<C> {
     credit: C,
-    colour: Option<Colour>,
+    colour: Option<CompatibilityClass>,
     /// The human-readable name of the mode.
     mode: &'static str,
 }
@@ -46,7 +46,7 @@ impl<C: Credit> Ask<C> {
     /// Applies this request's compatibility class to the client's most recent step.
     fn tint(&self, client: Client<C>) -> Client<C> {
         match self.colour {
-            Some(colour) => client.in_colour(colour),
+            Some(class) => client.in_colour(class),
             None => client,
         }
     }
@@ -58,17 +58,17 @@ pub(super) fn asks<T: ResourceType>(
     samples: &[T::Credit],
     capital: &T::Credit,
 ) -> Vec<Ask<T::Credit>> {
-    let colours = of_requests::<T>(capital);
+    let classes = of_requests::<T>(capital);
     let all = T::coloured(capital);
     let mut asks = Vec::new();
     for credit in samples {
         let can_share = !credit.restrict(&all).is_empty() && !credit.covers(&all);
-        let colours = colours.iter().take(COLOURS_MAX).filter(|_| can_share);
-        for colour in core::iter::once(None).chain(colours.map(|&colour| Some(colour))) {
+        let classes = classes.iter().take(CLASSES_MAX).filter(|_| can_share);
+        for class in core::iter::once(None).chain(classes.map(|&class| Some(class))) {
             asks.push(Ask {
                 credit: credit.clone(),
-                colour,
-                mode: T::mode_name(&level::<T>(credit, colour), capital),
+                colour: class,
+                mode: T::mode_name(&level::<T>(credit, class), capital),
             });
         }
     }
@@ -89,7 +89,7 @@ const ALL_ORDERS_OF: usize = 3;
 
 // Node numbers in the trees.
 const ROOT: usize = 0;
-const MIDDLE: usize = 1;
+const RELAY: usize = 1;
 
 fn asks_for<C: Credit>(node: usize, ask: &Ask<C>) -> Client<C> {
     ask.tint(Client::at(node).acquire(ask.credit.clone()))
@@ -233,7 +233,7 @@ impl<C: Credit> Maker<C> {
 
     /// Adds scenarios with more owners.
     fn spread(&mut self, light: &Ask<C>, heavy: &Ask<C>) {
-        let (three, tree) = (&Tree::star(3), &middle_tree());
+        let (three, tree) = (&Tree::star(3), &relay_tree());
         let name = |what: &str| format!("{what}, {light:?} and {heavy:?}");
         self.add(
             name("three leaves"),
@@ -253,7 +253,7 @@ impl<C: Credit> Maker<C> {
         self.add(
             name("a tree, with requests below, at and outside the relay"),
             tree,
-            [takes(2, light), takes(MIDDLE, light), takes(4, heavy)],
+            [takes(2, light), takes(RELAY, light), takes(4, heavy)],
         );
         self.add(
             name("a tree, all the same"),
@@ -270,7 +270,7 @@ impl<C: Credit> Maker<C> {
     /// Adds scenarios with more clients and deeper trees.
     fn crowd(&mut self, light: &Ask<C>, heavy: &Ask<C>) {
         let (two, three, tree, deep) =
-            (&Tree::star(2), &Tree::star(3), &middle_tree(), &deep_tree());
+            (&Tree::star(2), &Tree::star(3), &relay_tree(), &deep_tree());
         let name = |what: &str| format!("{what}, {light:?} and {heavy:?}");
         self.add(
             name("four clients at two leaves"),
@@ -299,23 +299,23 @@ impl<C: Credit> Maker<C> {
                 takes(2, light),
                 takes(3, heavy),
                 takes(4, heavy),
-                takes(MIDDLE, light),
+                takes(RELAY, light),
             ],
         );
         self.add(
             name("three levels"),
             deep,
-            [takes(3, light), takes(4, heavy), takes(MIDDLE, light)],
+            [takes(3, light), takes(4, heavy), takes(RELAY, light)],
         );
     }
 }
 
 /// Returns a tree in which the root lends to one leaf and to a relay with two leaves.
-fn middle_tree() -> Tree {
+fn relay_tree() -> Tree {
     Tree::root()
         .with("M", ROOT)
-        .with("L1", MIDDLE)
-        .with("L2", MIDDLE)
+        .with("L1", RELAY)
+        .with("L2", RELAY)
         .with("L3", ROOT)
 }
 
@@ -323,7 +323,7 @@ fn middle_tree() -> Tree {
 fn deep_tree() -> Tree {
     Tree::root()
         .with("M", ROOT)
-        .with("N", MIDDLE)
+        .with("N", RELAY)
         .with("L1", 2)
         .with("L2", 2)
 }

@@ -48,7 +48,7 @@ impl World {
             self.command(Fault::NewEpoch, 0, now);
             self.go_on(self.now.after(M), &[])?;
         }
-        self.all_are_well()?;
+        self.check_all_members_healthy()?;
         let first_witness = usize::from(loss == Loss::FoundedByNewNode);
         self.lost = Some(LostCluster {
             last_view: self.last_view.clone().ok_or("there is no view")?,
@@ -74,7 +74,7 @@ impl World {
     /// Lets the founder of the new cluster reach the lost epoch before any other node connects, so
     /// that only the origin tells the two clusters apart.
     fn overtake_lost_epoch(&mut self) -> Result<(), String> {
-        let cuts = std::mem::take(&mut self.mend_at);
+        let cuts = std::mem::take(&mut self.repair_at);
         let lost = self.lost.as_ref().map(|lost| lost.last_view.epoch());
         while self.last_view.as_ref().map(View::epoch) <= lost
             || self.coordinator.store().snapshot().view.is_none()
@@ -83,7 +83,7 @@ impl World {
             self.command(Fault::NewEpoch, 0, now);
             self.go_on(self.now.after(M / 4), &[])?;
         }
-        self.mend_at = cuts;
+        self.repair_at = cuts;
         Ok(())
     }
 
@@ -116,7 +116,7 @@ impl World {
             if !is_new && (loss == Loss::FoundedByNewNode || self.random.percent(30)) {
                 let delay = Duration::from_millis(self.random.below(8_000));
                 self.coordinator.cut(index);
-                self.mend_at
+                self.repair_at
                     .push((self.now.after(delay), Fault::Cut, index));
             }
         }

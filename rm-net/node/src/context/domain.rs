@@ -29,7 +29,7 @@ impl DomainLimits {
     /// Returns domain settings with these limits applied.
     pub(crate) fn settings(self, context: &NodeContext) -> DomainSettings {
         let owner = Settings::default()
-            .with_party(context.party, &context.name)
+            .with_incarnation(context.incarnation, &context.name)
             .with_answer_limit(ANSWER_LIMIT);
         let mut settings = DomainSettings::new(&context.name, owner);
         settings.resources_max = self.resources_max.unwrap_or(settings.resources_max);

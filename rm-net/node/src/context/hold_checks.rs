@@ -47,7 +47,7 @@ pub(crate) async fn ask(
         let _turn = peer.hold_checks.acquire().await;
         let question = |id| Body::CheckHold { id, query };
         context
-            .inquiries
+            .queries
             .send(&context.executor, &peer, question, wait)
             .await
     };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 
-use rm_core::id::{Party, PeerId};
+use rm_core::id::{Incarnation, PeerId};
 use rm_process::Unpoisoned as _;
 
 use crate::peer::Peer;
@@ -44,9 +44,9 @@ impl PeerTable {
     }
 
     /// Returns the process incarnation that the peer announced.
-    pub(crate) fn party(&self, id: PeerId) -> Option<Party> {
+    pub(crate) fn party(&self, id: PeerId) -> Option<Incarnation> {
         let peers = self.peers.read().unpoisoned();
-        peers.get(&id).map(|peer| peer.party)
+        peers.get(&id).map(|peer| peer.incarnation)
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Peer>> {

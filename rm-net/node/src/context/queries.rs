@@ -17,7 +17,7 @@ use crate::sys::executor::Executor;
 
 /// The queries from this node that are waiting for a response.
 #[derive(Debug, Default)]
-pub(crate) struct Inquiries {
+pub(crate) struct PendingQueries {
     next: AtomicU64,
     /// Keyed by peer and query ID, so that one peer cannot answer a query sent to another.
     open: Mutex<Open>,
@@ -25,26 +25,26 @@ pub(crate) struct Inquiries {
 
 type Open = HashMap<(PeerId, u64), oneshot::Sender<Answer>>;
 
-impl Inquiries {
+impl PendingQueries {
     /// Sends a query to a peer and waits for the response.
     pub(crate) async fn ask(
         &self,
         executor: &Executor,
         peer: &Peer,
         query: Query,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Answer, InspectError> {
         let question = |id| Body::Inspect { id, query };
-        self.send(executor, peer, question, patience).await
+        self.send(executor, peer, question, timeout).await
     }
 
-    /// Sends the packet that `question` builds from a new ID, and waits for the answer.
+    /// Sends the packet that `query` builds from a new ID, and waits for the answer.
     pub(crate) async fn send(
         &self,
         executor: &Executor,
         peer: &Peer,
-        question: impl FnOnce(u64) -> Body,
-        patience: Duration,
+        query: impl FnOnce(u64) -> Body,
+        timeout: Duration,
     ) -> Result<Answer, InspectError> {
         // Relaxed: the ID only has to be unique.
         let id = self.next.fetch_add(1, Ordering::Relaxed);
@@ -52,17 +52,17 @@ impl Inquiries {
         let asked = (peer.id, id);
         self.lock().insert(asked, sender);
         let _forget = Forget {
-            inquiries: self,
+            queries: self,
             asked,
         };
-        if !peer.say(question(id)) {
+        if !peer.say(query(id)) {
             return Err(InspectError::Unavailable);
         }
-        match executor.within(patience, receiver).await {
+        match executor.within(timeout, receiver).await {
             Some(Ok(Answer::NotAllowed { text })) => Err(InspectError::NotAllowed { text }),
             Some(Ok(answer)) => Ok(answer),
             Some(Err(_)) => Err(InspectError::Unavailable),
-            None => Err(InspectError::Timeout(patience)),
+            None => Err(InspectError::Timeout(timeout)),
         }
     }
 
@@ -81,12 +81,12 @@ impl Inquiries {
 
 /// A guard that removes a pending query when its caller stops waiting.
 struct Forget<'a> {
-    inquiries: &'a Inquiries,
+    queries: &'a PendingQueries,
     asked: (PeerId, u64),
 }
 
 impl Drop for Forget<'_> {
     fn drop(&mut self) {
-        self.inquiries.lock().remove(&self.asked);
+        self.queries.lock().remove(&self.asked);
     }
 }

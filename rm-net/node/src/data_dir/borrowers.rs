@@ -24,7 +24,7 @@ use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use rm_core::cluster::Borrowers;
-use rm_core::id::{Boot, NodeId, Party};
+use rm_core::id::{Boot, Incarnation, NodeId};
 
 use crate::sys::durable::{create_private, found, staged};
 
@@ -62,7 +62,11 @@ enum ListFile {
 impl BorrowerList {
     /// Reads the list that the process with `epoch` wrote. Returns `None` unless the list is known
     /// to be complete.
-    pub(super) fn read(dir: &Path, machine: Option<&str>, epoch: u32) -> Option<BTreeSet<Party>> {
+    pub(super) fn read(
+        dir: &Path,
+        machine: Option<&str>,
+        epoch: u32,
+    ) -> Option<BTreeSet<Incarnation>> {
         let mut file = File::open(dir.join(LIST)).ok()?;
         // The kernel may have dropped lines that it failed to write back. A sync reports that.
         file.sync_data().ok()?;
@@ -73,16 +77,16 @@ impl BorrowerList {
         let mut listed = BTreeSet::new();
         // Ignore an unterminated line. Its write never completed, so the server did not act on it.
         for line in lines.filter_map(|line| line.strip_suffix('\n')) {
-            let (change, party) = line.split_once(' ')?;
-            let (node, boot) = party.split_once(' ')?;
+            let (change, incarnation) = line.split_once(' ')?;
+            let (node, boot) = incarnation.split_once(' ')?;
             let number = |text| u64::from_str_radix(text, 16).ok();
-            let party = Party {
+            let incarnation = Incarnation {
                 node: NodeId(number(node)?),
                 boot: Boot(number(boot)?),
             };
             match change {
-                "+" => listed.insert(party),
-                "-" => listed.remove(&party),
+                "+" => listed.insert(incarnation),
+                "-" => listed.remove(&incarnation),
                 _ => return None,
             };
         }
@@ -94,7 +98,7 @@ impl BorrowerList {
         dir: &Path,
         machine: Option<String>,
         epoch: u32,
-        former: Option<BTreeSet<Party>>,
+        former: Option<BTreeSet<Incarnation>>,
     ) -> Self {
         let mut list = Self {
             dir: dir.into(),
@@ -114,29 +118,29 @@ impl BorrowerList {
         self.refresh();
     }
 
-    /// Records the start of a session with `party`. If this fails, the list may lack `party`, so
-    /// nothing may be lent over that session.
-    pub(super) fn add(&mut self, party: Party) -> io::Result<()> {
-        if !self.borrowers.add(party) {
+    /// Records the start of a session with `incarnation`. If this fails, the list may lack
+    /// `incarnation`, so nothing may be lent over that session.
+    pub(super) fn add(&mut self, incarnation: Incarnation) -> io::Result<()> {
+        if !self.borrowers.add(incarnation) {
             return Ok(());
         }
         // After an error the session does not begin, and the next one must be listed again.
-        self.append('+', party).inspect_err(|_| {
-            self.borrowers.remove(party);
+        self.append('+', incarnation).inspect_err(|_| {
+            self.borrowers.remove(incarnation);
         })
     }
 
-    /// Records that a session with `party` has ended and that its loans have been returned.
-    pub(super) fn remove(&mut self, party: Party) {
-        if self.borrowers.remove(party) {
+    /// Records that a session with `incarnation` has ended and that its loans have been returned.
+    pub(super) fn remove(&mut self, incarnation: Incarnation) {
+        if self.borrowers.remove(incarnation) {
             // A stale entry is safe. It only makes the next process wait longer than necessary.
-            let _ = self.append('-', party);
+            let _ = self.append('-', incarnation);
         }
     }
 
-    /// Records that `party` has claimed all its loans from the previous process.
-    pub(super) fn on_claims_said(&mut self, party: Party) {
-        self.borrowers.on_claims_said(party);
+    /// Records that `incarnation` has claimed all its loans from the previous process.
+    pub(super) fn on_claims_said(&mut self, incarnation: Incarnation) {
+        self.borrowers.on_claims_said(incarnation);
     }
 
     /// Records that the grace period has ended, so no client holds a loan from the previous
@@ -149,14 +153,14 @@ impl BorrowerList {
     }
 
     /// Records a change. On success, the disk has either a list with that change or no list.
-    fn append(&mut self, change: char, party: Party) -> io::Result<()> {
+    fn append(&mut self, change: char, incarnation: Incarnation) -> io::Result<()> {
         let file = match &mut self.file {
             ListFile::Open(file) => file,
             ListFile::Absent => return Ok(()),
             ListFile::Stale => return self.rewrite(),
         };
         self.lines += 1;
-        let is_written = file.write_all(line(change, party).as_bytes()).is_ok();
+        let is_written = file.write_all(line(change, incarnation).as_bytes()).is_ok();
         let entries = || self.borrowers.list().map_or(0, |list| list.len());
         if !is_written || (self.lines >= LINES_MIN && self.lines >= 4 * entries()) {
             return self.rewrite();
@@ -179,7 +183,7 @@ impl BorrowerList {
         self.file = ListFile::Stale;
         if let (Some(list), Some(machine)) = (self.borrowers.list(), &self.machine) {
             let mut text = head(self.epoch, machine);
-            text.extend(list.iter().map(|&party| line('+', party)));
+            text.extend(list.iter().map(|&incarnation| line('+', incarnation)));
             if let Ok(file) = self.replace(&text) {
                 self.lines = list.len();
                 self.file = ListFile::Open(file);
@@ -209,9 +213,9 @@ fn head(epoch: u32, machine: &str) -> String {
     format!("borrowers 1 {epoch} {machine}\n")
 }
 
-fn line(change: char, party: Party) -> String {
+fn line(change: char, incarnation: Incarnation) -> String {
     let mut line = String::with_capacity(36);
-    let Party { node, boot } = party;
+    let Incarnation { node, boot } = incarnation;
     // Writing to a `String` cannot fail.
     let _ = writeln!(line, "{change} {:016x} {:016x}", node.0, boot.0);
     line
@@ -223,18 +227,18 @@ mod tests {
 
     const MACHINE: &str = "a-boot";
 
-    fn party(boot: u64) -> Party {
-        Party {
+    fn incarnation(boot: u64) -> Incarnation {
+        Incarnation {
             node: NodeId::of_name(b"web-1"),
             boot: Boot(boot),
         }
     }
 
-    fn begin(dir: &Path, epoch: u32, former: Option<BTreeSet<Party>>) -> BorrowerList {
+    fn begin(dir: &Path, epoch: u32, former: Option<BTreeSet<Incarnation>>) -> BorrowerList {
         BorrowerList::begin(dir, Some(MACHINE.into()), epoch, former)
     }
 
-    fn read(dir: &Path, epoch: u32) -> Option<Vec<Party>> {
+    fn read(dir: &Path, epoch: u32) -> Option<Vec<Incarnation>> {
         BorrowerList::read(dir, Some(MACHINE), epoch).map(Vec::from_iter)
     }
 
@@ -243,10 +247,13 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let mut list = begin(dir.path(), 7, Some(BTreeSet::new()));
         for boot in 1..=3 {
-            list.add(party(boot)).expect("written");
+            list.add(incarnation(boot)).expect("written");
         }
-        list.remove(party(2));
-        assert_eq!(read(dir.path(), 7), Some(vec![party(1), party(3)]));
+        list.remove(incarnation(2));
+        assert_eq!(
+            read(dir.path(), 7),
+            Some(vec![incarnation(1), incarnation(3)])
+        );
     }
 
     #[test]
@@ -263,19 +270,19 @@ mod tests {
     fn incomplete_list_is_unreadable_until_grace_period_ends() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut list = begin(dir.path(), 7, None);
-        list.add(party(1)).expect("nothing to write");
+        list.add(incarnation(1)).expect("nothing to write");
         assert_eq!(read(dir.path(), 7), None);
         list.on_grace_over();
-        assert_eq!(read(dir.path(), 7), Some(vec![party(1)]));
+        assert_eq!(read(dir.path(), 7), Some(vec![incarnation(1)]));
     }
 
     #[test]
     fn unterminated_line_is_ignored_and_malformed_line_invalidates_list() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join(LIST);
-        let whole = head(7, MACHINE) + &line('+', party(1));
+        let whole = head(7, MACHINE) + &line('+', incarnation(1));
         fs::write(&path, whole.clone() + "+ 00").expect("written");
-        assert_eq!(read(dir.path(), 7), Some(vec![party(1)]));
+        assert_eq!(read(dir.path(), 7), Some(vec![incarnation(1)]));
         fs::write(&path, whole + "what?\n").expect("written");
         assert_eq!(read(dir.path(), 7), None);
     }
@@ -285,8 +292,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let mut list = begin(dir.path(), 7, Some(BTreeSet::new()));
         for boot in 0..10_000 {
-            list.add(party(boot)).expect("written");
-            list.remove(party(boot));
+            list.add(incarnation(boot)).expect("written");
+            list.remove(incarnation(boot));
         }
         let length = fs::metadata(dir.path().join(LIST))
             .expect("the file exists")
@@ -302,7 +309,8 @@ mod tests {
         list.file = ListFile::Open(File::open(dir.path().join(LIST)).expect("open read-only"));
         fs::create_dir(staged(&dir.path().join(LIST)))
             .expect("create a directory that blocks the rewrite");
-        list.add(party(1)).expect("the list is removed instead");
+        list.add(incarnation(1))
+            .expect("the list is removed instead");
         assert_eq!(read(dir.path(), 7), None);
         assert!(!dir.path().join(LIST).exists());
     }
@@ -315,11 +323,11 @@ mod tests {
         list.dir = dir.path().join(LIST);
         list.on_epoch(7);
         for boot in [1, 1, 2] {
-            list.add(party(boot))
+            list.add(incarnation(boot))
                 .expect_err("the list would lack the borrower");
         }
         list.dir = dir.path().into();
-        list.add(party(1)).expect("written");
-        assert_eq!(read(dir.path(), 7), Some(vec![party(1)]));
+        list.add(incarnation(1)).expect("written");
+        assert_eq!(read(dir.path(), 7), Some(vec![incarnation(1)]));
     }
 }

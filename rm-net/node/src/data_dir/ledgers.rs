@@ -18,7 +18,7 @@ use std::{fs, io};
 use rm_core::cluster::{MissingValues, SavedLedgers};
 use rm_core::id::TypeId;
 use rm_core::session::lease::LEASE_MAX;
-use rm_wire::{append_book, take_book};
+use rm_wire::{append_ledger, take_ledger};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -128,8 +128,8 @@ fn write(dir: &LockedDir, saved_by: SavedBy, saved: &SavedLedgers) -> io::Result
     };
     let mut bytes = serde_json::to_vec(&header)?;
     bytes.push(b'\n');
-    for book in &saved.books {
-        append_book(book, &mut bytes).map_err(io::Error::other)?;
+    for ledger in &saved.books {
+        append_ledger(ledger, &mut bytes).map_err(io::Error::other)?;
     }
     bytes.extend(xxh3_64(&bytes).to_le_bytes());
     let path = dir.file(LEDGERS);
@@ -165,9 +165,9 @@ fn parse(bytes: &[u8], seal: Option<&SealIdentity>) -> io::Result<(SavedBy, Save
         let text = "the data directory was copied or restored, so they may be out of date";
         return Err(io::Error::other(text));
     }
-    let mut books = Vec::new();
+    let mut ledgers = Vec::new();
     while !rest.is_empty() {
-        books.push(take_book(&mut rest).map_err(io::Error::other)?);
+        ledgers.push(take_ledger(&mut rest).map_err(io::Error::other)?);
     }
     let missing = match header.doubted_types {
         _ if header.may_be_lent => MissingValues::MayBeLent,
@@ -178,7 +178,7 @@ fn parse(bytes: &[u8], seal: Option<&SealIdentity>) -> io::Result<(SavedBy, Save
         epoch: header.epoch,
         lease: Duration::from_millis(header.lease_ms).min(LEASE_MAX),
         missing,
-        books,
+        books: ledgers,
     };
     Ok((header.saved_by, saved))
 }

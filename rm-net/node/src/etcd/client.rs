@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * Every request ends with a response or an error within [`EtcdClient::patience`]. The same
+//! * Every request ends with a response or an error within [`EtcdClient::timeout`]. The same
 //!   timeout is sent to the server, so the server does not start a request after its deadline.
 //! * A request is sent only once, unless the server rejected the auth token and therefore did
 //!   nothing.
@@ -58,15 +58,15 @@ struct Login {
 pub(super) struct EtcdClient {
     config: EtcdConfig,
     /// The timeout for connecting and for each request.
-    patience: Duration,
+    timeout: Duration,
     next: usize,
 }
 
 impl EtcdClient {
-    pub(super) const fn new(config: EtcdConfig, patience: Duration) -> Self {
+    pub(super) const fn new(config: EtcdConfig, timeout: Duration) -> Self {
         Self {
             config,
-            patience,
+            timeout,
             next: 0,
         }
     }
@@ -81,7 +81,7 @@ impl EtcdClient {
     pub(super) async fn connect(&mut self) -> Result<EtcdConnection, CoordinatorError> {
         let endpoint = self.config.endpoints[self.next].clone();
         self.next = (self.next + 1) % self.config.endpoints.len();
-        EtcdConnection::open(&self.config, &endpoint, self.patience).await
+        EtcdConnection::open(&self.config, &endpoint, self.timeout).await
     }
 }
 
@@ -93,29 +93,29 @@ pub(super) struct EtcdConnection {
     keys: KeyLayout,
     login: Option<Arc<Login>>,
     is_secure: bool,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl EtcdConnection {
     pub(super) async fn open(
         config: &EtcdConfig,
         endpoint: &str,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Self, CoordinatorError> {
         let url = config.url(endpoint)?;
         let bad = |error: tonic::transport::Error| reach_error(endpoint, &url, &error);
         let mut way = Endpoint::from_shared(url.clone())
             .map_err(bad)?
-            .connect_timeout(patience)
+            .connect_timeout(time_limit)
             .tcp_nodelay(true)
-            .http2_keep_alive_interval(patience)
-            .keep_alive_timeout(patience)
+            .http2_keep_alive_interval(time_limit)
+            .keep_alive_timeout(time_limit)
             .keep_alive_while_idle(true);
         if let Some(tls) = tls_config(config)? {
             way = way.tls_config(tls).map_err(bad)?;
         }
-        let silent = || unreachable(endpoint, format!("no answer within {patience:?}"));
-        let channel = timeout(patience, way.connect()).await;
+        let silent = || unreachable(endpoint, format!("no answer within {time_limit:?}"));
+        let channel = timeout(time_limit, way.connect()).await;
         let channel = channel.map_err(|_| silent())?.map_err(bad)?;
         let login = config.user.clone().map(|user| {
             Arc::new(Login {
@@ -129,7 +129,7 @@ impl EtcdConnection {
             keys: KeyLayout::new(config.prefix.clone()),
             login,
             is_secure: config.tls.is_some(),
-            patience,
+            timeout: time_limit,
         };
         connection.log_in().await?;
         Ok(connection)
@@ -321,7 +321,7 @@ impl EtcdConnection {
     {
         let ask = async {
             match self.send(path, message.clone()).await {
-                Err(status) if self.login.is_some() && is_about_token(&status) => {
+                Err(status) if self.login.is_some() && is_token_error(&status) => {
                     self.log_in().await.map_err(|error| {
                         Status::unauthenticated(format!("{}: {error}", status.message()))
                     })?;
@@ -341,7 +341,7 @@ impl EtcdConnection {
         let mut grpc = Grpc::new(self.channel.clone());
         ready(&mut grpc).await?;
         let mut request = self.request(message);
-        request.set_timeout(self.patience);
+        request.set_timeout(self.timeout);
         let path = PathAndQuery::from_static(path);
         let codec = ProstCodec::<A, B>::default();
         grpc.unary(request, path, codec)
@@ -393,9 +393,9 @@ impl EtcdConnection {
         // Clear the old token, which would cause the request to be rejected.
         *login.token.lock().unpoisoned() = None;
         let request = pb::AuthenticateRequest { name, password };
-        let answer = timeout(self.patience, self.send(AUTHENTICATE, request)).await;
+        let answer = timeout(self.timeout, self.send(AUTHENTICATE, request)).await;
         let answer: Result<pb::AuthenticateResponse, Status> =
-            answer.map_err(|_| self.broken(format!("no answer within {:?}", self.patience)))?;
+            answer.map_err(|_| self.broken(format!("no answer within {:?}", self.timeout)))?;
         let refused = |what: &str| CoordinatorError::Authentication {
             endpoint: self.endpoint.to_string(),
             what: what.into(),
@@ -421,9 +421,9 @@ impl EtcdConnection {
         ask: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, CoordinatorError> {
         let ask = pin!(ask);
-        match timeout(self.patience, ask).await {
+        match timeout(self.timeout, ask).await {
             Ok(answer) => answer.map_err(|status| self.fail(&status)),
-            Err(_) => Err(self.broken(format!("no answer within {:?}", self.patience))),
+            Err(_) => Err(self.broken(format!("no answer within {:?}", self.timeout))),
         }
     }
 
@@ -437,13 +437,13 @@ impl EtcdConnection {
                 what,
                 prefix: String::from_utf8_lossy(&self.keys.begin()).into_owned(),
             },
-            _ if is_about_token(status) => CoordinatorError::Authentication { endpoint, what },
+            _ if is_token_error(status) => CoordinatorError::Authentication { endpoint, what },
             _ if what.contains("database space exceeded") => CoordinatorError::Full { endpoint },
             // This message comes from etcd itself, so the endpoint was reachable.
             _ if what.starts_with("etcdserver: ") => CoordinatorError::Failed { endpoint, what },
             _ => {
                 let text = chain(status.message(), status.source());
-                if is_about_tls(&text) {
+                if is_tls_error(&text) {
                     CoordinatorError::Tls {
                         endpoint,
                         what: text,
@@ -471,7 +471,7 @@ fn signed(revision: u64) -> i64 {
 }
 
 /// Returns `true` if the request may succeed with a new auth token.
-fn is_about_token(status: &Status) -> bool {
+fn is_token_error(status: &Status) -> bool {
     let about = [
         "invalid auth token",
         "user name is empty",
@@ -489,7 +489,7 @@ fn unreachable(endpoint: &str, what: String) -> CoordinatorError {
 
 fn reach_error(endpoint: &str, url: &str, error: &dyn Error) -> CoordinatorError {
     let what = chain(&error.to_string(), error.source());
-    if url.starts_with("https://") && is_about_tls(&what) {
+    if url.starts_with("https://") && is_tls_error(&what) {
         let endpoint = endpoint.into();
         CoordinatorError::Tls { endpoint, what }
     } else {
@@ -499,7 +499,7 @@ fn reach_error(endpoint: &str, url: &str, error: &dyn Error) -> CoordinatorError
 
 /// Returns `true` if the message describes a TLS failure. `rustls` and `tonic` expose the cause
 /// only as text.
-fn is_about_tls(what: &str) -> bool {
+fn is_tls_error(what: &str) -> bool {
     let what = what.to_ascii_lowercase();
     [
         "certificate",

@@ -44,7 +44,7 @@ const LOG_TARGET: &str = "rm_net::etcd::driver";
 /// Maximum number of requests from the node that can be queued for the driver.
 const REQUESTS_MAX: usize = 16;
 /// Upper bound on the timeout for etcd requests.
-const PATIENCE_MAX: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// Maximum pause between two rounds of connection attempts over all endpoints.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Minimum TTL of the etcd lease that cleans up abandoned records.
@@ -121,7 +121,7 @@ impl EtcdCoordinator {
         });
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
         let member = node.lease.member_length();
-        let patience = (member / 2).min(PATIENCE_MAX);
+        let timeout = (member / 2).min(REQUEST_TIMEOUT_MAX);
         let driver = EtcdDriver {
             core: Core {
                 clock,
@@ -129,10 +129,10 @@ impl EtcdCoordinator {
                 state,
                 connected: false,
                 problem: None,
-                patience,
+                timeout,
                 compaction: Compaction::default(),
             },
-            client: EtcdClient::new(config, patience),
+            client: EtcdClient::new(config, timeout),
             inbox,
             pause_max: (member / 4).min(PAUSE_MAX),
             clean_up: CLEAN_UP_MIN.max(4 * member),
@@ -249,7 +249,7 @@ struct Core {
     state: watch::Sender<State>,
     connected: bool,
     problem: Option<Arc<CoordinatorError>>,
-    patience: Duration,
+    timeout: Duration,
     compaction: Compaction,
 }
 
@@ -294,7 +294,7 @@ impl Core {
     }
 
     fn is_over(&self) -> bool {
-        self.machine.has_left() || self.machine.is_refused_for_good()
+        self.machine.has_left() || self.machine.is_refused_permanently()
     }
 
     fn publish(&mut self) {

@@ -10,9 +10,9 @@ use crate::address::is_loopback;
 use crate::error::etcd::CoordinatorError;
 
 /// The earliest versions that have none of the known bugs.
-const MENDED: &str = "3.5.28, 3.6.9";
+const FIXED: &str = "3.5.28, 3.6.9";
 /// The timeout for connecting to an endpoint and for each request to it.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// etcd's default database quota in bytes. Versions before 3.6 do not report their quota.
 const QUOTA_DEFAULT: i64 = 2 << 30;
 /// A slower response causes a warning, because a heartbeat is due every second.
@@ -52,7 +52,7 @@ async fn check_one(
     config: &EtcdConfig,
     endpoint: &str,
 ) -> Result<EndpointHealth, CoordinatorError> {
-    let connection = EtcdConnection::open(config, endpoint, PATIENCE).await?;
+    let connection = EtcdConnection::open(config, endpoint, TIMEOUT).await?;
     let status = match connection.status().await {
         // Since etcd 3.6, only the root user may query the status. Locking needs access only to the
         // cluster's keys.
@@ -68,7 +68,7 @@ async fn check_one(
             "reading the cluster's keys took {latency:?}: check whether etcd's disks are overloaded"
         ));
     }
-    warnings.extend(of_way(config, endpoint));
+    warnings.extend(connection_warning(config, endpoint));
     Ok(EndpointHealth {
         endpoint: endpoint.into(),
         version: status.map_or_else(String::new, |status| status.version),
@@ -78,7 +78,7 @@ async fn check_one(
 }
 
 /// Returns a warning if the connection is unencrypted and the endpoint is not a loopback address.
-fn of_way(config: &EtcdConfig, endpoint: &str) -> Option<String> {
+fn connection_warning(config: &EtcdConfig, endpoint: &str) -> Option<String> {
     let address = endpoint.strip_prefix("http://").unwrap_or(endpoint);
     let is_open = config.tls.is_none() && !is_loopback(address);
     is_open.then(|| "the connection is not encrypted: use --etcd-ca".into())
@@ -121,31 +121,31 @@ fn of_version(text: &str) -> Vec<String> {
     let mut warnings = Vec::new();
     if version < (3, 5, 0) {
         warnings.push(format!(
-            "version {text} is no longer maintained: use {MENDED} or later"
+            "version {text} is no longer maintained: use {FIXED} or later"
         ));
     }
     // Each release series fixed a bug in a different patch version.
-    let is_mended = |ends: &[(u32, u32, u32)]| {
+    let is_fixed = |ends: &[(u32, u32, u32)]| {
         let of_line = ends.iter().find(|end| (end.0, end.1) == (major, minor));
         match of_line {
             Some(end) => version >= *end,
             None => ends.last().is_some_and(|end| version > *end),
         }
     };
-    if !is_mended(&[(3, 4, 31), (3, 5, 13)]) {
+    if !is_fixed(&[(3, 4, 31), (3, 5, 13)]) {
         warnings.push(format!(
-            "version {text} may revoke a lease that was renewed, so that a node loses its registration: use {MENDED} or later"
+            "version {text} may revoke a lease that was renewed, so that a node loses its registration: use {FIXED} or later"
         ));
     }
-    if !is_mended(&[(3, 4, 38), (3, 5, 23), (3, 6, 5)]) {
+    if !is_fixed(&[(3, 4, 38), (3, 5, 23), (3, 6, 5)]) {
         warnings.push(format!(
-            "version {text} may confirm the renewal of a lease that it revoked: use {MENDED} or later"
+            "version {text} may confirm the renewal of a lease that it revoked: use {FIXED} or later"
         ));
     }
     if ((3, 5, 0)..(3, 5, 3)).contains(&version) {
         warnings.push(format!(
             "version {text} may lose writes when it is killed, which breaks all safety \
-             guarantees: use {MENDED} or later"
+             guarantees: use {FIXED} or later"
         ));
     }
     warnings
@@ -178,7 +178,7 @@ mod tests {
     fn unencrypted_remote_endpoint_causes_a_warning() {
         let warnings = |endpoint| {
             let config = EtcdConfig::new("c", endpoint).expect("good");
-            of_way(&config, endpoint)
+            connection_warning(&config, endpoint)
         };
         for here in ["127.0.0.1:2379", "http://[::1]:2379", "localhost:2379"] {
             assert_eq!(warnings(here), None);
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn operations_guide_recommends_the_fixed_versions() {
         let guide = include_str!("../../../../docs/operations/cluster.md");
-        let wanted = format!("{} and later", MENDED.replace(", ", " or "));
+        let wanted = format!("{} and later", FIXED.replace(", ", " or "));
         assert!(
             guide.contains(&wanted),
             "docs/operations/cluster.md lacks: {wanted}"

@@ -49,12 +49,12 @@ pub(crate) async fn tell(
                     next_check.set(check_after(&config, Duration::ZERO));
                 }
                 view.is_connected = state.connected;
-                let namesake = namesake(&state);
-                if let Some(why) = namesake.as_ref().filter(|why| **why != view.last_error) {
+                let name_conflict = name_conflict(&state);
+                if let Some(why) = name_conflict.as_ref().filter(|why| **why != view.last_error) {
                     tracing::warn!(target: LOG_TARGET, why, "not a member yet");
                 }
                 let problem = state.problem.as_ref().map(ToString::to_string);
-                view.last_error = namesake.or(problem).unwrap_or_default();
+                view.last_error = name_conflict.or(problem).unwrap_or_default();
             }
             report = &mut next_check => {
                 let pause = match report.iter().all(|(_, health)| health.is_ok()) {
@@ -70,7 +70,7 @@ pub(crate) async fn tell(
 }
 
 /// Returns an error message if this node cannot join because another member has its name.
-fn namesake(state: &State) -> Option<String> {
+fn name_conflict(state: &State) -> Option<String> {
     let reg = state.waits_for?;
     let members = state.view.as_ref()?.members();
     let member = members.iter().find(|member| member.reg == reg)?;
@@ -140,17 +140,17 @@ mod tests {
             waits_for,
             ..State::default()
         };
-        let told = namesake(&state(Some(7))).expect("the name is taken");
+        let told = name_conflict(&state(Some(7))).expect("the name is taken");
         assert!(told.contains("'a' is taken by the member at 10.0.0.1:7600"));
         assert!(told.contains("--name"));
-        assert_eq!(namesake(&state(None)), None);
+        assert_eq!(name_conflict(&state(None)), None);
 
         let address = "10.0.0.1:7600".into();
         let restarted = State {
             address,
             ..state(Some(7))
         };
-        let told = namesake(&restarted).expect("the node must wait");
+        let told = name_conflict(&restarted).expect("the node must wait");
         assert!(told.contains("previous run") && !told.contains("--name"));
     }
 }

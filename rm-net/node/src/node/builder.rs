@@ -22,7 +22,7 @@ use crate::etcd::EtcdConfig;
 #[cfg(feature = "objects")]
 use crate::objects::Participant;
 #[cfg(feature = "objects")]
-use crate::objects::server::HomeSettings;
+use crate::objects::server::ObjectServerSettings;
 use crate::server::ServerLimits;
 use crate::sys::executor::{Executor, Threads};
 use crate::sys::process_identity::host_name;
@@ -79,7 +79,7 @@ pub struct NodeBuilder {
     types: TypeList,
     threads: Threads,
     #[cfg(feature = "objects")]
-    objects: Option<HomeSettings>,
+    objects: Option<ObjectServerSettings>,
 }
 
 impl NodeBuilder {
@@ -256,10 +256,17 @@ impl NodeBuilder {
     /// without this.
     #[cfg(feature = "objects")]
     #[must_use]
-    pub fn other_home(mut self, node: impl Into<String>, address: impl Into<String>) -> Self {
+    pub fn object_server(mut self, node: impl Into<String>, address: impl Into<String>) -> Self {
         let settings = self.objects.get_or_insert_default();
-        settings.homes.push((node.into(), address.into()));
+        settings.servers.push((node.into(), address.into()));
         self
+    }
+
+    #[doc(hidden)]
+    #[cfg(feature = "objects")]
+    #[must_use]
+    pub fn other_home(self, node: impl Into<String>, address: impl Into<String>) -> Self {
+        self.object_server(node, address)
     }
 
     /// Delegates the objects whose keys start with `prefix` to an external [`Participant`], which
@@ -339,9 +346,15 @@ impl NodeBuilder {
     /// Sets how long a new connection has to send its hello. The default is 5 s. For tests only.
     #[doc(hidden)]
     #[must_use]
-    pub const fn hello_patience(mut self, patience: Duration) -> Self {
-        self.limits.hello_patience = Some(patience);
+    pub const fn hello_timeout(mut self, timeout: Duration) -> Self {
+        self.limits.hello_timeout = Some(timeout);
         self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn hello_patience(self, timeout: Duration) -> Self {
+        self.hello_timeout(timeout)
     }
 
     /// Registers a resource type in addition to the built-in ones.
@@ -392,7 +405,7 @@ impl NodeBuilder {
         #[cfg(feature = "objects")]
         if let Some(objects) = &self.objects {
             self.transport
-                .fix_socket_paths(objects.homes.iter().map(|(_, address)| address));
+                .fix_socket_paths(objects.servers.iter().map(|(_, address)| address));
         }
         let executor = Executor::for_server(self.threads).map_err(StartError::NoThread)?;
         // Start on the executor, so that the sockets are registered with its runtime.

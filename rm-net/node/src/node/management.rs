@@ -5,7 +5,7 @@ use std::time::Duration;
 use rm_core::id::NodeId;
 use rm_core::inspect::{Answer, Query, StatusView};
 #[cfg(feature = "etcd")]
-use rm_core::inspect::{MembersView, NodeRole, Standing};
+use rm_core::inspect::{MembersView, NodeRole, NodeState};
 use rm_core::view::RootId;
 
 use super::Node;
@@ -25,7 +25,7 @@ impl Node {
                 Some(registration) => registration.server.status(&registration.domain),
                 None => StatusView {
                     role: NodeRole::Member,
-                    standing: Standing::Outside,
+                    standing: NodeState::Outside,
                     ..self.outline()
                 },
             };
@@ -59,17 +59,17 @@ impl Node {
                 (None, Query::Members) => Answer::Members(Box::new(MembersView {
                     node: self.context.name.clone(),
                     role: NodeRole::Member,
-                    standing: Standing::Outside,
+                    standing: NodeState::Outside,
                     good_for: Some(Duration::ZERO),
                     coordinator: self.context.operators.coordinator().unwrap_or_default(),
                     ..MembersView::default()
                 })),
-                (None, _) => self.answer_alone(&query),
+                (None, _) => self.answer_locally(&query),
             };
         }
         match &self.server {
             Some(server) => server.answer(None, query).await,
-            None => self.answer_alone(&query),
+            None => self.answer_locally(&query),
         }
     }
 
@@ -93,7 +93,7 @@ impl Node {
     }
 
     /// Answers a query for a node that has no server.
-    fn answer_alone(&self, query: &Query) -> Answer {
+    fn answer_locally(&self, query: &Query) -> Answer {
         match query {
             Query::Status => Answer::Status(self.status()),
             _ => self
@@ -115,7 +115,7 @@ impl Node {
     /// to wait for its holders. Only the first request counts.
     ///
     /// The node does not act on the request itself. The application must call
-    /// [`wind_up`](Self::wind_up) and [`stop`](Self::stop).
+    /// [`shut_down_gracefully`](Self::shut_down_gracefully) and [`stop`](Self::stop).
     ///
     /// This method is cancel safe: a drain request is never lost.
     pub async fn drain_ordered(&self) -> Duration {

@@ -37,7 +37,7 @@ use crate::context::{NodeContext, maintenance};
 use crate::data_dir::MemberDir;
 use crate::error::InspectError;
 use crate::etcd::{Departure, EtcdHandle, State};
-use crate::server::{NoServer, Server, ServerLimits, TreePosition, why_no_member};
+use crate::server::{NoServer, Server, ServerLimits, TreePosition, non_membership_reason};
 use crate::upstream::cluster_sessions::ClusterSessions;
 
 mod last_member;
@@ -46,7 +46,7 @@ mod recorder;
 const LOG_TARGET: &str = "rm_net::member";
 
 /// Polling interval for conditions that trigger no notification.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for another member to answer a query.
 const ANSWER: Duration = Duration::from_secs(2);
 
@@ -117,7 +117,7 @@ impl ClusterMember {
     pub(crate) fn server(&self) -> Result<Arc<Server>, NoServer> {
         let no_server = || {
             let context = Arc::clone(self.cluster.context());
-            let why = why_no_member(&context);
+            let why = non_membership_reason(&context);
             NoServer { context, why }
         };
         self.registration()
@@ -134,7 +134,7 @@ impl ClusterMember {
             .and_then(|id| context.peers.get(id));
         let peer = peer.ok_or(InspectError::Unavailable)?;
         context
-            .inquiries
+            .queries
             .ask(&context.executor, &peer, query, ANSWER)
             .await
     }
@@ -170,7 +170,7 @@ impl ClusterMember {
                 // A new view may arrive from another member before it arrives from the coordinator.
                 changed = heard.changed() => if changed.is_err() { break },
                 _ = recording.changed() => {}
-                () = tokio::time::sleep(LOOK) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
                 () = stopping.cancelled() => break,
             }
             let mut state = states.borrow_and_update().clone();
@@ -180,7 +180,7 @@ impl ClusterMember {
                 state.good_until = None;
             }
             self.follow(&state);
-            if looked.elapsed() >= LOOK {
+            if looked.elapsed() >= POLL_INTERVAL {
                 looked = Instant::now();
                 self.maintain(&state).await;
             }
@@ -258,7 +258,7 @@ impl ClusterMember {
         let domain = start(&context, settings, role, &plan.types);
         let config = CreditorConfig {
             name: plan.name.clone().into_bytes(),
-            boot: context.party.boot,
+            boot: context.incarnation.boot,
             reg,
             terms: plan.terms,
             claimed: plan.terms.length(),
@@ -302,8 +302,8 @@ impl ClusterMember {
         let left = async {
             self.recall_if_last(within).await;
             self.coordinator.drain().await;
-            while !self.is_relieved() {
-                tokio::time::sleep(LOOK / 25).await;
+            while !self.is_handed_over() {
+                tokio::time::sleep(POLL_INTERVAL / 25).await;
             }
             self.retire_if_last();
             self.coordinator.leave().await == Departure::Told
@@ -320,7 +320,7 @@ impl ClusterMember {
 
     /// Returns `true` if this member is no longer the root of any resource and the other members
     /// have taken over its share.
-    fn is_relieved(&self) -> bool {
+    fn is_handed_over(&self) -> bool {
         let is_leaving = |view: &Arc<View>, me: RootId| {
             let member = view.member(me);
             member.is_some_and(|member| member.state == rm_core::view::MemberState::Leaving)
@@ -331,7 +331,7 @@ impl ClusterMember {
         let view = registration.server.view();
         let is_alone = view.as_ref().is_some_and(|view| view.members().len() == 1);
         view.is_some_and(|view| is_leaving(&view, registration.me))
-            && (is_alone || registration.server.is_relieved())
+            && (is_alone || registration.server.is_handed_over())
     }
 }
 

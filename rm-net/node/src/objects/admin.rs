@@ -31,7 +31,7 @@ mod pending;
 pub use self::backup::{OpenBackup, SnapshotChunk, parse_database_id};
 pub use self::maintenance::{DatabaseStatus, MaintenanceError};
 pub use self::operations::{JournalItem, JournalListing, LockedOperation, OperationEntries};
-pub use self::outcome::Fate;
+pub use self::outcome::TransactionOutcome;
 pub use self::pending::{
     PendingByServer, PendingState, PendingTransaction, PendingTransactions, SettleAction,
 };
@@ -120,8 +120,8 @@ impl ObjectAdmin {
     /// The outcome is reported as the result of the transaction itself. The request can be lost or
     /// overtake the transaction, so repeat it until that result arrives.
     pub async fn withdraw(&self, coordinator: &str, id: TransactionId) {
-        let question = Question::Withdraw(wire::id_out(id));
-        let _ = self.client.ask_one(coordinator, question).await;
+        let query = Question::Withdraw(wire::id_out(id));
+        let _ = self.client.ask_one(coordinator, query).await;
     }
 
     /// Returns `true` if this client has ever had a connection to `node`.
@@ -135,8 +135,8 @@ impl ObjectAdmin {
     /// # Errors
     /// Fails if the server cannot be reached or does not answer in time.
     pub async fn ping(&self, node: &str) -> Result<(), CommitError> {
-        let question = Question::Pending(pb::Pending {});
-        self.client.ask_one(node, question).await.map(drop)
+        let query = Question::Pending(pb::Pending {});
+        self.client.ask_one(node, query).await.map(drop)
     }
 
     /// Returns the sorted names of the servers that the first reachable endpoint knows.
@@ -145,8 +145,8 @@ impl ObjectAdmin {
     /// Fails if no endpoint can be reached.
     pub async fn known_servers(&self) -> Result<Vec<String>, CommitError> {
         // An empty read needs no permission.
-        let question = Question::Read(pb::Keys::default());
-        Ok(self.client.ask_all(question).await?.into_keys().collect())
+        let query = Question::Read(pb::Keys::default());
+        Ok(self.client.ask_all(query).await?.into_keys().collect())
     }
 
     /// Returns the sorted names of all object servers that the endpoints know, directly or through
@@ -158,8 +158,8 @@ impl ObjectAdmin {
         let mut known = 0;
         loop {
             // Each new connection may name further servers.
-            let question = Question::Pending(pb::Pending {});
-            let answers = self.client.ask_all(question).await?;
+            let query = Question::Pending(pb::Pending {});
+            let answers = self.client.ask_all(query).await?;
             if std::mem::replace(&mut known, answers.len()) < answers.len() {
                 continue;
             }
@@ -190,17 +190,17 @@ pub async fn confirm_holds(holds: Vec<Hold>, until: Instant) -> Result<(), Commi
 
 impl ObjectClient {
     /// Sends a request to all known object servers concurrently.
-    async fn ask_all(self: &Arc<Self>, question: Question) -> Result<Answers, CommitError> {
+    async fn ask_all(self: &Arc<Self>, query: Question) -> Result<Answers, CommitError> {
         let first = self.any_link().await?;
-        let mut homes = self.nodes();
-        if !homes.contains(&first.node) {
-            homes.push(first.node.clone());
+        let mut servers = self.nodes();
+        if !servers.contains(&first.node) {
+            servers.push(first.node.clone());
         }
         let mut asked = tokio::task::JoinSet::new();
-        for node in homes {
-            let (client, question) = (Arc::clone(self), question.clone());
+        for node in servers {
+            let (client, query) = (Arc::clone(self), query.clone());
             asked.spawn(async move {
-                let answer = client.ask_one(&node, question).await;
+                let answer = client.ask_one(&node, query).await;
                 (node, answer)
             });
         }
@@ -211,12 +211,12 @@ impl ObjectClient {
     pub(super) async fn ask_one(
         self: &Arc<Self>,
         node: &str,
-        question: Question,
+        query: Question,
     ) -> Result<Answer, CommitError> {
         let asked = async {
             let link = self.link(node).await?;
             let text = format!("the connection to '{node}' broke");
-            let answer = link.ask(question).await;
+            let answer = link.ask(query).await;
             answer.ok_or(CommitError::Unavailable { text })
         };
         let timed = timeout(ANSWER_TIMEOUT, asked).await;

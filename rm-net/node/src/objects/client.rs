@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use rm_process::{ProcessBound, Unpoisoned as _};
-use rm_txn::{HomeId, TransactionId};
+use rm_txn::{ServerId, TransactionId};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout};
 
 use super::connection::{self, FrameReader};
 use super::error::CommitError;
-use super::send_queue::{OUTLET_MAX, Outlet, outlet};
+use super::send_queue::{SEND_QUEUE_MAX, SendQueue, send_queue};
 use super::wire::frame::weight::{RequestLane, RequestLanes, RequestWeight};
 use super::wire::frame::{self, ObjectFrame};
 use super::wire::pb::request::Question;
@@ -26,7 +26,7 @@ use crate::transport::Transport;
 const LOG_TARGET: &str = "rm_net::objects::client";
 
 /// How long to wait for a server's welcome before trying another server.
-const DIALLING: Duration = Duration::from_secs(3);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for an object server's introduction after its welcome.
 ///
 /// This must expire before the first ping is sent. An older server treats a ping as a protocol
@@ -43,12 +43,12 @@ pub(crate) struct ObjectClient {
     number: u64,
     /// The timestamp of the most recent transaction ID.
     stamp: AtomicU64,
-    known: ProcessBound<Mutex<KnownHomes>>,
+    known: ProcessBound<Mutex<KnownServers>>,
 }
 
 #[derive(Debug, Default)]
-struct KnownHomes {
-    links: HashMap<String, Arc<HomeLink>>,
+struct KnownServers {
+    links: HashMap<String, Arc<ObjectServerLink>>,
     addresses: BTreeMap<String, String>,
     /// One mutex per server name. Only its holder connects to that server.
     turns: HashMap<String, Arc<tokio::sync::Mutex<()>>>,
@@ -56,13 +56,13 @@ struct KnownHomes {
 
 /// A connection to one object server.
 #[derive(Debug)]
-pub(super) struct HomeLink {
+pub(super) struct ObjectServerLink {
     pub(super) node: String,
     /// The identity of the server's database.
-    pub(super) home: HomeId,
+    pub(super) server: ServerId,
     /// Whether the server asks for the confirmation of a fenced transaction.
     pub(super) confirms: bool,
-    outlet: Outlet,
+    send_queue: SendQueue,
     next: AtomicU64,
     waiting: Arc<OpenRequests>,
 }
@@ -94,29 +94,35 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unpoisoned()
 }
 
-impl HomeLink {
+impl ObjectServerLink {
     /// Sends a request as soon as the connection has capacity for it, and returns the answer.
     /// Returns `None` if the connection ends first; the server may then have received the request.
-    pub(super) async fn ask(&self, question: Question) -> Option<Answer> {
-        self.send(self.reserve(question).await?).await
+    pub(super) async fn ask(&self, query: Question) -> Option<Answer> {
+        self.send(self.reserve(query).await?).await
     }
 
     /// Waits in FIFO order until the connection has capacity for a request. The wait counts against
     /// the transaction's timeout. Returns `None` if the connection ends. Cancel safe.
-    pub(super) async fn reserve(&self, mut question: Question) -> Option<ReservedRequest> {
-        let weight = RequestWeight::of(&question);
+    pub(super) async fn reserve(&self, mut query: Question) -> Option<ReservedRequest> {
+        let weight = RequestWeight::of(&query);
         if weight.lane == RequestLane::Control {
             // Each withdrawal or confirmation belongs to a transaction, which bounds their number.
             let slot = None;
-            return Some(ReservedRequest { question, slot });
+            return Some(ReservedRequest {
+                question: query,
+                slot,
+            });
         }
         let (lane, began) = (self.waiting.lanes.of(weight.lane), Instant::now());
         let slot = Some(lane.acquire_many_owned(weight.request).await.ok()?);
-        if let Question::Run(run) = &mut question {
+        if let Question::Run(run) = &mut query {
             let waited = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
             run.within_nanos = run.within_nanos.saturating_sub(waited).max(1);
         }
-        Some(ReservedRequest { question, slot })
+        Some(ReservedRequest {
+            question: query,
+            slot,
+        })
     }
 
     /// Sends a request and returns the answer, like [`ask`](Self::ask).
@@ -144,12 +150,12 @@ impl HomeLink {
             _slot: request.slot,
         };
         lock(&self.waiting.askers).as_mut()?.insert(number, open);
-        let question = Some(request.question);
+        let query = Some(request.question);
         // The lanes are much smaller than the send queue, so this fails only without a connection.
-        if !self
-            .outlet
-            .say(Said::Request(pb::Request { number, question }))
-        {
+        if !self.send_queue.say(Said::Request(pb::Request {
+            number,
+            question: query,
+        })) {
             lock(&self.waiting.askers).as_mut()?.remove(&number);
             return None;
         }
@@ -158,12 +164,15 @@ impl HomeLink {
 
     /// Withdraws a transaction without waiting for the answer.
     pub(super) fn withdraw(&self, id: TransactionId) {
-        let (question, slot) = (Question::Withdraw(wire::id_out(id)), None);
-        drop(self.enqueue(ReservedRequest { question, slot }));
+        let (query, slot) = (Question::Withdraw(wire::id_out(id)), None);
+        drop(self.enqueue(ReservedRequest {
+            question: query,
+            slot,
+        }));
     }
 
     fn is_open(&self) -> bool {
-        !self.outlet.is_closed()
+        !self.send_queue.is_closed()
     }
 }
 
@@ -248,7 +257,10 @@ impl ObjectClient {
 
     /// Returns the connection to the object server `node`, connecting if necessary. Concurrent
     /// callers share one new connection.
-    pub(super) async fn link(self: &Arc<Self>, node: &str) -> Result<Arc<HomeLink>, CommitError> {
+    pub(super) async fn link(
+        self: &Arc<Self>,
+        node: &str,
+    ) -> Result<Arc<ObjectServerLink>, CommitError> {
         let open = || {
             let known = lock(&self.known);
             let link = known.links.get(node);
@@ -310,7 +322,7 @@ impl ObjectClient {
     }
 
     /// Returns `true` if at least one object server has responded and none of them knows `node`.
-    pub(super) fn is_stranger(&self, node: &str) -> bool {
+    pub(super) fn is_unknown_server(&self, node: &str) -> bool {
         let known = lock(&self.known);
         !known.addresses.is_empty() && !known.addresses.contains_key(node)
     }
@@ -326,7 +338,7 @@ impl ObjectClient {
     }
 
     /// Connects to the first endpoint that responds.
-    pub(super) async fn any_link(self: &Arc<Self>) -> Result<Arc<HomeLink>, CommitError> {
+    pub(super) async fn any_link(self: &Arc<Self>) -> Result<Arc<ObjectServerLink>, CommitError> {
         let mut last = String::new();
         for endpoint in &self.endpoints {
             match self.call(endpoint).await {
@@ -338,12 +350,13 @@ impl ObjectClient {
     }
 
     /// Connects to the object server at `address`, and records the peer addresses that it reports.
-    async fn call(self: &Arc<Self>, address: &str) -> Result<Arc<HomeLink>, String> {
+    async fn call(self: &Arc<Self>, address: &str) -> Result<Arc<ObjectServerLink>, String> {
         let dialling = connection::dial(&self.transport, address);
-        let opened = timeout(DIALLING, dialling).await;
-        let opened = opened.map_err(|_| format!("no answer from {address} within {DIALLING:?}"))?;
+        let opened = timeout(DIAL_TIMEOUT, dialling).await;
+        let opened =
+            opened.map_err(|_| format!("no answer from {address} within {DIAL_TIMEOUT:?}"))?;
         let opened = opened.map_err(|error| error.to_string())?;
-        let (outlet, inlet) = outlet(OUTLET_MAX);
+        let (send_queue, inlet) = send_queue(SEND_QUEUE_MAX);
         let waiting = Arc::new(OpenRequests {
             lanes: RequestLanes::new(),
             askers: Mutex::new(Some(HashMap::new())),
@@ -366,12 +379,12 @@ impl ObjectClient {
                 ));
             }
         };
-        let home = wire::home_in(&introduction.home).map_err(|error| error.to_string())?;
-        let link = Arc::new(HomeLink {
+        let server = wire::server_id_in(&introduction.home).map_err(|error| error.to_string())?;
+        let link = Arc::new(ObjectServerLink {
             node: introduction.node,
-            home,
+            server,
             confirms: introduction.confirms,
-            outlet,
+            send_queue,
             next: AtomicU64::new(1),
             waiting,
         });

@@ -23,7 +23,7 @@ use crate::sys::process_identity::{fresh_ticket, host_name};
 use crate::transport::{Stream, Transport};
 
 /// The connection is closed if the peer sends nothing for this long.
-const SILENCE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of bytes per read.
 const READ_BYTES: usize = 64 << 10;
 
@@ -127,11 +127,11 @@ impl FrameReader {
 
     /// Waits for more bytes. Cancel safe.
     pub(crate) async fn fill(&mut self) -> Result<(), String> {
-        match timeout(SILENCE, read(&self.stream, &mut self.input)).await {
+        match timeout(IDLE_TIMEOUT, read(&self.stream, &mut self.input)).await {
             Ok(Ok(0)) => Err("the peer closed the connection".into()),
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(format!("the peer sent nothing for {SILENCE:?}")),
+            Err(_) => Err(format!("the peer sent nothing for {IDLE_TIMEOUT:?}")),
         }
     }
 

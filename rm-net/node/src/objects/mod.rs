@@ -52,7 +52,9 @@ mod transaction;
 )]
 pub(crate) mod wire;
 
-pub use self::admin::Fate;
+#[doc(hidden)]
+pub use self::TransactionOutcome as Fate;
+pub use self::admin::TransactionOutcome;
 pub(crate) use self::client::ObjectClient;
 pub use self::error::CommitError;
 pub use self::fencing::Hold;

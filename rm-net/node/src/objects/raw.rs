@@ -36,14 +36,14 @@ pub fn validate(said: Said) -> Option<Said> {
     match said {
         Said::Message(message) => {
             assert!(weight::of_message(&message) <= weight::CAPACITY);
-            let from = wire::home_in(&message.from).ok()?;
+            let from = wire::server_id_in(&message.from).ok()?;
             let (to, message) = wire::message_in(message).ok()??;
             Some(wire::message_out((from, to), &message))
         }
         Said::Request(mut request) => {
-            let question = request.question.as_mut()?;
-            assert!(RequestWeight::of(question).request <= weight::CAPACITY);
-            if let pb::request::Question::Run(run) = question {
+            let query = request.question.as_mut()?;
+            assert!(RequestWeight::of(query).request <= weight::CAPACITY);
+            if let pb::request::Question::Run(run) = query {
                 for part in run.parts.iter_mut().filter_map(|part| part.part.as_mut()) {
                     *part = wire::part_out(&wire::part_in(std::mem::take(part)).ok()?);
                 }

@@ -23,20 +23,20 @@ use crate::transport::Stream;
 
 /// Maximum memory of the queued items that hold no slot. Between servers, this is more than a
 /// million small messages. A server sends a message again if it did not fit.
-pub(crate) const OUTLET_MAX: usize = 512 << 20;
+pub(crate) const SEND_QUEUE_MAX: usize = 512 << 20;
 /// Queued items are batched into one write until it reaches this many bytes.
 const WRITE_BYTES: usize = 256 << 10;
 /// A ping is sent after the connection has been idle for this long.
 const PING: Duration = Duration::from_secs(3);
 /// The connection is closed if a blocked write makes no progress for this long.
-const WRITING: Duration = Duration::from_secs(120);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A guard that returns reserved memory when it is dropped.
 pub(crate) type Reservation = Box<dyn Debug + Send + Sync>;
 
 /// An entry of the send queue.
 #[derive(Debug)]
-pub(crate) struct OutletItem {
+pub(crate) struct SendItem {
     pub(crate) said: Said,
     /// The item's share of the queue. It is freed before the other side can receive the item, so a
     /// client that has received an answer can rely on the capacity of its request being free.
@@ -45,7 +45,7 @@ pub(crate) struct OutletItem {
     pub(crate) reserved: Vec<Reservation>,
 }
 
-impl From<Said> for OutletItem {
+impl From<Said> for SendItem {
     fn from(said: Said) -> Self {
         Self {
             said,
@@ -57,48 +57,49 @@ impl From<Said> for OutletItem {
 
 /// Returns the memory that a queued item occupies.
 fn queued_bytes(said: &Said) -> usize {
-    size_of::<OutletItem>() + said.encoded_len()
+    size_of::<SendItem>() + said.encoded_len()
 }
 
 /// The sending half of a connection's send queue. The connection ends when the last clone is
 /// dropped.
 #[derive(Clone, Debug)]
-pub(crate) struct Outlet {
-    // Declared first, so that it is dropped before `last_word` wakes the task to check for closure.
-    queue: mpsc::UnboundedSender<OutletItem>,
+pub(crate) struct SendQueue {
+    // Declared first, so that it is dropped before `wake_on_drop` wakes the task to check for
+    // closure.
+    queue: mpsc::UnboundedSender<SendItem>,
     /// The free bytes for items that hold no slot.
     capacity: Arc<Semaphore>,
-    last_word: Arc<LastWord>,
+    wake_on_drop: Arc<WakeOnDrop>,
 }
 
 /// Wakes the task of a connection when it is dropped.
 #[derive(Debug)]
-struct LastWord(Arc<Writer>);
+struct WakeOnDrop(Arc<Writer>);
 
-impl Drop for LastWord {
+impl Drop for WakeOnDrop {
     fn drop(&mut self) {
         self.0.work.notify_one();
     }
 }
 
-/// The receiving half of an [`Outlet`], which the connection's task takes over.
+/// The receiving half of a [`SendQueue`], which the connection's task takes over.
 #[derive(Debug)]
 pub(crate) struct Inlet {
-    queue: mpsc::UnboundedReceiver<OutletItem>,
+    queue: mpsc::UnboundedReceiver<SendItem>,
     writer: Arc<Writer>,
 }
 
 #[derive(Debug, Default)]
 struct Writer {
     /// The output buffer, which exists only while there is a connection.
-    output: Mutex<Option<OutletBuffer>>,
+    output: Mutex<Option<SendBuffer>>,
     work: Notify,
 }
 
 #[derive(Debug)]
-struct OutletBuffer {
+struct SendBuffer {
     stream: Arc<Stream>,
-    queue: mpsc::UnboundedReceiver<OutletItem>,
+    queue: mpsc::UnboundedReceiver<SendItem>,
     bytes: BytesMut,
     reserved: Vec<Reservation>,
     /// The total number of bytes written so far.
@@ -107,7 +108,7 @@ struct OutletBuffer {
 
 /// The result of an attempt to write the queue to the socket.
 #[derive(Debug)]
-enum OutletProgress {
+enum SendProgress {
     All,
     /// The socket's buffer is full, or another thread is writing.
     Blocked,
@@ -116,21 +117,21 @@ enum OutletProgress {
 }
 
 /// Creates a send queue in which items without a slot may occupy `max` bytes.
-pub(crate) fn outlet(max: usize) -> (Outlet, Inlet) {
+pub(crate) fn send_queue(max: usize) -> (SendQueue, Inlet) {
     let (sender, queue) = mpsc::unbounded_channel();
     let writer = Arc::<Writer>::default();
-    let outlet = Outlet {
+    let send_queue = SendQueue {
         queue: sender,
         capacity: Arc::new(Semaphore::new(max)),
-        last_word: Arc::new(LastWord(Arc::clone(&writer))),
+        wake_on_drop: Arc::new(WakeOnDrop(Arc::clone(&writer))),
     };
-    (outlet, Inlet { queue, writer })
+    (send_queue, Inlet { queue, writer })
 }
 
-impl Outlet {
+impl SendQueue {
     /// Queues an item and writes it immediately if the socket is ready. Returns `false` if the
     /// queue is full or the connection has ended.
-    pub(crate) fn say(&self, outgoing: impl Into<OutletItem>) -> bool {
+    pub(crate) fn say(&self, outgoing: impl Into<SendItem>) -> bool {
         let has_room = self.put(outgoing);
         if has_room {
             self.write();
@@ -140,7 +141,7 @@ impl Outlet {
 
     /// Queues an item without writing it. Call [`write`](Self::write) or [`wake`](Self::wake) to
     /// send it. Returns `false` if the queue is full or the connection has ended.
-    pub(crate) fn put(&self, outgoing: impl Into<OutletItem>) -> bool {
+    pub(crate) fn put(&self, outgoing: impl Into<SendItem>) -> bool {
         let mut item = outgoing.into();
         if item.slot.is_none() {
             let bytes = u32::try_from(queued_bytes(&item.said)).unwrap_or(u32::MAX);
@@ -153,14 +154,14 @@ impl Outlet {
     /// Writes as much of the queue as the socket accepts, and wakes the connection's task to write
     /// the rest.
     pub(crate) fn write(&self) {
-        if !matches!(self.last_word.0.write(), Ok(OutletProgress::All)) {
+        if !matches!(self.wake_on_drop.0.write(), Ok(SendProgress::All)) {
             self.wake();
         }
     }
 
     /// Wakes the connection's task, which then writes the queue.
     pub(crate) fn wake(&self) {
-        self.last_word.0.work.notify_one();
+        self.wake_on_drop.0.work.notify_one();
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -181,22 +182,22 @@ impl Outlet {
 }
 
 impl Writer {
-    fn write(&self) -> io::Result<OutletProgress> {
+    fn write(&self) -> io::Result<SendProgress> {
         let mut output = match self.output.try_lock() {
             Ok(output) => output,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
             // The current writer may have checked the queue before this item arrived, so the task
             // must check again.
-            Err(TryLockError::WouldBlock) => return Ok(OutletProgress::Blocked),
+            Err(TryLockError::WouldBlock) => return Ok(SendProgress::Blocked),
         };
         match &mut *output {
             Some(output) => output.write(),
             // Queued items are written as soon as the connection is established.
-            None => Ok(OutletProgress::All),
+            None => Ok(SendProgress::All),
         }
     }
 
-    fn set(&self, output: Option<OutletBuffer>) {
+    fn set(&self, output: Option<SendBuffer>) {
         *self.output.lock().unpoisoned() = output;
     }
 
@@ -215,15 +216,15 @@ impl Writer {
     }
 }
 
-impl OutletBuffer {
-    fn write(&mut self) -> io::Result<OutletProgress> {
+impl SendBuffer {
+    fn write(&mut self) -> io::Result<SendProgress> {
         loop {
             let is_over = self.fill();
             if self.bytes.is_empty() {
                 self.reserved.clear();
                 return match self.stream.try_flush() {
-                    Ok(()) if is_over => Ok(OutletProgress::Over),
-                    Ok(()) => Ok(OutletProgress::All),
+                    Ok(()) if is_over => Ok(SendProgress::Over),
+                    Ok(()) => Ok(SendProgress::All),
                     Err(error) => blocked(error),
                 };
             }
@@ -261,9 +262,9 @@ impl OutletBuffer {
     }
 }
 
-fn blocked(error: io::Error) -> io::Result<OutletProgress> {
+fn blocked(error: io::Error) -> io::Result<SendProgress> {
     match error.kind() {
-        io::ErrorKind::WouldBlock => Ok(OutletProgress::Blocked),
+        io::ErrorKind::WouldBlock => Ok(SendProgress::Blocked),
         _ => Err(error),
     }
 }
@@ -283,7 +284,7 @@ impl Inlet {
     /// the reason why it ended.
     pub(super) async fn run(self, stream: Arc<Stream>) -> String {
         let Self { queue, writer } = self;
-        writer.set(Some(OutletBuffer {
+        writer.set(Some(SendBuffer {
             stream: Arc::clone(&stream),
             queue,
             bytes: BytesMut::new(),
@@ -299,27 +300,27 @@ impl Inlet {
                 last = now;
             }
             match wrote {
-                Ok(OutletProgress::All) => {
+                Ok(SendProgress::All) => {
                     let is_quiet = timeout(PING, writer.work.notified()).await.is_err();
                     if is_quiet && writer.wrote() == last.0 {
                         writer.ping();
                     }
                     last.1 = Instant::now();
                 }
-                Ok(OutletProgress::Blocked) => {
+                Ok(SendProgress::Blocked) => {
                     let ready = async {
                         tokio::select! {
                             ready = stream.writable() => ready,
                             () = writer.work.notified() => Ok(()),
                         }
                     };
-                    match timeout_at(last.1 + WRITING, ready).await {
+                    match timeout_at(last.1 + WRITE_TIMEOUT, ready).await {
                         Ok(Ok(())) => tokio::task::yield_now().await,
                         Ok(Err(error)) => return error.to_string(),
-                        Err(_) => return format!("the peer read nothing for {WRITING:?}"),
+                        Err(_) => return format!("the peer read nothing for {WRITE_TIMEOUT:?}"),
                     }
                 }
-                Ok(OutletProgress::Over) => return "the send queue was closed".into(),
+                Ok(SendProgress::Over) => return "the send queue was closed".into(),
                 Err(error) => return error.to_string(),
             }
         }
@@ -335,15 +336,18 @@ mod tests {
     use crate::objects::wire::pb;
 
     fn request(number: u64) -> Said {
-        let question = None;
-        Said::Request(pb::Request { number, question })
+        let query = None;
+        Said::Request(pb::Request {
+            number,
+            question: query,
+        })
     }
 
     /// Creates a send queue and a socket pair. Sent items arrive at the last element of the tuple.
-    fn connected(max: usize) -> (Outlet, Inlet, Arc<Stream>, UnixStream) {
+    fn connected(max: usize) -> (SendQueue, Inlet, Arc<Stream>, UnixStream) {
         let (near, far) = UnixStream::pair().expect("a pair");
-        let (outlet, inlet) = outlet(max);
-        (outlet, inlet, Arc::new(Stream::unix(near)), far)
+        let (send_queue, inlet) = send_queue(max);
+        (send_queue, inlet, Arc::new(Stream::unix(near)), far)
     }
 
     async fn next(far: &mut UnixStream, input: &mut BytesMut) -> u64 {
@@ -363,15 +367,15 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn concurrent_senders_deliver_whole_frames_in_per_sender_order() {
         const EACH: u64 = 2_000;
-        let (outlet, inlet, stream, mut far) = connected(OUTLET_MAX);
+        let (send_queue, inlet, stream, mut far) = connected(SEND_QUEUE_MAX);
         let task = tokio::spawn(inlet.run(stream));
         let speakers: Vec<_> = (0..3)
             .map(|speaker| {
-                let outlet = outlet.clone();
+                let send_queue = send_queue.clone();
                 std::thread::spawn(move || {
                     for number in 0..EACH {
                         assert!(
-                            outlet.say(request(speaker * EACH + number)),
+                            send_queue.say(request(speaker * EACH + number)),
                             "the queue has capacity"
                         );
                     }
@@ -392,26 +396,26 @@ mod tests {
         for speaker in speakers {
             speaker.join().expect("no panic");
         }
-        drop(outlet);
+        drop(send_queue);
         let why = task.await.expect("no panic");
         assert_eq!(why, "the send queue was closed");
     }
 
     #[tokio::test]
     async fn items_queued_before_connecting_are_bounded_and_written_first() {
-        let (outlet, inlet, stream, mut far) = connected(2 * queued_bytes(&request(1)));
-        assert!(outlet.say(request(1)) && outlet.say(request(2)));
-        assert!(!outlet.say(request(3)), "the queue is full");
+        let (send_queue, inlet, stream, mut far) = connected(2 * queued_bytes(&request(1)));
+        assert!(send_queue.say(request(1)) && send_queue.say(request(2)));
+        assert!(!send_queue.say(request(3)), "the queue is full");
         let task = tokio::spawn(inlet.run(stream));
         let mut input = BytesMut::new();
         assert_eq!(next(&mut far, &mut input).await, 1);
         assert_eq!(next(&mut far, &mut input).await, 2);
-        assert!(outlet.say(request(4)));
+        assert!(send_queue.say(request(4)));
         assert_eq!(next(&mut far, &mut input).await, 4);
         drop(far);
         // The sender's write fails, and the sender wakes the task, which then ends.
-        outlet.say(request(5));
+        send_queue.say(request(5));
         assert!(!task.await.expect("no panic").is_empty());
-        assert!(outlet.is_closed() && !outlet.say(request(6)));
+        assert!(send_queue.is_closed() && !send_queue.say(request(6)));
     }
 }

@@ -5,7 +5,7 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use rm_txn::{HomeId, ReadRound};
+use rm_txn::{ReadRound, ServerId};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -19,10 +19,10 @@ use super::{Object, Seen};
 
 /// Maximum number of repeated read rounds. If the objects keep changing, they are then read under
 /// locks.
-const LOOKS_MAX: usize = 3;
+const READ_ATTEMPTS_MAX: usize = 3;
 
 /// One round of reads, by the identity of each server.
-type Rounds = BTreeMap<HomeId, ReadRound>;
+type Rounds = BTreeMap<ServerId, ReadRound>;
 
 /// A consistent read of several objects at a single point in time.
 ///
@@ -67,17 +67,19 @@ impl Snapshot {
         rm_core::runtime::block_on(self.into_future())
     }
 
-    async fn look(self) -> Result<Vec<Seen>, CommitError> {
+    async fn read_consistent(self) -> Result<Vec<Seen>, CommitError> {
         let mut by_node = BTreeMap::<_, Vec<_>>::new();
         for object in &self.objects {
             let keys = by_node.entry(Arc::clone(&object.node)).or_default();
             keys.push(wire::key_out(&object.key));
         }
         let mut former = Rounds::new();
-        for _ in 0..=LOOKS_MAX {
-            let (seen, rounds) = self.look_once(&by_node).await?;
-            let repeats = |(home, round): (&HomeId, &ReadRound)| {
-                former.get(home).is_some_and(|former| round.repeats(former))
+        for _ in 0..=READ_ATTEMPTS_MAX {
+            let (seen, rounds) = self.read_once(&by_node).await?;
+            let repeats = |(server, round): (&ServerId, &ReadRound)| {
+                former
+                    .get(server)
+                    .is_some_and(|former| round.repeats(former))
             };
             if by_node.len() <= 1 || rounds.iter().all(repeats) {
                 return self.in_order(seen);
@@ -97,7 +99,7 @@ impl Snapshot {
     }
 
     /// Performs one round of reads. The objects at each server are read atomically.
-    async fn look_once(
+    async fn read_once(
         &self,
         by_node: &BTreeMap<Arc<str>, Vec<bytes::Bytes>>,
     ) -> Result<(BTreeMap<Object, Seen>, Rounds), CommitError> {
@@ -111,7 +113,7 @@ impl Snapshot {
                 for _ in 0..2 {
                     let link = client.link(&node).await?;
                     if let Some(answer) = link.ask(Question::Read(keys.clone())).await {
-                        return Ok((link.home, answer));
+                        return Ok((link.server, answer));
                     }
                 }
                 let text = format!("the connection to '{node}' broke repeatedly");
@@ -120,7 +122,7 @@ impl Snapshot {
         }
         let (mut all, mut rounds) = (BTreeMap::new(), Rounds::new());
         while let Some(answer) = asked.join_next().await {
-            let (home, answer) = answer.map_err(|_| CommitError::unexpected_answer())??;
+            let (server, answer) = answer.map_err(|_| CommitError::unexpected_answer())??;
             match answer {
                 Answer::Values(pb::Values {
                     values,
@@ -128,7 +130,7 @@ impl Snapshot {
                 }) => {
                     let versions = values.iter().map(|seen| seen.version).collect();
                     rounds.insert(
-                        home,
+                        server,
                         ReadRound {
                             versions,
                             last_deletion,
@@ -175,7 +177,7 @@ impl IntoFuture for Snapshot {
         Box::pin(async move {
             let executor = self.client.executor.clone();
             let looked = executor
-                .run(async { timeout(TIMEOUT * 2, self.look()).await })
+                .run(async { timeout(TIMEOUT * 2, self.read_consistent()).await })
                 .await;
             match looked {
                 Ok(Ok(seen)) => seen,

@@ -17,7 +17,7 @@ use super::client::ObjectClient;
 use super::error::CommitError;
 use super::fencing::Hold;
 use super::operation::Operation as NamedOperation;
-use super::wire::{self, HOMES_MAX, PART_BYTES_MAX, STEPS_MAX, VALUE_BYTES_MAX, pb};
+use super::wire::{self, PART_BYTES_MAX, SERVERS_MAX, STEPS_MAX, VALUE_BYTES_MAX, pb};
 use super::{Object, Seen, marks};
 use crate::Client;
 
@@ -74,7 +74,7 @@ pub struct Transaction {
     /// The error to report if a lock's name is not valid as the key of a high-water mark.
     bad_lock: Option<CommitError>,
     /// Whether the operation passed to `under_operation` had already ended.
-    is_too_late: bool,
+    is_operation_over: bool,
     timeout: Duration,
     label: Arc<str>,
 }
@@ -112,7 +112,7 @@ impl Transaction {
             locks: Vec::new(),
             lock_client: None,
             bad_lock: None,
-            is_too_late: false,
+            is_operation_over: false,
             timeout: TIMEOUT,
             label: Arc::default(),
         }
@@ -244,7 +244,7 @@ impl Transaction {
             under.under_hold(Hold::new(RwLockType::ID, name, token).issued_by(operation.client()))
         });
         Self {
-            is_too_late: under.is_too_late || is_over,
+            is_operation_over: under.is_operation_over || is_over,
             ..under
         }
     }
@@ -300,7 +300,7 @@ impl Transaction {
         if self.steps.is_empty() {
             return invalid("the transaction does nothing: add a put or delete step".into());
         }
-        if self.is_too_late {
+        if self.is_operation_over {
             let text = "the operation is over: its time has run out, or a lock was lost".into();
             return Err(CommitError::Fenced { mark: 0, text });
         }
@@ -315,8 +315,8 @@ impl Transaction {
             let text = format!("a transaction's timeout may be at most {TIMEOUT_MAX:?}");
             return invalid(text);
         }
-        if self.steps.len() > HOMES_MAX {
-            let text = format!("a transaction may involve at most {HOMES_MAX} object servers");
+        if self.steps.len() > SERVERS_MAX {
+            let text = format!("a transaction may involve at most {SERVERS_MAX} object servers");
             return invalid(text);
         }
         for (node, steps) in &self.steps {
@@ -349,7 +349,7 @@ impl Transaction {
         Ok(())
     }
 
-    fn to_wire(&self, home: Option<rm_txn::HomeId>, within: Duration) -> pb::Transaction {
+    fn to_wire(&self, server: Option<rm_txn::ServerId>, within: Duration) -> pb::Transaction {
         let marked = self.locks.iter().filter(|(_, hold)| hold.has_mark());
         let marks = marked.map(|(key, hold)| Step {
             key: key.clone(),
@@ -367,7 +367,7 @@ impl Transaction {
         };
         pb::Transaction {
             id: Some(wire::id_out(self.id)),
-            home: home.map(wire::home_out).unwrap_or_default(),
+            home: server.map(wire::server_id_out).unwrap_or_default(),
             parts: self.steps.iter().map(part).collect(),
             is_impatient: self.is_impatient,
             within_nanos: u64::try_from(within.as_nanos()).unwrap_or(u64::MAX).max(1),

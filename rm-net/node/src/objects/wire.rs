@@ -6,7 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use rm_txn::{
-    Attempt, HomeId, Key, Message, Operation, Part, Refusal, Say, Seen, Step, TransactionId, Value,
+    Attempt, Key, Message, Operation, Part, Refusal, Say, Seen, ServerId, Step, TransactionId,
+    Value,
 };
 use thiserror::Error;
 
@@ -38,7 +39,7 @@ pub(crate) const PART_BYTES_MAX: usize = 512 << 10;
 /// Maximum total size in bytes of the values in one read at one object server.
 pub(crate) const READ_BYTES_MAX: usize = 32 << 20;
 /// Maximum number of object servers in one transaction.
-pub(crate) const HOMES_MAX: usize = 64;
+pub(crate) const SERVERS_MAX: usize = 64;
 /// Maximum length of a label in bytes.
 pub(crate) const LABEL_BYTES_MAX: usize = 128;
 
@@ -72,15 +73,15 @@ pub(crate) fn some_id(id: Option<pb::Id>) -> Result<TransactionId, BadFrame> {
         .ok_or(BadFrame::Invalid("a transaction has no ID"))
 }
 
-pub(crate) fn home_out(home: HomeId) -> Bytes {
-    Bytes::copy_from_slice(&home.0.to_be_bytes())
+pub(crate) fn server_id_out(server: ServerId) -> Bytes {
+    Bytes::copy_from_slice(&server.0.to_be_bytes())
 }
 
-pub(crate) fn home_in(bytes: &[u8]) -> Result<HomeId, BadFrame> {
+pub(crate) fn server_id_in(bytes: &[u8]) -> Result<ServerId, BadFrame> {
     let bytes = bytes.try_into();
     let bytes =
         bytes.map_err(|_| BadFrame::Invalid("an object server's identity must have 16 bytes"))?;
-    Ok(HomeId(u128::from_be_bytes(bytes)))
+    Ok(ServerId(u128::from_be_bytes(bytes)))
 }
 
 pub(crate) fn attempt_out(attempt: Attempt) -> pb::Attempt {
@@ -167,7 +168,7 @@ pub(crate) fn cut(text: &str, bytes_max: usize) -> &str {
 
 fn seen_out(seen: &Seen) -> pb::Seen {
     pb::Seen {
-        home: home_out(seen.home),
+        home: server_id_out(seen.home),
         key: key_out(&seen.key),
         version: seen.version,
         value: seen.value.as_deref().map(Bytes::copy_from_slice),
@@ -177,7 +178,7 @@ fn seen_out(seen: &Seen) -> pb::Seen {
 
 pub(crate) fn seen_in(seen: pb::Seen) -> Result<Seen, BadFrame> {
     Ok(Seen {
-        home: home_in(&seen.home)?,
+        home: server_id_in(&seen.home)?,
         key: key_in(&seen.key)?,
         version: seen.version,
         value: seen.value.map(|value| Value::from(&value[..])),
@@ -185,7 +186,7 @@ pub(crate) fn seen_in(seen: pb::Seen) -> Result<Seen, BadFrame> {
 }
 
 /// Encodes values for a client, adding the names of their object servers.
-pub(crate) fn values_out(seen: &[Seen], names: &BTreeMap<HomeId, String>) -> pb::Values {
+pub(crate) fn values_out(seen: &[Seen], names: &BTreeMap<ServerId, String>) -> pb::Values {
     let named = |seen: &Seen| pb::Seen {
         node: names.get(&seen.home).cloned().unwrap_or_default(),
         ..seen_out(seen)
@@ -207,8 +208,8 @@ pub(crate) fn failure(code: pb::failure::Code, text: impl Into<String>) -> pb::F
 pub(crate) fn refusal_out(refusal: &Refusal) -> pb::Failure {
     use pb::failure::Code;
     let text = refusal.to_string();
-    let about = |code, home: &HomeId, key: &Key, number: u64| pb::Failure {
-        home: home_out(*home),
+    let about = |code, server: &ServerId, key: &Key, number: u64| pb::Failure {
+        home: server_id_out(*server),
         key: key_out(key),
         number,
         ..failure(code, text.clone())
@@ -218,8 +219,16 @@ pub(crate) fn refusal_out(refusal: &Refusal) -> pb::Failure {
         ..failure(code, text.clone())
     };
     match refusal {
-        Refusal::Changed { home, key, version } => about(Code::Changed, home, key, *version),
-        Refusal::Fenced { home, key, mark } => about(Code::Fenced, home, key, *mark),
+        Refusal::Changed {
+            home: server,
+            key,
+            version,
+        } => about(Code::Changed, server, key, *version),
+        Refusal::Fenced {
+            home: server,
+            key,
+            mark,
+        } => about(Code::Fenced, server, key, *mark),
         Refusal::Busy { by } => behind(Code::Busy, by),
         Refusal::Withdrawn { by } => behind(Code::Withdrawn, by),
         Refusal::TooMany => failure(Code::TooMany, text),
@@ -233,12 +242,12 @@ pub(crate) fn refusal_in(failure: pb::Failure) -> Result<Refusal, BadFrame> {
     let by = failure.by.as_ref().map(id_in);
     Ok(match failure.code() {
         Code::Changed => Refusal::Changed {
-            home: home_in(&failure.home)?,
+            home: server_id_in(&failure.home)?,
             key: key_in(&failure.key)?,
             version: failure.number,
         },
         Code::Fenced => Refusal::Fenced {
-            home: home_in(&failure.home)?,
+            home: server_id_in(&failure.home)?,
             key: key_in(&failure.key)?,
             mark: failure.number,
         },
@@ -254,7 +263,7 @@ pub(crate) fn refusal_in(failure: pb::Failure) -> Result<Refusal, BadFrame> {
     })
 }
 
-pub(crate) fn message_out((from, to): (HomeId, HomeId), message: &Message) -> Said {
+pub(crate) fn message_out((from, to): (ServerId, ServerId), message: &Message) -> Said {
     use pb::message::Say as Out;
     let behind = |by: &Option<TransactionId>| pb::Behind { by: by.map(id_out) };
     let say = match &message.say {
@@ -278,8 +287,8 @@ pub(crate) fn message_out((from, to): (HomeId, HomeId), message: &Message) -> Sa
         id: Some(id_out(message.transaction)),
         attempt: Some(attempt_out(message.attempt)),
         over: Some(attempt_out(message.over)),
-        to: home_out(to),
-        from: home_out(from),
+        to: server_id_out(to),
+        from: server_id_out(from),
         say: Some(say),
     })
 }
@@ -288,7 +297,7 @@ pub(crate) fn message_out((from, to): (HomeId, HomeId), message: &Message) -> Sa
 /// returns `None` unless the message is a lock request.
 pub(crate) fn refusal_of(
     message: &pb::Message,
-) -> impl FnOnce(HomeId, HomeId, &BadFrame) -> Option<Said> + use<> {
+) -> impl FnOnce(ServerId, ServerId, &BadFrame) -> Option<Said> + use<> {
     let is_lock = matches!(message.say, Some(pb::message::Say::Lock(_)));
     let (id, attempt) = (message.id.filter(|_| is_lock), message.attempt);
     move |own, to, error| {
@@ -305,7 +314,7 @@ pub(crate) fn refusal_of(
 
 /// Decodes a message and the identity of its recipient. Returns `None` for an unknown message from
 /// a later version.
-pub(crate) fn message_in(message: pb::Message) -> Result<Option<(HomeId, Message)>, BadFrame> {
+pub(crate) fn message_in(message: pb::Message) -> Result<Option<(ServerId, Message)>, BadFrame> {
     use pb::message::Say as In;
     let behind = |behind: pb::Behind| behind.by.as_ref().map(id_in);
     let Some(say) = message.say else {
@@ -328,7 +337,7 @@ pub(crate) fn message_in(message: pb::Message) -> Result<Option<(HomeId, Message
         In::Unlock(_) => Say::Unlock,
         In::Ask(_) => Say::Ask,
     };
-    let to = home_in(&message.to)?;
+    let to = server_id_in(&message.to)?;
     let message = Message {
         transaction: some_id(message.id)?,
         attempt: attempt_in(message.attempt),

@@ -20,7 +20,7 @@ use crate::peer::self_connections::{MadeConnection, SelfConnections};
 use crate::transport::Stream;
 
 /// How long a rejected peer is given to read the reason.
-const FAREWELL: Duration = Duration::from_millis(300);
+const LINGER: Duration = Duration::from_millis(300);
 
 /// A connection that is not attached to a session yet, with the data already read from it.
 pub(crate) struct PendingConnection {
@@ -60,14 +60,14 @@ impl PendingConnection {
 
     /// Sends the rejection `packet` and closes the connection, then releases its permit.
     pub(crate) async fn turn_away(self, packet: Packet) {
-        say_and_close(self.stream, packet).await;
+        send_and_close(self.stream, packet).await;
         drop(self.room);
     }
 }
 
 /// Sends a final packet, then briefly reads and discards input. Closing a connection with unread
 /// data resets it, which could prevent the peer from seeing the packet.
-pub(crate) async fn say_and_close(stream: Stream, packet: Packet) {
+pub(crate) async fn send_and_close(stream: Stream, packet: Packet) {
     let mut bytes = BytesMut::new();
     if PacketCodec::new().encode(&packet, &mut bytes).is_ok() {
         let said = async {
@@ -78,7 +78,7 @@ pub(crate) async fn say_and_close(stream: Stream, packet: Packet) {
             }
             std::io::Result::Ok(())
         };
-        let _ = tokio::time::timeout(FAREWELL, said).await;
+        let _ = tokio::time::timeout(LINGER, said).await;
     }
 }
 

@@ -16,10 +16,10 @@ use rm_core::view::View;
 use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
 
-use crate::sys::clock::{look_at_clock, recent_stamp};
+use crate::sys::clock::{read_lease_clock, recent_stamp};
 
 /// The state of a node, shared by all of its sessions.
-pub(crate) struct NodeStanding {
+pub(crate) struct SharedNodeState {
     pub(crate) domain: OnceLock<WeakDomain>,
     /// The epoch sent in the header of each packet to a creditor.
     epoch: AtomicU32,
@@ -36,7 +36,7 @@ pub(crate) struct NodeStanding {
     good_until: AtomicU64,
 }
 
-impl Default for NodeStanding {
+impl Default for SharedNodeState {
     fn default() -> Self {
         Self {
             domain: OnceLock::new(),
@@ -49,7 +49,7 @@ impl Default for NodeStanding {
     }
 }
 
-impl NodeStanding {
+impl SharedNodeState {
     /// Returns the domain, or `None` if it is no longer in use.
     pub(crate) fn domain(&self) -> Option<Domain> {
         self.domain.get()?.upgrade()
@@ -116,12 +116,12 @@ impl NodeStanding {
             return Membership::Suspended;
         }
         // Acquire pairs with the release in `set_good_until`.
-        if look_at_clock().as_nanos() >= self.good_until.load(Ordering::Acquire) {
+        if read_lease_clock().as_nanos() >= self.good_until.load(Ordering::Acquire) {
             return Membership::Suspended;
         }
-        match self.domain().map(|domain| domain.trusted_for()) {
+        match self.domain().map(|domain| domain.valid_for()) {
             Some(None) => Membership::Good,
-            Some(Some(span)) => Membership::Within(span),
+            Some(Some(duration)) => Membership::Within(duration),
             // The domain is no longer used, so the node is stopping.
             None => Membership::Suspended,
         }

@@ -21,8 +21,8 @@ use rm_wire::frame::PacketCodec;
 use super::timer::Alarm;
 use super::{Handler, NextConnection, Peer, tell};
 use crate::peer::connection::{Connection, PendingConnection};
-use crate::peer::node_state::NodeStanding;
-use crate::sys::clock::{look_at_clock, recent};
+use crate::peer::node_state::SharedNodeState;
+use crate::sys::clock::{read_lease_clock, recent};
 use crate::sys::executor::AbortOnDrop;
 
 const LOG_TARGET: &str = "rm_net::peer::session_task";
@@ -32,14 +32,14 @@ const READ_BYTES: usize = 64 << 10;
 
 /// How long to wait for a `Bye` to be written to a debtor, and then again for the debtor to receive
 /// it.
-const GOODBYE: Duration = Duration::from_millis(500);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to wait for a creditor to receive a `Bye`.
-const PARTING: Duration = Duration::from_secs(1);
+const BYE_TIMEOUT: Duration = Duration::from_secs(1);
 /// If other messages precede the `Bye`, how long to wait between signs of progress from the
 /// creditor. After that, the messages may be lost.
-const PARTING_STEP: Duration = Duration::from_secs(15);
+const DISCONNECT_STEP: Duration = Duration::from_secs(15);
 /// Maximum total duration of a disconnect from a creditor.
-pub(crate) const PARTING_MAX: Duration = Duration::from_secs(60);
+pub(crate) const DISCONNECT_MAX: Duration = Duration::from_secs(60);
 
 /// Maximum sleep while messages are in flight. Other tasks then also write to the peer, and their
 /// writes may move the next deadline.
@@ -77,7 +77,7 @@ impl Peer {
             NextConnection::Open(place) => place.replace(Box::new(pending)),
             NextConnection::Closed => {
                 drop(next);
-                return turn_away(&self.standing, pending, "the session has ended");
+                return turn_away(&self.node_state, pending, "the session has ended");
             }
         };
         drop(next);
@@ -114,7 +114,7 @@ impl Peer {
         let late = std::mem::replace(&mut *next, NextConnection::Closed);
         drop(next);
         if let NextConnection::Open(Some(pending)) = late {
-            turn_away(&self.standing, *pending, "the session has ended");
+            turn_away(&self.node_state, *pending, "the session has ended");
         }
     }
 
@@ -155,7 +155,7 @@ impl Peer {
         let mut resumed = Ok(());
         self.input(|state| {
             let hello = pending.hello.as_ref();
-            resumed = state.session.resume(look_at_clock(), hello, &mut fx);
+            resumed = state.session.resume(read_lease_clock(), hello, &mut fx);
             if resumed.is_ok() {
                 // Increment under the same lock, so that the response is not sent over the previous
                 // connection.
@@ -165,11 +165,11 @@ impl Peer {
         let reading = match resumed {
             Ok(()) => Some(self.install(pending)),
             Err(why) => {
-                turn_away(&self.standing, pending, &format!("it {why}"));
+                turn_away(&self.node_state, pending, &format!("it {why}"));
                 None
             }
         };
-        tell(handler)(look_at_clock(), &mut fx);
+        tell(handler)(read_lease_clock(), &mut fx);
         reading
     }
 
@@ -193,7 +193,7 @@ impl Peer {
             Close::Offence(why) => {
                 tracing::warn!(target: LOG_TARGET, peer = %self.id, name = self.name, why, "closing the connection");
                 let text = why.clone();
-                handler.on_offence(&text);
+                handler.on_violation(&text);
                 self.act(tell(handler), |session, now, fx| {
                     session.abandon(now, EndReason::Wronged { why }, fx);
                 });
@@ -236,7 +236,7 @@ impl Peer {
         let mut changed = pin!(self.changed.notified());
         let mut reads = 0;
         loop {
-            if let Some(close) = self.look_around(handler) {
+            if let Some(close) = self.check_requests(handler) {
                 return close;
             }
             let Reading {
@@ -278,7 +278,7 @@ impl Peer {
                     changed.set(self.changed.notified());
                     alarm.unset();
                 }
-                () = adopted(&self.standing, held.as_deref()), if held.is_some() => {}
+                () = adopted(&self.node_state, held.as_deref()), if held.is_some() => {}
                 // The writer task ends when the connection does.
                 () = writer.ended() => return Close::Over,
                 // Poll this last. No other branch is ready, so the run of consecutive reads has
@@ -297,7 +297,7 @@ impl Peer {
 
     /// Handles other tasks' requests to this session, before any further input is delivered.
     /// Returns the reason if the connection must be closed.
-    fn look_around(&self, handler: &mut dyn Handler) -> Option<Close> {
+    fn check_requests(&self, handler: &mut dyn Handler) -> Option<Close> {
         // The debtor has dropped this session.
         if self.is_superseded() {
             self.on_superseded(handler);
@@ -323,14 +323,14 @@ impl Peer {
     /// Runs the session without a connection until it gets a new one. Returns `None` if the session
     /// is terminated first.
     async fn wait_for_connection(&self, handler: &mut dyn Handler) -> Option<Reading> {
-        while !self.is_void() {
-            match self.look_around(handler) {
+        while !self.is_terminated() {
+            match self.check_requests(handler) {
                 Some(Close::Replaced(reading)) => return Some(reading),
                 // Check again, because one notification may cover several requests.
                 Some(Close::Over | Close::Offence(_)) => continue,
                 None => {}
             }
-            if self.is_void() {
+            if self.is_terminated() {
                 break;
             }
             let mut alarm = Alarm::new();
@@ -346,18 +346,18 @@ impl Peer {
     /// unless the peer is a creditor that is still processing earlier messages.
     async fn part(&self, writer: &mut AbortOnDrop<()>, reading: &mut Reading) {
         let (step, most) = if self.is_creditor() {
-            (GOODBYE, 2 * GOODBYE)
+            (DISCONNECT_TIMEOUT, 2 * DISCONNECT_TIMEOUT)
         } else if self.state().is_bye_early {
-            (PARTING_STEP, PARTING_MAX)
+            (DISCONNECT_STEP, DISCONNECT_MAX)
         } else {
-            (PARTING, PARTING_MAX)
+            (BYE_TIMEOUT, DISCONNECT_MAX)
         };
         let connection = Arc::clone(&reading.connection);
         let parting = async {
             loop {
                 let unwritten = self.unwritten(&connection);
                 if tokio::time::timeout(step, writer.ended()).await.is_ok() {
-                    return hear_out(reading, step).await;
+                    return wait_for_peer_close(reading, step).await;
                 }
                 if self.unwritten(&connection) == unwritten {
                     return;
@@ -372,7 +372,7 @@ impl Peer {
     fn unwritten(&self, connection: &Connection) -> (usize, usize) {
         let output = connection.output.lock();
         let bytes = output.unpoisoned().bytes.len();
-        (self.state().session.under_way(), bytes)
+        (self.state().session.in_flight(), bytes)
     }
 
     /// Waits until the session's next timer is due.
@@ -382,7 +382,7 @@ impl Peer {
     async fn tick_due(&self, alarm: &mut Alarm) {
         let (next, is_busy) = {
             let session = &self.state().session;
-            (session.next_tick(), session.has_unheard())
+            (session.next_tick(), session.has_unacknowledged())
         };
         // A stale cached time only ends the sleep early, and the tick then reads the real clock.
         let latest = if is_busy {
@@ -391,20 +391,20 @@ impl Peer {
             Time::MAX
         };
         let due = next.map_or(latest, |next| next.min(latest));
-        alarm.rings(look_at_clock, due).await;
+        alarm.rings(read_lease_clock, due).await;
     }
 }
 
 /// Waits until the view of the held packet has been adopted.
-async fn adopted(standing: &NodeStanding, held: Option<&Packet>) {
+async fn adopted(node_state: &SharedNodeState, held: Option<&Packet>) {
     if let Some(packet) = held {
-        standing.adopted(packet.epoch).await;
+        node_state.adopted(packet.epoch).await;
     }
 }
 
 /// Waits until the peer closes its end, which confirms that it received the final packets. Gives up
 /// if the peer sends nothing for `step`.
-async fn hear_out(reading: &mut Reading, step: Duration) {
+async fn wait_for_peer_close(reading: &mut Reading, step: Duration) {
     let Reading {
         connection, input, ..
     } = reading;
@@ -426,12 +426,12 @@ async fn hear_out(reading: &mut Reading, step: Duration) {
 }
 
 /// Tells a connecting peer that its session cannot be resumed.
-fn turn_away(standing: &NodeStanding, pending: PendingConnection, why: &str) {
+fn turn_away(node_state: &SharedNodeState, pending: PendingConnection, why: &str) {
     // Only an incoming connection gets a reply. An outgoing connection is simply dropped.
     if pending.hello.is_some() {
         let packet = Packet {
-            epoch: standing.epoch(),
-            stamp: standing.highest_stamp(),
+            epoch: node_state.epoch(),
+            stamp: node_state.highest_stamp(),
             wall_nanos: 0,
             body: Body::Gone {
                 reason: format!("{why}: open a new one"),

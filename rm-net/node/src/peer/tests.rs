@@ -13,7 +13,7 @@ use crate::context::NodeContext;
 use crate::sys::executor::{Executor, Threads};
 use crate::transport::Transport;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A handler that sends each connection its number, in the `part` field of a `ReportAck`.
 struct Greeter {
@@ -35,11 +35,11 @@ impl Handler for Greeter {
 
     fn on_head(&mut self, _: Time, _: &Packet) {}
 
-    fn on_aside(&mut self, _: Body) -> Conduct {
+    fn on_out_of_band(&mut self, _: Body) -> ProtocolResult {
         Ok(())
     }
 
-    fn on_effects(&mut self, _: Time, fx: &mut SessionEffects) -> Conduct {
+    fn on_effects(&mut self, _: Time, fx: &mut SessionEffects) -> ProtocolResult {
         fx.drain().for_each(drop);
         Ok(())
     }
@@ -67,7 +67,7 @@ async fn greeting(debtor: &mut TcpStream) -> u32 {
         match codec.decode(&mut input).expect("a packet") {
             Some(packet) => heard.push(packet.body),
             None => {
-                let read = tokio::time::timeout(PATIENCE, debtor.read_buf(&mut input)).await;
+                let read = tokio::time::timeout(TIMEOUT, debtor.read_buf(&mut input)).await;
                 assert!(matches!(read, Ok(Ok(1..))), "{read:?} after {heard:?}");
             }
         }
@@ -96,17 +96,17 @@ async fn handler_can_send_on_first_and_later_connections() {
         name: b"server".to_vec(),
         boot: Boot(1),
         reg: 1,
-        terms: LeaseTerms::new(3 * PATIENCE).expect("a lease"),
+        terms: LeaseTerms::new(3 * TIMEOUT).expect("a lease"),
         claimed: Duration::ZERO,
         window: WINDOW,
     };
-    let session = CreditorSession::accept(look_at_clock(), &config, &hello);
-    let (id, party) = (context.peers.fresh_id(), session.party());
+    let session = CreditorSession::accept(read_lease_clock(), &config, &hello);
+    let (id, incarnation) = (context.peers.fresh_id(), session.party());
     let known = ("debtor".to_owned(), Identity::anonymous());
     let peer = Peer::new(
-        &context.standing,
+        &context.node_state,
         id,
-        party,
+        incarnation,
         known,
         Session::Creditor(session),
     );

@@ -58,19 +58,19 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3_600);
 
-    /// Sets an alarm to one hour, moves it to `span`, and returns the delay after which it will
+    /// Sets an alarm to one hour, moves it to `duration`, and returns the delay after which it will
     /// fire.
-    fn moved_to(span: Duration) -> Duration {
+    fn moved_to(duration: Duration) -> Duration {
         let mut alarm = Alarm::new();
-        let mut set = |span| {
+        let mut set = |duration| {
             let rung = alarm
-                .rings(|| Time::ZERO, Time::ZERO.after(span))
+                .rings(|| Time::ZERO, Time::ZERO.after(duration))
                 .now_or_never();
             assert!(rung.is_none());
             alarm.sleep.deadline()
         };
         let start = set(HOUR) - HOUR;
-        set(span) - start
+        set(duration) - start
     }
 
     #[tokio::test]

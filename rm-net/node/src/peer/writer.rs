@@ -20,7 +20,7 @@ use tokio_util::codec::Encoder as _;
 
 use super::Peer;
 use crate::peer::connection::{Connection, WriteBuffer};
-use crate::sys::clock::{look_at_clock, stamp_now};
+use crate::sys::clock::{read_lease_clock, stamp_now};
 use crate::sys::executor;
 
 const LOG_TARGET: &str = "rm_net::peer::writing";
@@ -58,7 +58,7 @@ impl Peer {
         let Some(connection) = self.connection() else {
             return;
         };
-        if self.had_batch() || self.state().session.under_way() >= BUSY {
+        if self.had_batch() || self.state().session.in_flight() >= BUSY {
             connection.work.notify_one();
         } else {
             self.write_or_wake(&connection);
@@ -158,13 +158,13 @@ impl Peer {
             if state.session.owes_answer() {
                 // Release the session lock first, because `membership` takes domain locks.
                 drop(state);
-                membership = self.standing.membership();
+                membership = self.node_state.membership();
                 state = self.state();
             }
             if state.connection != connection {
                 break;
             }
-            let next = state.session.transmit(look_at_clock, membership);
+            let next = state.session.transmit(read_lease_clock, membership);
             let tells = matches!(state.session, Session::Creditor(_));
             drop(state);
             let next = next.or_else(|| self.aside().pop_front());
@@ -173,7 +173,7 @@ impl Peer {
             let is_first = matches!(next, Some(Body::Welcome(_)));
             if tells
                 && !is_first
-                && let Some(view) = self.standing.view_after(output.told)
+                && let Some(view) = self.node_state.view_after(output.told)
             {
                 output.told = view.epoch();
                 self.encode(Body::View(view), tells, output);
@@ -193,9 +193,9 @@ impl Peer {
                 // A receiver that has not adopted the report's view holds the report until it has.
                 Body::Report(report) => output.told.max(report.epoch),
                 _ if tells => output.told,
-                _ => self.standing.epoch(),
+                _ => self.node_state.epoch(),
             },
-            stamp: self.standing.highest_stamp(),
+            stamp: self.node_state.highest_stamp(),
             wall_nanos: match body {
                 Body::Renew { .. } => stamp_now().as_nanos(),
                 _ => 0,
@@ -216,7 +216,7 @@ impl Peer {
                 Wrote::All => {
                     connection.work.notified().await;
                     if self.had_batch() {
-                        executor::yield_processor();
+                        executor::yield_cpu();
                     }
                 }
                 Wrote::Closed => return,

@@ -13,9 +13,9 @@ use std::time::Duration;
 use rm_core::session::packet::{Body, Packet, RefuseCode};
 use tokio_util::sync::CancellationToken;
 
-use super::{HELLO_PATIENCE, SESSIONS_MAX, Server};
+use super::{HELLO_TIMEOUT, SESSIONS_MAX, Server};
 use crate::context::NodeContext;
-use crate::peer::connection::say_and_close;
+use crate::peer::connection::send_and_close;
 use crate::peer::connection_limiter::ConnectionLimiter;
 use crate::transport::{Caller, Listeners};
 
@@ -28,7 +28,7 @@ const CALLERS_MAX: usize = 16_384;
 /// some that are closing or about to replace another.
 const CONNECTIONS_MAX: usize = 4 * SESSIONS_MAX + SESSIONS_MAX / 4;
 /// How long to wait before accepting again after an error, such as running out of file descriptors.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The reason why the node currently has no server.
 #[derive(Debug)]
@@ -44,19 +44,19 @@ impl NoServer {
         let text = self.why;
         let code = RefuseCode::Stopping;
         let packet = Packet {
-            epoch: self.context.standing.epoch(),
-            stamp: self.context.standing.highest_stamp(),
+            epoch: self.context.node_state.epoch(),
+            stamp: self.context.node_state.highest_stamp(),
             wall_nanos: 0,
             body: Body::Refuse { code, text },
         };
-        if let Ok(Ok((stream, _))) = tokio::time::timeout(HELLO_PATIENCE, caller.open()).await {
-            say_and_close(stream, packet).await;
+        if let Ok(Ok((stream, _))) = tokio::time::timeout(HELLO_TIMEOUT, caller.open()).await {
+            send_and_close(stream, packet).await;
         }
     }
 }
 
 /// Returns the reason, for callers, why this node is not currently a member of its cluster.
-pub(crate) fn why_no_member(context: &NodeContext) -> String {
+pub(crate) fn non_membership_reason(context: &NodeContext) -> String {
     let coordinator = context.operators.coordinator().unwrap_or_default();
     match &*coordinator.last_error {
         "" => "it is joining its cluster: try another server, or try again later".into(),
@@ -115,7 +115,7 @@ pub(crate) async fn accept(
                 if !std::mem::replace(&mut is_failing, true) {
                     tracing::warn!(target: LOG_TARGET, %error, "cannot accept connections: is the limit of open files too low?");
                 }
-                tokio::time::sleep(ACCEPT_AGAIN).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }

@@ -105,7 +105,7 @@ impl Server {
 
     /// Checks that the peer may send `query`. The entries of a listing are additionally checked one
     /// by one.
-    pub(super) fn check_question(&self, peer: &Peer, query: &Query) -> Result<(), Forbidden> {
+    pub(super) fn check_query(&self, peer: &Peer, query: &Query) -> Result<(), Forbidden> {
         match query {
             Query::Status | Query::Members | Query::Health => {
                 self.check_peer(peer, Action::Inspect, Target::Node)
@@ -145,8 +145,8 @@ impl Server {
     pub(crate) fn enforce(&self) {
         if let Some(domain) = self.context.domain() {
             domain.enforce();
-            let patience = self.config.terms.length() * SETTLE_LEASES;
-            *self.rules_settle_at() = Some(self.context.now().after(patience));
+            let timeout = self.config.terms.length() * SETTLE_LEASES;
+            *self.rules_settle_at() = Some(self.context.now().after(timeout));
         }
         let rules = self.context.rules.present();
         for peer in self.context.peers.all() {
@@ -180,7 +180,7 @@ impl Server {
     }
 
     /// Returns the number of rules, and the actions that they allow anonymous callers.
-    pub(super) fn rules_in_words(&self) -> (u32, String) {
+    pub(super) fn describe_rules(&self) -> (u32, String) {
         let rules = self.context.rules.present();
         let nobody = Identity::anonymous();
         let allowed = Action::ALL

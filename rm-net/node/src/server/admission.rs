@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use rm_core::access::Identity;
-use rm_core::id::{NodeId, Party, PeerId};
+use rm_core::id::{Incarnation, NodeId, PeerId};
 use rm_core::runtime::Host as _;
 use rm_core::session::packet::{Body, Hello, Packet, RefuseCode};
 #[cfg(feature = "objects")]
@@ -17,9 +17,9 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::codec::Decoder as _;
 
 use super::Server;
-use super::accept::why_no_member;
+use super::accept::non_membership_reason;
 use crate::peer::Peer;
-use crate::peer::connection::{PendingConnection, say_and_close};
+use crate::peer::connection::{PendingConnection, send_and_close};
 use crate::peer::connection_limiter::ConnectionPermit;
 use crate::peer::role::is_operator;
 use crate::sys::clock::stamp_now;
@@ -43,7 +43,7 @@ impl Server {
     /// ended, or when it has been handed to the session that it resumes.
     pub(super) async fn serve(self: Arc<Self>, caller: Caller, permit: ConnectionPermit) {
         let from = caller.from();
-        let until = Instant::now() + self.hello_patience;
+        let until = Instant::now() + self.hello_timeout;
         let (stream, identity) = match timeout_at(until, caller.open()).await {
             Ok(Ok(opened)) => opened,
             Ok(Err(Unopened { why, stream })) => {
@@ -51,7 +51,7 @@ impl Server {
                     tracing::info!(target: LOG_TARGET, %from, why, suppressed, unsaid = suppressed, "handshake failed");
                 }
                 if let Some(stream) = stream {
-                    say_and_close(stream, self.packet(protocol(why))).await;
+                    send_and_close(stream, self.packet(protocol(why))).await;
                 }
                 return;
             }
@@ -120,7 +120,7 @@ impl Server {
             Err(refusal) => Err(refusal),
         };
         let answer = match (admitted, self.context.objects.get()) {
-            (Ok(()), Some(home)) => {
+            (Ok(()), Some(server)) => {
                 let welcome = Welcome {
                     version: WIRE_VERSION,
                     name: self.config.name.clone(),
@@ -130,7 +130,7 @@ impl Server {
                     lease: self.config.terms.length(),
                 };
                 pending.room = Some(permit.for_session());
-                return Arc::clone(home).serve(pending, welcome).await;
+                return Arc::clone(server).serve(pending, welcome).await;
             }
             (Ok(()), None) => Body::Refuse {
                 code: RefuseCode::Denied,
@@ -144,8 +144,8 @@ impl Server {
     /// Wraps `body` in a packet for a connection that has no session.
     fn packet(&self, body: Body) -> Packet {
         Packet {
-            epoch: self.context.standing.epoch(),
-            stamp: self.context.standing.highest_stamp(),
+            epoch: self.context.node_state.epoch(),
+            stamp: self.context.node_state.highest_stamp(),
             wall_nanos: 0,
             body,
         }
@@ -166,26 +166,26 @@ impl Server {
         }
         self.check_files(&hello, identity, open_files)
             .map_err(refuse)?;
-        let party = Party {
+        let incarnation = Incarnation {
             node: NodeId::of_name(&hello.name),
             boot: hello.boot,
         };
         // Operators are not listed as borrowers. They borrow nothing, so a successor would wait in
         // vain for their claims.
         let borrows = !is_operator(&hello.name);
-        if borrows && !self.announce(party).await {
-            self.on_no_session(party);
+        if borrows && !self.announce(incarnation).await {
+            self.on_no_session(incarnation);
             return Err(stopping(
                 "this server reaches no other member of its cluster: try another server, or \
                  try again later",
             ));
         }
         let id = self.context.peers.fresh_id();
-        let (hello, admission) = self.register(hello, identity, (party, id)).await?;
+        let (hello, admission) = self.register(hello, identity, (incarnation, id)).await?;
         match &admission {
             _ if !borrows => {}
-            Ok(Admission::New | Admission::Succeeds { .. }) => self.on_session(party),
-            _ => self.on_no_session(party),
+            Ok(Admission::New | Admission::Succeeds { .. }) => self.on_session(incarnation),
+            _ => self.on_no_session(incarnation),
         }
         match admission {
             Err(error) => {
@@ -245,12 +245,12 @@ impl Server {
             ));
         };
         if self.lender.is_some() && self.view().is_none() {
-            return Err(stopping(&why_no_member(&self.context)));
+            return Err(stopping(&non_membership_reason(&self.context)));
         }
         check_ticket(&hello).map_err(refuse)?;
         self.check_access(&hello, identity).map_err(refuse)?;
         let is_another = hello.reg != 0 && hello.reg != self.config.reg;
-        if hello.session == 0 && self.context.standing.membership() == Membership::Suspended {
+        if hello.session == 0 && self.context.node_state.membership() == Membership::Suspended {
             // An evicted member's view may share no member with the current one, and the caller
             // would conclude that its endpoints belong to different clusters.
             return Err(gone());
@@ -259,15 +259,15 @@ impl Server {
             // The caller is asking for the view, or its view is out of date.
             return Err(self
                 .context
-                .standing
+                .node_state
                 .view_after(0)
                 .map_or_else(gone, Body::View));
         }
         // Adopt the caller's view first. The hello may imply that an earlier session was dropped,
         // and that must not reclaim loans that the newer view has moved.
-        if self.context.standing.has_to_adopt(epoch) {
-            let adopted = self.context.standing.adopted(epoch);
-            if tokio::time::timeout(self.hello_patience, adopted)
+        if self.context.node_state.has_to_adopt(epoch) {
+            let adopted = self.context.node_state.adopted(epoch);
+            if tokio::time::timeout(self.hello_timeout, adopted)
                 .await
                 .is_err()
             {
@@ -289,7 +289,7 @@ impl Server {
         self: &Arc<Self>,
         hello: Hello,
         identity: &Identity,
-        (party, id): (Party, PeerId),
+        (incarnation, id): (Incarnation, PeerId),
     ) -> Result<(Hello, std::io::Result<Admission>), Body> {
         let server = Arc::clone(self);
         let caller = identity.clone();
@@ -303,8 +303,8 @@ impl Server {
                     if let Admission::New | Admission::Succeeds { .. } = admission
                         && !is_operator(&hello.name)
                     {
-                        let listed = notes.add_borrower(party);
-                        listed.inspect_err(|_| server.sessions().remove(party, id))?;
+                        let listed = notes.add_borrower(incarnation);
+                        listed.inspect_err(|_| server.sessions().remove(incarnation, id))?;
                     }
                     Ok(admission)
                 });

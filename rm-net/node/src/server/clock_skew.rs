@@ -56,11 +56,11 @@ impl Off {
 
 impl fmt::Display for Off {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (span, side) = match self {
-            Self::Ahead(span) => (span, "ahead of"),
-            Self::Behind(span) => (span, "behind"),
+        let (duration, side) = match self {
+            Self::Ahead(duration) => (duration, "ahead of"),
+            Self::Behind(duration) => (duration, "behind"),
         };
-        write!(f, "{:.0} s {side} this server's", span.as_secs_f64())
+        write!(f, "{:.0} s {side} this server's", duration.as_secs_f64())
     }
 }
 

@@ -1,14 +1,14 @@
 //! Executes operator commands on a server. Every executed command is logged with its issuer, reason
 //! and outcome. Logging of refused commands is rate limited, because they cost the sender nothing.
 //!
-//! **Bounds.** A session executes one command at a time. A command takes at most [`PATIENCE`].
+//! **Bounds.** A session executes one command at a time. A command takes at most [`TIMEOUT`].
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::command::{Action, Command, Force, LoanEnd, Outcome, RELEASED_MAX, Released};
 use rm_core::id::{LoanId, PeerId, ResourceKey, TypeId};
-use rm_core::inspect::{MembersView, NodeRole, Standing};
+use rm_core::inspect::{MembersView, NodeRole, NodeState};
 use rm_core::runtime::{Domain, Host as _, Lent};
 use rm_core::session::LeaseTerms;
 use rm_core::session::packet::Body;
@@ -18,16 +18,16 @@ use super::Server;
 use crate::peer::Peer;
 
 /// How long to wait for a debtor to return revoked credit before reporting it as unresponsive.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// How often to check whether the credit has been returned.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Logs and refuses a command that came from this node's own creditor.
 pub(crate) fn turn_away(command: &Command) -> Outcome {
     tracing::warn!(
         target: "rm::audit",
         by = command.by,
-        action = in_words(&command.action),
+        action = describe(&command.action),
         reason = command.reason,
         "refused: the command came from this node's own creditor"
     );
@@ -46,7 +46,7 @@ impl Server {
         };
         if let Err(why) = self.check_order(peer, &command.action) {
             let text = why.to_string();
-            let action = in_words(&command.action);
+            let action = describe(&command.action);
             if let Some(suppressed) = self.unordered.note(self.context.now()) {
                 tracing::warn!(
                     target: "rm::audit",
@@ -61,7 +61,7 @@ impl Server {
         let (server, peer) = (Arc::clone(self), Arc::clone(peer));
         self.context.executor.spawn(async move {
             let _permit = permit;
-            let action = in_words(&command.action);
+            let action = describe(&command.action);
             tracing::warn!(
                 target: "rm::audit",
                 from = peer.name, identity = %peer.identity, by = command.by, action, reason = command.reason, "ordered"
@@ -136,7 +136,7 @@ impl Server {
     fn not_the_root_of(&self, type_id: TypeId, key: &ResourceKey) -> Option<Outcome> {
         let MembersView {
             role,
-            standing,
+            standing: node_state,
             view,
             reg,
             ..
@@ -158,13 +158,13 @@ impl Server {
                 ));
             }
         }
-        match standing {
-            Standing::Active | Standing::Leaving => None,
-            Standing::Gathering => Some(refused(
+        match node_state {
+            NodeState::Active | NodeState::Leaving => None,
+            NodeState::Gathering => Some(refused(
                 "the server has just taken over the resource and is still recovering its \
                  loans: try again in a few seconds",
             )),
-            Standing::Suspended | Standing::Outside => Some(refused(
+            NodeState::Suspended | NodeState::Outside => Some(refused(
                 "the server does not know whether it is still a member of the cluster: see 'rmctl members'",
             )),
         }
@@ -192,7 +192,7 @@ impl Server {
             Force::Now => lent.loans.clone(),
         };
         let told = lent.loans.iter().zip(names).map(|(loan, node)| {
-            let believed_for = self.trusted_for(loan.0);
+            let believed_for = self.valid_for(loan.0);
             let end = match force {
                 Force::Now => LoanEnd::Closed { believed_for },
                 Force::Polite if still_out.contains(loan) => LoanEnd::Silent {
@@ -210,7 +210,7 @@ impl Server {
     }
 
     /// Returns the maximum remaining time for which a debtor may consider its lease valid.
-    pub(super) fn trusted_for(&self, debtor: PeerId) -> Duration {
+    pub(super) fn valid_for(&self, debtor: PeerId) -> Duration {
         let now = self.context.now();
         let until = match self.context.peers.get(debtor) {
             Some(peer) => peer.take_back_at(),
@@ -222,7 +222,7 @@ impl Server {
     }
 }
 
-/// Waits up to [`PATIENCE`] for the loans in `lent` to be returned, and returns those that are
+/// Waits up to [`TIMEOUT`] for the loans in `lent` to be returned, and returns those that are
 /// still outstanding.
 async fn still_out(
     domain: &Domain,
@@ -238,10 +238,10 @@ async fn still_out(
     };
     let back = async {
         while !out().is_empty() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    let _ = tokio::time::timeout(PATIENCE, back).await;
+    let _ = tokio::time::timeout(TIMEOUT, back).await;
     out()
 }
 
@@ -264,7 +264,7 @@ fn count(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
-fn in_words(action: &Action) -> String {
+fn describe(action: &Action) -> String {
     match action {
         Action::Drain { node, within } => format!("drain {node} within {within:?}"),
         Action::Release {

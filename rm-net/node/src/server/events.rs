@@ -3,15 +3,15 @@
 use std::io;
 use std::sync::Arc;
 
-use rm_core::id::Party;
+use rm_core::id::Incarnation;
 use rm_core::runtime::{Domain, Host as _};
 use rm_core::session::packet::{Body, Packet};
-use rm_core::session::{SessionEffect, SessionEffects, VoidReason};
+use rm_core::session::{SessionEffect, SessionEffects, TerminationReason};
 use rm_core::time::Time;
 
 use super::Server;
 use crate::peer::role::is_operator;
-use crate::peer::{Conduct, Handler, Peer};
+use crate::peer::{Handler, Peer, ProtocolResult};
 use crate::sys::clock::stamp_now;
 
 const LOG_TARGET: &str = "rm_net::server::events";
@@ -29,7 +29,7 @@ impl Handler for ServerHandler<'_> {
 
     fn on_head(&mut self, now: Time, packet: &Packet) {
         let Self { server, peer } = *self;
-        server.context.standing.observe(packet.stamp);
+        server.context.node_state.observe(packet.stamp);
         if packet.wall_nanos != 0 {
             let walls = (Time::from_nanos(packet.wall_nanos), stamp_now());
             if let Some(off) = server.wrong_clocks.note(now, &peer.name, walls) {
@@ -39,7 +39,7 @@ impl Handler for ServerHandler<'_> {
         }
     }
 
-    fn on_aside(&mut self, body: Body) -> Conduct {
+    fn on_out_of_band(&mut self, body: Body) -> ProtocolResult {
         let Self { server, peer } = *self;
         let Some(domain) = server.context.domain() else {
             return Ok(());
@@ -47,17 +47,17 @@ impl Handler for ServerHandler<'_> {
         match body {
             Body::Command { id, command } => server.on_command(peer, id, command),
             Body::CheckHold { id, query } => server.on_hold_check(peer, id, query),
-            Body::Inspect { id, query } => server.on_question(peer, id, query),
+            Body::Inspect { id, query } => server.on_query(peer, id, query),
             Body::Inspected { id, answer } => {
-                server.context.inquiries.on_answer(peer.id, id, answer);
+                server.context.queries.on_answer(peer.id, id, answer);
             }
-            Body::Look(look) => domain.on_look(peer.id, *look),
+            Body::Look(probe) => domain.on_probe(peer.id, *probe),
             _ => return Err("sent a packet that only a creditor may send".into()),
         }
         Ok(())
     }
 
-    fn on_effects(&mut self, now: Time, fx: &mut SessionEffects) -> Conduct {
+    fn on_effects(&mut self, now: Time, fx: &mut SessionEffects) -> ProtocolResult {
         let Self { server, peer } = *self;
         let _gathering = server.context.gather();
         let effects = fx.drain();
@@ -83,7 +83,7 @@ impl Server {
         peer: &Arc<Peer>,
         domain: &Domain,
         effect: SessionEffect,
-    ) -> Conduct {
+    ) -> ProtocolResult {
         match effect {
             SessionEffect::Deliver(item) if !self.has_room_for(peer, domain, &item) => {
                 domain.refuse(peer.id, item);
@@ -93,25 +93,25 @@ impl Server {
                     .deliver_at(Some(now), peer.id, item)
                     .map_err(|violation| violation.to_string());
             }
-            SessionEffect::ClaimsSaid { epoch } => self.on_claims_said(peer.party, epoch),
+            SessionEffect::ClaimsSaid { epoch } => self.on_claims_said(peer.incarnation, epoch),
             SessionEffect::Heard => domain.on_debtor_heard(peer.id),
-            SessionEffect::Silent => domain.on_debtor_silent(peer.id),
+            SessionEffect::Silent => domain.on_debtor_unresponsive(peer.id),
             // The debtor counts as unresponsive until it reconnects or its lease expires.
             SessionEffect::Disconnected(why) | SessionEffect::Ended(why) => {
                 tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, why = why.to_string(), "connection closed");
-                domain.on_debtor_silent(peer.id);
+                domain.on_debtor_unresponsive(peer.id);
             }
             SessionEffect::Void(why) => {
                 tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, why = why.to_string(), "session ended");
                 let had = domain.take_back(peer.id);
-                if had > 0 && why == VoidReason::TakenBack {
+                if had > 0 && why == TerminationReason::TakenBack {
                     self.context.operators.count_lease_lost();
                 }
-                self.sessions().remove(peer.party, peer.id);
+                self.sessions().remove(peer.incarnation, peer.id);
                 if !is_operator(peer.name.as_bytes()) {
-                    let party = peer.party;
-                    self.on_session_over(party);
-                    self.note(move |notes| notes.remove_borrower(party));
+                    let incarnation = peer.incarnation;
+                    self.on_session_over(incarnation);
+                    self.note(move |notes| notes.remove_borrower(incarnation));
                 }
                 peer.over.cancel();
             }
@@ -126,13 +126,13 @@ impl Server {
     }
 
     /// Records that a debtor has sent all of its claims to this server for the view of `epoch`.
-    fn on_claims_said(self: &Arc<Self>, party: Party, epoch: u32) {
+    fn on_claims_said(self: &Arc<Self>, incarnation: Incarnation, epoch: u32) {
         let now = self.context.now();
-        let is_recent =
-            (self.lender()).is_some_and(|mut lender| lender.on_claims_said(now, party, epoch));
+        let is_recent = (self.lender())
+            .is_some_and(|mut lender| lender.on_claims_said(now, incarnation, epoch));
         if is_recent {
             self.lender_changed.notify_one();
-            self.note(move |notes| notes.on_claims_said(party));
+            self.note(move |notes| notes.on_claims_said(incarnation));
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use rm_core::inspect::{Answer, NodeRole, Standing};
+use rm_core::inspect::{Answer, NodeRole, NodeState};
 use rm_core::runtime::{HoldQuery, HoldState};
 use rm_core::session::packet::Body;
 use tokio::task::JoinSet;
@@ -16,7 +16,7 @@ use crate::peer::Peer;
 
 impl Server {
     pub(crate) fn on_hold_check(self: &Arc<Self>, peer: &Arc<Peer>, id: u64, query: HoldQuery) {
-        let Ok(permit) = Arc::clone(&peer.questions).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&peer.queries).try_acquire_owned() else {
             peer.say(hold_checks::reply(id, query, HoldState::Unknown));
             return;
         };
@@ -101,6 +101,6 @@ impl Server {
             .and_then(|view| view.root_id(query.type_id, &query.key));
         let is_root =
             self.role != NodeRole::Member || root.is_some_and(|root| root.reg == members.reg);
-        is_root && members.standing == Standing::Active && members.grace.is_zero()
+        is_root && members.standing == NodeState::Active && members.grace.is_zero()
     }
 }

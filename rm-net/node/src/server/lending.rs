@@ -14,7 +14,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use rm_core::cluster::{Adopted, Frozen, Lender, Report, SavedLedgers};
-use rm_core::id::{Party, PeerId};
+use rm_core::id::{Incarnation, PeerId};
 use rm_core::runtime::Host as _;
 use rm_core::session::packet::Body;
 use rm_core::time::Time;
@@ -26,7 +26,7 @@ use crate::peer::Peer;
 
 /// How long a new session waits for another member to learn of it. By then, a member that responds
 /// to no one has been removed from the view or has a newer one.
-const LIST_PATIENCE: Duration = Duration::from_secs(8);
+const LIST_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Maximum interval between checks of the lender's deadline, because timers may stop while the
 /// machine is suspended.
@@ -50,14 +50,14 @@ impl Server {
             return Adopted::Known;
         }
         // Publish the view first, so that all later responses carry the new epoch.
-        self.context.standing.set_view(view);
+        self.context.node_state.set_view(view);
         let adopted = lender.adopt(self.context.now(), view, &|peer| self.frozen(peer));
         if adopted == Adopted::Present {
             *self.adopted() = Some(Arc::clone(view));
         }
         drop(lender);
         self.context.operators.count_view();
-        self.context.standing.set_adopted(view.epoch());
+        self.context.node_state.set_adopted(view.epoch());
         let early = std::mem::take(&mut *self.early_reports());
         for (from, report) in early {
             self.on_report(from, report);
@@ -80,7 +80,7 @@ impl Server {
             Some(Arc::new(next.founded_in(view.founded())))
         });
         if let Some(next) = next {
-            self.context.standing.set_epoch(epoch);
+            self.context.node_state.set_epoch(epoch);
             // The only member cannot be evicted.
             let _ = self.adopt(&next);
         }
@@ -103,13 +103,16 @@ impl Server {
     fn frozen(&self, peer: PeerId) -> Option<Frozen> {
         let peer = self.context.peers.get(peer)?;
         let until = peer.take_back_at()?;
-        let party = peer.party;
-        Some(Frozen { party, until })
+        let incarnation = peer.incarnation;
+        Some(Frozen {
+            party: incarnation,
+            until,
+        })
     }
 
     /// Records that this node's membership is valid until `until`.
     pub(crate) fn on_good_until(&self, until: Time) {
-        self.context.standing.set_good_until(until);
+        self.context.node_state.set_good_until(until);
         // Flush renewal responses that were waiting for this, before blocking on the lender's lock.
         for peer in self.context.peers.all() {
             peer.flush();
@@ -153,7 +156,7 @@ impl Server {
     /// queue is full, the lender resends it after a delay.
     fn tell(&self, to: RootId, body: &Body) {
         let peers = self.context.peers.all();
-        for peer in peers.iter().filter(|peer| peer.party.node == to.node) {
+        for peer in peers.iter().filter(|peer| peer.incarnation.node == to.node) {
             if self.check_member(peer).is_err() {
                 continue;
             }
@@ -167,7 +170,7 @@ impl Server {
         let members = view.iter().flat_map(|view| view.members());
         let member = members
             .map(|member| member.id())
-            .find(|id| id.node == peer.party.node);
+            .find(|id| id.node == peer.incarnation.node);
         let member = member.filter(|_| self.check_member(peer).is_ok());
         if let (Some(member), Some(mut lender)) = (member, self.lender()) {
             lender.on_connected(member);
@@ -195,21 +198,21 @@ impl Server {
     /// Returns `true` if this member's successors must know about a process incarnation. They need
     /// not know about this process if it takes no locks. It would die with the member, and they
     /// would wait for it in vain.
-    fn is_counted(&self, party: Party) -> bool {
-        self.idle != Some(party)
+    fn is_counted(&self, incarnation: Incarnation) -> bool {
+        self.idle != Some(incarnation)
     }
 
     /// Announces a process incarnation that is requesting a session, and waits until another member
     /// knows of it, so that successors can rely on the list of borrowers. Returns `false` on
     /// timeout.
-    pub(super) async fn announce(&self, party: Party) -> bool {
-        if !self.is_counted(party) {
+    pub(super) async fn announce(&self, incarnation: Incarnation) -> bool {
+        if !self.is_counted(incarnation) {
             return true;
         }
         let now = self.context.now();
         if self
             .lender()
-            .is_none_or(|mut lender| lender.on_borrower(now, party))
+            .is_none_or(|mut lender| lender.on_borrower(now, incarnation))
         {
             return true;
         }
@@ -217,35 +220,38 @@ impl Server {
         let is_listed = async {
             loop {
                 let changed = self.listed.notified();
-                if self.lender().is_none_or(|lender| lender.is_listed(party)) {
+                if self
+                    .lender()
+                    .is_none_or(|lender| lender.is_listed(incarnation))
+                {
                     return;
                 }
                 changed.await;
             }
         };
-        tokio::time::timeout(LIST_PATIENCE, is_listed).await.is_ok()
+        tokio::time::timeout(LIST_TIMEOUT, is_listed).await.is_ok()
     }
 
     /// Records that an announced process incarnation was given a session.
-    pub(super) fn on_session(&self, party: Party) {
-        if let Some(mut lender) = self.lender().filter(|_| self.is_counted(party)) {
-            lender.on_session(party);
+    pub(super) fn on_session(&self, incarnation: Incarnation) {
+        if let Some(mut lender) = self.lender().filter(|_| self.is_counted(incarnation)) {
+            lender.on_session(incarnation);
         }
     }
 
     /// Records that one session of a process incarnation has ended and that its loans have been
     /// reclaimed.
-    pub(super) fn on_session_over(&self, party: Party) {
-        if let Some(mut lender) = self.lender().filter(|_| self.is_counted(party)) {
-            lender.on_session_over(party);
+    pub(super) fn on_session_over(&self, incarnation: Incarnation) {
+        if let Some(mut lender) = self.lender().filter(|_| self.is_counted(incarnation)) {
+            lender.on_session_over(incarnation);
             self.lender_changed.notify_one();
         }
     }
 
     /// Records that an announced process incarnation was not given a session.
-    pub(super) fn on_no_session(&self, party: Party) {
-        if let Some(mut lender) = self.lender().filter(|_| self.is_counted(party)) {
-            lender.on_borrower_refused(party);
+    pub(super) fn on_no_session(&self, incarnation: Incarnation) {
+        if let Some(mut lender) = self.lender().filter(|_| self.is_counted(incarnation)) {
+            lender.on_borrower_refused(incarnation);
             self.lender_changed.notify_one();
         }
     }
@@ -302,8 +308,8 @@ impl Server {
 
     /// Returns `true` if other members have taken over everything that the lender handed off.
     #[cfg(feature = "etcd")]
-    pub(crate) fn is_relieved(&self) -> bool {
-        self.lender().is_some_and(|lender| lender.is_relieved())
+    pub(crate) fn is_handed_over(&self) -> bool {
+        self.lender().is_some_and(|lender| lender.is_handed_over())
     }
 
     /// Ends the sessions and tasks of a server that is no longer a member, without notifying any

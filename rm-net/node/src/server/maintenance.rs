@@ -29,7 +29,7 @@ impl Server {
     /// Starts periodic maintenance unless it is still running. Maintenance starts a new epoch if
     /// numbers are running out, and records on disk when no lease is outstanding.
     pub(crate) fn periodic_maintenance(self: &Arc<Self>) {
-        let Some(only) = OnlyOne::begin(&self.is_maintained) else {
+        let Some(only) = ExclusiveRun::begin(&self.is_maintained) else {
             return;
         };
         let server = Arc::clone(self);
@@ -76,9 +76,10 @@ impl Server {
     fn note_all_back(&self) -> std::io::Result<bool> {
         let mut notes = self.notes();
         let in_grace = !self.grace().is_zero();
-        // Acquire pairs with the release in `Node::wind_up`, which follows its check of every
-        // resource.
-        let is_all_back = self.is_wound_up.load(Ordering::Acquire) || self.sessions().is_empty();
+        // Acquire pairs with the release in `Node::shut_down_gracefully`, which follows its check
+        // of every resource.
+        let is_all_back =
+            self.is_shutdown_complete.load(Ordering::Acquire) || self.sessions().is_empty();
         if in_grace || !is_all_back {
             return Ok(false);
         }
@@ -99,9 +100,9 @@ impl Server {
 
 /// A guard that allows only one run of a job at a time. The run ends when the guard is dropped,
 /// including by a panic.
-struct OnlyOne(Arc<AtomicBool>);
+struct ExclusiveRun(Arc<AtomicBool>);
 
-impl OnlyOne {
+impl ExclusiveRun {
     /// Starts a run, or returns `None` if another run is in progress.
     fn begin(is_running: &Arc<AtomicBool>) -> Option<Self> {
         let was_running = is_running.swap(true, Ordering::AcqRel);
@@ -109,7 +110,7 @@ impl OnlyOne {
     }
 }
 
-impl Drop for OnlyOne {
+impl Drop for ExclusiveRun {
     fn drop(&mut self) {
         self.0.store(false, Ordering::Release);
     }
@@ -124,13 +125,13 @@ mod tests {
     #[test]
     fn panicking_run_does_not_block_next_run() {
         let is_running = Arc::default();
-        let first = OnlyOne::begin(&is_running).expect("no run is in progress");
-        assert!(OnlyOne::begin(&is_running).is_none());
+        let first = ExclusiveRun::begin(&is_running).expect("no run is in progress");
+        assert!(ExclusiveRun::begin(&is_running).is_none());
         let fault = catch_unwind(AssertUnwindSafe(move || {
             let _first = first;
             panic!("simulated failure");
         }));
         assert!(fault.is_err());
-        assert!(OnlyOne::begin(&is_running).is_some());
+        assert!(ExclusiveRun::begin(&is_running).is_some());
     }
 }

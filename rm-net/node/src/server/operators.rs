@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rm_core::cluster::Lender;
 use rm_core::inspect::{
-    CoordinatorView, DataDirView, HealthView, MembersView, NodeRole, Standing, WARNINGS_MAX,
+    CoordinatorView, DataDirView, HealthView, MembersView, NodeRole, NodeState, WARNINGS_MAX,
 };
 use rm_core::runtime::Host as _;
 use rm_core::session::packet::WIRE_VERSION;
@@ -39,7 +39,7 @@ impl Server {
         warnings.truncate(WARNINGS_MAX);
         match self.lender() {
             Some(lender) => {
-                members.standing = standing(&lender, now);
+                members.standing = node_state(&lender, now);
                 members.view = lender.view().cloned();
                 let view = members.view.as_deref();
                 let missing = lender.missing();
@@ -50,15 +50,15 @@ impl Server {
             }
             None => {
                 let domain = self.context.domain();
-                members.good_for = domain.and_then(|domain| domain.trusted_for());
+                members.good_for = domain.and_then(|domain| domain.valid_for());
                 members.coordinator.is_connected = members.good_for != Some(Duration::ZERO);
                 if !members.coordinator.is_connected {
-                    members.standing = Standing::Suspended;
+                    members.standing = NodeState::Suspended;
                 }
             }
         }
         if self.context.operators.is_draining() || self.context.stopping.is_cancelled() {
-            members.standing = Standing::Leaving;
+            members.standing = NodeState::Leaving;
         }
         members
     }
@@ -70,7 +70,7 @@ impl Server {
         let looked = (self.context.executor)
             .spawn_blocking(move || (check_data_dir(&context), open_files()));
         let (data_dir, files) = looked.await.unwrap_or_default();
-        let (rules, anonymous) = self.rules_in_words();
+        let (rules, anonymous) = self.describe_rules();
         HealthView {
             node: self.context.name.clone(),
             software: env!("CARGO_PKG_VERSION").into(),
@@ -90,14 +90,14 @@ impl Server {
     }
 }
 
-fn standing(lender: &Lender, now: Time) -> Standing {
+fn node_state(lender: &Lender, now: Time) -> NodeState {
     let member = lender.view().map(|view| view.member(lender.id()));
     match member.map(|member| member.map(|member| member.state)) {
-        None | Some(None) => Standing::Outside,
-        Some(Some(_)) if now >= lender.good_until() => Standing::Suspended,
-        Some(Some(_)) if !lender.is_active() => Standing::Gathering,
-        Some(Some(MemberState::Leaving)) => Standing::Leaving,
-        Some(Some(MemberState::Full)) => Standing::Active,
+        None | Some(None) => NodeState::Outside,
+        Some(Some(_)) if now >= lender.good_until() => NodeState::Suspended,
+        Some(Some(_)) if !lender.is_active() => NodeState::Gathering,
+        Some(Some(MemberState::Leaving)) => NodeState::Leaving,
+        Some(Some(MemberState::Full)) => NodeState::Active,
     }
 }
 

@@ -24,22 +24,22 @@ const LOG_TARGET: &str = "rm_net::server::answers";
 const ASKED_MAX: usize = 64;
 /// How long to wait for a debtor's response before reporting it as unresponsive. Halved if the
 /// query came from a creditor.
-const ASKED_PATIENCE: Duration = Duration::from_millis(400);
+const DEBTOR_QUERY_TIMEOUT: Duration = Duration::from_millis(400);
 /// Maximum number of concurrent queries that visit all resources. The others wait, and each session
 /// can have only a few of them.
-pub(super) const LONG_QUESTIONS_MAX: usize = 2;
+pub(super) const LONG_QUERIES_MAX: usize = 2;
 
 impl Server {
-    pub(crate) fn on_question(self: &Arc<Self>, peer: &Arc<Peer>, id: u64, query: Query) {
-        let Ok(permit) = Arc::clone(&peer.questions).try_acquire_owned() else {
+    pub(crate) fn on_query(self: &Arc<Self>, peer: &Arc<Peer>, id: u64, query: Query) {
+        let Ok(permit) = Arc::clone(&peer.queries).try_acquire_owned() else {
             tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, "too many concurrent queries");
             return;
         };
         let (server, peer) = (Arc::clone(self), Arc::clone(peer));
         self.context.executor.spawn(async move {
             let _permit = permit;
-            let answer = match server.check_question(&peer, &query) {
-                Ok(()) if is_long(&query) => server.answer_aside(&peer, query).await,
+            let answer = match server.check_query(&peer, &query) {
+                Ok(()) if is_long(&query) => server.answer_on_blocking_thread(&peer, query).await,
                 Ok(()) => server.answer(Some(&peer), query).await,
                 Err(why) => Answer::NotAllowed {
                     text: why.to_string(),
@@ -51,14 +51,14 @@ impl Server {
 
     /// Answers a query that visits all resources. It runs on a blocking thread so that it does not
     /// delay sessions.
-    async fn answer_aside(self: &Arc<Self>, peer: &Arc<Peer>, query: Query) -> Answer {
-        let Ok(_turn) = self.long_questions.acquire().await else {
+    async fn answer_on_blocking_thread(self: &Arc<Self>, peer: &Arc<Peer>, query: Query) -> Answer {
+        let Ok(_turn) = self.long_queries.acquire().await else {
             return Answer::Unknown;
         };
         let (server, peer) = (Arc::clone(self), Arc::clone(peer));
         let answered = self.context.executor.spawn_blocking(move || {
             let domain = server.context.domain()?;
-            Some(server.answer_from_books(&domain, Some(&peer), &query))
+            Some(server.answer_from_ledgers(&domain, Some(&peer), &query))
         });
         answered.await.ok().flatten().unwrap_or(Answer::Unknown)
     }
@@ -83,13 +83,13 @@ impl Server {
                 Answer::Show(Some(self.ask_debtors(view, debtors, asker, &query).await))
             }
             Query::List { .. } | Query::Status | Query::Top { .. } | Query::Unknown => {
-                self.answer_from_books(&domain, asker, &query)
+                self.answer_from_ledgers(&domain, asker, &query)
             }
         }
     }
 
     /// Answers a query that needs no information from other nodes.
-    fn answer_from_books(&self, domain: &Domain, asker: Option<&Peer>, query: &Query) -> Answer {
+    fn answer_from_ledgers(&self, domain: &Domain, asker: Option<&Peer>, query: &Query) -> Answer {
         let names = |id| self.name_of(id);
         let is_visible = |type_id, key: &ResourceKey| {
             asker.is_none_or(|asker| self.may_inspect(asker, type_id, key))
@@ -134,7 +134,7 @@ impl Server {
             .collect();
         let unasked = peers.len().saturating_sub(ASKED_MAX);
         peers.truncate(ASKED_MAX);
-        let patience = patience(asker);
+        let timeout = timeout(asker);
         let mut gathered = PartialAnswer::new(view);
         gathered.omit(unasked);
         let mut asked = tokio::task::JoinSet::new();
@@ -142,8 +142,8 @@ impl Server {
             let (context, query) = (Arc::clone(&self.context), query.clone());
             asked.spawn(async move {
                 let answer = context
-                    .inquiries
-                    .ask(&context.executor, &peer, query, patience)
+                    .queries
+                    .ask(&context.executor, &peer, query, timeout)
                     .await;
                 (peer, answer)
             });
@@ -156,8 +156,8 @@ impl Server {
                 Ok(_) | Err(InspectError::NotAllowed { .. }) => gathered.omit(1),
                 Err(_) => {
                     // A connected debtor may just be busy and may still renew its lease.
-                    let left = (!peer.is_connected()).then(|| self.trusted_for(peer.id));
-                    gathered.add_silent(&peer.name, left);
+                    let left = (!peer.is_connected()).then(|| self.valid_for(peer.id));
+                    gathered.add_unresponsive(&peer.name, left);
                 }
             }
         }
@@ -171,7 +171,7 @@ impl Server {
         for (entry, &id) in view.entries.iter_mut().filter(is_cache).zip(debtors) {
             let peer = self.context.peers.get(id);
             if peer.is_none_or(|peer| !peer.is_connected()) {
-                entry.lease_left = Some(self.trusted_for(id));
+                entry.lease_left = Some(self.valid_for(id));
             }
         }
     }
@@ -188,7 +188,7 @@ impl Server {
             name: self.context.name.clone(),
             software: env!("CARGO_PKG_VERSION").into(),
             coordinator: self.coordinator.clone(),
-            epoch: self.context.standing.epoch().max(view_epoch),
+            epoch: self.context.node_state.epoch().max(view_epoch),
             lease: self.config.terms.length(),
             uptime: now.since(self.started),
             grace: self.grace(),
@@ -217,10 +217,10 @@ const fn is_long(query: &Query) -> bool {
 /// A query from a creditor gets half the time, so that one unresponsive debtor does not make this
 /// node miss its own deadline. Two stacked relays both use that half, so the lower relay may be
 /// reported as unresponsive because of its debtor.
-fn patience(asker: Option<&Peer>) -> Duration {
+fn timeout(asker: Option<&Peer>) -> Duration {
     match asker {
-        Some(asker) if !asker.is_creditor() => ASKED_PATIENCE / 2,
-        _ => ASKED_PATIENCE,
+        Some(asker) if !asker.is_creditor() => DEBTOR_QUERY_TIMEOUT / 2,
+        _ => DEBTOR_QUERY_TIMEOUT,
     }
 }
 
@@ -244,10 +244,10 @@ impl PartialAnswer {
         gathered
     }
 
-    /// Adds `parties` to the number of omitted entries.
-    fn omit(&mut self, parties: usize) {
-        let parties = u32::try_from(parties).unwrap_or(u32::MAX);
-        self.view.omitted = self.view.omitted.saturating_add(parties);
+    /// Adds `incarnations` to the number of omitted entries.
+    fn omit(&mut self, incarnations: usize) {
+        let incarnations = u32::try_from(incarnations).unwrap_or(u32::MAX);
+        self.view.omitted = self.view.omitted.saturating_add(incarnations);
     }
 
     /// Adds the holders and requests that a debtor reports for itself and its own debtors.
@@ -278,7 +278,7 @@ impl PartialAnswer {
     }
 
     /// Records that a debtor did not respond in time.
-    fn add_silent(&mut self, debtor: &str, lease_left: Option<Duration>) {
+    fn add_unresponsive(&mut self, debtor: &str, lease_left: Option<Duration>) {
         let is_its = |e: &&Entry| e.kind == EntryKind::Caches && e.node == debtor;
         let cache = self.view.entries.iter().find(is_its).cloned();
         let entry = cache.unwrap_or_else(|| {
@@ -372,7 +372,7 @@ pub(crate) fn totals_by_name(totals: &rm_core::runtime::Totals) -> Vec<(String, 
 
 #[cfg(test)]
 mod tests {
-    use rm_core::id::{Class, Party, Stamp, TypeId};
+    use rm_core::id::{Class, Incarnation, Stamp, TypeId};
 
     use super::*;
 
@@ -396,7 +396,7 @@ mod tests {
             order: Some(Order {
                 class: Class::New,
                 stamp: Stamp(number),
-                party: Party::default(),
+                party: Incarnation::default(),
                 seq: number,
             }),
             ..entry(EntryKind::Waits, "w")
@@ -437,7 +437,7 @@ mod tests {
         let mut gathered = PartialAnswer::new(view(Vec::new()));
         gathered.omit(1);
         gathered.add("a", theirs);
-        gathered.add_silent("b", None);
+        gathered.add_unresponsive("b", None);
         let told = gathered.finish();
         assert_eq!(told.omitted, u32::MAX);
         assert_eq!(

@@ -25,7 +25,7 @@ impl Backoff {
     /// Returns the pause before the next attempt, and doubles the one after it.
     pub(crate) fn next_pause(&mut self) -> Duration {
         let pause = self.pause();
-        self.go_on_after(self.next);
+        self.continue_after(self.next);
         pause
     }
 
@@ -33,12 +33,12 @@ impl Backoff {
     #[cfg(feature = "txn")]
     pub(crate) fn next_exact_pause(&mut self) -> Duration {
         let pause = self.next;
-        self.go_on_after(pause);
+        self.continue_after(pause);
         pause
     }
 
     /// Sets the next pause as if the previous one had been `pause`.
-    pub(crate) fn go_on_after(&mut self, pause: Duration) {
+    pub(crate) fn continue_after(&mut self, pause: Duration) {
         self.next = (2 * pause).min(self.max);
     }
 

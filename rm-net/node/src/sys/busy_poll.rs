@@ -33,7 +33,7 @@ use rm_core::time::Time;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use smallvec::SmallVec;
 
-use crate::sys::clock::look_at_clock;
+use crate::sys::clock::read_lease_clock;
 
 const LOG_TARGET: &str = "rm_net::busy_poll";
 
@@ -79,7 +79,7 @@ pub(crate) fn note_messages(socket: &Arc<impl AsFd + 'static>, count: usize) {
 pub(crate) fn before_sleep() {
     // Relaxed: see `set_busy_poll`.
     if IS_ON.load(Ordering::Relaxed) {
-        POLLER.with_borrow_mut(|poller| poller.poll(look_at_clock));
+        POLLER.with_borrow_mut(|poller| poller.poll(read_lease_clock));
     }
 }
 
@@ -185,9 +185,9 @@ impl PollBudget {
     }
 }
 
-/// Returns `time` minus `span`, saturating at the start of the clock.
-fn before(time: Time, span: Duration) -> Time {
-    Time::ZERO.after(time.since(Time::ZERO).saturating_sub(span))
+/// Returns `time` minus `duration`, saturating at the start of the clock.
+fn before(time: Time, duration: Duration) -> Time {
+    Time::ZERO.after(time.since(Time::ZERO).saturating_sub(duration))
 }
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ const RECENT_NANOS: u64 = 1_000_000;
 static RECENT: AtomicU64 = AtomicU64::new(0);
 
 /// Reads the lease clock.
-pub(crate) fn look_at_clock() -> Time {
+pub(crate) fn read_lease_clock() -> Time {
     let now = BootClock::new().now();
     // Relaxed: any recent value is acceptable. Writes are kept rare, because every thread on the
     // fast path reads the time.
@@ -64,7 +64,7 @@ pub(crate) fn look_at_clock() -> Time {
     now
 }
 
-/// Returns the time of a recent [clock reading](look_at_clock).
+/// Returns the time of a recent [clock reading](read_lease_clock).
 pub(crate) fn recent() -> Time {
     // Relaxed: any recent value is acceptable.
     Time::from_nanos(RECENT.load(Ordering::Relaxed))

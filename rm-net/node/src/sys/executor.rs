@@ -186,12 +186,12 @@ impl Executor {
     /// child.
     pub(crate) async fn within<F: Future>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         future: F,
     ) -> Option<F::Output> {
         let timed = self.process.confine(async {
             let mut timer = AbortOnDrop::new(self.spawn(async move {
-                tokio::time::sleep(patience).await;
+                tokio::time::sleep(timeout).await;
             }));
             tokio::select! {
                 biased;
@@ -276,7 +276,7 @@ fn start_one() -> io::Result<Handle> {
 
 /// Yields the CPU to the application's threads if this is the client executor's thread. Other
 /// threads have their own work and do not yield.
-pub(crate) fn yield_processor() {
+pub(crate) fn yield_cpu() {
     if IS_FOR_CLIENTS.get() {
         thread::yield_now();
     }
@@ -285,7 +285,7 @@ pub(crate) fn yield_processor() {
 /// Starts a runtime with one thread per CPU, or as many threads as the system allows.
 fn start_many() -> io::Result<Handle> {
     // Reserve one extra thread for blocking disk I/O.
-    let count = available(processors() + 1)? - 1;
+    let count = available(cpus() + 1)? - 1;
     let runtime = for_sessions(Builder::new_multi_thread())
         .worker_threads(count)
         .thread_name("rm-serve")
@@ -299,14 +299,14 @@ fn start_many() -> io::Result<Handle> {
 /// Enables I/O and timers, and enables busy polling if there is more than one CPU.
 fn for_sessions(mut builder: Builder) -> Builder {
     builder.enable_io().enable_time();
-    if processors() > 1 {
+    if cpus() > 1 {
         builder.on_thread_park(busy_poll::before_sleep);
     }
     builder
 }
 
 /// Returns the number of CPUs that this process may use, given its affinity and quota.
-fn processors() -> usize {
+fn cpus() -> usize {
     thread::available_parallelism().map_or(1, NonZero::get)
 }
 

@@ -12,7 +12,7 @@ use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 use tokio::runtime::Handle;
 
-use crate::sys::clock::look_at_clock;
+use crate::sys::clock::read_lease_clock;
 
 /// Interval between clock comparisons.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -23,7 +23,7 @@ const TOLERANCE: Duration = Duration::from_millis(50);
 /// A context that must be woken after a suspension, because its timers stopped.
 pub(crate) trait Suspendable: Send + Sync {
     /// Checks the lease clock and handles any expired deadlines.
-    fn look_at_time(&self);
+    fn check_clock(&self);
 }
 
 /// A detector that wakes its registered contexts after the machine was suspended.
@@ -47,13 +47,13 @@ struct ClockPair {
 impl ClockPair {
     fn read() -> Self {
         Self {
-            leases: look_at_clock(),
+            leases: read_lease_clock(),
             timers: Instant::now(),
         }
     }
 
     /// Returns `true` if the machine has been suspended since `before`.
-    fn have_parted_since(&self, before: &Self) -> bool {
+    fn was_suspended_since(&self, before: &Self) -> bool {
         let (leases, timers) = (
             self.leases.since(before.leases),
             self.timers - before.timers,
@@ -98,7 +98,7 @@ impl SuspendWatch {
         while self.is_needed() {
             tokio::time::sleep(INTERVAL).await;
             let now = ClockPair::read();
-            if now.have_parted_since(&before) {
+            if now.was_suspended_since(&before) {
                 self.wake();
             }
             before = now;
@@ -112,7 +112,7 @@ impl SuspendWatch {
             .iter()
             .filter_map(Weak::upgrade)
             .collect();
-        contexts.iter().for_each(|context| context.look_at_time());
+        contexts.iter().for_each(|context| context.check_clock());
     }
 }
 
@@ -127,9 +127,9 @@ mod tests {
             leases: before.leases.after(Duration::from_secs(leases)),
             timers: before.timers + Duration::from_secs(timers),
         };
-        assert!(after(10, 1).have_parted_since(&before));
-        assert!(!after(10, 10).have_parted_since(&before));
+        assert!(after(10, 1).was_suspended_since(&before));
+        assert!(!after(10, 10).was_suspended_since(&before));
         // The timer clock kept running during the suspension and was read later.
-        assert!(!after(10, 11).have_parted_since(&before));
+        assert!(!after(10, 11).was_suspended_since(&before));
     }
 }

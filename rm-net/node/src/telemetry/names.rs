@@ -100,12 +100,15 @@ pub const DEADLOCKS_TOTAL: Metric = Metric {
 };
 
 /// Deadlock probes sent to other nodes.
-pub const LOOKS_TOTAL: Metric = Metric {
+pub const PROBES_TOTAL: Metric = Metric {
     name: "rm_deadlock_looks_total",
     kind: Kind::Counter,
     labels: &[],
     help: "Deadlock probes sent to other nodes, including forwarded probes",
 };
+
+#[doc(hidden)]
+pub use self::PROBES_TOTAL as LOOKS_TOTAL;
 
 /// Holds that were lost.
 pub const LOST_TOTAL: Metric = Metric {
@@ -212,7 +215,7 @@ pub const ALL: [Metric; 20] = [
     RECALLS_SENT_TOTAL,
     RECALLS_RECEIVED_TOTAL,
     DEADLOCKS_TOTAL,
-    LOOKS_TOTAL,
+    PROBES_TOTAL,
     LOST_TOTAL,
     JEOPARDIES_TOTAL,
     OLDEST_HOLD_SECONDS,

@@ -150,7 +150,7 @@ impl Listeners {
                     address: text.clone(),
                     source,
                 },
-                ListenError::Strangers => StartError::Insecure {
+                ListenError::UntrustedPeers => StartError::Insecure {
                     address: text.clone(),
                 },
             })?;
@@ -274,7 +274,7 @@ async fn open_tls(
 /// The reason why an address could not be bound.
 enum ListenError {
     /// The node would be reachable from other machines without authentication.
-    Strangers,
+    UntrustedPeers,
     System(io::Error),
 }
 
@@ -295,7 +295,7 @@ async fn bind(
             for socket in resolve::resolve(address).await? {
                 let is_local = socket.ip().to_canonical().is_loopback();
                 if !is_local && !transport.knows_callers() && !transport.trusts_network() {
-                    return Err(ListenError::Strangers);
+                    return Err(ListenError::UntrustedPeers);
                 }
                 match TcpListener::bind(socket).await {
                     Ok(listener) => return Ok(Listener::Tcp(listener)),

@@ -264,7 +264,7 @@ impl Transport {
 
     /// Logs warnings about the certificates and keys, and spawns a task that reloads them when
     /// their files change, until `ended` is canceled.
-    pub(crate) fn keep_fresh(&self, executor: &Executor, ended: &CancellationToken) {
+    pub(crate) fn spawn_reloader(&self, executor: &Executor, ended: &CancellationToken) {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             tls.remark();

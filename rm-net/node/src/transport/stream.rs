@@ -203,7 +203,7 @@ impl Stream {
             StreamKind::Unix(stream) => shutdown(stream, how),
             #[cfg(feature = "tls")]
             StreamKind::Tls(stream) => {
-                stream.say_end();
+                stream.send_close_notify();
                 shutdown(stream.socket(), how)
             }
         };

@@ -193,12 +193,12 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let (ours, theirs) = (dir.path().join("ours"), dir.path().join("theirs"));
         let _listens = listen(&ours, 0o600).await.expect("listens");
-        let stranger = std::os::unix::net::UnixListener::bind(&theirs).expect("bound");
+        let untrusted = std::os::unix::net::UnixListener::bind(&theirs).expect("bound");
         for path in [&ours, &theirs] {
             let error = listen(path, 0o600).await.expect_err("in use");
             assert_eq!(error.kind(), io::ErrorKind::AddrInUse, "{error}");
         }
-        drop(stranger);
+        drop(untrusted);
         UnixStream::connect(&ours)
             .await
             .expect("the first one still listens");

@@ -51,7 +51,7 @@ const SETTLE_MIN: Duration = Duration::from_secs(5);
 const SETTLED_EVERY: Duration = Duration::from_millis(20);
 
 /// How long endpoints have to report which cluster they belong to.
-const LOOK_PATIENCE: Duration = Duration::from_millis(250);
+const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A borrower's sessions and their shared state.
 #[derive(Debug)]
@@ -227,21 +227,21 @@ impl ClusterSessions {
     ///
     /// Two views without a common node belong to different clusters, because a cluster does not
     /// replace all of its members between two queries.
-    pub(crate) async fn look_for_clusters(self: Arc<Self>) -> Result<(), ConnectError> {
+    pub(crate) async fn check_clusters(self: Arc<Self>) -> Result<(), ConnectError> {
         if self.endpoints.len() < 2 {
             return Ok(());
         }
-        let mut questions = JoinSet::new();
+        let mut queries = JoinSet::new();
         for endpoint in self.endpoints.clone() {
             let cluster = Arc::clone(&self);
-            questions.spawn(async move {
+            queries.spawn(async move {
                 let view = ask_for_view(&cluster.context, &cluster.transport, &endpoint).await;
                 (endpoint, view.ok().flatten())
             });
         }
         let mut known: Option<(String, Arc<View>)> = None;
         let compare = async {
-            while let Some(answer) = questions.join_next().await {
+            while let Some(answer) = queries.join_next().await {
                 let Ok((endpoint, Some(view))) = answer else {
                     continue;
                 };
@@ -260,7 +260,7 @@ impl ClusterSessions {
             }
             Ok(())
         };
-        let compared = tokio::time::timeout(LOOK_PATIENCE, compare).await;
+        let compared = tokio::time::timeout(IDENTIFY_TIMEOUT, compare).await;
         compared.unwrap_or(Ok(()))
     }
 
@@ -359,11 +359,11 @@ impl ClusterSessions {
             return;
         };
         // Later claims and wants carry the new epoch.
-        self.context.standing.set_epoch(view.epoch());
+        self.context.node_state.set_epoch(view.epoch());
         if domain.adopt(view).is_some() {
             tracing::info!(target: LOG_TARGET, %view, "adopted");
         }
-        self.context.standing.set_adopted(view.epoch());
+        self.context.node_state.set_adopted(view.epoch());
     }
 
     /// Ends the sessions with members that have left, and starts sessions with new members.
@@ -447,7 +447,7 @@ async fn ask_for_view(
     let hello = Hello {
         version: WIRE_VERSION,
         name: context.name.clone().into_bytes(),
-        boot: context.party.boot,
+        boot: context.incarnation.boot,
         ticket: context.ticket,
         session: 0,
         reg: 0,
@@ -456,7 +456,7 @@ async fn ask_for_view(
     };
     let packet = Packet {
         epoch: 0,
-        stamp: context.standing.highest_stamp(),
+        stamp: context.node_state.highest_stamp(),
         wall_nanos: 0,
         body: Body::Hello(hello),
     };

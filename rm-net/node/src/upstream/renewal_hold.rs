@@ -28,7 +28,7 @@ impl RenewalHold {
         if !self.withholds.swap(true, Ordering::AcqRel) {
             // Release pairs with the acquire in `membership`.
             self.context
-                .standing
+                .node_state
                 .withheld
                 .fetch_add(1, Ordering::Release);
         }
@@ -39,7 +39,7 @@ impl RenewalHold {
         let was_last = self.withholds.swap(false, Ordering::AcqRel)
             && self
                 .context
-                .standing
+                .node_state
                 .withheld
                 .fetch_sub(1, Ordering::AcqRel)
                 == 1;
@@ -57,7 +57,7 @@ impl RenewalHold {
     /// Later sessions are not included, and do not need to be. Any session that got a renewal
     /// before the suspension was added to the peer table first, and the table is read after the
     /// suspension.
-    pub(crate) fn let_debtors_go(&self) -> DismissedDebtors {
+    pub(crate) fn dismiss_debtors(&self) -> DismissedDebtors {
         self.withhold();
         let mut debtors = self.context.peers.all();
         debtors.retain(|peer| peer.is_creditor());

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use rm_core::access::Identity;
 use rm_core::error::LostReason;
-use rm_core::id::{Boot, Party, PeerId};
+use rm_core::id::{Boot, Incarnation, PeerId};
 use rm_core::runtime::Host as _;
 use rm_core::session::{DebtorConfig, DebtorSession, Session, SessionEffect};
 use rm_core::view::RootId;
@@ -55,15 +55,15 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Delay before opening a new session after a lease has expired. The new session tells the server
 /// that the previous one was dropped, so the server lends its credit again. The delay gives a
 /// holder time to finish reacting to the loss, for example by killing a process.
-const AFTERMATH: Duration = Duration::from_millis(250);
+const PAUSE_AFTER_EXPIRY: Duration = Duration::from_millis(250);
 /// How often to check whether locks are still held while a session cannot continue.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A server that has been unreachable for this long is abandoned if other endpoints exist and no
 /// lock is held.
-const FRUITLESS_MAX: Duration = Duration::from_secs(1);
+const UNREACHABLE_MAX: Duration = Duration::from_secs(1);
 /// How long a stopping client with a broken connection waits to reconnect, if the server has not
 /// received all locally written values.
-const LAST_CALL: Duration = Duration::from_secs(5);
+const FINAL_RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The connection phase of a client.
 #[derive(Clone, Debug)]
@@ -190,7 +190,7 @@ impl Supervisor {
                 }
             };
             if outcome == SessionOutcome::NeverEstablished {
-                refused = weightier(refused, refusal);
+                refused = more_significant(refused, refusal);
             } else {
                 refused = None;
                 backoff.reset();
@@ -206,8 +206,8 @@ impl Supervisor {
             }
             let pause = match outcome {
                 SessionOutcome::Expired => {
-                    backoff.go_on_after(AFTERMATH);
-                    AFTERMATH
+                    backoff.continue_after(PAUSE_AFTER_EXPIRY);
+                    PAUSE_AFTER_EXPIRY
                 }
                 SessionOutcome::Established | SessionOutcome::NeverEstablished => {
                     backoff.next_pause()
@@ -273,7 +273,7 @@ impl Supervisor {
         let context = &self.context;
         let config = DebtorConfig {
             name: context.name.clone().into_bytes(),
-            boot: context.party.boot,
+            boot: context.incarnation.boot,
             ticket: context.ticket,
             session: self.sessions,
             reg: self.member.as_ref().map_or(0, |member| member.root.reg),
@@ -286,7 +286,13 @@ impl Supervisor {
         let session = Session::Debtor(DebtorSession::connect(context.now(), config));
         let id = context.peers.fresh_id();
         let known = (endpoint.to_owned(), Identity::anonymous());
-        Peer::new(&context.standing, id, Party::default(), known, session)
+        Peer::new(
+            &context.node_state,
+            id,
+            Incarnation::default(),
+            known,
+            session,
+        )
     }
 
     /// Returns `true` if this supervisor's member has left the cluster, so that nothing depends on
@@ -339,7 +345,7 @@ impl Supervisor {
             // The member is gone, so its session no longer needs to suspend renewals.
             self.renewals.allow();
         } else if events.outcome != SessionOutcome::NeverEstablished {
-            let departure = departure.unwrap_or_else(|| self.renewals.let_debtors_go());
+            let departure = departure.unwrap_or_else(|| self.renewals.dismiss_debtors());
             tokio::select! {
                 () = departure.over() => {
                     // No debtor holds credit from this member anymore, and other members may still
@@ -381,7 +387,7 @@ impl Supervisor {
         loop {
             tokio::select! {
                 () = self.context.stopping.cancelled(), if told.is_none() => told = Some(Instant::now()),
-                () = look_again(&mut seen, told.is_some() || departure.is_some()) => {}
+                () = recheck(&mut seen, told.is_some() || departure.is_some()) => {}
             }
             let (connectivity, is_member) = (*seen.borrow(), left.borrow().is_some());
             if told.is_none() && !self.gives_up(connectivity, is_member) {
@@ -391,7 +397,7 @@ impl Supervisor {
                 }
                 continue;
             }
-            let departure = departure.get_or_insert_with(|| self.renewals.let_debtors_go());
+            let departure = departure.get_or_insert_with(|| self.renewals.dismiss_debtors());
             if !departure.is_over() {
                 continue;
             }
@@ -401,7 +407,9 @@ impl Supervisor {
             };
             if let Some(told) = told {
                 self.context.leaving.cancel();
-                if told.elapsed() < LAST_CALL && self.waits_to_be_heard(peer, connectivity) {
+                if told.elapsed() < FINAL_RECONNECT_TIMEOUT
+                    && self.has_undelivered_values(peer, connectivity)
+                {
                     continue;
                 }
                 self.end(peer, "the client is done");
@@ -417,15 +425,15 @@ impl Supervisor {
         // not alternatives.
         let elsewhere = self.endpoints.len() > 1 && !(is_member && self.cluster.has_many());
         connectivity == Connectivity::Over
-            || (elsewhere && connectivity.broken_for() >= Some(FRUITLESS_MAX))
+            || (elsewhere && connectivity.broken_for() >= Some(UNREACHABLE_MAX))
     }
 
     /// Returns `true` if the connection is broken and disconnecting now would lose locally written
     /// values.
-    fn waits_to_be_heard(&self, peer: &Peer, connectivity: Connectivity) -> bool {
+    fn has_undelivered_values(&self, peer: &Peer, connectivity: Connectivity) -> bool {
         connectivity.broken_for().is_some() && {
             self.return_values();
-            peer.has_unheard()
+            peer.has_unacknowledged()
         }
     }
 
@@ -449,7 +457,10 @@ impl Supervisor {
 
 /// Returns the more significant of two refusals. That is the first one, unless only the second is
 /// permanent.
-fn weightier(one: Option<ConnectError>, other: Option<ConnectError>) -> Option<ConnectError> {
+fn more_significant(
+    one: Option<ConnectError>,
+    other: Option<ConnectError>,
+) -> Option<ConnectError> {
     match one {
         Some(one) if one.may_pass() => other.filter(|other| !other.may_pass()).or(Some(one)),
         one => one.or(other),
@@ -458,12 +469,12 @@ fn weightier(one: Option<ConnectError>, other: Option<ConnectError>) -> Option<C
 
 /// Waits until the session should be checked again. A connected session is checked only if it is
 /// ending.
-async fn look_again(seen: &mut watch::Receiver<Connectivity>, is_ending: bool) {
+async fn recheck(seen: &mut watch::Receiver<Connectivity>, is_ending: bool) {
     if !is_ending {
         // The sender outlives the session.
         let _ = seen.wait_for(|now| *now != Connectivity::Connected).await;
     }
-    tokio::time::sleep(LOOK).await;
+    tokio::time::sleep(POLL_INTERVAL).await;
 }
 
 /// Publishes a session's new phase and returns the previous one.

@@ -109,7 +109,7 @@ async fn value_survives_a_brief_disconnect_before_it_is_returned() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_expiry_makes_value_stale_only_if_it_was_not_returned() {
-    for (goes_home, expected) in [(false, doubtful(b"")), (true, sure(b"v"))] {
+    for (is_returned, expected) in [(false, doubtful(b"")), (true, sure(b"v"))] {
         let cluster = Cluster::new(SHORT).await;
         let proxy = Proxy::to(&cluster.endpoint).await;
         let (a, b) = (
@@ -117,7 +117,7 @@ async fn lease_expiry_makes_value_stale_only_if_it_was_not_returned() {
             cluster.client("b").await,
         );
         write(&a, b"v").await;
-        if goes_home {
+        if is_returned {
             let lock = a.rw_lock("x");
             lock.resource().expect("a valid name").return_spare();
             cluster

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use rm_core::inspect::Standing;
-use rm_test_support::net::{PATIENCE, assert_no_panics, until, within};
+use rm_core::inspect::NodeState;
+use rm_test_support::net::{TIMEOUT, assert_no_panics, until, within};
 
 use super::trio::{NAMES, Trio, root_in};
 use super::{LONG, assert_granted_in_order, granted, next, write};
@@ -54,7 +54,7 @@ async fn drained_member_hands_over_everything_without_a_lease_wait() {
         guards.push(write(&holder, lock).await);
     }
     assert!(
-        trio.node("c").drain(PATIENCE).await,
+        trio.node("c").drain(TIMEOUT).await,
         "the handover should complete"
     );
     trio.kill("c").await;
@@ -90,7 +90,7 @@ async fn dlm_k2_waiters_keep_their_order_when_the_root_is_drained() {
         })
         .await;
     }
-    assert!(trio.node("c").drain(PATIENCE).await);
+    assert!(trio.node("c").drain(TIMEOUT).await);
     let last = guard.fence();
     drop(guard);
     assert_granted_in_order(last, waiting).await;
@@ -101,7 +101,7 @@ async fn client_dropped_while_a_member_joins_delays_no_request() {
     let Some(mut trio) = Trio::start(LONG).await else {
         return;
     };
-    assert!(trio.node("c").drain(PATIENCE).await);
+    assert!(trio.node("c").drain(TIMEOUT).await);
     trio.kill("c").await;
     trio.until_members().await;
     let client = trio.client("h", "a").await;
@@ -127,7 +127,7 @@ async fn the_last_member_can_be_drained() {
         return;
     };
     for name in NAMES {
-        assert!(trio.node(name).drain(PATIENCE).await, "{name} left");
+        assert!(trio.node(name).drain(TIMEOUT).await, "{name} left");
         trio.kill(name).await;
     }
 }
@@ -164,7 +164,7 @@ async fn dlm_k18_rolling_restart_under_load_loses_no_lock() {
         }));
     }
     for name in NAMES {
-        assert!(trio.node(name).drain(PATIENCE).await, "{name} left");
+        assert!(trio.node(name).drain(TIMEOUT).await, "{name} left");
         trio.kill(name).await;
         trio.until_members().await;
         trio.join(name).await;
@@ -182,7 +182,7 @@ async fn dlm_k18_rolling_restart_under_load_loses_no_lock() {
     assert!(guards.iter().all(|guard| guard.is_valid()));
     for name in NAMES {
         until("the member is active", || {
-            trio.status(name).standing == Standing::Active
+            trio.status(name).standing == NodeState::Active
         })
         .await;
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rm_net::dlm::CounterError;
 use rm_net::{Client, Node};
-use rm_test_support::net::{PATIENCE, within};
+use rm_test_support::net::{TIMEOUT, within};
 
 use super::LONG;
 use super::trio::Trio;
@@ -14,7 +14,7 @@ use super::trio::Trio;
 const COUNTERS: u32 = 12;
 
 async fn stop(trio: &mut Trio, name: &str) {
-    assert!(trio.node(name).drain(PATIENCE).await, "{name} left");
+    assert!(trio.node(name).drain(TIMEOUT).await, "{name} left");
     trio.node(name).stop().await;
     trio.kill(name).await;
 }

@@ -2,7 +2,7 @@
 //! root.
 
 use rm_rwlock::LostReason;
-use rm_test_support::net::{LOOK, assert_no_panics, connect, now, until, within};
+use rm_test_support::net::{POLL_INTERVAL, assert_no_panics, connect, now, until, within};
 
 use super::trio::Trio;
 use super::{LEASE, assert_granted_in_order, granted, next, write};
@@ -24,7 +24,7 @@ async fn k14_a_client_keeps_its_locks_when_their_root_dies_and_the_next_token_is
     let watch = async {
         while now() < claimed {
             assert!(guard.is_valid(), "a lock was lost with its root");
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     within("two lease periods pass", watch).await;
@@ -220,7 +220,7 @@ async fn no_lock_is_lost_when_a_second_root_dies_during_recovery() {
     let watch = async {
         while now() < claimed {
             assert!(guards.iter().all(|guard| guard.is_valid()));
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     within("two lease periods pass", watch).await;

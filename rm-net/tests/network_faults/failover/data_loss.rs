@@ -6,30 +6,30 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rm_core::inspect::Standing;
+use rm_core::inspect::NodeState;
 use rm_core::time::Time;
 use rm_net::etcd::EtcdConfig;
 use rm_net::testing::Etcd;
 use rm_net::{Client, Node, StartError};
 use rm_rwlock::OwnedWriteGuard;
-use rm_test_support::net::{LOOK, connect, now, until, within};
+use rm_test_support::net::{POLL_INTERVAL, connect, now, until, within};
 
-use super::incarnation::Life;
+use super::incarnation::NodeIncarnation;
 use super::{LEASE, LONG, granted, next, write};
 
 /// The lease after the loss. It is shorter than [`LEASE`], which must not shorten the wait.
 const SHORTER: Duration = Duration::from_secs(2);
 
-async fn start(etcd: &Etcd, name: &str, dir: &Path, lease: Duration) -> Life {
+async fn start(etcd: &Etcd, name: &str, dir: &Path, lease: Duration) -> NodeIncarnation {
     let config = EtcdConfig::new("test", &etcd.endpoint()).expect("a configuration");
     let builder = Node::builder().name(name).listen("127.0.0.1:0");
-    Life::start(builder.data_dir(dir).etcd(config).lease(lease)).await
+    NodeIncarnation::start(builder.data_dir(dir).etcd(config).lease(lease)).await
 }
 
-async fn until_member(member: &Life) {
+async fn until_member(member: &NodeIncarnation) {
     until("the node is a member", || {
-        let standing = member.node.status().standing;
-        matches!(standing, Standing::Active | Standing::Gathering)
+        let node_state = member.node.status().standing;
+        matches!(node_state, NodeState::Active | NodeState::Gathering)
     })
     .await;
 }
@@ -61,7 +61,7 @@ impl OldHold {
         }
     }
 
-    async fn assert_waited_out_by(&self, member: &Life) {
+    async fn assert_waited_out_by(&self, member: &NodeIncarnation) {
         until_member(member).await;
         let client = connect(&member.endpoint(), "new").await;
         let (guard, at) = granted(next(&client, "x")).await;
@@ -131,7 +131,7 @@ async fn a_member_on_a_copy_of_a_data_directory_does_not_evict_the_original() {
             view,
             "the original was evicted"
         );
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -168,7 +168,7 @@ async fn a_new_member_grants_nothing_until_its_directory_records_the_cluster() {
     drop(etcd.ctl(&["--command-timeout=60s", "get", "ready"]));
     etcd.kill();
     let member = start(&etcd, "a", dir.path(), LEASE).await;
-    let obstacle = block_cluster_file(dir.path());
+    let blocker = block_cluster_file(dir.path());
     etcd.start_again();
     until("the member has a view", || {
         member.node.domain().view().is_some()
@@ -177,6 +177,6 @@ async fn a_new_member_grants_nothing_until_its_directory_records_the_cluster() {
     let lock = member.node.rw_lock("x");
     let early = lock.write().timeout(Duration::from_secs(2)).await;
     assert!(early.is_err(), "granted without a record");
-    fs::remove_dir(obstacle).expect("removed");
+    fs::remove_dir(blocker).expect("removed");
     assert!(within("the lock is granted", lock.write()).await.is_ok());
 }

@@ -3,17 +3,17 @@
 use std::mem;
 
 use rm_net::{Node, NodeBuilder};
-use rm_test_support::net::{PATIENCE, count_panics};
+use rm_test_support::net::{TIMEOUT, count_panics};
 use tokio::runtime::{Builder, Runtime};
 
 /// One incarnation of a node.
-pub(crate) struct Life {
+pub(crate) struct NodeIncarnation {
     pub(crate) node: Node,
     /// The node's runtime, or `None` after the node was killed.
     runtime: Option<Runtime>,
 }
 
-impl Life {
+impl NodeIncarnation {
     pub(crate) async fn start(builder: NodeBuilder) -> Self {
         count_panics();
         let runtime = Builder::new_multi_thread()
@@ -42,14 +42,14 @@ impl Life {
         let ended = tokio::task::spawn_blocking(move || {
             // Stop the tasks first, because dropping the last handle of a running node makes it
             // disconnect cleanly.
-            runtime.shutdown_timeout(PATIENCE);
+            runtime.shutdown_timeout(TIMEOUT);
             drop(self);
         });
         ended.await.expect("no panic");
     }
 }
 
-impl Drop for Life {
+impl Drop for NodeIncarnation {
     fn drop(&mut self) {
         // Dropping the runtime would block, which is not allowed in an async test.
         if let Some(runtime) = mem::take(&mut self.runtime) {

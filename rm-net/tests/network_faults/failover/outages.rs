@@ -1,11 +1,11 @@
 //! Tests of cluster coordinator outages that are shorter than the membership lease, longer than it,
 //! and longer than every lease.
 
-use rm_core::inspect::Standing;
+use rm_core::inspect::NodeState;
 use rm_net::Client;
 use rm_net::etcd::EtcdConfig;
 use rm_rwlock::LostReason;
-use rm_test_support::net::{LOOK, now, until, within};
+use rm_test_support::net::{POLL_INTERVAL, now, until, within};
 use rm_test_support::proxy::{Cable, Proxy};
 
 use super::trio::{NAMES, Trio};
@@ -36,7 +36,7 @@ async fn outage_shorter_than_the_membership_lease_has_no_effect() {
     .await;
     assert_eq!(trio.epoch(), epoch);
     for name in NAMES {
-        assert_eq!(trio.status(name).standing, Standing::Active);
+        assert_eq!(trio.status(name).standing, NodeState::Active);
     }
     assert!(guard.is_valid());
 }
@@ -52,7 +52,7 @@ async fn dlm_k12_outage_longer_than_membership_lease_suspends_all_and_loses_noth
     trio.etcd.kill();
     for name in NAMES {
         until("the member is suspended", || {
-            trio.status(name).standing == Standing::Suspended
+            trio.status(name).standing == NodeState::Suspended
         })
         .await;
     }
@@ -62,7 +62,7 @@ async fn dlm_k12_outage_longer_than_membership_lease_suspends_all_and_loses_noth
     let (_guard, _) = granted(fresh).await;
     for name in NAMES {
         until("the member is active again", || {
-            trio.status(name).standing == Standing::Active
+            trio.status(name).standing == NodeState::Active
         })
         .await;
     }
@@ -105,7 +105,7 @@ async fn outage_longer_than_the_lease_causes_jeopardy_and_then_loss() {
             }
             last_valid = at;
             assert!(!waiting.is_finished(), "two clients hold the lock");
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     within("the lease ends", watch).await;

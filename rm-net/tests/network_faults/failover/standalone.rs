@@ -9,18 +9,18 @@ use rm_core::id::ResourceKey;
 use rm_core::inspect::{Answer, Entry, EntryKind, Query};
 use rm_net::{Client, Node};
 use rm_rwlock::LostReason;
-use rm_test_support::net::{Cluster, LOOK, RW, connect, now, until, within};
+use rm_test_support::net::{Cluster, POLL_INTERVAL, RW, connect, now, until, within};
 use rm_test_support::proxy::{Cable, Proxy};
 
-use super::incarnation::Life;
+use super::incarnation::NodeIncarnation;
 use super::{LEASE, LONG, granted, next, write};
 
 const ANY: &str = "127.0.0.1:0";
 
 /// Starts a server at `address`. If the port is 0, the system picks one.
-async fn serve(dir: &Path, address: &str, lease: Duration) -> Life {
+async fn serve(dir: &Path, address: &str, lease: Duration) -> NodeIncarnation {
     let builder = Node::builder().name("server").lease(lease);
-    Life::start(builder.listen(address).data_dir(dir)).await
+    NodeIncarnation::start(builder.listen(address).data_dir(dir)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -39,7 +39,7 @@ async fn k14_clients_keep_their_locks_across_a_server_restart() {
     let watch = async {
         while now() < claimed {
             assert!(guard.is_valid(), "a lock was lost with a restart");
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     within("the previous lease expires", watch).await;
@@ -119,7 +119,7 @@ async fn client_reclaims_more_than_one_send_window_after_a_restart() {
     let dir = tempfile::tempdir().expect("a directory");
     let serve = async |address: &str| {
         let builder = Node::builder().name("server").lease(LONG).listen(address);
-        Life::start(builder.data_dir(dir.path()).value_bytes_max(VALUE.len())).await
+        NodeIncarnation::start(builder.data_dir(dir.path()).value_bytes_max(VALUE.len())).await
     };
     let server = serve(ANY).await;
     let address = server.endpoint();

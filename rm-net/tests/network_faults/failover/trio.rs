@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::id::ResourceKey;
-use rm_core::inspect::{Standing, StatusView};
+use rm_core::inspect::{NodeState, StatusView};
 use rm_core::view::View;
 use rm_net::etcd::EtcdConfig;
 use rm_net::testing::Etcd;
@@ -13,7 +13,7 @@ use rm_net::{Client, Node, NodeBuilder};
 use rm_test_support::net::{RW, until};
 use tempfile::TempDir;
 
-use super::incarnation::Life;
+use super::incarnation::NodeIncarnation;
 
 /// The initial members of every cluster.
 pub(crate) const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -21,7 +21,7 @@ pub(crate) const NAMES: [&str; 3] = ["a", "b", "c"];
 /// A cluster whose members have one-letter names.
 pub(crate) struct Trio {
     pub(crate) etcd: Etcd,
-    pub(crate) members: BTreeMap<String, Life>,
+    pub(crate) members: BTreeMap<String, NodeIncarnation>,
     lease: Duration,
     /// The parent of the members' data directories, which persist across restarts.
     dir: TempDir,
@@ -64,14 +64,14 @@ impl Trio {
         let builder = Node::builder().name(name).listen("127.0.0.1:0");
         let builder = builder.data_dir(self.dir.path().join(name));
         let builder = builder.etcd(config).lease(self.lease);
-        let life = Life::start(configure(builder)).await;
-        self.members.insert(name.to_owned(), life);
+        let incarnation = NodeIncarnation::start(configure(builder)).await;
+        self.members.insert(name.to_owned(), incarnation);
     }
 
     /// Stops a member without notifying its peers.
     pub(crate) async fn kill(&mut self, name: &str) {
-        let life = self.members.remove(name).expect("the member is running");
-        life.kill().await;
+        let incarnation = self.members.remove(name).expect("the member is running");
+        incarnation.kill().await;
     }
 
     pub(crate) fn node(&self, name: &str) -> &Node {
@@ -107,10 +107,10 @@ impl Trio {
     /// Waits until the view of each running member lists exactly the running members.
     pub(crate) async fn until_members(&self) {
         let names: Vec<_> = self.members.keys().map(String::as_str).collect();
-        let sees_all = |member: &Life| {
+        let sees_all = |member: &NodeIncarnation| {
             let is_member = matches!(
                 member.node.status().standing,
-                Standing::Active | Standing::Gathering
+                NodeState::Active | NodeState::Gathering
             );
             is_member && names_in(member.node.domain().view().as_ref()) == names.concat()
         };

@@ -7,11 +7,11 @@ use rm_core::command::{Action, Command, Force, LoanEnd, Outcome, Released};
 use rm_core::id::TypeId;
 use rm_core::inspect::{
     CoordinatorView, DataDirView, HealthView, HotResource, LongWait, MembersView, NodeRole,
-    Standing, TopView,
+    NodeState, TopView,
 };
 
-use super::{key, members as view, order, span, text};
-use crate::limits::SPAN_MAX;
+use super::{duration, key, members as view, order, text};
+use crate::limits::DURATION_MAX;
 
 pub(super) fn role() -> impl Strategy<Value = NodeRole> {
     prop_oneof![
@@ -21,13 +21,13 @@ pub(super) fn role() -> impl Strategy<Value = NodeRole> {
     ]
 }
 
-pub(super) fn standing() -> impl Strategy<Value = Standing> {
+pub(super) fn node_state() -> impl Strategy<Value = NodeState> {
     prop_oneof![
-        Just(Standing::Active),
-        Just(Standing::Gathering),
-        Just(Standing::Suspended),
-        Just(Standing::Leaving),
-        Just(Standing::Outside),
+        Just(NodeState::Active),
+        Just(NodeState::Gathering),
+        Just(NodeState::Suspended),
+        Just(NodeState::Leaving),
+        Just(NodeState::Outside),
     ]
 }
 
@@ -37,7 +37,7 @@ fn address() -> impl Strategy<Value = String> {
 
 fn coordinator() -> impl Strategy<Value = CoordinatorView> {
     let texts = (text(), text(), text(), vec(text(), 0..4));
-    (texts, any::<bool>(), span(SPAN_MAX)).prop_map(
+    (texts, any::<bool>(), duration(DURATION_MAX)).prop_map(
         |((kind, last_error, version, warnings), is_connected, latency)| CoordinatorView {
             kind,
             is_connected,
@@ -50,18 +50,18 @@ fn coordinator() -> impl Strategy<Value = CoordinatorView> {
 }
 
 pub(super) fn members() -> impl Strategy<Value = MembersView> {
-    let spans = (option::of(span(SPAN_MAX)), span(SPAN_MAX));
+    let spans = (option::of(duration(DURATION_MAX)), duration(DURATION_MAX));
     let lists = (option::of(view()), vec(text(), 0..4));
-    let kinds = (role(), standing(), coordinator());
+    let kinds = (role(), node_state(), coordinator());
     let texts = (text(), text());
     (texts, any::<u64>(), spans, lists, kinds).prop_map(
         |((node, creditor), reg, (good_for, grace), (view, missing), kinds)| {
-            let (role, standing, coordinator) = kinds;
+            let (role, node_state, coordinator) = kinds;
             MembersView {
                 node,
                 reg,
                 role,
-                standing,
+                standing: node_state,
                 view,
                 missing,
                 good_for,
@@ -123,7 +123,7 @@ pub(super) fn top() -> impl Strategy<Value = TopView> {
     });
     let texts = (text(), text(), text(), text(), text());
     let places = (order(), option::of(order()));
-    let wait = (any::<u32>(), texts, key(), span(SPAN_MAX), places).prop_map(
+    let wait = (any::<u32>(), texts, key(), duration(DURATION_MAX), places).prop_map(
         |(type_id, (type_name, node, via, mode, label), key, age, (order, transaction))| LongWait {
             type_id: TypeId(type_id),
             type_name,
@@ -138,7 +138,7 @@ pub(super) fn top() -> impl Strategy<Value = TopView> {
         },
     );
     let lists = (vec(hot, 0..4), vec(wait, 0..4));
-    (text(), span(SPAN_MAX), lists, any::<u64>()).prop_map(
+    (text(), duration(DURATION_MAX), lists, any::<u64>()).prop_map(
         |(node, uptime, (hot, waits), omitted)| TopView {
             node,
             uptime,
@@ -152,7 +152,7 @@ pub(super) fn top() -> impl Strategy<Value = TopView> {
 pub(super) fn command() -> impl Strategy<Value = Command> {
     let force = prop_oneof![Just(Force::Polite), Just(Force::Now)];
     let action = prop_oneof![
-        (text(), span(SPAN_MAX)).prop_map(|(node, within)| Action::Drain { node, within }),
+        (text(), duration(DURATION_MAX)).prop_map(|(node, within)| Action::Drain { node, within }),
         (any::<u32>(), key(), force).prop_map(|(type_id, key, force)| Action::Release {
             type_id: TypeId(type_id),
             key,
@@ -166,8 +166,8 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
 pub(super) fn outcome() -> impl Strategy<Value = Outcome> {
     let end = prop_oneof![
         Just(LoanEnd::Returned),
-        span(SPAN_MAX).prop_map(|ends_in| LoanEnd::Silent { ends_in }),
-        span(SPAN_MAX).prop_map(|believed_for| LoanEnd::Closed { believed_for }),
+        duration(DURATION_MAX).prop_map(|ends_in| LoanEnd::Silent { ends_in }),
+        duration(DURATION_MAX).prop_map(|believed_for| LoanEnd::Closed { believed_for }),
     ];
     let released = (text(), end).prop_map(|(node, end)| Released { node, end });
     prop_oneof![

@@ -82,19 +82,26 @@ fn entry() -> impl Strategy<Value = Entry> {
         text(),
         vec(order(), 0..3),
         vec(order(), 0..3),
-        option::of(span(SPAN_MAX)),
+        option::of(duration(DURATION_MAX)),
     );
-    let entry = (kind, any::<(u64, u32)>(), texts, span(SPAN_MAX), choices).prop_map(
-        |(kind, (node_id, guards), (node, mode, label), age, (order, fence, loan))| Entry {
-            label,
-            age,
-            order,
-            fence,
-            loan,
-            guards,
-            ..Entry::new(kind, node, NodeId(node_id), mode)
-        },
-    );
+    let entry = (
+        kind,
+        any::<(u64, u32)>(),
+        texts,
+        duration(DURATION_MAX),
+        choices,
+    )
+        .prop_map(
+            |(kind, (node_id, guards), (node, mode, label), age, (order, fence, loan))| Entry {
+                label,
+                age,
+                order,
+                fence,
+                loan,
+                guards,
+                ..Entry::new(kind, node, NodeId(node_id), mode)
+            },
+        );
     (entry, edges).prop_map(|(entry, (via, behind, wanted_by, lease_left))| Entry {
         via,
         behind,
@@ -106,12 +113,16 @@ fn entry() -> impl Strategy<Value = Entry> {
 
 fn status() -> impl Strategy<Value = StatusView> {
     let texts = (text(), text(), text());
-    let spans = (span(SPAN_MAX), span(SPAN_MAX), span(SPAN_MAX));
+    let spans = (
+        duration(DURATION_MAX),
+        duration(DURATION_MAX),
+        duration(DURATION_MAX),
+    );
     let counters = vec((text(), any::<u64>()), 0..5);
-    let cluster = (operators::role(), operators::standing());
+    let cluster = (operators::role(), operators::node_state());
     let numbers = any::<(u32, u32, u64, u32, u32, bool)>();
     (texts, spans, counters, numbers, cluster).prop_map(
-        |(texts, (lease, uptime, grace), counters, numbers, (role, standing))| {
+        |(texts, (lease, uptime, grace), counters, numbers, (role, node_state))| {
             let (name, software, coordinator) = texts;
             let (epoch, sessions, resources, view_epoch, members, is_coordinator_connected) =
                 numbers;
@@ -127,7 +138,7 @@ fn status() -> impl Strategy<Value = StatusView> {
                 resources,
                 counters,
                 role,
-                standing,
+                standing: node_state,
                 view_epoch,
                 members,
                 is_coordinator_connected,

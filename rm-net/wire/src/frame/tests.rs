@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use rm_core::credit::{Colour, Opaque};
+use rm_core::credit::{CompatibilityClass, Opaque};
 use rm_core::id::{
-    Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version,
+    Boot, Class, Incarnation, LoanId, NodeId, Note, Order, ResourceKey, Stamp, TypeId, Version,
 };
 use rm_core::inspect::{Answer, LIST_MAX, Summary};
 use rm_core::message::{Grant, Message, Step};
@@ -249,7 +249,7 @@ fn largest_item() -> Item {
     let order = Order {
         class: Class::Convert,
         stamp: Stamp(u64::MAX),
-        party: Party {
+        party: Incarnation {
             node: NodeId(u64::MAX),
             boot: Boot(u64::MAX),
         },
@@ -280,7 +280,7 @@ fn largest_item() -> Item {
             steps: vec![step; STEPS_MAX].into(),
             fence: u64::MAX,
             limit: u64::MAX,
-            colour: Some(Colour(u8::MAX)),
+            colour: Some(CompatibilityClass(u8::MAX)),
             value: Some(Arc::new(Value {
                 version: u64::MAX,
                 state: ValueState::Doubtful,

@@ -18,7 +18,7 @@ proptest! {
             let packet = Packet { wall_nanos, body, ..data(Vec::new()) };
             let by_schema = packet_out::packet(&packet).unwrap().encode_to_vec();
             prop_assert_eq!(&encoded(&packet)[..], &by_schema[..]);
-            prop_assert_eq!(decode_usual(&by_schema), Some(packet));
+            prop_assert_eq!(decode_fast(&by_schema), Some(packet));
         }
     }
 
@@ -27,8 +27,8 @@ proptest! {
         let items = items.into_iter().filter_map(usual).collect();
         let packet = data(items);
         let bytes = encoded(&packet);
-        prop_assert_eq!(decode_usual(&bytes), Some(packet.clone()));
-        prop_assert_eq!(decode_by_schema(bytes), Ok(packet));
+        prop_assert_eq!(decode_fast(&bytes), Some(packet.clone()));
+        prop_assert_eq!(decode_generated(bytes), Ok(packet));
     }
 }
 
@@ -49,14 +49,14 @@ fn usual(item: Item) -> Option<Item> {
             loan,
             delta,
             fence,
-            colour,
+            colour: class,
             ..
         } => Message::Return {
             loan,
             delta,
             fence,
             value: None,
-            colour,
+            colour: class,
         },
         Message::Recall { loan, steps } => Message::Recall {
             loan,

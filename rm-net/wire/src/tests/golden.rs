@@ -22,7 +22,7 @@ fn probe_encoding_is_stable() {
     let order = |seq| Order {
         class: Class::New,
         stamp: Stamp(4),
-        party: Party {
+        party: Incarnation {
             node: NodeId(5),
             boot: Boot(6),
         },
@@ -37,7 +37,7 @@ fn probe_encoding_is_stable() {
         key: ResourceKey::new(b"k").unwrap(),
         note: None,
     };
-    let look = packet(Body::Look(Box::new(Look {
+    let probe = packet(Body::Look(Box::new(Probe {
         number: 8,
         path: vec![link],
         again: Some(0),
@@ -46,7 +46,7 @@ fn probe_encoding_is_stable() {
         behind: Some(order(9)),
     })));
     assert_bytes(
-        &look,
+        &probe,
         "0801110700000000000000 9a02 8f01 0808 \
          1247 0a1d 110400000000000000190500000000000000210600000000000000 2801 1002 \
          1a1d 110400000000000000190500000000000000210600000000000000 2803 2001 2807 32016b \
@@ -119,7 +119,7 @@ fn return_with_compatibility_class_encoding_is_stable() {
         delta: Opaque::default(),
         fence: 0,
         value: None,
-        colour: Some(Colour(3)),
+        colour: Some(CompatibilityClass(3)),
     };
     assert_bytes(
         &data(vec![item(b"k", message)]),

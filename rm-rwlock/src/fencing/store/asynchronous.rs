@@ -6,7 +6,7 @@
 
 use core::future::Future;
 
-use super::{ATTEMPTS_MAX, FencedError, Mark, Stored, Swap, mark};
+use super::{ATTEMPTS_MAX, FencedError, HighWaterMark, Stored, Swap, mark};
 
 /// The async version of [`CompareAndSet`](super::CompareAndSet). You can implement its methods with
 /// `async fn`.
@@ -36,7 +36,7 @@ pub trait CompareAndSet {
     fn replace(
         &mut self,
         found: Option<&Self::Version>,
-        mark: Mark,
+        mark: HighWaterMark,
         value: &Self::Value,
     ) -> impl Future<Output = Result<Swap, Self::Error>> + Send;
 

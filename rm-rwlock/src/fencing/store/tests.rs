@@ -30,7 +30,7 @@ impl Key {
         self.0.lock().expect("sound").written.clone()
     }
 
-    fn swap(&self, found: Option<u64>, mark: Mark, value: u64) -> Swap {
+    fn swap(&self, found: Option<u64>, mark: HighWaterMark, value: u64) -> Swap {
         let mut content = self.0.lock().expect("sound");
         if content.stored.map(|stored| stored.version) != found {
             return Swap::Changed;
@@ -58,7 +58,7 @@ impl CompareAndSet for Key {
     fn replace(
         &mut self,
         found: Option<&u64>,
-        mark: Mark,
+        mark: HighWaterMark,
         value: &u64,
     ) -> Result<Swap, Infallible> {
         Ok(self.swap(found.copied(), mark, *value))
@@ -79,7 +79,7 @@ impl asynchronous::CompareAndSet for Key {
     async fn replace(
         &mut self,
         found: Option<&u64>,
-        mark: Mark,
+        mark: HighWaterMark,
         value: &u64,
     ) -> Result<Swap, Infallible> {
         turn().await;
@@ -184,7 +184,7 @@ impl CompareAndSet for Repeating {
     fn replace(
         &mut self,
         found: Option<&u64>,
-        mark: Mark,
+        mark: HighWaterMark,
         value: &u64,
     ) -> Result<Swap, Infallible> {
         if !core::mem::replace(&mut self.has_repeated, true) {
@@ -270,7 +270,7 @@ impl CompareAndSet for Crowded {
     fn replace(
         &mut self,
         found: Option<&u64>,
-        mark: Mark,
+        mark: HighWaterMark,
         value: &u64,
     ) -> Result<Swap, Infallible> {
         if let Some(rivals) = self.rivals.get().checked_sub(1) {
@@ -321,7 +321,7 @@ fn futures_are_send() {
 
 #[test]
 fn sealed_value_round_trips_and_other_content_is_rejected() {
-    let mark = Mark::stored(105).expect("odd");
+    let mark = HighWaterMark::stored(105).expect("odd");
     assert_eq!(unseal(&seal(mark, b"value")), Ok((mark, &b"value"[..])));
     assert_eq!(unseal(&seal(mark, b"")), Ok((mark, &b""[..])));
     for foreign in [&b""[..], b"rmf1", b"{\"size\": 10, \"owner\": 7}"] {

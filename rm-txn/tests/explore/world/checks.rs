@@ -2,7 +2,7 @@
 
 use rm_txn::TransactionId;
 
-use super::{ATTEMPTS_MAX, Does, Scenario, Told, World, home_id, id_of};
+use super::{ATTEMPTS_MAX, Does, Scenario, Told, World, id_of, server_id};
 
 impl World {
     /// Returns a description of the property that this state violates, if any.
@@ -10,16 +10,16 @@ impl World {
         if self.attempts > ATTEMPTS_MAX {
             return Some("livelock: too many attempts".into());
         }
-        for (home, (_, node)) in self.nodes.iter().enumerate() {
+        for (server, (_, node)) in self.nodes.iter().enumerate() {
             let log = &node.disk.log;
             for (index, transaction) in log.iter().enumerate() {
                 let number = transaction.stamp - 1;
                 if log[..index].contains(transaction) {
-                    return Some(format!("T{number} is applied twice at {home}"));
+                    return Some(format!("T{number} is applied twice at {server}"));
                 }
                 if matches!(self.told[number as usize], Told::Refused(_)) {
                     return Some(format!(
-                        "T{number} is applied at {home}, but its client received a refusal"
+                        "T{number} is applied at {server}, but its client received a refusal"
                     ));
                 }
             }
@@ -29,15 +29,15 @@ impl World {
 
     /// Checks that each committed addition reported its place in the order of additions.
     fn wrong_sum(&self, scenario: &Scenario) -> Option<String> {
-        for (home, (_, node)) in self.nodes.iter().enumerate() {
+        for (server, (_, node)) in self.nodes.iter().enumerate() {
             for (before, id) in node.disk.log.iter().enumerate() {
                 let (coordinator, does) = &scenario.transactions[id.stamp as usize - 1];
                 let (_, sums) = &self.nodes[*coordinator].1.disk.outcomes[id];
-                let sum = sums.iter().find(|sum| sum.home == home_id(home));
+                let sum = sums.iter().find(|sum| sum.server == server_id(server));
                 let sum = sum.and_then(|sum| sum.value.as_deref());
                 let expected = (before + 1).to_string();
-                if does.contains(&(home, Does::Add)) && sum != Some(expected.as_bytes()) {
-                    return Some(format!("addition {expected} at {home} reported {sum:?}"));
+                if does.contains(&(server, Does::Add)) && sum != Some(expected.as_bytes()) {
+                    return Some(format!("addition {expected} at {server} reported {sum:?}"));
                 }
             }
         }
@@ -51,35 +51,35 @@ impl World {
             if told == Told::Nothing {
                 return Some(format!("deadlock: T{transaction} never ends"));
             }
-            for (home, does) in does {
-                let is_applied = self.nodes[*home].1.disk.log.contains(&id_of(transaction));
+            for (server, does) in does {
+                let is_applied = self.nodes[*server].1.disk.log.contains(&id_of(transaction));
                 if *does != Does::Expect && is_applied != (told == Told::Committed) {
-                    return Some(format!("T{transaction} is {told:?}, and {home} differs"));
+                    return Some(format!("T{transaction} is {told:?}, and {server} differs"));
                 }
             }
         }
-        for (home, (_, node)) in self.nodes.iter().enumerate() {
-            if node.home.pending_count() > 0 {
-                let left: Vec<_> = node.home.pending().collect();
+        for (server, (_, node)) in self.nodes.iter().enumerate() {
+            if node.server.pending_count() > 0 {
+                let left: Vec<_> = node.server.pending().collect();
                 return Some(format!(
-                    "transactions are still pending at {home}: {left:?}"
+                    "transactions are still pending at {server}: {left:?}"
                 ));
             }
         }
         if scenario.reads.is_some() && self.seen.len() < 2 {
             return Some("the reader never ends".into());
         }
-        self.wrong_sum(scenario).or_else(|| self.circle(scenario))
+        self.wrong_sum(scenario).or_else(|| self.cycle(scenario))
     }
 
     /// Returns an error message if the execution is not serializable. The reader counts as one more
     /// read-only transaction. A transaction that expects an object to be unchanged precedes all
     /// transactions that change the object.
-    fn circle(&self, scenario: &Scenario) -> Option<String> {
+    fn cycle(&self, scenario: &Scenario) -> Option<String> {
         let reader = scenario.transactions.len();
         let mut before = vec![vec![false; reader + 1]; reader + 1];
         let number = |transaction: &TransactionId| transaction.stamp as usize - 1;
-        for (home, (_, node)) in self.nodes.iter().enumerate() {
+        for (server, (_, node)) in self.nodes.iter().enumerate() {
             let log = &node.disk.log;
             for (index, first) in log.iter().enumerate() {
                 for second in &log[index + 1..] {
@@ -87,7 +87,8 @@ impl World {
                 }
             }
             for (transaction, (_, does)) in scenario.transactions.iter().enumerate() {
-                if does.contains(&(home, Does::Expect)) && self.told[transaction] == Told::Committed
+                if does.contains(&(server, Does::Expect))
+                    && self.told[transaction] == Told::Committed
                 {
                     log.iter()
                         .for_each(|other| before[transaction][number(other)] = true);
@@ -95,8 +96,8 @@ impl World {
             }
         }
         if let Some((first, second)) = scenario.reads {
-            for (look, home) in [first, second].into_iter().enumerate() {
-                for (index, transaction) in self.nodes[home].1.disk.log.iter().enumerate() {
+            for (look, server) in [first, second].into_iter().enumerate() {
+                for (index, transaction) in self.nodes[server].1.disk.log.iter().enumerate() {
                     let (first, last) = if index < self.seen[look].0 {
                         (number(transaction), reader)
                     } else {

@@ -19,20 +19,20 @@ pub(super) struct FailedWrite {
 impl World {
     /// Delivers a message whose write arrives but is reported as failed. Returns `false` if the
     /// message causes no write.
-    pub(super) fn deliver_and_fail(&mut self, home: usize, input: Input) -> bool {
-        let before = self.nodes[home].1.disk.clone();
+    pub(super) fn deliver_and_fail(&mut self, server: usize, input: Input) -> bool {
+        let before = self.nodes[server].1.disk.clone();
         // The driver executes no effects of a failed write.
-        drop(self.effects(home, input));
-        let written = self.nodes[home].1.disk.clone();
+        drop(self.effects(server, input));
+        let written = self.nodes[server].1.disk.clone();
         if super::print_of(&written) == super::print_of(&before) {
             return false;
         }
         let committed = written.outcomes.keys().copied();
         let mut in_doubt = InDoubt::default();
         in_doubt.on_failed_write(committed.filter(|id| !before.outcomes.contains_key(id)));
-        self.change(home, |node| node.disk = before);
-        self.restart(home);
-        self.change(home, |node| {
+        self.change(server, |node| node.disk = before);
+        self.restart(server);
+        self.change(server, |node| {
             // The next incarnation cannot be recorded, and the server resends nothing.
             node.reminders.clear();
             node.failed = Some(FailedWrite { written, in_doubt });
@@ -41,13 +41,13 @@ impl World {
     }
 
     /// Passes `input` to a server that cannot write, which answers only queries.
-    pub(super) fn effects_after_failure(&self, home: usize, input: Input) -> Vec<Effect> {
-        let node = &self.nodes[home].1;
+    pub(super) fn effects_after_failure(&self, server: usize, input: Input) -> Vec<Effect> {
+        let node = &self.nodes[server].1;
         let mut effects = Vec::new();
         if let Input::Message { message, .. } = &input
             && (node.failed.as_ref()).is_some_and(|it| it.in_doubt.may_answer(&message.say))
         {
-            let (mut machine, mut disk) = (node.home.clone(), node.disk.clone());
+            let (mut machine, mut disk) = (node.server.clone(), node.disk.clone());
             machine.input(input, &mut disk, &mut effects);
         }
         effects
@@ -56,24 +56,24 @@ impl World {
     /// Adds the two ways in which a failure ends.
     pub(super) fn recovery_steps(
         &self,
-        home: usize,
+        server: usize,
         name: &dyn Fn(&dyn Fn() -> String) -> String,
         push: &mut Push<'_>,
     ) {
-        let Some(failed) = &self.nodes[home].1.failed else {
+        let Some(failed) = &self.nodes[server].1.failed else {
             return;
         };
         let mut next = self.clone();
-        next.change(home, |node| node.failed = None);
+        next.change(server, |node| node.failed = None);
         let mut restarted = next.clone();
-        next.restart(home);
+        next.restart(server);
         push(
-            name(&|| format!("{home} overwrites its failed write")),
+            name(&|| format!("{server} overwrites its failed write")),
             next,
         );
-        restarted.change(home, |node| node.disk = failed.written.clone());
-        restarted.restart(home);
-        let text = || format!("{home} restarts and finds its failed write complete");
+        restarted.change(server, |node| node.disk = failed.written.clone());
+        restarted.restart(server);
+        let text = || format!("{server} restarts and finds its failed write complete");
         push(name(&text), restarted);
     }
 }

@@ -49,7 +49,10 @@ impl World {
                 next.input(coordinator, Input::Confirm(id_of(0), *attempt));
             });
         }
-        if let Some(attempt) = self.nodes[coordinator].1.home.awaits_confirmation(id_of(0))
+        if let Some(attempt) = self.nodes[coordinator]
+            .1
+            .server
+            .awaits_confirmation(id_of(0))
             && self.left.withdrawals > 0
             && self.told[0] == Told::Nothing
         {
@@ -59,9 +62,9 @@ impl World {
             });
         }
         if self.handover.has_successor && self.handover.seen.is_none() {
-            for home in (0..self.nodes.len()).filter(|home| self.read(*home).is_some()) {
-                step(&format!("the successor reads at {home}"), &|next| {
-                    next.handover.seen = Some((home, next.nodes[home].1.disk.log.len()));
+            for server in (0..self.nodes.len()).filter(|server| self.read(*server).is_some()) {
+                step(&format!("the successor reads at {server}"), &|next| {
+                    next.handover.seen = Some((server, next.nodes[server].1.disk.log.len()));
                 });
             }
         }
@@ -69,10 +72,10 @@ impl World {
 
     /// Reports a write of the first holder that took effect after the successor's read.
     pub(super) fn late_write(&self) -> Option<String> {
-        let (home, seen) = self.handover.seen?;
-        let later = self.nodes[home].1.disk.log.get(seen..)?;
+        let (server, seen) = self.handover.seen?;
+        let later = self.nodes[server].1.disk.log.get(seen..)?;
         later
             .contains(&id_of(0))
-            .then(|| format!("T0 changed {home} after the successor had read there"))
+            .then(|| format!("T0 changed {server} after the successor had read there"))
     }
 }

@@ -5,10 +5,10 @@ use rm_txn::{Effect, Input, ReadRound};
 use super::{Push, World, object};
 
 impl World {
-    /// Reads the object of `home`. Returns `None` if the read would have to wait.
-    pub(super) fn read(&self, home: usize) -> Option<ReadRound> {
+    /// Reads the object of `server`. Returns `None` if the read would have to wait.
+    pub(super) fn read(&self, server: usize) -> Option<ReadRound> {
         let keys = vec![object()];
-        let effects = self.clone().effects(home, Input::Read { token: 0, keys });
+        let effects = self.clone().effects(server, Input::Read { token: 0, keys });
         let [
             Effect::Values {
                 seen: Ok(seen),
@@ -32,11 +32,11 @@ impl World {
         name: &dyn Fn(&dyn Fn() -> String) -> String,
         push: &mut Push<'_>,
     ) {
-        let home = of[self.seen.len() % 2];
-        let Some(round) = (self.seen.len() < 4).then(|| self.read(home)).flatten() else {
+        let server = of[self.seen.len() % 2];
+        let Some(round) = (self.seen.len() < 4).then(|| self.read(server)).flatten() else {
             return;
         };
-        let length = self.nodes[home].1.disk.log.len();
+        let length = self.nodes[server].1.disk.log.len();
         let mut next = self.clone();
         if self.seen.len() < 2 {
             next.seen.push((length, round));
@@ -46,7 +46,7 @@ impl World {
             next.seen.clear();
         }
         push(
-            name(&|| format!("the reader sees change {length} at {home}")),
+            name(&|| format!("the reader sees change {length} at {server}")),
             next,
         );
     }

@@ -33,7 +33,7 @@ const WATCHED_HOLD_PERCENT: std::ops::Range<u32> = 250..450;
 const LONG_REST_MS: std::ops::Range<u64> = 300..900;
 /// The normal request timeout, in leases. It exceeds the longest wait allowed after all faults have
 /// ended.
-const PATIENCE_LEASES: u32 = 7;
+const TIMEOUT_LEASES: u32 = 7;
 
 /// The behavior of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub(super) struct Turn {
     pub(super) op: u64,
     pub(super) lock: usize,
     pub(super) mode: Mode,
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
     pub(super) hold: Duration,
     pub(super) care: Care,
     pub(super) interface: Interface,
@@ -107,17 +107,17 @@ impl Worker {
             // A visitor must conflict with the holder.
             Behavior::Visitor(_) => 100,
         };
-        let mode = if self.is_one_of(writes) {
+        let mode = if self.with_probability(writes) {
             Mode::Write
         } else {
             Mode::Read
         };
-        let patience = if self.is_one_of(IMPATIENT_REQUESTS) {
+        let timeout = if self.with_probability(IMPATIENT_REQUESTS) {
             lease / 4
         } else {
-            lease * PATIENCE_LEASES
+            lease * TIMEOUT_LEASES
         };
-        let care = if self.is_one_of(self.shared.args.careless) {
+        let care = if self.with_probability(self.shared.args.careless) {
             Care::Careless
         } else {
             Care::Careful
@@ -139,7 +139,7 @@ impl Worker {
             op: self.shared.turns.fetch_add(1, Ordering::Relaxed),
             lock: self.draw_lock(),
             mode,
-            patience,
+            timeout,
             hold,
             care,
             interface,
@@ -147,7 +147,7 @@ impl Worker {
     }
 
     /// Returns `true` with a probability of `parts` percent.
-    fn is_one_of(&mut self, parts: u32) -> bool {
+    fn with_probability(&mut self, parts: u32) -> bool {
         self.random.u32(0..100) < parts
     }
 

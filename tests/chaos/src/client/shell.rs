@@ -15,7 +15,7 @@ use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Turn, Worker, record_path, told_to_stop};
+use super::{Turn, Worker, record_path, stop_requested};
 use crate::locks::lock_name;
 use crate::notifications::COMMAND_EXIT;
 use crate::record::{Event, Mode, Recorder, now};
@@ -48,7 +48,7 @@ impl Worker {
             let done = async {
                 tokio::select! {
                     () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => {}
-                    () = told_to_stop(self.stopped.clone()) => {}
+                    () = stop_requested(self.stopped.clone()) => {}
                 }
             };
             let line = tokio::select! {
@@ -97,7 +97,7 @@ impl Worker {
         let mut child = child.expect("this program can be started");
         tokio::select! {
             () = self.record_exit(turn, &mut child) => {}
-            () = told_to_stop(self.stopped.clone()) => {
+            () = stop_requested(self.stopped.clone()) => {
                 // The exit code then depends on where the signal arrives, so it is not recorded.
                 process::send(&child, Signal::INT);
                 child.wait().await.expect("rmctl is a child");
@@ -116,7 +116,7 @@ impl Worker {
             Mode::Read => "--shared",
             Mode::Write => "--exclusive",
         });
-        command.arg(format!("--wait={}ms", turn.patience.as_millis()));
+        command.arg(format!("--wait={}ms", turn.timeout.as_millis()));
         command.arg(lock_name(turn.lock));
         command
     }

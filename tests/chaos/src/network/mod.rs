@@ -23,7 +23,7 @@ use crate::participant::{Layout, Participant};
 
 /// The requested network implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Wish {
+pub(crate) enum NetworkChoice {
     /// Network namespaces if permitted, otherwise proxies
     Auto,
     /// Network namespaces, which require root and the `ip` tool
@@ -61,11 +61,11 @@ enum Backend {
 
 impl Network {
     /// Creates the network. Prints a notice if automatic selection falls back to proxies.
-    pub(crate) async fn new(wish: Wish, layout: Layout) -> Result<Self, String> {
+    pub(crate) async fn new(wish: NetworkChoice, layout: Layout) -> Result<Self, String> {
         let backend = match wish {
-            Wish::Netns => Backend::Namespaces(Namespaces::new(&layout).await?),
-            Wish::Proxy => Backend::Proxies(Proxies::new(&layout).await?),
-            Wish::Auto => match Namespaces::new(&layout).await {
+            NetworkChoice::Netns => Backend::Namespaces(Namespaces::new(&layout).await?),
+            NetworkChoice::Proxy => Backend::Proxies(Proxies::new(&layout).await?),
+            NetworkChoice::Auto => match Namespaces::new(&layout).await {
                 Ok(namespaces) => Backend::Namespaces(namespaces),
                 Err(why) => {
                     println!("using proxies, because network namespaces are unavailable: {why}");

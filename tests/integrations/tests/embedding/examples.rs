@@ -6,7 +6,7 @@ use std::process::Command;
 use rm_test_support::built;
 
 /// Runs an example and returns its standard output.
-fn shown_by(name: &str) -> String {
+fn example_output(name: &str) -> String {
     let output = Command::new(built::example("tests/integrations", name)).output();
     let output = output.expect("the example runs");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -17,13 +17,13 @@ fn shown_by(name: &str) -> String {
 
 #[test]
 fn web_service_loses_no_update_and_names_the_lock_holder() {
-    let said = shown_by("web_service");
+    let said = example_output("web_service");
     assert!(said.contains("of 20 requests were served"), "{said}");
     assert!(said.contains("web-1 (write) \"POST grow\""), "{said}");
 }
 
 #[test]
 fn the_job_of_a_worker_that_dies_is_done_by_another() {
-    let said = shown_by("job_queue");
+    let said = example_output("job_queue");
     assert!(said.contains("12 of 12 jobs are done"), "{said}");
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rm_rwlock::RwLock;
 use rm_rwlock::doc::{block_on, domain};
 use rm_rwlock::fencing::sql::{BindError, MYSQL, POSTGRES, SQLITE, bind};
-use rm_rwlock::fencing::{Mark, Refused};
+use rm_rwlock::fencing::{HighWaterMark, Refused};
 use rusqlite::{Connection, ErrorCode, TransactionBehavior, params};
 use tempfile::TempDir;
 
@@ -63,7 +63,7 @@ impl Database {
             .expect("there")
     }
 
-    fn mark(&self) -> Mark {
+    fn mark(&self) -> HighWaterMark {
         mark(&self.first)
     }
 }
@@ -77,9 +77,9 @@ fn connect(dir: &TempDir) -> Connection {
     db
 }
 
-fn mark(db: &Connection) -> Mark {
+fn mark(db: &Connection) -> HighWaterMark {
     let found = db.query_row(SQLITE.mark, params![LOCK], |row| row.get(0));
-    Mark::stored(found.expect("registered")).expect("odd")
+    HighWaterMark::stored(found.expect("registered")).expect("odd")
 }
 
 /// A process that believes it holds the lock. It writes its own token as the volume's size.

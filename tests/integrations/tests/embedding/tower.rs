@@ -29,7 +29,7 @@ fn by_path(node: &Node) -> LockLayer {
 }
 
 /// Returns the request's lock in the response.
-async fn hand_on(request: Request<()>) -> Result<Answer, Infallible> {
+async fn echo_lock(request: Request<()>) -> Result<Answer, Infallible> {
     Ok(Response::new(request.extensions().get().cloned()))
 }
 
@@ -39,7 +39,7 @@ async fn hang(_: Request<()>) -> Result<Answer, Infallible> {
 }
 
 async fn answer(layer: &LockLayer, request: Request<()>) -> Option<RequestLock> {
-    let answer = layer.layer(service_fn(hand_on)).oneshot(request).await;
+    let answer = layer.layer(service_fn(echo_lock)).oneshot(request).await;
     answer.expect("an answer").into_body()
 }
 
@@ -87,7 +87,7 @@ async fn timed_out_request_fails_and_names_the_holder() {
     let node = Node::standalone();
     let _held = answer(&by_path(&node), request(Method::PUT, "/volumes/a")).await;
     let layer = by_path(&node).timeout(Duration::from_millis(10));
-    let service = layer.layer(service_fn(hand_on));
+    let service = layer.layer(service_fn(echo_lock));
     let failed = service.oneshot(request(Method::GET, "/volumes/a")).await;
     let error: BoxError = failed.expect_err("it is held");
     let text = error.to_string();
@@ -103,7 +103,7 @@ async fn timed_out_request_fails_and_names_the_holder() {
 #[tokio::test]
 async fn invalid_lock_name_fails_the_request() {
     let node = Node::standalone();
-    let service = by_path(&node).layer(service_fn(hand_on));
+    let service = by_path(&node).layer(service_fn(echo_lock));
     let failed = service.oneshot(request(Method::GET, "/volumes/")).await;
     let error = failed
         .expect_err("an empty name")
@@ -120,7 +120,7 @@ async fn dropped_call_releases_its_lock_or_cancels_its_request() {
         let write = || request(Method::POST, "/volumes/a");
         let mut served = pin!(layer.layer(service_fn(hang)).oneshot(write()));
         assert!(served.as_mut().poll(&mut cx).is_pending());
-        let mut waits = pin!(layer.layer(service_fn(hand_on)).oneshot(write()));
+        let mut waits = pin!(layer.layer(service_fn(echo_lock)).oneshot(write()));
         assert!(waits.as_mut().poll(&mut cx).is_pending());
         assert_eq!(node.totals().waiting, 1);
         assert!(node.rw_lock("a").try_read().await.is_err());

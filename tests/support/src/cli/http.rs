@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use serde_json::Value;
 
 use super::Daemon;
-use crate::process::PATIENCE;
+use crate::process::TIMEOUT;
 
 /// An HTTP response.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ pub fn request(address: &str, method: &str, path: &str, headers: &str, body: &st
 /// Sends `text` verbatim, and reads until the server closes the connection.
 pub fn send(address: &str, text: &str) -> Answer {
     let mut stream = TcpStream::connect(address).expect("the server is listening");
-    stream.set_read_timeout(Some(PATIENCE)).expect("set");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("set");
     // The server may reject the request and close the connection before the write completes.
     let _ = stream.write_all(text.as_bytes());
     let mut bytes = Vec::new();

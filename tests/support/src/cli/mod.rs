@@ -51,7 +51,7 @@ impl Daemon {
     }
 
     /// Starts a daemon with additional flags, and pipes its standard error.
-    pub fn start_heard(flags: &[&str]) -> Self {
+    pub fn start_with_stderr(flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         Self::start_by(dir, flags, |command| {
             command.stderr(Stdio::piped());

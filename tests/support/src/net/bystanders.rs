@@ -9,12 +9,12 @@ use rm_net::{Client, Node};
 use rm_rwlock::RwLock;
 use tokio::task::JoinHandle;
 
-use super::{Cluster, LOOK, PATIENCE};
+use super::{Cluster, POLL_INTERVAL, TIMEOUT};
 
 /// The lease of the server in [`undisturbed`].
 pub const LEASE: Duration = Duration::from_secs(2);
 /// The handshake timeout of the server in [`undisturbed`].
-pub const HELLO_PATIENCE: Duration = Duration::from_millis(500);
+pub const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
 /// The resource limit of the server in [`undisturbed`].
 pub const RESOURCES_MAX: usize = 100;
 /// The limit on unacknowledged messages per peer of the server in [`undisturbed`].
@@ -25,7 +25,7 @@ pub const WINDOW_ITEMS: usize = 8_192;
 pub async fn undisturbed(f: impl AsyncFnOnce(&Cluster)) {
     let cluster = Cluster::with(LEASE, |builder| {
         builder
-            .hello_patience(HELLO_PATIENCE)
+            .hello_timeout(HELLO_TIMEOUT)
             .resources_max(RESOURCES_MAX)
             .window_items(WINDOW_ITEMS)
     })
@@ -83,10 +83,10 @@ impl Bystanders {
         let before = self.turns.load(Ordering::SeqCst);
         let enough = async {
             while self.turns.load(Ordering::SeqCst) < before + 20 {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        if tokio::time::timeout(PATIENCE, enough).await.is_err() {
+        if tokio::time::timeout(TIMEOUT, enough).await.is_err() {
             let turns = self.turns.load(Ordering::SeqCst);
             panic!(
                 "timed out waiting for the well-behaved clients to make progress ({turns} \
@@ -98,17 +98,17 @@ impl Bystanders {
 
     /// Describes the connections and the ledgers of all nodes, to help diagnose a stall.
     fn state(&self) -> String {
-        let book = |domain: &Domain| {
+        let ledger = |domain: &Domain| {
             let lock = RwLock::new(domain, "undisturbed");
             let resource = lock.resource().expect("a name");
             resource.with_owner(|owner| format!("{owner:#?}"))
         };
         let mut state = format!("server: {:#?}\n", self.server.status());
-        state += &book(self.server.domain());
+        state += &ledger(self.server.domain());
         for client in &self.clients {
             let (name, is_connected) = (client.name(), client.is_connected());
             state += &format!("\n{name}, connected: {is_connected}\n");
-            state += &book(client.domain());
+            state += &ledger(client.domain());
         }
         state
     }
@@ -118,7 +118,7 @@ impl Bystanders {
         self.assert_progress().await;
         self.is_over.store(true, Ordering::SeqCst);
         for task in &mut self.tasks {
-            match tokio::time::timeout(PATIENCE, task).await {
+            match tokio::time::timeout(TIMEOUT, task).await {
                 Ok(ended) => ended.expect("no panic"),
                 Err(_) => panic!(
                     "timed out waiting for a well-behaved client to stop\n{}",

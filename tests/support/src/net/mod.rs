@@ -1,7 +1,7 @@
 //! Fixtures for tests over real sockets.
 //!
 //! The fixtures never sleep for a fixed time. They wait for a condition, and panic after
-//! [`PATIENCE`].
+//! [`TIMEOUT`].
 
 mod bystanders;
 mod cluster;
@@ -17,22 +17,22 @@ use rm_core::time::Time;
 use rm_net::clock::BootClock;
 
 pub use self::bystanders::{
-    Bystanders, HELLO_PATIENCE, LEASE, RESOURCES_MAX, WINDOW_ITEMS, undisturbed,
+    Bystanders, HELLO_TIMEOUT, LEASE, RESOURCES_MAX, WINDOW_ITEMS, undisturbed,
 };
 pub use self::cluster::{Cluster, connect};
 pub use self::packets::{RW, all, credit, give_back, grant, hello, item, order, want, welcome};
 pub use self::raw::Raw;
 
 /// The timeout for every awaited condition.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 /// The interval at which conditions are polled.
-pub const LOOK: Duration = Duration::from_millis(2);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Waits until `condition` returns `true`. Panics after [`PATIENCE`].
+/// Waits until `condition` returns `true`. Panics after [`TIMEOUT`].
 pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let wait = async {
         while !condition() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     within(what, wait).await;
@@ -43,9 +43,9 @@ pub fn now() -> Time {
     BootClock::new().now()
 }
 
-/// Awaits `future`. Panics after [`PATIENCE`].
+/// Awaits `future`. Panics after [`TIMEOUT`].
 pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future)
+    tokio::time::timeout(TIMEOUT, future)
         .await
         .unwrap_or_else(|_| panic!("never: {what}"))
 }

@@ -4,7 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rm_core::credit::Opaque;
-use rm_core::id::{Boot, Class, LoanId, NodeId, Order, Party, ResourceKey, Stamp, TypeId, Version};
+use rm_core::id::{
+    Boot, Class, Incarnation, LoanId, NodeId, Order, ResourceKey, Stamp, TypeId, Version,
+};
 use rm_core::message::{Grant, Message, Steps, Want};
 use rm_core::session::Ticket;
 use rm_core::session::packet::{Body, Hello, Item, WIRE_VERSION, Welcome};
@@ -69,7 +71,7 @@ pub fn order(seq: u64) -> Order {
     Order {
         class: Class::New,
         stamp: Stamp(stamp_now().as_nanos()),
-        party: Party {
+        party: Incarnation {
             node: NodeId::of_name(b"raw"),
             boot: Boot(1),
         },

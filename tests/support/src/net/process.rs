@@ -18,7 +18,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::task::JoinSet;
 
-use super::{PATIENCE, now, within};
+use super::{TIMEOUT, now, within};
 
 const PART: &str = "RM_TEST_PART";
 const ENDPOINT: &str = "RM_TEST_ENDPOINT";
@@ -118,12 +118,12 @@ impl Process {
 
     /// Waits for the process to exit.
     pub async fn ended(&mut self) {
-        self.ended_within(PATIENCE).await;
+        self.ended_within(TIMEOUT).await;
     }
 
     /// Waits for the process to exit, with a custom timeout.
-    pub async fn ended_within(&mut self, patience: Duration) {
-        let ended = tokio::time::timeout(patience, self.child.wait()).await;
+    pub async fn ended_within(&mut self, timeout: Duration) {
+        let ended = tokio::time::timeout(timeout, self.child.wait()).await;
         ended.expect("the process ends").expect("waited for");
     }
 }
@@ -167,7 +167,7 @@ impl Turns {
 
 impl Display for Turns {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let [hold, pause] = [self.hold, self.pause].map(|span| span.as_micros());
+        let [hold, pause] = [self.hold, self.pause].map(|duration| duration.as_micros());
         write!(f, "{} {hold} {pause}", self.writes)
     }
 }
@@ -231,7 +231,7 @@ async fn flood() {
 async fn connected() -> Client {
     let client = Client::builder().endpoint(variable(ENDPOINT));
     // The server may be slow because other tests are running.
-    let client = client.connect_timeout(PATIENCE).connect().await;
+    let client = client.connect_timeout(TIMEOUT).connect().await;
     client.expect("a server")
 }
 

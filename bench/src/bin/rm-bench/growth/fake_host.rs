@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rm_core::credit::Opaque;
 use rm_core::fake::FakeHost;
-use rm_core::id::{Boot, Class, NodeId, Order, Party, ResourceKey, Stamp, Version};
+use rm_core::id::{Boot, Class, Incarnation, NodeId, Order, ResourceKey, Stamp, Version};
 use rm_core::message::{Message, Want};
 use rm_core::owner::Settings;
 use rm_core::resource::ResourceType as _;
@@ -16,8 +16,11 @@ use rm_rwlock::{RwCredit, RwLockType};
 
 /// Creates a root domain and its host.
 pub(super) fn root(name: &str) -> (Domain, Arc<FakeHost>) {
-    let party = party(NodeId::of_name(name.as_bytes()).0);
-    let settings = DomainSettings::new(name, Settings::default().with_party(party, name));
+    let incarnation = incarnation(NodeId::of_name(name.as_bytes()).0);
+    let settings = DomainSettings::new(
+        name,
+        Settings::default().with_incarnation(incarnation, name),
+    );
     let fake_host = Arc::new(FakeHost::default());
     fake_host.clock.advance(Duration::from_secs(1));
     let host: Arc<FakeHost> = Arc::clone(&fake_host);
@@ -29,9 +32,9 @@ pub(super) fn root(name: &str) -> (Domain, Arc<FakeHost>) {
     (domain, fake_host)
 }
 
-/// Advances the clock by `span` and runs all work that is due.
-pub(super) fn pass(domain: &Domain, host: &FakeHost, span: Duration) {
-    host.clock.advance(span);
+/// Advances the clock by `duration` and runs all work that is due.
+pub(super) fn pass(domain: &Domain, host: &FakeHost, duration: Duration) {
+    host.clock.advance(duration);
     catch_up(domain, host);
 }
 
@@ -43,8 +46,8 @@ pub(super) fn catch_up(domain: &Domain, host: &FakeHost) {
     }
 }
 
-pub(super) fn party(number: u64) -> Party {
-    Party {
+pub(super) fn incarnation(number: u64) -> Incarnation {
+    Incarnation {
         node: NodeId(number),
         boot: Boot(number),
     }
@@ -55,7 +58,7 @@ pub(super) fn want(session: u64, number: u64, name: &str, level: &RwCredit) -> I
     let order = Order {
         class: Class::New,
         stamp: Stamp(1_000_000_000 + number),
-        party: party(session),
+        party: incarnation(session),
         seq: number,
     };
     Item {

@@ -14,7 +14,7 @@ use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, RootId, View};
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
 
-use super::fake_host::{catch_up, party, pass, root, want};
+use super::fake_host::{catch_up, incarnation, pass, root, want};
 use super::measured;
 
 /// Number of sessions over which the lent locks are spread.
@@ -189,11 +189,11 @@ fn event(count: usize) -> Duration {
         fake_host.clock.advance(Duration::from_secs(1));
         domain.sweep();
     }
-    let stranger = PeerId(SESSIONS + 1);
+    let untrusted = PeerId(SESSIONS + 1);
     measured(|| {
-        domain.on_debtor_silent(stranger);
-        domain.on_debtor_heard(stranger);
-        domain.on_debtor_down(stranger);
+        domain.on_debtor_unresponsive(untrusted);
+        domain.on_debtor_heard(untrusted);
+        domain.on_debtor_down(untrusted);
     })
 }
 
@@ -233,7 +233,7 @@ fn member(count: usize) -> Duration {
     let frozen = |peer: PeerId| {
         let renewed = LEASE * (peer.0 as u32) / (4 * SESSIONS as u32);
         Some(Frozen {
-            party: party(peer.0),
+            party: incarnation(peer.0),
             until: now.after(LEASE - renewed),
         })
     };
@@ -243,7 +243,7 @@ fn member(count: usize) -> Duration {
         let _ = lenders[0].adopt(now, &second, &frozen);
         let _ = lenders[1].adopt(now, &second, &|_| None);
         let mut at = now;
-        while !lenders.iter().all(Lender::is_relieved) {
+        while !lenders.iter().all(Lender::is_handed_over) {
             at = at.after(Duration::from_micros(10));
             talk(&mut lenders, ids, at);
         }

@@ -86,8 +86,8 @@ fn well(name: &str) -> ServerFacts {
     }
 }
 
-fn probe(address: &str, seen: ServerFacts) -> Probe {
-    Probe {
+fn probe(address: &str, seen: ServerFacts) -> DoctorProbe {
+    DoctorProbe {
         address: address.into(),
         seen: Ok(seen),
     }
@@ -101,7 +101,7 @@ fn wrong(change: impl FnOnce(&mut ServerFacts)) -> Vec<(&'static str, Severity)>
     wrong_with(&[probe("127.0.0.1:7600", seen)])
 }
 
-fn wrong_with(probes: &[Probe]) -> Vec<(&'static str, Severity)> {
+fn wrong_with(probes: &[DoctorProbe]) -> Vec<(&'static str, Severity)> {
     let findings = all(&here(), probes);
     let bad = findings
         .iter()
@@ -128,9 +128,9 @@ fn healthy_server_has_no_problems() {
 
 #[test]
 fn unreachable_server_fails_with_advice_to_start_it() {
-    let dead = Probe {
+    let dead = DoctorProbe {
         address: "127.0.0.1:1".into(),
-        seen: Err(Unseen::Absent("connection refused".into())),
+        seen: Err(ProbeError::Absent("connection refused".into())),
     };
     let findings = all(&here(), &[dead]);
     let reach = findings.iter().find(|finding| finding.check == "reach");
@@ -152,7 +152,7 @@ fn access_denied_is_distinguished_from_unreachable() {
         why: text.clone(),
     };
     for (unseen, advice) in [
-        (Unseen::from(socket), "access was denied"),
+        (ProbeError::from(socket), "access was denied"),
         (refused(RefuseCode::Denied).into(), "access was denied"),
         (
             InspectError::NotAllowed { text: text.clone() }.into(),
@@ -161,7 +161,7 @@ fn access_denied_is_distinguished_from_unreachable() {
         (refused(RefuseCode::Version).into(), "the server is running"),
         (ConnectError::Closed.into(), "start the server"),
     ] {
-        let probe = Probe {
+        let probe = DoctorProbe {
             address: endpoint.clone(),
             seen: Err(unseen),
         };
@@ -309,22 +309,28 @@ fn member(name: &str, view: View) -> ServerFacts {
     seen
 }
 
-fn standing(standing: Standing) -> Vec<(&'static str, Severity)> {
-    wrong(|seen| seen.members.standing = standing)
+fn node_state(node_state: NodeState) -> Vec<(&'static str, Severity)> {
+    wrong(|seen| seen.members.standing = node_state)
 }
 
 #[test]
 fn suspended_or_outside_member_fails_and_transient_states_warn() {
     assert_eq!(
-        standing(Standing::Suspended),
+        node_state(NodeState::Suspended),
         [("standing", Severity::Fail)]
     );
-    assert_eq!(standing(Standing::Outside), [("standing", Severity::Fail)]);
     assert_eq!(
-        standing(Standing::Gathering),
+        node_state(NodeState::Outside),
+        [("standing", Severity::Fail)]
+    );
+    assert_eq!(
+        node_state(NodeState::Gathering),
         [("standing", Severity::Warn)]
     );
-    assert_eq!(standing(Standing::Leaving), [("standing", Severity::Warn)]);
+    assert_eq!(
+        node_state(NodeState::Leaving),
+        [("standing", Severity::Warn)]
+    );
     let grace = wrong(|seen| seen.members.grace = LEASE);
     assert_eq!(grace, [("grace", Severity::Warn)]);
 }

@@ -7,7 +7,7 @@ use rm_node::internal::{KEEPS_OBJECTS, OBJECTS_SUSPENDED};
 
 use super::super::finding::{Finding, Severity};
 use super::super::probe::ServerFacts;
-use crate::io::output::span;
+use crate::io::output::duration;
 use crate::report::status::is_set;
 
 const CHECK: &str = "objects";
@@ -59,7 +59,7 @@ pub(super) fn all(address: &str, pending: &PendingTransactions) -> Finding {
     };
     let text = format!(
         "transaction {id} has been in flight for {}, and waits for {waits_for}{more}",
-        span(oldest.age)
+        duration(oldest.age)
     );
     let advice =
         "start the server that it waits for; if that server's disk is lost, use 'rmctl txn settle'";

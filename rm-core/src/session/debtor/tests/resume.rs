@@ -76,11 +76,14 @@ fn lease_stays_valid_if_creditor_does_not_know_session() {
     let reason = || "never heard of it".to_owned();
     let gone = bench.packet(310, Body::Gone { reason: reason() });
     assert_eq!(gone, [Ended(EndReason::Gone { reason: reason() })]);
-    assert!(bench.session.is_trusted(ms(311)) && !bench.session.can_resume());
+    assert!(bench.session.is_valid(ms(311)) && !bench.session.can_resume());
     assert_eq!(bench.reconnect(400), []);
     assert_eq!(bench.sent(400), []);
     bench.tick(9_000);
-    assert_eq!(bench.tick(100 + TRUST), [Void(VoidReason::Expired)]);
+    assert_eq!(
+        bench.tick(100 + VALIDITY),
+        [Void(TerminationReason::Expired)]
+    );
 }
 
 #[test]
@@ -92,7 +95,7 @@ fn creditor_that_forgot_acknowledged_items_terminates_session() {
     bench.disconnect(220);
     bench.reconnect(300);
     bench.sent(300);
-    let why = VoidReason::Gap(CannotResume::Forgotten {
+    let why = TerminationReason::Gap(CannotResume::Forgotten {
         next_expected: 1,
         acked: 1,
     });
@@ -109,7 +112,7 @@ fn creditor_that_expects_unsent_items_terminates_session() {
         bench.sent(300);
         let effects = bench.packet(310, welcome_back(next_expected));
         assert!(
-            matches!(effects[..], [Void(VoidReason::Gap(_))]),
+            matches!(effects[..], [Void(TerminationReason::Gap(_))]),
             "{effects:?}"
         );
     }
@@ -129,7 +132,7 @@ fn resume_rejects_different_creditor_or_terms() {
         let effects = bench.packet(310, Body::Welcome(other));
         let why = EndReason::Misbehaved(Misbehaviour::WrongSession);
         assert_eq!(effects, [Ended(why)]);
-        assert!(bench.session.is_trusted(ms(311)));
+        assert!(bench.session.is_valid(ms(311)));
     }
 }
 
@@ -152,14 +155,17 @@ fn only_answer_to_hello_is_accepted_while_resuming() {
 fn new_connection_does_not_revive_expired_session() {
     let mut bench = Bench::live();
     bench.disconnect(200);
-    assert_eq!(bench.reconnect(100 + TRUST), [Void(VoidReason::Expired)]);
-    assert_eq!(bench.sent(100 + TRUST), []);
+    assert_eq!(
+        bench.reconnect(100 + VALIDITY),
+        [Void(TerminationReason::Expired)]
+    );
+    assert_eq!(bench.sent(100 + VALIDITY), []);
     let mut bench = Bench::live();
     bench.disconnect(200);
     bench.reconnect(300);
     bench.sent(300);
-    let late = bench.packet(100 + TRUST, welcome_back(1));
-    assert_eq!(late, [Void(VoidReason::Expired)]);
+    let late = bench.packet(100 + VALIDITY, welcome_back(1));
+    assert_eq!(late, [Void(TerminationReason::Expired)]);
 }
 
 #[test]

@@ -8,24 +8,25 @@ use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
 use super::{Fault, Line, Outbox, Voice, Windows};
 use crate::error::LostReason;
-use crate::id::{Party, PeerId};
+use crate::id::{Incarnation, PeerId};
 use crate::runtime::{Domain, Host as _, LeaseDeadline};
 use crate::session::packet::Packet;
 use crate::session::{
-    DebtorConfig, DebtorSession, EndReason, SessionEffect, SessionEffects, Ticket, VoidReason,
+    DebtorConfig, DebtorSession, EndReason, SessionEffect, SessionEffects, TerminationReason,
+    Ticket,
 };
 use crate::time::Time;
 use crate::view::{RootId, View};
 
 /// Minimum delay before a new session after a lease expires. It gives the operations started by a
 /// lost holder time to stop.
-const AFTERMATH: Duration = Duration::from_millis(250);
+const PAUSE_AFTER_EXPIRY: Duration = Duration::from_millis(250);
 /// Initial delay before reconnecting. The delay doubles after each consecutive failure, up to
 /// [`AGAIN_MAX`].
 const AGAIN: Duration = Duration::from_millis(50);
 const AGAIN_MAX: Duration = Duration::from_millis(1_600);
 /// How long a new session waits for its first responses.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A session with a member.
 #[derive(Debug)]
@@ -45,7 +46,7 @@ struct Upward {
 pub(in crate::testing::failover) struct Borrower {
     pub(in crate::testing::failover) domain: Domain,
     pub(in crate::testing::failover) fake_host: Arc<DriftingHost>,
-    pub(in crate::testing::failover) party: Party,
+    pub(in crate::testing::failover) party: Incarnation,
     name: Vec<u8>,
     windows: Windows,
     /// Number of sessions opened so far with each member.
@@ -61,7 +62,7 @@ pub(in crate::testing::failover) struct Borrower {
 impl Borrower {
     pub(in crate::testing::failover) fn new(
         name: &[u8],
-        party: Party,
+        incarnation: Incarnation,
         domain: Domain,
         fake_host: Arc<DriftingHost>,
         windows: Windows,
@@ -69,7 +70,7 @@ impl Borrower {
         Self {
             domain,
             fake_host,
-            party,
+            party: incarnation,
             name: name.to_vec(),
             windows,
             numbers: BTreeMap::new(),
@@ -221,7 +222,7 @@ impl Borrower {
             reg: root.reg,
             capitals: Vec::new(),
             window: self.windows.window,
-            patience: PATIENCE,
+            patience: TIMEOUT,
         };
         let upward = Upward {
             peer: PeerId(self.peers),
@@ -308,17 +309,17 @@ impl Borrower {
             SessionEffect::Ended(why) => check_reason(root, &why)?,
             SessionEffect::Void(why) => {
                 out.note(|| format!("  its session with {root} is terminated: {why}"));
-                if let VoidReason::Ended(why) = &why {
+                if let TerminationReason::Ended(why) = &why {
                     check_reason(root, why)?;
                 }
                 let lost = match why {
-                    VoidReason::Expired => LostReason::LeaseExpired,
+                    TerminationReason::Expired => LostReason::LeaseExpired,
                     _ => LostReason::SessionEnded,
                 };
                 if upward.trust.is_some() {
                     self.domain.on_creditor_down(upward.peer, lost);
                 }
-                let pause = self.pause(root).max(AFTERMATH);
+                let pause = self.pause(root).max(PAUSE_AFTER_EXPIRY);
                 self.not_before.insert(root, now.after(pause));
             }
             SessionEffect::JeopardyStarted { .. } => out.counts.jeopardies += 1,
@@ -365,7 +366,7 @@ impl Borrower {
         };
         self.upward.retain(|_, upward| {
             let Some(line) = &mut upward.line else {
-                return upward.session.void_reason().is_none();
+                return upward.session.termination_reason().is_none();
             };
             while let Some(body) = upward.session.transmit(now, self.windows.batch) {
                 line.say(voice, body, out);
@@ -375,7 +376,7 @@ impl Borrower {
                 upward.line = None;
                 upward.is_welcome = false;
             }
-            upward.session.void_reason().is_none()
+            upward.session.termination_reason().is_none()
         });
     }
 

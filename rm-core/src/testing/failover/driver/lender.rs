@@ -10,11 +10,11 @@ use super::super::network::{ConnectionId, Side};
 use super::{Fault, Line, Outbox, Voice, Windows};
 use crate::access::Identity;
 use crate::cluster::{Adopted, Borrowers, Frozen, Lender, Report, SavedLedgers};
-use crate::id::{Boot, NodeId, Party, PeerId};
+use crate::id::{Boot, Incarnation, NodeId, PeerId};
 use crate::runtime::{Domain, Host as _};
 use crate::session::packet::{Body, Hello, Packet};
 use crate::session::{
-    Admission, ClockLook, CreditorConfig, CreditorSession, CreditorSessions, EndReason, JumpWatch,
+    Admission, ClockCheck, CreditorConfig, CreditorSession, CreditorSessions, EndReason, JumpWatch,
     LeaseTerms, Membership, SessionEffect, SessionEffects,
 };
 use crate::time::Time;
@@ -115,7 +115,10 @@ impl Lending {
 
     /// Restores a standalone server's list of the borrowers that may still have credit from its
     /// previous incarnation.
-    pub(in crate::testing::failover) fn come_after(&mut self, borrowers: Option<BTreeSet<Party>>) {
+    pub(in crate::testing::failover) fn come_after(
+        &mut self,
+        borrowers: Option<BTreeSet<Incarnation>>,
+    ) {
         self.borrowers = Borrowers::after(borrowers.clone());
         if let Some(borrowers) = borrowers {
             self.lender.know_borrowers(borrowers);
@@ -128,9 +131,9 @@ impl Lending {
         self.uses_nothing = true;
     }
 
-    /// Returns `true` if `party` is this process, whose holds end when the process does.
-    fn is_own(&self, party: Party) -> bool {
-        party.boot == self.config.boot
+    /// Returns `true` if `incarnation` is this process, whose holds end when the process does.
+    fn is_own(&self, incarnation: Incarnation) -> bool {
+        incarnation.boot == self.config.boot
     }
 
     /// Adopts a view. The view is first sent on every session, so no response from an older view
@@ -287,8 +290,8 @@ impl Lending {
         hello: &Hello,
         out: &mut Outbox,
     ) -> Result<(), Fault> {
-        let party = party_of(hello);
-        if !self.is_listed_always(party) && !self.lender.on_borrower(now, party) {
+        let incarnation = incarnation_of(hello);
+        if !self.is_listed_always(incarnation) && !self.lender.on_borrower(now, incarnation) {
             self.hellos.insert(line.id, hello.clone());
             self.pending.insert(line.id, line);
             return Ok(());
@@ -298,13 +301,13 @@ impl Lending {
 
     /// Returns `true` if this incarnation needs no entry in the borrower list, because it borrows
     /// nothing and exits with this process.
-    fn is_listed_always(&self, party: Party) -> bool {
-        self.uses_nothing && self.is_own(party)
+    fn is_listed_always(&self, incarnation: Incarnation) -> bool {
+        self.uses_nothing && self.is_own(incarnation)
     }
 
     /// Admits the incarnations whose entry in the borrower list has been acknowledged.
     fn admit_listed(&mut self, now: Time, out: &mut Outbox) -> Result<(), Fault> {
-        let is_listed = |hello: &Hello| self.lender.is_listed(party_of(hello));
+        let is_listed = |hello: &Hello| self.lender.is_listed(incarnation_of(hello));
         let listed = self.hellos.iter().filter(|(_, hello)| is_listed(hello));
         let listed: Vec<_> = listed.map(|(&id, _)| id).collect();
         for id in listed {
@@ -336,31 +339,31 @@ impl Lending {
                 None
             }
             Admission::Resumes { peer } => {
-                self.lender.on_borrower_refused(party_of(hello));
+                self.lender.on_borrower_refused(incarnation_of(hello));
                 return self.resume(now, (peer, line), hello, out);
             }
             Admission::Gone { reason } => Some(Body::Gone { reason }),
             Admission::Refused(refusal) => return Err(Fault(format!("refused: {refusal}"))),
         };
         if let Some(body) = refusal {
-            self.lender.on_borrower_refused(party_of(hello));
+            self.lender.on_borrower_refused(incarnation_of(hello));
             let view = self.lender.view();
             line.say(Voice { view, stamp }, body, out);
             line.close(out);
             return Ok(());
         }
         let session = CreditorSession::accept(now, &self.config, hello);
-        let party = session.party();
-        if !self.is_own(party) {
-            self.borrowers.add(party);
+        let incarnation = session.party();
+        if !self.is_own(incarnation) {
+            self.borrowers.add(incarnation);
         }
-        if !self.is_listed_always(party) {
-            self.lender.on_session(party);
+        if !self.is_listed_always(incarnation) {
+            self.lender.on_session(incarnation);
         }
-        self.fake_host.introduce(peer, party);
+        self.fake_host.introduce(peer, incarnation);
         let line = Some(line);
         self.downward.insert(peer, Downward { session, line });
-        self.on_connected(party.node);
+        self.on_connected(incarnation.node);
         Ok(())
     }
 
@@ -402,7 +405,7 @@ impl Lending {
     ) -> Result<(), Fault> {
         self.pending.remove(&id);
         if let Some(hello) = self.hellos.remove(&id) {
-            self.lender.on_borrower_refused(party_of(&hello));
+            self.lender.on_borrower_refused(incarnation_of(&hello));
         }
         let Some(peer) = self.whose(id) else {
             return Ok(());
@@ -428,8 +431,8 @@ impl Lending {
 
     /// Checks whether the clock has jumped. After a jump, the lender reads pending input before it
     /// handles expired timers.
-    pub(in crate::testing::failover) fn look(&mut self, now: Time) -> ClockLook {
-        self.jump.look(now)
+    pub(in crate::testing::failover) fn check(&mut self, now: Time) -> ClockCheck {
+        self.jump.check(now)
     }
 
     pub(in crate::testing::failover) fn on_time(
@@ -467,10 +470,10 @@ impl Lending {
                 }
                 SessionEffect::ClaimsSaid { epoch } => {
                     if let Some(downward) = self.downward.get(&peer) {
-                        let party = downward.session.party();
+                        let incarnation = downward.session.party();
                         let now = self.fake_host.now();
-                        if self.lender.on_claims_said(now, party, epoch) {
-                            self.borrowers.on_claims_said(party);
+                        if self.lender.on_claims_said(now, incarnation, epoch) {
+                            self.borrowers.on_claims_said(incarnation);
                         }
                     }
                 }
@@ -479,20 +482,20 @@ impl Lending {
                     if let EndReason::Misbehaved(_) = why {
                         return Err(Fault(format!("debtor {peer}: {why}")));
                     }
-                    self.domain.on_debtor_silent(peer);
+                    self.domain.on_debtor_unresponsive(peer);
                 }
-                SessionEffect::Silent => self.domain.on_debtor_silent(peer),
+                SessionEffect::Silent => self.domain.on_debtor_unresponsive(peer),
                 SessionEffect::Void(why) => {
                     out.note(|| format!("  {} reclaims from {peer}: {why}", self.lender.id()));
                     self.domain.on_debtor_down(peer);
                     if let Some(downward) = self.downward.get(&peer) {
-                        let party = downward.session.party();
-                        self.sessions.remove(party, peer);
-                        if !self.is_own(party) {
-                            self.borrowers.remove(party);
+                        let incarnation = downward.session.party();
+                        self.sessions.remove(incarnation, peer);
+                        if !self.is_own(incarnation) {
+                            self.borrowers.remove(incarnation);
                         }
-                        if !self.is_listed_always(party) {
-                            self.lender.on_session_over(party);
+                        if !self.is_listed_always(incarnation) {
+                            self.lender.on_session_over(incarnation);
                         }
                     }
                 }
@@ -546,7 +549,7 @@ impl Lending {
         };
         let (fake_host, batch) = (&self.fake_host, self.batch);
         self.downward.retain(|&peer, downward| {
-            let is_over = downward.session.void_reason().is_some();
+            let is_over = downward.session.termination_reason().is_some();
             if let Some(line) = &mut downward.line {
                 while let Some(body) = downward.session.transmit(membership, batch) {
                     line.say(voice, body, out);
@@ -589,8 +592,8 @@ impl Lending {
     }
 }
 
-fn party_of(hello: &Hello) -> Party {
-    Party {
+fn incarnation_of(hello: &Hello) -> Incarnation {
+    Incarnation {
         node: NodeId::of_name(&hello.name),
         boot: hello.boot,
     }

@@ -98,7 +98,7 @@ impl EtcdSession {
                     let outcome = task.map_err(|error| self.connection.broken(error.to_string()))?;
                     self.on_outcome(core, outcome)?;
                 }
-                news = watch.message() => self.on_news(core, news)?,
+                news = watch.message() => self.on_watch_response(core, news)?,
                 () = sleep(tick.min(keep_alive_every)) => {}
                 () = sleep_until(keep_alive_at) => {
                     keep_alive_at = Instant::now() + keep_alive_every;
@@ -161,7 +161,7 @@ impl EtcdSession {
                 if let Answer::Done { revision } = answer
                     && self.mirror.snapshot().revision < revision
                 {
-                    let by = core.clock.now().after(core.patience);
+                    let by = core.clock.now().after(core.timeout);
                     self.echo.get_or_insert((revision, by));
                 }
                 Ok(())
@@ -181,7 +181,7 @@ impl EtcdSession {
         }
     }
 
-    fn on_news(
+    fn on_watch_response(
         &mut self,
         core: &mut Core,
         news: Result<Option<WatchResponse>, tonic::Status>,

@@ -23,7 +23,7 @@ use crate::etcd::{EtcdConfig, EtcdCoordinator, NodeRecord, tell};
 use crate::node::member::{ClusterMember, LenderPlan};
 use crate::node::{Node, TRY_LIMIT};
 #[cfg(feature = "objects")]
-use crate::objects::server::ObjectHome;
+use crate::objects::server::ObjectServerHandle;
 use crate::peer::WINDOW;
 use crate::server::{Server, TreePosition};
 #[cfg(feature = "etcd")]
@@ -72,7 +72,7 @@ impl NodeBuilder {
         }
         match opened {
             Some((store, trusted)) => self.start_root(context, terms, listeners, store, trusted),
-            None => self.start_middle(context, terms, listeners),
+            None => self.start_relay(context, terms, listeners),
         }
     }
 
@@ -96,10 +96,10 @@ impl NodeBuilder {
         settings.address = self.advertise.clone().unwrap_or_else(|| first(addresses));
         let (transport, context) = (self.transport.clone(), Arc::clone(context));
         let opened = tokio::task::spawn_blocking(move || {
-            let home = ObjectHome::open(&context, transport, &dir, settings)?;
+            let server = ObjectServerHandle::open(&context, transport, &dir, settings)?;
             let _ = (context.operators.data_dir).set(DataDirMonitor::new(dir.resolved()));
             // Set this before any connection is accepted.
-            let _ = context.objects.set(home);
+            let _ = context.objects.set(server);
             Ok(())
         });
         opened.await.map_err(std::io::Error::other)?
@@ -121,7 +121,8 @@ impl NodeBuilder {
         context
             .rules
             .set_knows_callers(self.transport.knows_callers());
-        self.transport.keep_fresh(&context.executor, &context.ended);
+        self.transport
+            .spawn_reloader(&context.executor, &context.ended);
         context
     }
 
@@ -145,7 +146,7 @@ impl NodeBuilder {
         let addresses = listeners.addresses().to_vec();
         let address = listeners.tcp();
         let epoch = store.epoch();
-        context.standing.set_epoch(epoch);
+        context.node_state.set_epoch(epoch);
         let role = Role::Root {
             epoch,
             grace: false,
@@ -249,7 +250,7 @@ impl NodeBuilder {
             domain_limits: self.domain_limits,
             try_limit: TRY_LIMIT.min(terms.length() / 8),
             limits: ServerLimits {
-                idle: self.only_lends.then_some(context.party),
+                idle: self.only_lends.then_some(context.incarnation),
                 ..self.limits
             },
             coordinator,
@@ -275,7 +276,7 @@ impl NodeBuilder {
     }
 
     /// Starts the node as a relay.
-    fn start_middle(
+    fn start_relay(
         self,
         context: Arc<NodeContext>,
         terms: LeaseTerms,
@@ -291,8 +292,8 @@ impl NodeBuilder {
         );
         // The registration is unique to this process incarnation, because a relay's loans end when
         // it exits.
-        let config = self.creditor_config(&context, terms, context.party.boot.0);
-        let place = TreePosition::Middle {
+        let config = self.creditor_config(&context, terms, context.incarnation.boot.0);
+        let place = TreePosition::Relay {
             creditor: self.creditors.join(","),
         };
         let server = Server::new(Arc::clone(&context), config, place, self.limits);
@@ -324,7 +325,7 @@ impl NodeBuilder {
     ) -> CreditorConfig {
         CreditorConfig {
             name: context.name.clone().into_bytes(),
-            boot: context.party.boot,
+            boot: context.incarnation.boot,
             reg,
             terms,
             claimed: terms.length(),

@@ -1,7 +1,7 @@
 //! The steps of an online backup of one object server.
 
 use bytes::Bytes;
-use rm_txn::HomeId;
+use rm_txn::ServerId;
 
 use super::{MaintenanceError, ObjectAdmin};
 use crate::objects::wire::pb::backup_step::Kind;
@@ -106,6 +106,6 @@ impl OpenBackup {
 
 /// Parses a database identity, such as [`OpenBackup::database`]. Returns `None` if it is malformed.
 #[must_use]
-pub fn parse_database_id(bytes: &[u8]) -> Option<HomeId> {
-    wire::home_in(bytes).ok()
+pub fn parse_database_id(bytes: &[u8]) -> Option<ServerId> {
+    wire::server_id_in(bytes).ok()
 }

@@ -105,8 +105,8 @@ impl ObjectAdmin {
         request: Request,
     ) -> Result<Reply, MaintenanceError> {
         let request = Some(request);
-        let question = Question::Maintenance(pb::Maintenance { request });
-        let answer = self.client.ask_one(node, question).await;
+        let query = Question::Maintenance(pb::Maintenance { request });
+        let answer = self.client.ask_one(node, query).await;
         match answer.map_err(MaintenanceError::Unreachable)? {
             Answer::Maintenance(reply) => reply.reply.ok_or(MaintenanceError::UnexpectedAnswer),
             Answer::Failure(failure) => Err(match failure.code() {

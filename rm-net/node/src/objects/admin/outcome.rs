@@ -15,7 +15,7 @@ use crate::objects::{CommitError, ObjectClient};
 /// The outcome of an object transaction, according to the object servers that responded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Fate {
+pub enum TransactionOutcome {
     /// The transaction committed with this version.
     Committed(Version),
     /// The transaction is still in flight.
@@ -33,13 +33,14 @@ impl ObjectAdmin {
     /// Returns the outcome of transaction `id` according to its `coordinator`.
     ///
     /// # Errors
-    /// A server that does not answer is reported as [`Fate::Unknown`], not as an error.
+    /// A server that does not answer is reported as [`TransactionOutcome::Unknown`], not as an
+    /// error.
     pub async fn outcome_at(
         &self,
         id: TransactionId,
         coordinator: &str,
-    ) -> Result<Fate, CommitError> {
-        self.client.fate(id, Some(coordinator)).await
+    ) -> Result<TransactionOutcome, CommitError> {
+        self.client.outcome(id, Some(coordinator)).await
     }
 
     /// Returns the outcome of transaction `id` according to all servers. `entries` are the
@@ -51,65 +52,65 @@ impl ObjectAdmin {
         &self,
         id: TransactionId,
         entries: &[(String, PendingTransaction)],
-    ) -> Result<Fate, CommitError> {
-        let fate = self.client.fate(id, None).await?;
+    ) -> Result<TransactionOutcome, CommitError> {
+        let outcome = self.client.outcome(id, None).await?;
         let mut entries = entries.iter().map(|(_, entry)| entry);
         let prepared = entries.find(|entry| entry.state == PendingState::Prepared);
         // A server that has the coordinator's name but a different database cannot know that the
         // transaction was aborted.
-        if let Some(entry) = prepared.filter(|_| fate == Fate::NotDone)
+        if let Some(entry) = prepared.filter(|_| outcome == TransactionOutcome::NotDone)
             && !self.reaches_coordinator(entry).await
         {
             let silent = vec![entry.coordinator.clone()];
-            return Ok(Fate::Unknown { silent });
+            return Ok(TransactionOutcome::Unknown { silent });
         }
-        Ok(fate)
+        Ok(outcome)
     }
 
     /// Returns `true` if the coordinator of `entry` answers and still has the same database.
     async fn reaches_coordinator(&self, entry: &PendingTransaction) -> bool {
         let link = timeout(ANSWER_TIMEOUT, self.client.link(&entry.coordinator)).await;
-        matches!(link, Ok(Ok(link)) if wire::home_out(link.home) == entry.coordinator_database)
+        matches!(link, Ok(Ok(link)) if wire::server_id_out(link.server) == entry.coordinator_database)
     }
 }
 
 impl ObjectClient {
     /// Returns the outcome of a transaction. Queries `coordinator` first if it is given, and
     /// otherwise combines the responses of all object servers.
-    pub(crate) async fn fate(
+    pub(crate) async fn outcome(
         self: &Arc<Self>,
         id: TransactionId,
         coordinator: Option<&str>,
-    ) -> Result<Fate, CommitError> {
-        let question = Question::Outcome(wire::id_out(id));
+    ) -> Result<TransactionOutcome, CommitError> {
+        let query = Question::Outcome(wire::id_out(id));
         let Some(node) = coordinator else {
-            return Ok(fate_of(&self.ask_all(question).await?));
+            return Ok(outcome_of(&self.ask_all(query).await?));
         };
-        let answer = self.ask_one(node, question.clone()).await;
-        let fate = fate_of(&BTreeMap::from([(node.to_owned(), answer)]));
-        if fate != Fate::NotDone {
-            return Ok(fate);
+        let answer = self.ask_one(node, query.clone()).await;
+        let outcome = outcome_of(&BTreeMap::from([(node.to_owned(), answer)]));
+        if outcome != TransactionOutcome::NotDone {
+            return Ok(outcome);
         }
         // A server that has no record may simply not be the coordinator.
         let others = self
-            .ask_all(question)
+            .ask_all(query)
             .await
-            .map(|answers| fate_of(&answers));
+            .map(|answers| outcome_of(&answers));
         Ok(match others {
-            Ok(other @ (Fate::Committed(_) | Fate::Running)) => other,
-            _ => fate,
+            Ok(other @ (TransactionOutcome::Committed(_) | TransactionOutcome::Running)) => other,
+            _ => outcome,
         })
     }
 }
 
 /// Combines the responses of the object servers into one outcome.
-fn fate_of(answers: &Answers) -> Fate {
+fn outcome_of(answers: &Answers) -> TransactionOutcome {
     use pb::failure::Code;
     let mut is_running = false;
     let mut silent = BTreeSet::new();
     for (node, answer) in answers {
         match answer {
-            Ok(Answer::Committed(version)) => return Fate::Committed(*version),
+            Ok(Answer::Committed(version)) => return TransactionOutcome::Committed(*version),
             Ok(Answer::Failure(failure)) => match failure.code() {
                 Code::Running => is_running = true,
                 // If the server knows which other server has the outcome, it names that server.
@@ -124,9 +125,9 @@ fn fate_of(answers: &Answers) -> Fate {
         }
     }
     match (is_running, silent.is_empty()) {
-        (true, _) => Fate::Running,
-        (false, true) => Fate::NotDone,
-        (false, false) => Fate::Unknown {
+        (true, _) => TransactionOutcome::Running,
+        (false, true) => TransactionOutcome::NotDone,
+        (false, false) => TransactionOutcome::Unknown {
             silent: silent.into_iter().collect(),
         },
     }

@@ -128,8 +128,8 @@ impl ObjectAdmin {
     /// # Errors
     /// Fails if no endpoint can be reached.
     pub async fn pending(&self) -> Result<PendingByServer, CommitError> {
-        let question = Question::Pending(pb::Pending {});
-        let answers = self.client.ask_all(question).await?.into_iter();
+        let query = Question::Pending(pb::Pending {});
+        let answers = self.client.ask_all(query).await?.into_iter();
         let lists = answers.map(|(node, answer)| (node, PendingTransactions::of(answer)));
         Ok(lists.collect())
     }
@@ -139,8 +139,8 @@ impl ObjectAdmin {
     /// # Errors
     /// Fails if the server refuses or does not answer.
     pub async fn pending_at(&self, node: &str) -> Result<PendingTransactions, ListingError> {
-        let question = Question::Pending(pb::Pending {});
-        PendingTransactions::of(self.client.ask_one(node, question).await)
+        let query = Question::Pending(pb::Pending {});
+        PendingTransactions::of(self.client.ask_one(node, query).await)
     }
 
     /// Applies `action` to transaction `id` at the server `node`, which logs `reason`. Returns
@@ -168,8 +168,8 @@ impl ObjectAdmin {
             SettleAction::Abort => {}
             SettleAction::StopWaiting(database) => settlement.gone = database.clone(),
         }
-        let question = Question::Settle(settlement);
-        match self.client.ask_one(node, question).await? {
+        let query = Question::Settle(settlement);
+        match self.client.ask_one(node, query).await? {
             Answer::Settled(_) => Ok(true),
             Answer::Failure(failure) => Err(CommitError::of(failure)),
             _ => Ok(false),

@@ -32,7 +32,7 @@ const LIMIT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// # async fn example(client: rm_net::Client) -> Result<(), Box<dyn std::error::Error>> {
 /// use std::time::Duration;
 ///
-/// let request = client.operation("delete volume").alone("vol/v0").beside("cluster");
+/// let request = client.operation("delete volume").exclusive("vol/v0").shared("cluster");
 /// let operation = request.limit(Duration::from_secs(600)).journal("n1").begin().await?;
 /// operation.phase("commit").await?;
 /// let volume = client.object("n2:volumes/v0")?;
@@ -67,16 +67,26 @@ impl OperationRequest {
     }
 
     /// Adds an entity that the operation holds exclusively, such as `vol/v0`.
-    pub fn alone(mut self, entity: impl AsRef<[u8]>) -> Self {
+    pub fn exclusive(mut self, entity: impl AsRef<[u8]>) -> Self {
         self.entities.push(Named::write(entity));
         self
     }
 
+    #[doc(hidden)]
+    pub fn alone(self, entity: impl AsRef<[u8]>) -> Self {
+        self.exclusive(entity)
+    }
+
     /// Adds an entity that the operation shares with others that also name it with `beside`, such
     /// as `cluster`.
-    pub fn beside(mut self, entity: impl AsRef<[u8]>) -> Self {
+    pub fn shared(mut self, entity: impl AsRef<[u8]>) -> Self {
         self.entities.push(Named::read(entity));
         self
+    }
+
+    #[doc(hidden)]
+    pub fn beside(self, entity: impl AsRef<[u8]>) -> Self {
+        self.shared(entity)
     }
 
     /// Releases the entities after `limit`, even if the operation has not finished. The time counts

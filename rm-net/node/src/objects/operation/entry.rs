@@ -72,7 +72,7 @@ impl JournalEntry {
 
     /// Describes the operation in one line, for an error message.
     #[must_use]
-    pub fn in_words(&self) -> String {
+    pub fn describe(&self) -> String {
         let age = Duration::from_millis(self.age_ms());
         let Self {
             name,
@@ -85,5 +85,11 @@ impl JournalEntry {
             "'{name}' (operation {id} of {node}, phase {phase}, for {} s)",
             age.as_secs()
         )
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_words(&self) -> String {
+        self.describe()
     }
 }

@@ -11,7 +11,7 @@ use rm_txn::TransactionId;
 
 use super::OperationId;
 use super::slot::{CellWrite, JournalSlot};
-use crate::objects::{CommitError, Fate, ObjectClient, Snapshot, Transaction};
+use crate::objects::{CommitError, ObjectClient, Snapshot, Transaction, TransactionOutcome};
 
 const LOG_TARGET: &str = "rm_net::objects::operation::journal";
 
@@ -154,8 +154,11 @@ impl OperationJournal {
     ) -> Result<(), CommitError> {
         let mut result = Ok(());
         if let Some(write) = in_doubt {
-            let fate = self.client.fate(write, Some(&self.node)).await;
-            if !matches!(fate, Ok(Fate::Committed(_) | Fate::NotDone)) {
+            let outcome = self.client.outcome(write, Some(&self.node)).await;
+            if !matches!(
+                outcome,
+                Ok(TransactionOutcome::Committed(_) | TransactionOutcome::NotDone)
+            ) {
                 let node = self.node.clone();
                 result = Err(CommitError::Unknown { id: write, node });
             }

@@ -68,7 +68,7 @@ impl RefusedEntity<'_> {
             node => node,
         };
         let mut text = match self.entry_of(blocker).await {
-            Some(entry) => entry.in_words(),
+            Some(entry) => entry.describe(),
             None if blocker.label.is_empty() => node.into(),
             None => format!("{} of {node}", blocker.label),
         };

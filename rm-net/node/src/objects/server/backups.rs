@@ -21,7 +21,7 @@ use rm_process::Unpoisoned as _;
 use rm_txn::KEY_BYTES_MAX;
 
 use super::database::DatabaseSnapshot;
-use super::{ObjectHome, Responder};
+use super::{ObjectServerHandle, Responder};
 use crate::context::types::OBJECT_TYPE;
 use crate::objects::MARK;
 use crate::objects::wire::pb::backup_step::Kind;
@@ -95,7 +95,7 @@ fn abandoned(text: impl ToString) -> ReadFailure {
 
 /// One backup or summary.
 pub(super) struct DatabaseReader {
-    home: Arc<ObjectHome>,
+    server: Arc<ObjectServerHandle>,
     who: Identity,
     token: u64,
     steps: Receiver<QueuedStep>,
@@ -106,12 +106,17 @@ pub(super) struct DatabaseReader {
 impl DatabaseReader {
     /// Starts a thread that serves a backup or, if `keys` is set, a summary with at most that many
     /// keys.
-    pub(super) fn spawn(home: Arc<ObjectHome>, who: Identity, keys: Option<u32>, reply: Responder) {
+    pub(super) fn spawn(
+        server: Arc<ObjectServerHandle>,
+        who: Identity,
+        keys: Option<u32>,
+        reply: Responder,
+    ) {
         let Ok(token) = getrandom::u64() else {
             return reply.fail(Code::Unavailable, "the system provides no random numbers");
         };
         let (sender, steps) = mpsc::sync_channel(QUEUED_MAX);
-        let mut readers = home.readers.all();
+        let mut readers = server.readers.all();
         if readers.len() >= READERS_MAX {
             drop(readers);
             return reply.fail(Code::TooMany, "too many backups are in progress");
@@ -119,7 +124,7 @@ impl DatabaseReader {
         readers.insert(token, sender);
         drop(readers);
         let mut reader = Self {
-            home,
+            server,
             who,
             token,
             steps,
@@ -151,31 +156,31 @@ impl DatabaseReader {
     }
 
     fn summarize(&mut self, keys: u32) -> Result<(), ReadFailure> {
-        let snapshot = DatabaseSnapshot::open(&self.home.files)?;
+        let snapshot = DatabaseSnapshot::open(&self.server.files)?;
         let keys = snapshot.keys(keys.min(KEYS_MAX))?.into_iter();
         let keys =
-            keys.filter(|key| authorize(&self.home, &self.who, Action::Inspect, key).is_ok());
+            keys.filter(|key| authorize(&self.server, &self.who, Action::Inspect, key).is_ok());
         let status = pb::ObjectsStatus {
-            home: wire::home_out(self.home.id),
+            home: wire::server_id_out(self.server.id),
             objects: snapshot.count()?,
             keys: keys.map(Bytes::from).collect(),
-            suspended: self.home.owners.suspension().unwrap_or_default(),
+            suspended: self.server.owners.suspension().unwrap_or_default(),
         };
         self.answer(Reply::Status(status));
         Ok(())
     }
 
     fn back_up(&mut self) -> Result<(), ReadFailure> {
-        let (home, who) = (Arc::clone(&self.home), self.who.clone());
-        if let Some(reason) = home.owners.suspension() {
+        let (server, who) = (Arc::clone(&self.server), self.who.clone());
+        if let Some(reason) = server.owners.suspension() {
             return Err(ReadFailure(Code::Unavailable, reason));
         }
-        let paused = home.files.pause_commits();
+        let paused = server.files.pause_commits();
         let until = Instant::now() + PAUSE_MAX;
-        let snapshot = DatabaseSnapshot::open(&home.files)?;
+        let snapshot = DatabaseSnapshot::open(&server.files)?;
         self.answer(Reply::Paused(pb::BackupPaused {
             token: self.token,
-            home: wire::home_out(home.id),
+            home: wire::server_id_out(server.id),
         }));
         let step = self.next_step(until);
         drop(paused);
@@ -185,7 +190,7 @@ impl DatabaseReader {
         self.answer(Reply::Done(true));
         tracing::info!(target: "rm::audit", caller = %who, "a backup has begun");
         let mut sent = pb::BackupChunk::default();
-        let may_read = |key: &[u8]| authorize(&home, &who, Action::Read, key);
+        let may_read = |key: &[u8]| authorize(&server, &who, Action::Read, key);
         snapshot.dump(may_read, |rows| self.send_chunk(&mut sent, rows, None))?;
         let objects = snapshot.count()?;
         drop(snapshot);
@@ -234,7 +239,7 @@ impl DatabaseReader {
                     return Err(abandoned("the server is stopping"));
                 }
             };
-            let log = self.home.files.check().map_err(abandoned)?;
+            let log = self.server.files.check().map_err(abandoned)?;
             if log.bytes > log.limit / 4 * 3 {
                 let text = "the write-ahead log grew too large during the backup: \
                             back up over a faster connection, or when the server is less busy";
@@ -249,7 +254,7 @@ impl DatabaseReader {
 
 impl Drop for DatabaseReader {
     fn drop(&mut self) {
-        self.home.readers.all().remove(&self.token);
+        self.server.readers.all().remove(&self.token);
         let queued = self.steps.try_iter().map(|(_, reply)| reply);
         for reply in self.reply.take().into_iter().chain(queued) {
             reply.fail(Code::Withdrawn, "the server has abandoned the backup");
@@ -260,7 +265,7 @@ impl Drop for DatabaseReader {
 /// Checks the current access rules for one object. High-water marks have no values and are not
 /// checked.
 fn authorize(
-    home: &ObjectHome,
+    server: &ObjectServerHandle,
     who: &Identity,
     action: Action,
     key: &[u8],
@@ -268,11 +273,11 @@ fn authorize(
     if key.starts_with(MARK) {
         return Ok(());
     }
-    let mut name = [home.node.as_bytes(), b":", key].concat();
+    let mut name = [server.node.as_bytes(), b":", key].concat();
     // After a rename, the name may exceed the length limit for names in access rules.
     name.truncate(KEY_BYTES_MAX);
     let name = ResourceKey::new(&name).map_err(abandoned)?;
-    let allowed = home.check(who, action, Target::Resource(OBJECT_TYPE, &name));
+    let allowed = server.check(who, action, Target::Resource(OBJECT_TYPE, &name));
     allowed.map_err(|why| {
         let text = format!("a backup needs the right to read every object: {why}");
         ReadFailure(Code::NotAllowed, text)

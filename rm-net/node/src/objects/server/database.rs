@@ -29,7 +29,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use prost::Message as _;
 use rm_txn::{
-    Attempt, CommitRecord, HomeId, InDoubt, Part, PartId, PartRecord, PartState, Records,
+    Attempt, CommitRecord, InDoubt, Part, PartId, PartRecord, PartState, Records, ServerId,
     TransactionId, Version,
 };
 use rusqlite::ffi::SQLITE_CANTOPEN;
@@ -85,7 +85,7 @@ pub(crate) struct Log {
     pub(super) files: Arc<DatabaseFiles>,
     checkpoints: Checkpoints,
     lineage: Lineage,
-    id: HomeId,
+    id: ServerId,
     run: u64,
     /// The highest timestamp among the discarded outcomes.
     horizon: u64,
@@ -119,7 +119,7 @@ impl Drop for Log {
 
 /// The name and last known address of another object server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct HomeAddress {
+pub(crate) struct ObjectServerAddress {
     pub(crate) node: String,
     pub(crate) address: String,
 }
@@ -133,9 +133,9 @@ fn number(row: &Row<'_>, column: usize) -> rusqlite::Result<u64> {
     Ok(row.get::<_, i64>(column)?.cast_unsigned())
 }
 
-fn home(bytes: &[u8]) -> HomeId {
+fn server(bytes: &[u8]) -> ServerId {
     // A malformed identity maps to 0, which matches no server.
-    HomeId(bytes.try_into().map_or(0, u128::from_be_bytes))
+    ServerId(bytes.try_into().map_or(0, u128::from_be_bytes))
 }
 
 fn transaction(row: &Row<'_>, column: usize) -> rusqlite::Result<TransactionId> {
@@ -156,7 +156,7 @@ impl Log {
     /// Opens or creates the database in `dir`. Each call starts a new incarnation.
     pub(crate) fn open(
         dir: &Path,
-        fresh: HomeId,
+        fresh: ServerId,
         participants: Participants,
     ) -> rusqlite::Result<Self> {
         let files = DatabaseFiles::prepare(dir).map_err(|error| failure(SQLITE_CANTOPEN, error))?;
@@ -244,7 +244,7 @@ impl Log {
         &self.in_doubt
     }
 
-    pub(crate) const fn id(&self) -> HomeId {
+    pub(crate) const fn id(&self) -> ServerId {
         self.id
     }
 
@@ -303,7 +303,7 @@ impl Log {
             };
             Ok(PartRecord {
                 id: PartId {
-                    coordinator: home(&row.get::<_, Vec<u8>>(0)?),
+                    coordinator: server(&row.get::<_, Vec<u8>>(0)?),
                     transaction: transaction(row, 1)?,
                 },
                 attempt: attempt(row, 3)?,
@@ -318,14 +318,14 @@ impl Log {
                 attempt: attempt(row, 0)?,
                 transaction: transaction(row, 2)?,
                 version: number(row, 4)?,
-                owed: row.get::<_, Vec<u8>>(5)?.chunks(16).map(home).collect(),
+                owed: row.get::<_, Vec<u8>>(5)?.chunks(16).map(server).collect(),
             })
         })?;
         let mut over = self
             .database
             .prepare("SELECT coordinator, run, number FROM over")?;
         let over = over.query_map([], |row| {
-            Ok((home(&row.get::<_, Vec<u8>>(0)?), attempt(row, 1)?))
+            Ok((server(&row.get::<_, Vec<u8>>(0)?), attempt(row, 1)?))
         })?;
         Ok(Records {
             version: self.meta::<i64>("version")?.unwrap_or(0).cast_unsigned(),
@@ -352,7 +352,7 @@ impl Log {
         let mut jobs = self.database.prepare(sql)?;
         let jobs = jobs.query_map([APPLYING], |row| {
             let id = PartId {
-                coordinator: home(&row.get::<_, Vec<u8>>(0)?),
+                coordinator: server(&row.get::<_, Vec<u8>>(0)?),
                 transaction: transaction(row, 1)?,
             };
             let part = part_of(&row.get::<_, Vec<u8>>(4)?)?;
@@ -428,25 +428,25 @@ impl Log {
     }
 
     /// Returns the last known addresses of other object servers.
-    pub(crate) fn places(&self) -> rusqlite::Result<Vec<(HomeId, HomeAddress)>> {
-        let mut places = self
+    pub(crate) fn addresses(&self) -> rusqlite::Result<Vec<(ServerId, ObjectServerAddress)>> {
+        let mut addresses = self
             .database
             .prepare("SELECT home, node, address FROM places")?;
-        let places = places.query_map([], |row| {
-            let place = HomeAddress {
+        let addresses = addresses.query_map([], |row| {
+            let place = ObjectServerAddress {
                 node: row.get(1)?,
                 address: row.get(2)?,
             };
-            Ok((home(&row.get::<_, Vec<u8>>(0)?), place))
+            Ok((server(&row.get::<_, Vec<u8>>(0)?), place))
         })?;
-        places.collect()
+        addresses.collect()
     }
 
     /// Records the address of another object server.
-    pub(crate) fn note_place(&mut self, home: HomeId, place: &HomeAddress) {
+    pub(crate) fn note_place(&mut self, server: ServerId, place: &ObjectServerAddress) {
         self.write(
             "INSERT OR REPLACE INTO places VALUES (?, ?, ?)",
-            params![home.0.to_be_bytes(), place.node, place.address],
+            params![server.0.to_be_bytes(), place.node, place.address],
         );
     }
 }
@@ -477,10 +477,10 @@ fn since_2020() -> Duration {
 }
 
 /// Returns a random identity for a new database.
-pub(super) fn fresh_id() -> io::Result<HomeId> {
+pub(super) fn fresh_id() -> io::Result<ServerId> {
     let mut random = [0; 16];
     getrandom::fill(&mut random).map_err(io::Error::other)?;
-    Ok(HomeId(u128::from_be_bytes(random)))
+    Ok(ServerId(u128::from_be_bytes(random)))
 }
 
 fn part_of(bytes: &[u8]) -> rusqlite::Result<Part> {
@@ -491,8 +491,11 @@ fn part_of(bytes: &[u8]) -> rusqlite::Result<Part> {
     })
 }
 
-fn homes_out(homes: &BTreeSet<HomeId>) -> Vec<u8> {
-    homes.iter().flat_map(|home| home.0.to_be_bytes()).collect()
+fn server_ids_out(servers: &BTreeSet<ServerId>) -> Vec<u8> {
+    servers
+        .iter()
+        .flat_map(|server| server.0.to_be_bytes())
+        .collect()
 }
 
 mod dump;

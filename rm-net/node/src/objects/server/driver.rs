@@ -14,16 +14,16 @@ use std::time::{Duration, Instant};
 
 use rm_core::access::Identity;
 use rm_txn::{
-    Attempt, Effect, Home, HomeId, Input, Key, Limits, Outcome, Part, PartId, Refusal, Reminder,
-    Request, Standing, TransactionId,
+    Attempt, CommitState, Effect, Input, Key, Limits, ObjectServer, Outcome, Part, PartId, Refusal,
+    Reminder, Request, ServerId, TransactionId,
 };
 use tokio::sync::oneshot;
 
-use super::database::{HomeAddress, Log};
+use super::database::{Log, ObjectServerAddress};
 use super::participants::Job;
 use super::submission::WITHIN;
-use super::{ObjectHome, Responder};
-use crate::objects::send_queue::Outlet;
+use super::{ObjectServerHandle, Responder};
+use crate::objects::send_queue::SendQueue;
 use crate::objects::wire::{self, pb};
 use crate::sys::clock::stamp_now;
 use crate::sys::executor::AbortOnDrop;
@@ -41,31 +41,31 @@ const LOG_TARGET: &str = "rm_net::objects::home::driver";
 const REMIND: Duration = Duration::from_millis(500);
 const REMIND_MAX: Duration = Duration::from_secs(30);
 /// The delay before a failed disk is tried again.
-const RECOVER: Duration = Duration::from_secs(1);
+const RECOVERY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An event for the driver thread.
 #[derive(Debug)]
-pub(super) enum HomeEvent {
+pub(super) enum ObjectEvent {
     Input(Input),
-    Asked(Question, Responder),
+    Asked(ObjectQuery, Responder),
     /// The object servers that a transaction was waiting for are now connected, or an error
     /// explains why they are not.
     Reached(TransactionId, Result<(), String>),
     /// The address of another object server has changed.
-    Place(HomeId, HomeAddress),
+    Place(ServerId, ObjectServerAddress),
     /// A connection to or from another object server has been established.
-    IsBack,
+    PeerConnected,
     /// Queue capacity that is freed when the driver has handled all earlier events.
     Release(tokio::sync::OwnedSemaphorePermit),
     /// An event about the database as a whole.
-    Upkeep(maintenance::Upkeep),
+    Maintenance(maintenance::MaintenanceEvent),
     /// Stops the driver.
     Stop(oneshot::Sender<()>),
 }
 
 /// A request from a client or an operator.
 #[derive(Debug)]
-pub(super) enum Question {
+pub(super) enum ObjectQuery {
     Run(Submission),
     Withdraw(TransactionId),
     Outcome(TransactionId),
@@ -106,7 +106,7 @@ struct Broken {
 
 /// A timer of the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum HomeTimer {
+enum TxnTimer {
     Remind(Reminder, Duration),
     Expire(TransactionId),
     /// The timeout of a read.
@@ -116,17 +116,17 @@ enum HomeTimer {
 }
 
 /// The state machine, its database, and the requests that are waiting for it.
-pub(super) struct HomeDriver {
-    home: Home,
+pub(super) struct ObjectDriver {
+    server: ObjectServer,
     log: Log,
-    face: Weak<ObjectHome>,
+    handle: Weak<ObjectServerHandle>,
     /// The clients that are waiting for the outcome of each transaction.
     clients: HashMap<TransactionId, Vec<Responder>>,
     /// Transactions that have not been passed to the state machine yet.
     awaiting: BTreeMap<TransactionId, Awaiting>,
     reads: HashMap<u64, Responder>,
     next_read: u64,
-    alarms: BinaryHeap<Reverse<(Instant, HomeTimer)>>,
+    alarms: BinaryHeap<Reverse<(Instant, TxnTimer)>>,
     effects: Vec<Effect>,
     /// Responses that are held back until the current batch is on disk, like effects.
     answers: Vec<(Responder, pb::response::Answer)>,
@@ -140,19 +140,19 @@ pub(super) struct HomeDriver {
     future_ids: future_ids::FutureIds,
 }
 
-impl HomeDriver {
-    pub(super) fn new(log: Log, face: Weak<ObjectHome>) -> rusqlite::Result<Self> {
+impl ObjectDriver {
+    pub(super) fn new(log: Log, handle: Weak<ObjectServerHandle>) -> rusqlite::Result<Self> {
         let mut effects = Vec::new();
         let limits = Limits {
             read_bytes_max: wire::READ_BYTES_MAX,
             ..Limits::default()
         };
         let started = (limits, log.records()?);
-        let home = Home::new(log.id(), log.run(), started, &log, &mut effects);
+        let server = ObjectServer::new(log.id(), log.run(), started, &log, &mut effects);
         Ok(Self {
-            home,
+            server,
             log,
-            face,
+            handle,
             clients: HashMap::new(),
             awaiting: BTreeMap::new(),
             reads: HashMap::new(),
@@ -184,20 +184,20 @@ impl HomeDriver {
             Job::Apply(id, ..) => self.applying.insert(*id),
             Job::Check(..) => true,
         };
-        if let Some(face) = self.face.upgrade().filter(|_| is_new) {
-            face.start_job(job);
+        if let Some(handle) = self.handle.upgrade().filter(|_| is_new) {
+            handle.start_job(job);
         }
     }
 
     fn input(&mut self, input: Input) {
-        self.home.input(input, &mut self.log, &mut self.effects);
+        self.server.input(input, &mut self.log, &mut self.effects);
     }
 
-    fn take(&mut self, event: HomeEvent) {
+    fn take(&mut self, event: ObjectEvent) {
         let Some(event) = self.screen(event) else {
             return;
         };
-        if let HomeEvent::Input(Input::Applied(id)) = &event {
+        if let ObjectEvent::Input(Input::Applied(id)) = &event {
             self.applying.remove(id);
         }
         if let Some(broken) = &self.broken {
@@ -205,71 +205,72 @@ impl HomeDriver {
             return self.take_while_broken(event, why, is_readable);
         }
         match event {
-            HomeEvent::Input(input) => self.input(input),
-            HomeEvent::Asked(question, reply) => self.on_question(question, reply),
-            HomeEvent::Reached(id, Ok(())) => {
+            ObjectEvent::Input(input) => self.input(input),
+            ObjectEvent::Asked(query, reply) => self.on_query(query, reply),
+            ObjectEvent::Reached(id, Ok(())) => {
                 if let Some(awaiting) = self.awaiting.remove(&id) {
                     self.begin(awaiting.run);
                 }
             }
-            HomeEvent::Reached(id, Err(why)) => {
+            ObjectEvent::Reached(id, Err(why)) => {
                 self.withdraw(id, pb::failure::Code::Unavailable, &why);
             }
-            HomeEvent::Place(home, place) => self.log.note_place(home, &place),
-            HomeEvent::IsBack => self.hurry(),
-            HomeEvent::Release(capacity) => drop(capacity),
+            ObjectEvent::Place(server, place) => self.log.note_place(server, &place),
+            ObjectEvent::PeerConnected => self.hurry(),
+            ObjectEvent::Release(capacity) => drop(capacity),
             // The loop and `screen` have handled these.
-            HomeEvent::Stop(_) | HomeEvent::Upkeep(_) => {}
+            ObjectEvent::Stop(_) | ObjectEvent::Maintenance(_) => {}
         }
     }
 
-    fn on_question(&mut self, question: Question, reply: Responder) {
+    fn on_query(&mut self, query: ObjectQuery, reply: Responder) {
         use pb::response::Answer;
-        if let Question::Run(Submission { id, .. }) | Question::Withdraw(id) | Question::Outcome(id) =
-            &question
+        if let ObjectQuery::Run(Submission { id, .. })
+        | ObjectQuery::Withdraw(id)
+        | ObjectQuery::Outcome(id) = &query
             && !self.future_ids.admit(*id, stamp_now().as_nanos())
         {
             let text = "too many recent transactions have IDs from the future: synchronize the clocks of clients and servers";
             return reply.fail(pb::failure::Code::TooMany, text);
         }
-        let answer = match question {
-            Question::Run(run) => {
+        let answer = match query {
+            ObjectQuery::Run(run) => {
                 self.clients.entry(run.id).or_default().push(reply);
                 return self.begin(run);
             }
-            Question::Read(keys) => {
+            ObjectQuery::Read(keys) => {
                 let token = self.next_read;
                 self.next_read += 1;
                 self.reads.insert(token, reply);
-                self.alarm(WITHIN, HomeTimer::Unread(token));
+                self.alarm(WITHIN, TxnTimer::Unread(token));
                 return self.input(Input::Read { token, keys });
             }
-            Question::Withdraw(id) => {
+            ObjectQuery::Withdraw(id) => {
                 let text = "the client withdrew the transaction";
                 self.withdraw(id, pb::failure::Code::Withdrawn, text);
                 Answer::Settled(true)
             }
-            Question::Outcome(id) => self.outcome(id),
-            Question::Find(find) => {
+            ObjectQuery::Outcome(id) => self.outcome(id),
+            ObjectQuery::Find(find) => {
                 let found = self.log.find(&find.prefix, &find.after);
-                let names = self.face.upgrade().map(|face| face.places.names());
+                let names = self.handle.upgrade().map(|handle| handle.addresses.names());
                 Answer::Values(wire::values_out(&found, &names.unwrap_or_default()))
             }
-            Question::Confirm(confirmation) => return self.confirm(&confirmation, reply),
-            Question::Marks(find, who) => {
-                let Some(face) = self.face.upgrade() else {
+            ObjectQuery::Confirm(confirmation) => return self.confirm(&confirmation, reply),
+            ObjectQuery::Marks(find, who) => {
+                let Some(handle) = self.handle.upgrade() else {
                     return;
                 };
                 let marks = self
                     .log
-                    .marks(&find.after, |key| face.may_see_mark(&who, key));
-                Answer::Values(wire::values_out(&marks, &face.places.names()))
+                    .marks(&find.after, |key| handle.may_see_mark(&who, key));
+                Answer::Values(wire::values_out(&marks, &handle.addresses.names()))
             }
-            Question::Maintenance(request, who) => {
+            ObjectQuery::Maintenance(request, who) => {
                 return self.maintenance.queue(request, who, reply);
             }
-            Question::Pending => Answer::Pending(self.pending()),
-            Question::Settle(settlement) => self.settle(settlement),
+            ObjectQuery::Pending => Answer::Pending(self.pending()),
+            ObjectQuery::Settle(settlement) => self.settle(settlement),
         };
         self.answers.push((reply, answer));
     }
@@ -283,8 +284,8 @@ impl HomeDriver {
         if self.awaiting.contains_key(&id) {
             return running();
         }
-        if let Some(coordinator) = self.home.coordinator_of(id) {
-            let names = self.face.upgrade().map(|face| face.places.names());
+        if let Some(coordinator) = self.server.coordinator_of(id) {
+            let names = self.handle.upgrade().map(|handle| handle.addresses.names());
             let node = names.and_then(|mut names| names.remove(&coordinator));
             let text =
                 "the transaction is prepared here, and only its coordinator knows the outcome";
@@ -298,16 +299,16 @@ impl HomeDriver {
         if let Some(version) = self.log.participated(id) {
             return Answer::Committed(version);
         }
-        match self.home.standing(id, &self.log) {
-            Standing::Ended(Outcome::Refused(refusal)) => {
+        match self.server.commit_state(id, &self.log) {
+            CommitState::Ended(Outcome::Refused(refusal)) => {
                 self.log.refuse(id);
                 failure(pb::failure::Code::Nothing, &refusal.to_string())
             }
             // Sums are values, which only the transaction's own client may see.
-            Standing::Ended(Outcome::Committed(version, _)) => Answer::Committed(version),
-            Standing::Ended(outcome) => self.outcome_out(outcome),
-            Standing::Running => running(),
-            Standing::Unknown => {
+            CommitState::Ended(Outcome::Committed(version, _)) => Answer::Committed(version),
+            CommitState::Ended(outcome) => self.outcome_out(outcome),
+            CommitState::Running => running(),
+            CommitState::Unknown => {
                 self.log.refuse(id);
                 self.input(Input::Withdraw(id));
                 let text = "this object server has not committed such a transaction";
@@ -328,7 +329,7 @@ impl HomeDriver {
 
     /// Passes a transaction to the state machine once all of its object servers are connected.
     fn begin(&mut self, run: Submission) {
-        let Some(face) = self.face.upgrade() else {
+        let Some(handle) = self.handle.upgrade() else {
             return;
         };
         if self.awaiting.contains_key(&run.id) {
@@ -337,8 +338,8 @@ impl HomeDriver {
         let mut parts = BTreeMap::new();
         let mut absent = Vec::new();
         for (node, part) in &run.parts {
-            match face.home_named(node) {
-                Some(home) if parts.insert(home, Arc::clone(part)).is_some() => {
+            match handle.server_named(node) {
+                Some(server) if parts.insert(server, Arc::clone(part)).is_some() => {
                     let text = format!(
                         "'{node}' and another name refer to the same object server: use only one \
                      of the names"
@@ -353,14 +354,15 @@ impl HomeDriver {
             }
         }
         // The outcome of a known transaction can be reported without the unreachable servers.
-        if !absent.is_empty() && self.home.standing(run.id, &self.log) == Standing::Unknown {
+        if !absent.is_empty() && self.server.commit_state(run.id, &self.log) == CommitState::Unknown
+        {
             if self.awaiting.len() >= Limits::default().pending_max {
                 self.input(Input::Withdraw(run.id));
                 let replies = self.clients.remove(&run.id).unwrap_or_default();
                 let (code, text) = (pb::failure::Code::TooMany, Refusal::TooMany.to_string());
                 return (replies.into_iter()).for_each(|reply| reply.fail(code, &*text));
             }
-            let _calling = face.call_for(run.id, absent.clone(), run.until);
+            let _calling = handle.dial_for(run.id, absent.clone(), run.until);
             let awaiting = Awaiting {
                 run,
                 absent,
@@ -378,12 +380,12 @@ impl HomeDriver {
             is_impatient: run.is_impatient,
             needs_confirmation: run.needs_confirmation,
         }));
-        if self.home.is_running(run.id) {
-            self.alarm(left, HomeTimer::Expire(run.id));
+        if self.server.is_running(run.id) {
+            self.alarm(left, TxnTimer::Expire(run.id));
         }
     }
 
-    fn alarm(&mut self, after: Duration, alarm: HomeTimer) {
+    fn alarm(&mut self, after: Duration, alarm: TxnTimer) {
         self.alarms.push(Reverse((Instant::now() + after, alarm)));
     }
 
@@ -398,16 +400,16 @@ impl HomeDriver {
         {
             self.alarms.pop();
             match alarm {
-                HomeTimer::Remind(reminder, pause) => {
-                    if self.home.remind(reminder, &mut self.effects) {
+                TxnTimer::Remind(reminder, pause) => {
+                    if self.server.remind(reminder, &mut self.effects) {
                         let pause = (2 * pause).min(REMIND_MAX);
-                        self.alarm(pause, HomeTimer::Remind(reminder, pause));
+                        self.alarm(pause, TxnTimer::Remind(reminder, pause));
                     }
                 }
-                HomeTimer::Expire(id) if self.home.is_running(id) => self.expire(id),
-                HomeTimer::Expire(_) => {}
-                HomeTimer::Unconfirmed(id, attempt) => self.input(Input::Unconfirmed(id, attempt)),
-                HomeTimer::Unread(token) => {
+                TxnTimer::Expire(id) if self.server.is_running(id) => self.expire(id),
+                TxnTimer::Expire(_) => {}
+                TxnTimer::Unconfirmed(id, attempt) => self.input(Input::Unconfirmed(id, attempt)),
+                TxnTimer::Unread(token) => {
                     if let Some(reply) = self.reads.remove(&token) {
                         let text =
                             "the read timed out: a transaction has locked one of the objects";
@@ -422,10 +424,10 @@ impl HomeDriver {
     /// Aborts a transaction that has timed out, and reports any unresponsive servers to its
     /// clients.
     fn expire(&mut self, id: TransactionId) {
-        let names = self.face.upgrade().map(|face| face.places.names());
+        let names = self.handle.upgrade().map(|handle| handle.addresses.names());
         let names = names.unwrap_or_default();
-        let silent = self.home.silent(id).into_iter();
-        let silent = silent.filter_map(|home| names.get(&home).map(|name| format!("'{name}'")));
+        let silent = self.server.silent(id).into_iter();
+        let silent = silent.filter_map(|server| names.get(&server).map(|name| format!("'{name}'")));
         let silent = silent.collect::<Vec<_>>().join(", ");
         self.input(Input::Withdraw(id));
         if silent.is_empty() {
@@ -445,8 +447,8 @@ impl HomeDriver {
         let now = Instant::now();
         let alarms = std::mem::take(&mut self.alarms).into_iter();
         let hurried = alarms.map(|Reverse((at, alarm))| match alarm {
-            HomeTimer::Remind(reminder, _) => Reverse((now, HomeTimer::Remind(reminder, REMIND))),
-            HomeTimer::Expire(_) | HomeTimer::Unread(_) | HomeTimer::Unconfirmed(..) => {
+            TxnTimer::Remind(reminder, _) => Reverse((now, TxnTimer::Remind(reminder, REMIND))),
+            TxnTimer::Expire(_) | TxnTimer::Unread(_) | TxnTimer::Unconfirmed(..) => {
                 Reverse((at, alarm))
             }
         });
@@ -455,21 +457,21 @@ impl HomeDriver {
 
     /// Sends the messages and responses that were waiting for the batch to reach the disk.
     fn carry_out(&mut self) {
-        let Some(face) = self.face.upgrade() else {
+        let Some(handle) = self.handle.upgrade() else {
             return;
         };
-        let mut spoken = Spoken::default();
+        let mut spoken = PendingFlush::default();
         for effect in std::mem::take(&mut self.effects) {
             match effect {
                 Effect::Send { to, message } => {
-                    let said = wire::message_out((face.id, to), &message);
-                    spoken.extend(face.put_to(to, said));
+                    let said = wire::message_out((handle.id, to), &message);
+                    spoken.extend(handle.queue_for_peer(to, said));
                 }
                 // A later input of the same batch may have decided the transaction.
                 Effect::AskClient {
                     transaction,
                     attempt,
-                } if self.home.awaits_confirmation(transaction) != Some(attempt) => {}
+                } if self.server.awaits_confirmation(transaction) != Some(attempt) => {}
                 Effect::AskClient {
                     transaction,
                     attempt,
@@ -496,11 +498,11 @@ impl HomeDriver {
                     last_deletion,
                 } => {
                     if let Some(reply) = self.reads.remove(&token) {
-                        let answer = read_out(seen, last_deletion, &face.places.names());
+                        let answer = read_out(seen, last_deletion, &handle.addresses.names());
                         spoken.extend([reply.put(answer)]);
                     }
                 }
-                Effect::Remind(reminder) => self.alarm(REMIND, HomeTimer::Remind(reminder, REMIND)),
+                Effect::Remind(reminder) => self.alarm(REMIND, TxnTimer::Remind(reminder, REMIND)),
             }
         }
         let answers = self.answers.drain(..);
@@ -509,27 +511,27 @@ impl HomeDriver {
         for job in self.log.take_jobs() {
             self.start_job(job);
         }
-        face.note_pending(self.home.pending_count());
+        handle.note_pending(self.server.pending_count());
     }
 
     fn outcome_out(&self, outcome: Outcome) -> pb::response::Answer {
         use pb::response::Answer;
-        let face = self.face.upgrade();
+        let handle = self.handle.upgrade();
         match outcome {
             Outcome::Committed(version, sums) if sums.is_empty() => Answer::Committed(version),
             Outcome::Committed(version, sums) => {
-                let names = face.map(|face| face.places.names());
+                let names = handle.map(|handle| handle.addresses.names());
                 let values = wire::values_out(&sums, &names.unwrap_or_default()).values;
                 Answer::Sums(pb::Sums { version, values })
             }
             Outcome::Read(seen) => {
-                let names = face.map(|face| face.places.names());
+                let names = handle.map(|handle| handle.addresses.names());
                 Answer::Values(wire::values_out(&seen, &names.unwrap_or_default()))
             }
             Outcome::Refused(refusal) => {
                 let mut failure = wire::refusal_out(&refusal);
-                if let Ok(home) = wire::home_in(&failure.home) {
-                    let name = face.and_then(|face| face.places.name_of(home));
+                if let Ok(server) = wire::server_id_in(&failure.home) {
+                    let name = handle.and_then(|handle| handle.addresses.name_of(server));
                     failure.node = name.unwrap_or_default();
                 }
                 Answer::Failure(failure)
@@ -553,31 +555,31 @@ impl HomeDriver {
 /// their tasks. Any further connections are written by their own tasks, concurrently with the next
 /// disk write.
 #[derive(Default)]
-struct Spoken {
-    few: Vec<Outlet>,
+struct PendingFlush {
+    few: Vec<SendQueue>,
 }
 
 /// Maximum number of connections that the driver thread writes itself after a batch.
 const FEW: usize = 2;
 
-impl Extend<Outlet> for Spoken {
-    fn extend<I: IntoIterator<Item = Outlet>>(&mut self, outlets: I) {
-        for outlet in outlets {
-            if self.few.iter().any(|known| known.is_same(&outlet)) {
+impl Extend<SendQueue> for PendingFlush {
+    fn extend<I: IntoIterator<Item = SendQueue>>(&mut self, send_queues: I) {
+        for send_queue in send_queues {
+            if self.few.iter().any(|known| known.is_same(&send_queue)) {
                 continue;
             }
             if self.few.len() == FEW {
-                outlet.wake();
+                send_queue.wake();
             } else {
-                self.few.push(outlet);
+                self.few.push(send_queue);
             }
         }
     }
 }
 
-impl Drop for Spoken {
+impl Drop for PendingFlush {
     fn drop(&mut self) {
-        self.few.iter().for_each(Outlet::write);
+        self.few.iter().for_each(SendQueue::write);
     }
 }
 
@@ -585,7 +587,7 @@ impl Drop for Spoken {
 fn read_out(
     seen: Result<Vec<rm_txn::Seen>, Refusal>,
     last_deletion: rm_txn::Version,
-    names: &BTreeMap<HomeId, String>,
+    names: &BTreeMap<ServerId, String>,
 ) -> pb::response::Answer {
     use pb::response::Answer;
     match seen {

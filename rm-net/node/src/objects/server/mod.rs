@@ -14,20 +14,20 @@ use std::{io, thread};
 
 use rm_core::session::packet::Welcome;
 use rm_process::FixedPath;
-use rm_txn::{HomeId, TransactionId};
+use rm_txn::{ServerId, TransactionId};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::backups::{DatabaseReader, DatabaseReaders};
-use self::database::{DatabaseFiles, HomeAddress, Log, OwnerRecord, ServerName};
-use self::driver::maintenance::Upkeep;
-use self::driver::{HomeDriver, HomeEvent, Question};
+use self::database::{DatabaseFiles, Log, ObjectServerAddress, OwnerRecord, ServerName};
+use self::driver::maintenance::MaintenanceEvent;
+use self::driver::{ObjectDriver, ObjectEvent, ObjectQuery};
 use self::owners::DatabaseOwners;
-use self::peer_addresses::{Places, same_identity};
+use self::peer_addresses::{PeerAddresses, same_identity};
 use self::requests::ObjectCallers;
 use self::responder::Responder;
-use super::send_queue::Outlet;
+use super::send_queue::SendQueue;
 use super::wire::{self, pb};
 use crate::context::access_rules::AccessRules;
 use crate::context::{BoxFuture, NodeContext, ObjectService};
@@ -63,11 +63,11 @@ const TICK: Duration = Duration::from_secs(1);
 
 /// The settings of an object server.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct HomeSettings {
+pub(crate) struct ObjectServerSettings {
     /// The address at which other nodes reach this server.
     pub(crate) address: String,
     /// The names and addresses of other object servers.
-    pub(crate) homes: Vec<(String, String)>,
+    pub(crate) servers: Vec<(String, String)>,
     pub(crate) participants: Participants,
     /// The previous server name, under which the data directory may have stored objects.
     pub(crate) renamed_from: Option<String>,
@@ -81,12 +81,12 @@ pub(crate) struct HomeSettings {
 
 /// The state of an object server that its connections share, and their interface to the driver.
 #[derive(Debug)]
-pub(crate) struct ObjectHome {
-    id: HomeId,
+pub(crate) struct ObjectServerHandle {
+    id: ServerId,
     node: String,
     address: String,
-    events: mpsc::Sender<HomeEvent>,
-    places: Places,
+    events: mpsc::Sender<ObjectEvent>,
+    addresses: PeerAddresses,
     callers: ObjectCallers,
     /// The number of transactions in flight.
     pending: AtomicUsize,
@@ -107,7 +107,7 @@ pub(crate) struct ObjectHome {
     context: std::sync::Weak<NodeContext>,
 }
 
-impl ObjectService for ObjectHome {
+impl ObjectService for ObjectServerHandle {
     fn serve(self: Arc<Self>, pending: PendingConnection, welcome: Welcome) -> BoxFuture<'static> {
         Box::pin(self.serve_connection(pending, welcome))
     }
@@ -120,7 +120,7 @@ impl ObjectService for ObjectHome {
         Box::pin(async {
             self.readers.cancel_all();
             let (done, ended) = oneshot::channel();
-            let _ = self.events.send(HomeEvent::Stop(done));
+            let _ = self.events.send(ObjectEvent::Stop(done));
             let _ = ended.await;
         })
     }
@@ -160,7 +160,11 @@ fn start_error(dir: &FixedPath, error: rusqlite::Error) -> StartError {
 }
 
 /// Opens the database, unless it belongs to another server name.
-fn open_log(dir: &FixedPath, name: &str, settings: &HomeSettings) -> Result<Log, StartError> {
+fn open_log(
+    dir: &FixedPath,
+    name: &str,
+    settings: &ObjectServerSettings,
+) -> Result<Log, StartError> {
     let unusable = |error| start_error(dir, error);
     let lock = settings.must_lock.then(|| LockedDir::take(dir.clone()));
     let (lock, participants) = (lock.transpose()?, settings.participants.clone());
@@ -186,32 +190,32 @@ fn open_log(dir: &FixedPath, name: &str, settings: &HomeSettings) -> Result<Log,
     Ok(log)
 }
 
-impl ObjectHome {
+impl ObjectServerHandle {
     /// Opens the database in `dir` and starts the driver thread.
     pub(crate) fn open(
         context: &Arc<NodeContext>,
         transport: Transport,
         dir: &FixedPath,
-        settings: HomeSettings,
+        settings: ObjectServerSettings,
     ) -> Result<Arc<Self>, StartError> {
         let unusable = |error| start_error(dir, error);
         let log = open_log(dir, &context.name, &settings)?;
         let suspension = log.suspension().map_err(unusable)?;
-        let places = Places::default();
-        places.remember(log.places().map_err(unusable)?);
-        let own = HomeAddress {
+        let addresses = PeerAddresses::default();
+        addresses.remember(log.addresses().map_err(unusable)?);
+        let own = ObjectServerAddress {
             node: context.name.clone(),
             address: settings.address.clone(),
         };
-        places.remember([(log.id(), own)]);
-        places.tell(settings.homes);
+        addresses.remember([(log.id(), own)]);
+        addresses.tell(settings.servers);
         let (events, inbox) = mpsc::channel();
-        let home = Arc::new(Self {
+        let server = Arc::new(Self {
             id: log.id(),
             node: context.name.clone(),
             address: settings.address,
             events,
-            places,
+            addresses,
             callers: ObjectCallers::default(),
             pending: AtomicUsize::new(0),
             oldest_stamp: AtomicU64::new(u64::MAX),
@@ -226,17 +230,17 @@ impl ObjectHome {
             ended: context.ended.clone(),
             context: Arc::downgrade(context),
         });
-        let mut driver = HomeDriver::new(log, Arc::downgrade(&home)).map_err(unusable)?;
+        let mut driver = ObjectDriver::new(log, Arc::downgrade(&server)).map_err(unusable)?;
         driver.set_suspension(suspension.as_deref());
         thread::Builder::new()
             .name("rm-objects".into())
             .spawn(move || driver.run(&inbox))
             .map_err(StartError::NoThread)?;
-        home.greet();
+        server.greet();
         let executor = &context.executor;
-        executor.spawn(Arc::clone(&home).meet_peers(settings.is_member));
-        executor.spawn(Arc::clone(&home).tick_until_stopped());
-        Ok(home)
+        executor.spawn(Arc::clone(&server).meet_peers(settings.is_member));
+        executor.spawn(Arc::clone(&server).tick_until_stopped());
+        Ok(server)
     }
 
     async fn tick_until_stopped(self: Arc<Self>) {
@@ -244,7 +248,7 @@ impl ObjectHome {
             // `Relaxed` is enough, because the flag only keeps ticks from piling up while the disk
             // hangs.
             if !self.is_tick_queued.swap(true, Ordering::Relaxed) {
-                self.tell(HomeEvent::Upkeep(Upkeep::Tick));
+                self.tell(ObjectEvent::Maintenance(MaintenanceEvent::Tick));
             }
         }
         self.stop().await;
@@ -265,22 +269,22 @@ impl ObjectHome {
 
     /// Passes an event to the driver. Backup requests bypass the driver, because it is blocked
     /// while a backup pauses commits.
-    fn tell(&self, event: HomeEvent) {
+    fn tell(&self, event: ObjectEvent) {
         use pb::maintenance::Request;
-        let HomeEvent::Asked(Question::Maintenance(request, who), reply) = event else {
+        let ObjectEvent::Asked(ObjectQuery::Maintenance(request, who), reply) = event else {
             // After the thread has ended, the connection ends soon too.
             return drop(self.events.send(event));
         };
-        let Some(home) = reply.caller.home.upgrade() else {
+        let Some(server) = reply.caller.server.upgrade() else {
             return;
         };
         match request.request {
-            Some(Request::Status(keys)) => DatabaseReader::spawn(home, who, Some(keys), reply),
-            Some(Request::BeginBackup(_)) => DatabaseReader::spawn(home, who, None, reply),
+            Some(Request::Status(keys)) => DatabaseReader::spawn(server, who, Some(keys), reply),
+            Some(Request::BeginBackup(_)) => DatabaseReader::spawn(server, who, None, reply),
             Some(Request::Backup(step)) => self.readers.forward(step, reply),
             _ => {
-                let question = Question::Maintenance(request, who);
-                let _ = self.events.send(HomeEvent::Asked(question, reply));
+                let query = ObjectQuery::Maintenance(request, who);
+                let _ = self.events.send(ObjectEvent::Asked(query, reply));
             }
         }
     }
@@ -298,7 +302,7 @@ impl ObjectHome {
         };
         let members = view.members().iter();
         let members = members.filter(|member| member.name != self.node.as_bytes());
-        self.places.tell(members.map(|member| {
+        self.addresses.tell(members.map(|member| {
             let name = String::from_utf8_lossy(&member.name).into_owned();
             (name, member.address.clone())
         }));
@@ -309,62 +313,62 @@ impl ObjectHome {
     fn on_introduction(
         &self,
         introduction: &pb::Introduction,
-        outlet: &Outlet,
-    ) -> Result<HomeId, String> {
-        let home = wire::home_in(&introduction.home).map_err(|error| error.to_string())?;
-        let place = HomeAddress {
+        send_queue: &SendQueue,
+    ) -> Result<ServerId, String> {
+        let server = wire::server_id_in(&introduction.home).map_err(|error| error.to_string())?;
+        let place = ObjectServerAddress {
             node: introduction.node.clone(),
             address: introduction.address.clone(),
         };
-        let introduced = if home == self.id {
+        let introduced = if server == self.id {
             Err(same_identity(&self.node, &place.node))
         } else {
-            self.places.introduce(home, place, outlet)
+            self.addresses.introduce(server, place, send_queue)
         };
-        for (home, place) in
+        for (server, place) in
             introduced.inspect_err(|why| tracing::error!(target: LOG_TARGET, "{why}"))?
         {
-            self.tell(HomeEvent::Place(home, place));
+            self.tell(ObjectEvent::Place(server, place));
         }
         let expected = introduction.owners.iter().find(|it| it.node == self.node);
         let expected = expected.and_then(|owner| {
             Some(OwnerRecord {
-                home: wire::home_in(&owner.home).ok()?,
+                server: wire::server_id_in(&owner.home).ok()?,
                 generation: owner.generation,
                 version: owner.version,
             })
         });
-        self.tell(HomeEvent::Upkeep(Upkeep::Introduced {
+        self.tell(ObjectEvent::Maintenance(MaintenanceEvent::Introduced {
             node: introduction.node.clone(),
-            home,
+            server,
             generation: introduction.generation,
             expected,
         }));
-        self.tell(HomeEvent::IsBack);
-        Ok(home)
+        self.tell(ObjectEvent::PeerConnected);
+        Ok(server)
     }
 
     /// Returns the identity of the object server `node`, if it is this server or is connected to
     /// it.
-    fn home_named(&self, node: &str) -> Option<HomeId> {
+    fn server_named(&self, node: &str) -> Option<ServerId> {
         if node == self.node {
             return Some(self.id);
         }
-        self.places.present(node)
+        self.addresses.present(node)
     }
 
     /// Spawns a task that connects to the object servers that a transaction needs, and reports the
     /// result to the driver. Dropping the handle aborts the task.
-    fn call_for(
+    fn dial_for(
         self: &Arc<Self>,
         transaction: TransactionId,
         nodes: Vec<String>,
         until: Instant,
     ) -> AbortOnDrop<()> {
-        let home = Arc::clone(self);
+        let server = Arc::clone(self);
         AbortOnDrop::new(self.executor.spawn(async move {
-            let reached = home.reach(nodes, until).await;
-            home.tell(HomeEvent::Reached(transaction, reached));
+            let reached = server.reach(nodes, until).await;
+            server.tell(ObjectEvent::Reached(transaction, reached));
         }))
     }
 }

@@ -10,13 +10,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use rm_process::Unpoisoned as _;
-use rm_txn::{HomeId, Version};
+use rm_txn::{ServerId, Version};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::ObjectHome;
+use super::ObjectServerHandle;
 use super::database::OwnerRecord;
-use super::driver::HomeEvent;
-use super::driver::maintenance::Upkeep;
+use super::driver::ObjectEvent;
+use super::driver::maintenance::MaintenanceEvent;
 use crate::objects::wire::{self, pb};
 
 const LOG_TARGET: &str = "rm_net::objects::home::owners";
@@ -69,7 +69,7 @@ impl DatabaseOwners {
         let table = self.table();
         let owners = table.peers.iter().map(|(node, record)| pb::Owner {
             node: node.clone(),
-            home: wire::home_out(record.home),
+            home: wire::server_id_out(record.server),
             generation: record.generation,
             version: record.version,
         });
@@ -83,13 +83,13 @@ impl DatabaseOwners {
     pub(super) fn on_introduction(
         &self,
         node: &str,
-        home: HomeId,
+        server: ServerId,
         generation: Option<u64>,
     ) -> Option<OwnerRecord> {
         let mut table = self.table();
         if let Some(known) = table.peers.get(node) {
             let is_newer = generation.is_some_and(|it| it > known.generation);
-            if known.home == home && !is_newer {
+            if known.server == server && !is_newer {
                 return None;
             }
             if generation.is_some() && !is_newer {
@@ -107,22 +107,22 @@ impl DatabaseOwners {
             );
         }
         let record = OwnerRecord {
-            home,
+            server,
             generation: generation.unwrap_or(0),
             version: 0,
         };
-        table.peers.retain(|_, other| other.home != home);
+        table.peers.retain(|_, other| other.server != server);
         table
             .unsaved
-            .retain(|name, other| name != node && other.home != home);
+            .retain(|name, other| name != node && other.server != server);
         table.peers.insert(node.into(), record);
         Some(record)
     }
 
-    /// Records that the database `home` has `version` on disk.
-    pub(super) fn on_version(&self, home: HomeId, version: Version) {
+    /// Records that the database `server` has `version` on disk.
+    pub(super) fn on_version(&self, server: ServerId, version: Version) {
         let KnownDatabases { peers, unsaved, .. } = &mut *self.table();
-        let peer = peers.iter_mut().find(|(_, record)| record.home == home);
+        let peer = peers.iter_mut().find(|(_, record)| record.server == server);
         if let Some((node, record)) = peer.filter(|(_, record)| record.version < version) {
             record.version = version;
             unsaved.insert(node.clone(), *record);
@@ -140,7 +140,7 @@ impl DatabaseOwners {
     }
 }
 
-impl ObjectHome {
+impl ObjectServerHandle {
     /// Exchanges introductions with the peers that this database has no record of.
     pub(super) async fn meet_peers(self: Arc<Self>, is_member: bool) {
         while is_member && !self.learn_members() {
@@ -149,14 +149,14 @@ impl ObjectHome {
             }
             sleep(VIEW_POLL).await;
         }
-        let met: Vec<_> = self.places.names().into_values().collect();
-        let peers = self.places.all().into_iter();
+        let met: Vec<_> = self.addresses.names().into_values().collect();
+        let peers = self.addresses.all().into_iter();
         let peers = peers.filter(|(node, _)| !met.contains(node));
         let calls = peers.map(|(node, address)| self.call_once(&node, &address));
         let deadline = Instant::now() + PEER_TIMEOUT;
         for mut call in calls.collect::<Vec<_>>() {
             let _ = timeout_at(deadline, call.wait_for(Option::is_some)).await;
         }
-        self.tell(HomeEvent::Upkeep(Upkeep::PeersMet));
+        self.tell(ObjectEvent::Maintenance(MaintenanceEvent::PeersMet));
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use rm_txn::{Attempt, Input, Operation, Part, PartId, Version};
 use thiserror::Error;
 
-use super::driver::HomeEvent;
+use super::driver::ObjectEvent;
 use crate::sys::backoff::Backoff;
 use crate::sys::executor::Executor;
 
@@ -129,7 +129,7 @@ impl Participants {
     }
 
     /// Returns `true` if `part` writes an object that belongs to a participant.
-    pub(super) fn are_in(&self, part: &Part) -> bool {
+    pub(super) fn are_affected_by(&self, part: &Part) -> bool {
         let mut steps = part.steps.iter();
         !self.0.is_empty()
             && steps.any(|step| step.operation.is_write() && self.of(step.key.as_bytes()).is_some())
@@ -170,7 +170,7 @@ impl Participants {
     }
 
     /// Runs `job` in the background, and sends the result to the driver.
-    pub(super) fn start(&self, job: Job, executor: &Executor, events: mpsc::Sender<HomeEvent>) {
+    pub(super) fn start(&self, job: Job, executor: &Executor, events: mpsc::Sender<ObjectEvent>) {
         let (all, executor) = (self.clone(), executor.clone());
         executor.clone().spawn(async move {
             let input = match job {
@@ -206,7 +206,7 @@ impl Participants {
                 }
             };
             // If the server has stopped, it resumes the transaction at the next start.
-            let _ = events.send(HomeEvent::Input(input));
+            let _ = events.send(ObjectEvent::Input(input));
         });
     }
 }

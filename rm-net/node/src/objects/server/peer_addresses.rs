@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use rm_process::Unpoisoned as _;
-use rm_txn::HomeId;
+use rm_txn::ServerId;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
-use super::ObjectHome;
-use super::database::HomeAddress;
-use crate::objects::send_queue::{OUTLET_MAX, Outlet, outlet};
+use super::ObjectServerHandle;
+use super::database::ObjectServerAddress;
+use crate::objects::send_queue::{SEND_QUEUE_MAX, SendQueue, send_queue};
 use crate::objects::wire::{self, Said, pb};
 use crate::sys::backoff::Backoff;
 
@@ -25,37 +25,40 @@ const AGAIN_MAX: Duration = Duration::from_secs(1);
 
 /// The object servers that this server knows.
 #[derive(Debug, Default)]
-pub(super) struct Places {
-    table: Mutex<HomeTable>,
+pub(super) struct PeerAddresses {
+    table: Mutex<PeerAddressTable>,
     /// Notified when an object server introduces itself.
     arrived: Notify,
 }
 
 #[derive(Debug, Default)]
-struct HomeTable {
+struct PeerAddressTable {
     /// The last known address of each object server. An empty address means that another server has
     /// taken over its name.
-    seen: HashMap<HomeId, HomeAddress>,
+    seen: HashMap<ServerId, ObjectServerAddress>,
     /// The send queue of the connection to each object server.
-    outlets: HashMap<HomeId, Outlet>,
+    send_queues: HashMap<ServerId, SendQueue>,
     /// The identity of the connected object server that currently has each name.
-    present: HashMap<String, HomeId>,
+    present: HashMap<String, ServerId>,
     /// The address of each server name, from the configuration or the cluster view.
     told: BTreeMap<String, String>,
     /// The time and reason of the last refused connection to each server.
     refusals: HashMap<String, (Instant, String)>,
     /// The connection attempts in progress, by server name. Each receiver yields the identity of
     /// the server that responded.
-    calls: HashMap<String, watch::Receiver<Option<HomeId>>>,
+    calls: HashMap<String, watch::Receiver<Option<ServerId>>>,
 }
 
-impl Places {
-    fn table(&self) -> MutexGuard<'_, HomeTable> {
+impl PeerAddresses {
+    fn table(&self) -> MutexGuard<'_, PeerAddressTable> {
         self.table.lock().unpoisoned()
     }
 
-    pub(super) fn remember(&self, places: impl IntoIterator<Item = (HomeId, HomeAddress)>) {
-        self.table().seen.extend(places);
+    pub(super) fn remember(
+        &self,
+        addresses: impl IntoIterator<Item = (ServerId, ObjectServerAddress)>,
+    ) {
+        self.table().seen.extend(addresses);
     }
 
     /// Records the addresses of `nodes` from the configuration or the cluster view.
@@ -67,8 +70,8 @@ impl Places {
     pub(super) fn forget(&self, node: &str) -> bool {
         let mut table = self.table();
         let seen = table.seen.extract_if(|_, place| place.node == node);
-        let seen: Vec<_> = seen.map(|(home, _)| home).collect();
-        table.outlets.retain(|home, _| !seen.contains(home));
+        let seen: Vec<_> = seen.map(|(server, _)| server).collect();
+        table.send_queues.retain(|server, _| !seen.contains(server));
         table.present.remove(node);
         table.refusals.remove(node);
         table.told.remove(node).is_some() || !seen.is_empty()
@@ -95,27 +98,27 @@ impl Places {
         table.told.get(node).or_else(seen).cloned()
     }
 
-    pub(super) fn name_of(&self, home: HomeId) -> Option<String> {
+    pub(super) fn name_of(&self, server: ServerId) -> Option<String> {
         let table = self.table();
-        table.seen.get(&home).map(|place| place.node.clone())
+        table.seen.get(&server).map(|place| place.node.clone())
     }
 
-    pub(super) fn names(&self) -> BTreeMap<HomeId, String> {
+    pub(super) fn names(&self) -> BTreeMap<ServerId, String> {
         let table = self.table();
         let seen = table.seen.iter();
-        seen.map(|(home, place)| (*home, place.node.clone()))
+        seen.map(|(server, place)| (*server, place.node.clone()))
             .collect()
     }
 
     /// Returns the identity of the object server `node` if there is an open connection to it.
-    pub(super) fn present(&self, node: &str) -> Option<HomeId> {
+    pub(super) fn present(&self, node: &str) -> Option<ServerId> {
         let table = self.table();
-        let home = table.present.get(node)?;
+        let server = table.present.get(node)?;
         let is_open = table
-            .outlets
-            .get(home)
-            .is_some_and(|outlet| !outlet.is_closed());
-        is_open.then_some(*home)
+            .send_queues
+            .get(server)
+            .is_some_and(|send_queue| !send_queue.is_closed());
+        is_open.then_some(*server)
     }
 
     /// Records that the rules of either side forbid a connection to `node`.
@@ -134,16 +137,16 @@ impl Places {
     /// identity if they run on copies of one data directory.
     pub(super) fn introduce(
         &self,
-        home: HomeId,
-        place: HomeAddress,
-        outlet: &Outlet,
-    ) -> Result<Vec<(HomeId, HomeAddress)>, String> {
+        server: ServerId,
+        place: ObjectServerAddress,
+        send_queue: &SendQueue,
+    ) -> Result<Vec<(ServerId, ObjectServerAddress)>, String> {
         let mut table = self.table();
         let rival = table
             .present
             .get(&place.node)
-            .filter(|rival| **rival != home);
-        let rival = rival.and_then(|rival| table.outlets.get(rival));
+            .filter(|rival| **rival != server);
+        let rival = rival.and_then(|rival| table.send_queues.get(rival));
         if rival.is_some_and(|rival| !rival.is_closed()) {
             return Err(format!(
                 "two object servers are named '{}', and one of them is at {}: give each a \
@@ -151,29 +154,29 @@ impl Places {
                 place.node, place.address
             ));
         }
-        let known = table.outlets.get(&home);
-        let known = known.filter(|known| !known.is_closed() && !known.is_same(outlet));
-        let former = table.seen.get(&home).map(|former| former.node.clone());
+        let known = table.send_queues.get(&server);
+        let known = known.filter(|known| !known.is_closed() && !known.is_same(send_queue));
+        let former = table.seen.get(&server).map(|former| former.node.clone());
         if let Some(former) = former.filter(|former| known.is_some() && *former != place.node) {
             return Err(same_identity(&former, &place.node));
         }
         // Prefer the newest connection, because the existing entry may be an attempt that never
         // connects.
-        table.outlets.insert(home, outlet.clone());
+        table.send_queues.insert(server, send_queue.clone());
         // The server may have had a different name before.
-        table.present.retain(|_, other| *other != home);
-        table.present.insert(place.node.clone(), home);
+        table.present.retain(|_, other| *other != server);
+        table.present.insert(place.node.clone(), server);
         let mut news = Vec::new();
         self.arrived.notify_waiters();
         // The server that had this name before is gone, so stop dialing its address.
         for (former, known) in &mut table.seen {
-            if *former != home && known.node == place.node && !known.address.is_empty() {
+            if *former != server && known.node == place.node && !known.address.is_empty() {
                 known.address.clear();
                 news.push((*former, known.clone()));
             }
         }
-        if table.seen.insert(home, place.clone()) != Some(place.clone()) {
-            news.push((home, place));
+        if table.seen.insert(server, place.clone()) != Some(place.clone()) {
+            news.push((server, place));
         }
         Ok(news)
     }
@@ -187,64 +190,66 @@ pub(super) fn same_identity(one: &str, other: &str) -> String {
     )
 }
 
-impl ObjectHome {
+impl ObjectServerHandle {
     /// Sends a message to another object server. Delivery is not guaranteed.
-    pub(super) fn say_to(self: &Arc<Self>, to: HomeId, said: Said) {
-        if let Some(outlet) = self.put_to(to, said) {
-            outlet.write();
+    pub(super) fn send_to_peer(self: &Arc<Self>, to: ServerId, said: Said) {
+        if let Some(send_queue) = self.queue_for_peer(to, said) {
+            send_queue.write();
         }
     }
 
     /// Queues a message for another object server, and returns the send queue that the caller must
     /// flush.
-    pub(super) fn put_to(self: &Arc<Self>, to: HomeId, said: Said) -> Option<Outlet> {
-        let outlet = self.outlet_to(to)?;
+    pub(super) fn queue_for_peer(self: &Arc<Self>, to: ServerId, said: Said) -> Option<SendQueue> {
+        let send_queue = self.send_queue_to(to)?;
         // If the queue is full, the message is resent later.
-        outlet.put(said).then_some(outlet)
+        send_queue.put(said).then_some(send_queue)
     }
 
     /// Announces to all previously seen object servers that this server is back, so that they need
     /// not wait for their next retry.
     pub(super) fn greet(self: &Arc<Self>) {
-        let known: Vec<_> = self.places.names().into_keys().collect();
-        for home in known.into_iter().filter(|home| *home != self.id) {
-            self.say_to(home, Said::Introduction(self.introduction()));
+        let known: Vec<_> = self.addresses.names().into_keys().collect();
+        for server in known.into_iter().filter(|server| *server != self.id) {
+            self.send_to_peer(server, Said::Introduction(self.introduction()));
         }
     }
 
     /// Returns the send queue for another object server, and dials the server if there is no
     /// connection. Returns `None` if its address is unknown.
-    fn outlet_to(self: &Arc<Self>, to: HomeId) -> Option<Outlet> {
-        let open = |table: &HomeTable| {
-            let outlet = table.outlets.get(&to);
-            outlet.filter(|outlet| !outlet.is_closed()).cloned()
+    fn send_queue_to(self: &Arc<Self>, to: ServerId) -> Option<SendQueue> {
+        let open = |table: &PeerAddressTable| {
+            let send_queue = table.send_queues.get(&to);
+            send_queue
+                .filter(|send_queue| !send_queue.is_closed())
+                .cloned()
         };
-        if let Some(outlet) = open(&self.places.table()) {
-            return Some(outlet);
+        if let Some(send_queue) = open(&self.addresses.table()) {
+            return Some(send_queue);
         }
         // The server may be a cluster member whose address has changed.
         self.learn_members();
-        let mut table = self.places.table();
-        if let Some(outlet) = open(&table) {
-            return Some(outlet);
+        let mut table = self.addresses.table();
+        if let Some(send_queue) = open(&table) {
+            return Some(send_queue);
         }
         let place = table.seen.get(&to)?.clone();
         if place.address.is_empty() {
             return None;
         }
-        let (outlet, inlet) = outlet(OUTLET_MAX);
-        table.outlets.insert(to, outlet.clone());
+        let (send_queue, inlet) = send_queue(SEND_QUEUE_MAX);
+        table.send_queues.insert(to, send_queue.clone());
         let address = table
             .told
             .get(&place.node)
             .cloned()
             .unwrap_or(place.address);
         drop(table);
-        let (home, ends) = (Arc::clone(self), (outlet.clone(), inlet));
+        let (server, ends) = (Arc::clone(self), (send_queue.clone(), inlet));
         self.executor.spawn(async move {
-            home.call(&address, ends, |home| home == to).await;
+            server.call(&address, ends, |server| server == to).await;
         });
-        Some(outlet)
+        Some(send_queue)
     }
 
     /// Ensures that there is a connection to each server in `nodes`, dialing them as needed until
@@ -267,18 +272,18 @@ impl ObjectHome {
     async fn reach_one(self: &Arc<Self>, node: &str, deadline: Instant) -> Result<(), String> {
         let mut backoff = Backoff::new(AGAIN, AGAIN_MAX);
         loop {
-            let arrived = self.places.arrived.notified();
-            if self.places.present(node).is_some() {
+            let arrived = self.addresses.arrived.notified();
+            if self.addresses.present(node).is_some() {
                 return Ok(());
             }
-            if let Some((at, why)) = self.places.table().refusals.get(node)
+            if let Some((at, why)) = self.addresses.table().refusals.get(node)
                 && at.elapsed() < REFUSED
             {
                 return Err(why.clone());
             }
             self.learn_members();
-            let Some(address) = self.places.address_of(node) else {
-                let known: Vec<_> = self.places.all().into_keys().collect();
+            let Some(address) = self.addresses.address_of(node) else {
+                let known: Vec<_> = self.addresses.all().into_keys().collect();
                 let known = if known.is_empty() {
                     "none".into()
                 } else {
@@ -292,12 +297,12 @@ impl ObjectHome {
             };
             let mut called = self.call_once(node, &address);
             let answered = timeout_at(deadline, called.wait_for(Option::is_some)).await;
-            match answered.map(|answered| answered.map(|home| *home)) {
-                Ok(Ok(Some(home))) if self.places.name_of(home).as_deref() == Some(node) => {
+            match answered.map(|answered| answered.map(|server| *server)) {
+                Ok(Ok(Some(server))) if self.addresses.name_of(server).as_deref() == Some(node) => {
                     return Ok(());
                 }
-                Ok(Ok(Some(home))) => {
-                    let other = self.places.name_of(home).unwrap_or_default();
+                Ok(Ok(Some(server))) => {
+                    let other = self.addresses.name_of(server).unwrap_or_default();
                     return Err(format!(
                         "the object server at {address} is '{other}', not '{node}'"
                     ));
@@ -321,22 +326,23 @@ impl ObjectHome {
         self: &Arc<Self>,
         node: &str,
         address: &str,
-    ) -> watch::Receiver<Option<HomeId>> {
+    ) -> watch::Receiver<Option<ServerId>> {
         let (tell, told) = watch::channel(None);
-        match self.places.table().calls.entry(node.into()) {
+        match self.addresses.table().calls.entry(node.into()) {
             Entry::Occupied(known) => return known.get().clone(),
             Entry::Vacant(place) => drop(place.insert(told.clone())),
         }
-        let (home, node, address) = (Arc::clone(self), node.to_owned(), address.to_owned());
+        let (server, node, address) = (Arc::clone(self), node.to_owned(), address.to_owned());
         self.executor.spawn(async move {
-            let end = || drop(home.places.table().calls.remove(&node));
-            let ends = outlet(OUTLET_MAX);
-            home.call(&address, ends, |home| {
-                end();
-                tell.send_replace(Some(home));
-                true
-            })
-            .await;
+            let end = || drop(server.addresses.table().calls.remove(&node));
+            let ends = send_queue(SEND_QUEUE_MAX);
+            server
+                .call(&address, ends, |server| {
+                    end();
+                    tell.send_replace(Some(server));
+                    true
+                })
+                .await;
             // Also remove the entry if the server never responded.
             end();
         });
@@ -345,16 +351,16 @@ impl ObjectHome {
 
     /// Returns this server's introduction, which describes the server and its known peers.
     pub(super) fn introduction(&self) -> pb::Introduction {
-        let places = self.places.all().into_iter();
+        let addresses = self.addresses.all().into_iter();
         let (generation, owners) = self.owners.announce();
         pb::Introduction {
             generation: Some(generation),
             owners,
             confirms: true,
-            home: wire::home_out(self.id),
+            home: wire::server_id_out(self.id),
             node: self.node.clone(),
             address: self.address.clone(),
-            places: places
+            places: addresses
                 .map(|(node, address)| pb::Place { node, address })
                 .collect(),
         }

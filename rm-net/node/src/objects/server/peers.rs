@@ -10,14 +10,14 @@ use std::time::Duration;
 use bytes::BytesMut;
 use prost::Message as _;
 use rm_core::access::{Action, Forbidden, Identity, Target};
-use rm_txn::{HomeId, Input};
+use rm_txn::{Input, ServerId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::ObjectHome;
+use super::ObjectServerHandle;
 use super::budget::acquire;
-use super::driver::HomeEvent;
+use super::driver::ObjectEvent;
 use crate::objects::connection::{self, FrameReader};
-use crate::objects::send_queue::{Inlet, Outlet};
+use crate::objects::send_queue::{Inlet, SendQueue};
 use crate::objects::wire::frame::{self, ObjectFrame, weight};
 use crate::objects::wire::{self, Said, pb};
 
@@ -32,9 +32,9 @@ const RELEASE_UNITS: u32 = 1_024;
 
 /// The receiving side of a connection to another object server.
 pub(super) struct PeerLink<'a> {
-    home: &'a Arc<ObjectHome>,
-    outlet: Outlet,
-    introduced: Option<HomeId>,
+    server: &'a Arc<ObjectServerHandle>,
+    send_queue: SendQueue,
+    introduced: Option<ServerId>,
     /// The connection's share of the driver's queue.
     queue: Arc<Semaphore>,
     /// Capacity that queued events hold, and that the driver has not been asked to return yet.
@@ -42,11 +42,11 @@ pub(super) struct PeerLink<'a> {
 }
 
 impl<'a> PeerLink<'a> {
-    pub(super) fn new(home: &'a Arc<ObjectHome>, outlet: Outlet) -> Self {
+    pub(super) fn new(server: &'a Arc<ObjectServerHandle>, send_queue: SendQueue) -> Self {
         let capacity = weight::CAPACITY + RELEASE_UNITS;
         Self {
-            home,
-            outlet,
+            server,
+            send_queue,
             introduced: None,
             queue: Arc::new(Semaphore::new(capacity as usize)),
             unreleased: None,
@@ -60,8 +60,8 @@ impl<'a> PeerLink<'a> {
     pub(super) async fn on_introduction(
         &mut self,
         introduction: &pb::Introduction,
-    ) -> Result<HomeId, String> {
-        let id = wire::home_in(&introduction.home).map_err(|error| error.to_string())?;
+    ) -> Result<ServerId, String> {
+        let id = wire::server_id_in(&introduction.home).map_err(|error| error.to_string())?;
         if self.introduced.is_some_and(|introduced| introduced != id) {
             return Err("the server introduced itself with a second identity".into());
         }
@@ -70,30 +70,31 @@ impl<'a> PeerLink<'a> {
         }
         let units = weight::units(introduction.encoded_len());
         let permit = acquire(Arc::clone(&self.queue), units).await;
-        self.home.on_introduction(introduction, &self.outlet)?;
+        self.server
+            .on_introduction(introduction, &self.send_queue)?;
         self.introduced = Some(id);
         self.release_later(permit);
         Ok(id)
     }
 
     pub(super) async fn on_message(&mut self, message: pb::Message) -> Result<(), String> {
-        let home = self.home;
-        let from = wire::home_in(&message.from).map_err(|error| error.to_string())?;
+        let server = self.server;
+        let from = wire::server_id_in(&message.from).map_err(|error| error.to_string())?;
         if self.introduced != Some(from) {
             return Err("the server sent a message in the name of another server".into());
         }
         let permit = acquire(Arc::clone(&self.queue), weight::of_message(&message)).await;
         let refusal = wire::refusal_of(&message);
         match wire::message_in(message) {
-            Ok(Some((to, message))) if to == home.id => {
-                home.tell(HomeEvent::Input(Input::Message { from, message }));
+            Ok(Some((to, message))) if to == server.id => {
+                server.tell(ObjectEvent::Input(Input::Message { from, message }));
             }
             // The message is from a later version, or is meant for a former server at this address.
             Ok(_) => {}
             // A later version may ask for an unknown operation. Only that transaction fails.
             Err(error) => {
-                let said = refusal(home.id, from, &error);
-                home.say_to(from, said.ok_or_else(|| error.to_string())?);
+                let said = refusal(server.id, from, &error);
+                server.send_to_peer(from, said.ok_or_else(|| error.to_string())?);
             }
         }
         self.release_later(permit);
@@ -106,14 +107,14 @@ impl<'a> PeerLink<'a> {
             permit.merge(earlier);
         }
         if permit.num_permits() >= RELEASE_UNITS as usize {
-            self.home.tell(HomeEvent::Release(permit));
+            self.server.tell(ObjectEvent::Release(permit));
         } else {
             self.unreleased = Some(permit);
         }
     }
 }
 
-impl ObjectHome {
+impl ObjectServerHandle {
     /// Completes when `check` fails, now or after a change of the rules, and returns the reason.
     pub(super) async fn until_revoked(
         &self,
@@ -147,8 +148,8 @@ impl ObjectHome {
     pub(super) async fn call(
         self: &Arc<Self>,
         address: &str,
-        (outlet, inlet): (Outlet, Inlet),
-        is_expected: impl FnOnce(HomeId) -> bool,
+        (send_queue, inlet): (SendQueue, Inlet),
+        is_expected: impl FnOnce(ServerId) -> bool,
     ) {
         let dialing = connection::dial(&self.transport, address);
         let opened = match tokio::time::timeout(DIAL_TIMEOUT, dialing).await {
@@ -165,9 +166,9 @@ impl ObjectHome {
             let node = &self.node;
             let text = format!("'{node}' does not accept {address} as an object server: {why}");
             self.audit(&who, &text);
-            let names = self.places.all().into_iter();
+            let names = self.addresses.all().into_iter();
             for (node, _) in names.filter(|(_, known)| known == address) {
-                self.places.note_refusal(node, text.clone());
+                self.addresses.note_refusal(node, text.clone());
             }
             return;
         }
@@ -178,7 +179,7 @@ impl ObjectHome {
             return;
         }
         let why = connection::converse(opened, inlet, |reader| async {
-            let link = PeerLink::new(self, outlet);
+            let link = PeerLink::new(self, send_queue);
             tokio::select! {
                 biased;
                 () = self.ended.cancelled() => Err("this object server has stopped".into()),
@@ -195,7 +196,7 @@ impl ObjectHome {
         mut reader: FrameReader,
         mut link: PeerLink<'_>,
         who: &Identity,
-        is_expected: impl FnOnce(HomeId) -> bool,
+        is_expected: impl FnOnce(ServerId) -> bool,
     ) -> Result<(), String> {
         let (mut is_expected, mut node) = (Some(is_expected), String::new());
         loop {
@@ -218,7 +219,7 @@ impl ObjectHome {
                 })) => {
                     let why = wire::cut(&refusal.text, TEXT_BYTES_MAX);
                     tracing::warn!(target: LOG_TARGET, why, "another object server refuses this server");
-                    self.places.note_refusal(node, why.into());
+                    self.addresses.note_refusal(node, why.into());
                     return Err("the peer refuses this object server".into());
                 }
                 _ => {}

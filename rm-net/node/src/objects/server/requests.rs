@@ -18,19 +18,19 @@ use rm_txn::{KEY_BYTES_MAX, Operation, Part, Step};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
-use super::ObjectHome;
+use super::ObjectServerHandle;
 use super::budget::{PoolCharge, ServerBudget, SharedPool, acquire};
-use super::driver::{HomeEvent, Question, Submission};
+use super::driver::{ObjectEvent, ObjectQuery, Submission};
 use super::peers::PeerLink;
 use super::responder::{ObjectCaller, RepeatableQuery, RequestPurpose, Responder};
 use super::rights::{Denial, not_allowed};
 use super::submitters::{ClientClaim, OwnedTransaction, OwnerEntry, TransactionOwners};
 use crate::objects::connection::{self, FrameReader, WelcomedConnection};
-use crate::objects::send_queue::{OUTLET_MAX, outlet};
+use crate::objects::send_queue::{SEND_QUEUE_MAX, send_queue};
 use crate::objects::wire::frame::weight::{self, RequestLane, RequestLanes, RequestWeight};
 use crate::objects::wire::frame::{ObjectFrame, SMALL_FRAME_BYTES};
 use crate::objects::wire::pb::failure::Code;
-use crate::objects::wire::pb::request::Question as WireQuestion;
+use crate::objects::wire::pb::request::Question as WireQuery;
 use crate::objects::wire::{self, Said, pb};
 use crate::peer::connection::PendingConnection;
 use crate::server::RefusalLog;
@@ -53,7 +53,7 @@ pub(super) struct ObjectCallers {
 
 /// The reading side of an accepted connection.
 struct RequestReader<'a> {
-    home: &'a Arc<ObjectHome>,
+    server: &'a Arc<ObjectServerHandle>,
     caller: Arc<ObjectCaller>,
     lanes: RequestLanes,
     /// The client number of the connection's first transaction.
@@ -66,7 +66,7 @@ struct RequestReader<'a> {
     generation: u64,
 }
 
-impl ObjectHome {
+impl ObjectServerHandle {
     /// Serves a connection whose hello was admitted, until it ends.
     pub(super) async fn serve_connection(
         self: Arc<Self>,
@@ -93,17 +93,17 @@ impl ObjectHome {
             return;
         }
         self.learn_members();
-        let (outlet, inlet) = outlet(OUTLET_MAX);
-        outlet.say(Said::Introduction(self.introduction()));
+        let (send_queue, inlet) = send_queue(SEND_QUEUE_MAX);
+        send_queue.say(Said::Introduction(self.introduction()));
         let is_peer = AtomicBool::new(false);
         let requests = RequestReader {
-            home: &self,
-            peer: PeerLink::new(&self, outlet.clone()),
+            server: &self,
+            peer: PeerLink::new(&self, send_queue.clone()),
             caller: Arc::new(ObjectCaller {
-                home: Arc::downgrade(&self),
+                server: Arc::downgrade(&self),
                 identity: identity.clone(),
                 account,
-                outlet,
+                send_queue,
                 answers: Arc::new(Semaphore::new(weight::CAPACITY as usize)),
             }),
             lanes: RequestLanes::new(),
@@ -137,15 +137,15 @@ impl RequestReader<'_> {
         loop {
             let (frame, _memory) = self.next_frame(&mut reader).await?;
             let identity = &self.caller.identity;
-            let checked = reader.check_certificate(&self.home.transport);
-            checked.inspect_err(|why| self.home.audit(identity, why))?;
+            let checked = reader.check_certificate(&self.server.transport);
+            checked.inspect_err(|why| self.server.audit(identity, why))?;
             match frame {
                 ObjectFrame::Said(Said::Request(request)) => self.on_request(request).await,
                 ObjectFrame::Said(Said::Introduction(introduction)) => {
                     self.on_introduction(&introduction).await?;
                 }
                 ObjectFrame::Said(Said::Message(message)) if self.peer.is_introduced() => {
-                    let checked = self.home.check(identity, Action::Member, Target::Node);
+                    let checked = self.server.check(identity, Action::Member, Target::Node);
                     checked.map_err(|why| why.to_string())?;
                     self.peer.on_message(message).await?;
                 }
@@ -185,8 +185,8 @@ impl RequestReader<'_> {
         if introduction.home.is_empty() || self.was_refused_as_peer {
             return Ok(());
         }
-        let (home, identity) = (self.home, &self.caller.identity);
-        let Err(why) = home.check(identity, Action::Member, Target::Node) else {
+        let (server, identity) = (self.server, &self.caller.identity);
+        let Err(why) = server.check(identity, Action::Member, Target::Node) else {
             // `Relaxed` is enough, because the same task reads the flag.
             self.is_peer.store(true, Ordering::Relaxed);
             return self.peer.on_introduction(introduction).await.map(drop);
@@ -194,9 +194,9 @@ impl RequestReader<'_> {
         let node = wire::cut(&introduction.node, KEY_BYTES_MAX).escape_debug();
         let text = format!(
             "'{}' does not accept '{node}' as an object server: {why}",
-            home.node
+            server.node
         );
-        home.audit(identity, &text);
+        server.audit(identity, &text);
         self.was_refused_as_peer = true;
         self.refuse(0, (Code::NotAllowed, text)).await;
         Ok(())
@@ -209,12 +209,18 @@ impl RequestReader<'_> {
         Responder::new(&self.caller, number, slot).fail(code, text);
     }
 
-    async fn on_request(&mut self, pb::Request { number, question }: pb::Request) {
-        let Some(question) = question else {
+    async fn on_request(
+        &mut self,
+        pb::Request {
+            number,
+            question: query,
+        }: pb::Request,
+    ) {
+        let Some(query) = query else {
             let text = "this version of rmd does not support the request".into();
             return self.refuse(number, (Code::Invalid, text)).await;
         };
-        let weight = RequestWeight::of(&question);
+        let weight = RequestWeight::of(&query);
         let lane = self.lanes.of(weight.lane);
         let slot = match weight.lane {
             RequestLane::Transactions => lane.try_acquire_many_owned(weight.request).ok(),
@@ -227,8 +233,8 @@ impl RequestReader<'_> {
             return self.refuse(number, (Code::TooMany, text.into())).await;
         };
         let mut reply = Responder::new(&self.caller, number, slot);
-        match self.admit(question, weight, &mut reply) {
-            Ok(question) => self.submit(question, weight.answer, reply),
+        match self.admit(query, weight, &mut reply) {
+            Ok(query) => self.submit(query, weight.answer, reply),
             Err((code, text)) => reply.fail(code, text),
         }
     }
@@ -236,86 +242,90 @@ impl RequestReader<'_> {
     /// Validates and authorizes a request, and charges its memory to the server's budget.
     fn admit(
         &mut self,
-        question: WireQuestion,
+        query: WireQuery,
         weight: RequestWeight,
         reply: &mut Responder,
-    ) -> Result<Question, Denial> {
-        self.generation = self.home.rules.generation();
-        let (question, purpose) = self.authorize(question)?;
+    ) -> Result<ObjectQuery, Denial> {
+        self.generation = self.server.rules.generation();
+        let (query, purpose) = self.authorize(query)?;
         if weight.lane != RequestLane::Control {
             let account = &self.caller.account;
             let charge = account.try_charge(SharedPool::Requests, weight.request);
-            let charge = charge.ok_or_else(|| too_busy(self.home))?;
+            let charge = charge.ok_or_else(|| too_busy(self.server))?;
             match &purpose {
                 RequestPurpose::Run(entry) => add_charge(&entry.transaction, charge),
                 _ => reply.reserved.push(Box::new(charge)),
             }
         }
         reply.purpose = purpose;
-        Ok(question)
+        Ok(query)
     }
 
-    fn authorize(&mut self, question: WireQuestion) -> Result<(Question, RequestPurpose), Denial> {
-        let (home, who) = (self.home, &self.caller.identity);
-        let on_node = |action| home.check(who, action, Target::Node).map_err(not_allowed);
-        let as_operator = || on_node(Action::Operate).inspect_err(|(_, why)| home.audit(who, why));
-        let query = |query: RepeatableQuery| (query.to_question(), RequestPurpose::Query(query));
+    fn authorize(&mut self, question: WireQuery) -> Result<(ObjectQuery, RequestPurpose), Denial> {
+        let (server, who) = (self.server, &self.caller.identity);
+        let on_node = |action| server.check(who, action, Target::Node).map_err(not_allowed);
+        let as_operator =
+            || on_node(Action::Operate).inspect_err(|(_, why)| server.audit(who, why));
+        let query = |query: RepeatableQuery| (query.to_query(), RequestPurpose::Query(query));
         Ok(match question {
-            WireQuestion::Run(run) => {
-                let run = home.run_in(who, run)?;
+            WireQuery::Run(run) => {
+                let run = server.run_in(who, run)?;
                 let entry = self.register(&run)?;
-                (Question::Run(run), RequestPurpose::Run(entry))
+                (ObjectQuery::Run(run), RequestPurpose::Run(entry))
             }
-            WireQuestion::Withdraw(id) => {
+            WireQuery::Withdraw(id) => {
                 let id = wire::id_in(&id);
-                home.check_owner(who, id, Action::Operate)?;
-                (Question::Withdraw(id), RequestPurpose::Withdraw(id))
+                server.check_owner(who, id, Action::Operate)?;
+                (ObjectQuery::Withdraw(id), RequestPurpose::Withdraw(id))
             }
             // The driver checks the ticket, which only the transaction's owner has received.
-            WireQuestion::Confirm(confirmation) => {
+            WireQuery::Confirm(confirmation) => {
                 let id = wire::some_id(confirmation.id).map_err(invalid)?;
-                (Question::Confirm(confirmation), RequestPurpose::Confirm(id))
+                (
+                    ObjectQuery::Confirm(confirmation),
+                    RequestPurpose::Confirm(id),
+                )
             }
-            WireQuestion::Outcome(id) => {
+            WireQuery::Outcome(id) => {
                 let id = wire::id_in(&id);
-                home.check_owner(who, id, Action::Inspect)?;
-                (Question::Outcome(id), RequestPurpose::Other)
+                server.check_owner(who, id, Action::Inspect)?;
+                (ObjectQuery::Outcome(id), RequestPurpose::Other)
             }
-            WireQuestion::Read(read) => query(RepeatableQuery::Read(keys_in(home, who, &read)?)),
-            WireQuestion::Find(find) => {
+            WireQuery::Read(read) => query(RepeatableQuery::Read(keys_in(server, who, &read)?)),
+            WireQuery::Find(find) => {
                 on_node(Action::Inspect)?;
                 query(RepeatableQuery::Find(find))
             }
-            WireQuestion::Pending(_) => {
+            WireQuery::Pending(_) => {
                 on_node(Action::Inspect)?;
                 query(RepeatableQuery::Pending)
             }
-            WireQuestion::Marks(find) => {
+            WireQuery::Marks(find) => {
                 on_node(Action::Inspect)?;
-                (Question::Marks(find, who.clone()), RequestPurpose::Other)
+                (ObjectQuery::Marks(find, who.clone()), RequestPurpose::Other)
             }
-            WireQuestion::Maintenance(request) => {
+            WireQuery::Maintenance(request) => {
                 as_operator().and_then(|()| on_node(Action::Inspect))?;
-                let question = Question::Maintenance(request, who.clone());
+                let question = ObjectQuery::Maintenance(request, who.clone());
                 (question, RequestPurpose::Other)
             }
-            WireQuestion::Settle(mut settlement) => {
+            WireQuery::Settle(mut settlement) => {
                 as_operator()?;
                 settlement.reason = wire::cut(&settlement.reason, REASON_BYTES_MAX).into();
-                (Question::Settle(settlement), RequestPurpose::Other)
+                (ObjectQuery::Settle(settlement), RequestPurpose::Other)
             }
         })
     }
 
     /// Records the caller as the owner of a transaction.
     fn register(&mut self, run: &Submission) -> Result<OwnerEntry, Denial> {
-        let (home, who) = (self.home, &self.caller.identity);
+        let (server, who) = (self.server, &self.caller.identity);
         if let Some(node) = run.parts.keys().find(|node| node.len() > KEY_BYTES_MAX) {
             let text = format!("a server name has {} bytes: check the name", node.len());
             return Err((Code::Invalid, text));
         }
         // Rules are checked for each step, so a part without steps has passed no check.
-        let may_use_objects = || home.check_any_object(who).map_err(not_allowed);
+        let may_use_objects = || server.check_any_object(who).map_err(not_allowed);
         if run.parts.values().any(|part| part.steps.is_empty()) {
             may_use_objects()?;
         }
@@ -326,16 +336,16 @@ impl RequestReader<'_> {
             until: run.until,
             charges: Mutex::default(),
         };
-        let owners = &home.callers.owners;
-        let entry = owners.add(transaction, home.has_rules_for(who));
+        let owners = &server.callers.owners;
+        let entry = owners.add(transaction, server.has_rules_for(who));
         let entry = entry.ok_or_else(|| {
             let text = format!("transaction {} belongs to another caller", run.id);
             (Code::NotAllowed, text)
         })?;
         // If the rules changed after the first check, their enforcement may have missed this
         // transaction, so check it again.
-        if home.rules.generation() != self.generation {
-            let checked = home.check_pending(&entry.transaction);
+        if server.rules.generation() != self.generation {
+            let checked = server.check_pending(&entry.transaction);
             checked.map_err(|why| (Code::NotAllowed, why))?;
         }
         if self.claim.is_none() && may_use_objects().is_ok() {
@@ -345,33 +355,33 @@ impl RequestReader<'_> {
     }
 
     /// Passes a request to the driver once memory is reserved for an answer of `units`.
-    fn submit(&self, question: Question, units: u32, mut reply: Responder) {
+    fn submit(&self, query: ObjectQuery, units: u32, mut reply: Responder) {
         if units == 0 {
-            return self.home.tell(HomeEvent::Asked(question, reply));
+            return self.server.tell(ObjectEvent::Asked(query, reply));
         }
-        let (home, caller) = (Arc::clone(self.home), Arc::clone(&self.caller));
+        let (server, caller) = (Arc::clone(self.server), Arc::clone(&self.caller));
         // A transaction cannot be evaluated twice, so it reserves its largest answer in advance.
         if let RequestPurpose::Run(entry) = &reply.purpose {
             let transaction = Arc::clone(&entry.transaction);
-            self.home.executor.spawn(async move {
+            self.server.executor.spawn(async move {
                 let charge = caller.account.charge(SharedPool::ReadSteps, units);
                 if let Ok(charge) = timeout_at(transaction.until, charge).await {
                     add_charge(&transaction, charge);
-                    home.tell(HomeEvent::Asked(question, reply));
+                    server.tell(ObjectEvent::Asked(query, reply));
                 } else {
-                    let (code, text) = too_busy(&home);
+                    let (code, text) = too_busy(&server);
                     reply.fail(code, text);
                 }
             });
         } else if let Ok(permit) = Arc::clone(&caller.answers).try_acquire_many_owned(units) {
             reply.reserved.push(Box::new(permit));
-            home.tell(HomeEvent::Asked(question, reply));
+            server.tell(ObjectEvent::Asked(query, reply));
         } else {
-            self.home.executor.spawn(async move {
+            self.server.executor.spawn(async move {
                 let permit = acquire(Arc::clone(&caller.answers), units).await;
                 reply.reserved.push(Box::new(permit));
-                if !caller.outlet.is_closed() {
-                    home.tell(HomeEvent::Asked(question, reply));
+                if !caller.send_queue.is_closed() {
+                    server.tell(ObjectEvent::Asked(query, reply));
                 }
             });
         }
@@ -379,7 +389,11 @@ impl RequestReader<'_> {
 }
 
 /// Validates and authorizes the keys of a read.
-fn keys_in(home: &ObjectHome, who: &Identity, read: &pb::Keys) -> Result<Vec<rm_txn::Key>, Denial> {
+fn keys_in(
+    server: &ObjectServerHandle,
+    who: &Identity,
+    read: &pb::Keys,
+) -> Result<Vec<rm_txn::Key>, Denial> {
     let step = |key: &[u8]| {
         let (key, operation) = (wire::key_in(key).map_err(invalid)?, Operation::Read);
         Ok(Step { key, operation })
@@ -390,9 +404,9 @@ fn keys_in(home: &ObjectHome, who: &Identity, read: &pb::Keys) -> Result<Vec<rm_
         label: Arc::default(),
     };
     if part.steps.is_empty() {
-        home.check_any_object(who).map_err(not_allowed)?;
+        server.check_any_object(who).map_err(not_allowed)?;
     }
-    let checked = home.check_part(who, &home.node, &part);
+    let checked = server.check_part(who, &server.node, &part);
     checked.map_err(|why| (Code::NotAllowed, why))?;
     Ok(part.steps.into_iter().map(|step| step.key).collect())
 }
@@ -406,8 +420,8 @@ fn invalid(error: wire::BadFrame) -> Denial {
     (Code::Invalid, error.to_string())
 }
 
-fn too_busy(home: &ObjectHome) -> Denial {
-    let node = &home.node;
+fn too_busy(server: &ObjectServerHandle) -> Denial {
+    let node = &server.node;
     let text = format!("'{node}' has no memory for more pending requests: try again later");
     (Code::TooMany, text)
 }

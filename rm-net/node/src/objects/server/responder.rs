@@ -7,11 +7,11 @@ use rm_core::access::Identity;
 use rm_txn::{Key, TransactionId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::ObjectHome;
+use super::ObjectServerHandle;
 use super::budget::{IdentityAccount, PoolCharge, SharedPool};
-use super::driver::{HomeEvent, Question};
+use super::driver::{ObjectEvent, ObjectQuery};
 use super::submitters::OwnerEntry;
-use crate::objects::send_queue::{Outlet, OutletItem, Reservation};
+use crate::objects::send_queue::{Reservation, SendItem, SendQueue};
 use crate::objects::wire::frame;
 use crate::objects::wire::frame::weight::{self, PAGE_BYTES, UNIT_BYTES};
 use crate::objects::wire::pb::failure::Code;
@@ -21,10 +21,10 @@ use crate::objects::wire::{self, FRAME_BYTES_MAX, Said, pb};
 /// The state that all requests of one connection share.
 #[derive(Debug)]
 pub(super) struct ObjectCaller {
-    pub(super) home: Weak<ObjectHome>,
+    pub(super) server: Weak<ObjectServerHandle>,
     pub(super) identity: Identity,
     pub(super) account: Arc<IdentityAccount>,
-    pub(super) outlet: Outlet,
+    pub(super) send_queue: SendQueue,
     /// The connection's capacity for the largest possible answers to its queries.
     pub(super) answers: Arc<Semaphore>,
 }
@@ -62,11 +62,11 @@ pub(super) enum RepeatableQuery {
 }
 
 impl RepeatableQuery {
-    pub(super) fn to_question(&self) -> Question {
+    pub(super) fn to_query(&self) -> ObjectQuery {
         match self {
-            Self::Read(keys) => Question::Read(keys.clone()),
-            Self::Find(find) => Question::Find(find.clone()),
-            Self::Pending => Question::Pending,
+            Self::Read(keys) => ObjectQuery::Read(keys.clone()),
+            Self::Find(find) => ObjectQuery::Find(find.clone()),
+            Self::Pending => ObjectQuery::Pending,
         }
     }
 }
@@ -92,14 +92,14 @@ impl Responder {
     }
 
     /// Queues the answer, and returns the send queue, which the caller must write or wake.
-    pub(super) fn put(mut self, answer: Answer) -> Outlet {
-        let outlet = self.caller.outlet.clone();
-        let Some(home) = self.caller.home.upgrade() else {
-            return outlet;
+    pub(super) fn put(mut self, answer: Answer) -> SendQueue {
+        let send_queue = self.caller.send_queue.clone();
+        let Some(server) = self.caller.server.upgrade() else {
+            return send_queue;
         };
-        let Some(mut answer) = self.apply_rules(&home, answer) else {
-            self.repeat(&home);
-            return outlet;
+        let Some(mut answer) = self.apply_rules(&server, answer) else {
+            self.repeat(&server);
+            return send_queue;
         };
         let bytes = answer.encoded_len();
         if !frame::fits(bytes) {
@@ -108,32 +108,32 @@ impl Responder {
             );
             answer = failure(Code::Invalid, text);
         } else if !self.charge_answer(bytes) {
-            self.repeat_with_memory(home, weight::units(bytes));
-            return outlet;
+            self.repeat_with_memory(server, weight::units(bytes));
+            return send_queue;
         }
-        self.track_transaction(&home, &answer);
+        self.track_transaction(&server, &answer);
         let response = pb::Response {
             number: self.number,
             answer: Some(answer),
         };
         // This fails only if the connection has ended.
-        outlet.put(OutletItem {
+        send_queue.put(SendItem {
             said: Said::Response(response),
             slot: Some(self.slot),
             reserved: self.reserved,
         });
-        outlet
+        send_queue
     }
 
     /// Returns the answer that the caller may see under the current rules. Returns `None` if a
     /// whole page of a `Find` is hidden, because the caller would mistake an empty page for the end
     /// of the list.
-    fn apply_rules(&mut self, home: &ObjectHome, mut answer: Answer) -> Option<Answer> {
+    fn apply_rules(&mut self, server: &ObjectServerHandle, mut answer: Answer) -> Option<Answer> {
         let who = &self.caller.identity;
         match (&mut self.purpose, &mut answer) {
             (RequestPurpose::Query(RepeatableQuery::Find(find)), Answer::Values(found)) => {
                 let last = found.values.last().map(|seen| seen.key.clone());
-                home.filter_found(who, found);
+                server.filter_found(who, found);
                 if let Some(last) = last.filter(|_| found.values.is_empty()) {
                     find.after = last;
                     return None;
@@ -141,18 +141,18 @@ impl Responder {
             }
             (RequestPurpose::Other, _) => {}
             (_, Answer::Values(values)) => {
-                if let Err((code, text)) = home.check_values(who, values) {
+                if let Err((code, text)) = server.check_values(who, values) {
                     return Some(failure(code, text));
                 }
             }
             (_, Answer::Pending(pending)) => {
                 truncate_to_page(pending);
-                home.filter_pending(who, pending);
+                server.filter_pending(who, pending);
             }
             (RequestPurpose::Run(entry), Answer::Failure(refusal))
                 if refusal.code() == Code::Withdrawn =>
             {
-                if let Err(why) = home.check_pending(&entry.transaction) {
+                if let Err(why) = server.check_pending(&entry.transaction) {
                     return Some(failure(Code::NotAllowed, why));
                 }
             }
@@ -180,33 +180,33 @@ impl Responder {
     }
 
     /// Evaluates the query again once the server has memory for an answer of `units`.
-    fn repeat_with_memory(mut self, home: Arc<ObjectHome>, units: u32) {
-        home.executor.clone().spawn(async move {
+    fn repeat_with_memory(mut self, server: Arc<ObjectServerHandle>, units: u32) {
+        server.executor.clone().spawn(async move {
             let caller = Arc::clone(&self.caller);
             tokio::select! {
                 charge = caller.account.charge(SharedPool::Answers, units) => {
                     self.answer_charge = Some(charge);
-                    self.repeat(&home);
+                    self.repeat(&server);
                 }
-                () = caller.outlet.closed() => {}
+                () = caller.send_queue.closed() => {}
             }
         });
     }
 
-    fn repeat(self, home: &ObjectHome) {
+    fn repeat(self, server: &ObjectServerHandle) {
         if let RequestPurpose::Query(query) = &self.purpose
-            && !self.caller.outlet.is_closed()
+            && !self.caller.send_queue.is_closed()
         {
-            home.tell(HomeEvent::Asked(query.to_question(), self));
+            server.tell(ObjectEvent::Asked(query.to_query(), self));
         }
     }
 
     /// Updates the table of owners. A prepared transaction stays pending after its answer.
-    fn track_transaction(&mut self, home: &ObjectHome, answer: &Answer) {
+    fn track_transaction(&mut self, server: &ObjectServerHandle, answer: &Answer) {
         let purpose = std::mem::replace(&mut self.purpose, RequestPurpose::Other);
         let ended = match (purpose, answer) {
             (RequestPurpose::Run(entry), Answer::Prepared(_)) => {
-                return entry.keep_until_confirmed(&home.executor);
+                return entry.keep_until_confirmed(&server.executor);
             }
             (RequestPurpose::Run(entry), _) => {
                 return self.reserved.push(Box::new(Arc::clone(&entry.transaction)));
@@ -216,7 +216,7 @@ impl Responder {
             (RequestPurpose::Confirm(id) | RequestPurpose::Withdraw(id), _) => id,
             (RequestPurpose::Query(_) | RequestPurpose::Other, _) => return,
         };
-        let owners = &home.callers.owners;
+        let owners = &server.callers.owners;
         self.reserved.push(Box::new(owners.submission(ended)));
         owners.on_ended(ended);
     }

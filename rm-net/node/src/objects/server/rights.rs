@@ -18,8 +18,8 @@ use rm_core::id::ResourceKey;
 use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_txn::{Input, TransactionId};
 
-use super::ObjectHome;
-use super::driver::HomeEvent;
+use super::ObjectServerHandle;
+use super::driver::ObjectEvent;
 use super::submitters::OwnedTransaction;
 use crate::context::types::OBJECT_TYPE;
 use crate::objects::marks;
@@ -27,7 +27,7 @@ use crate::objects::operation::JournalEntry;
 use crate::objects::operation::slot::JOURNAL_PREFIX;
 use crate::objects::wire::pb;
 use crate::objects::wire::pb::failure::Code;
-use crate::sys::clock::{look_at_clock, stamp_now};
+use crate::sys::clock::{read_lease_clock, stamp_now};
 
 /// The code and text of a refused request.
 pub(super) type Denial = (Code, String);
@@ -41,7 +41,7 @@ fn is_journal_entry(seen: &pb::Seen) -> bool {
     seen.key.starts_with(JOURNAL_PREFIX) && entry().is_some()
 }
 
-impl ObjectHome {
+impl ObjectServerHandle {
     /// Returns `true` if access rules are configured and the caller is not this process.
     pub(super) fn has_rules_for(&self, who: &Identity) -> bool {
         self.rules.has_any() && !who.is_own_process()
@@ -120,7 +120,7 @@ impl ObjectHome {
     pub(super) fn apply_new_rules(&self) {
         for transaction in self.callers.owners.all() {
             if self.check_pending(&transaction).is_err() {
-                self.tell(HomeEvent::Input(Input::Withdraw(transaction.id)));
+                self.tell(ObjectEvent::Input(Input::Withdraw(transaction.id)));
             }
         }
         self.callers.rules_changed.send_replace(());
@@ -192,7 +192,7 @@ impl ObjectHome {
 
     /// Writes a refusal to the audit log, at a limited rate.
     pub(super) fn audit(&self, who: &Identity, why: &str) {
-        if let Some(suppressed) = self.callers.refusals.note(look_at_clock()) {
+        if let Some(suppressed) = self.callers.refusals.note(read_lease_clock()) {
             tracing::warn!(target: "rm::audit", caller = %who, why, suppressed, "refused on an object connection");
         }
     }

@@ -9,7 +9,7 @@ use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_txn::{Key, Operation, Part};
 use tokio::time::Instant;
 
-use super::ObjectHome;
+use super::ObjectServerHandle;
 use super::driver::Submission;
 use crate::context::types::OBJECT_TYPE;
 use crate::objects::marks;
@@ -18,11 +18,11 @@ use crate::sys::clock::stamp_now;
 
 /// Upper bound on a transaction's timeout. Records of concurrent transactions must be kept for as
 /// long as it waits.
-const WITHIN_MAX: Duration = Duration::from_secs(10 * 60);
+const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_secs(10 * 60);
 /// The default time that a transaction has to lock its objects.
 pub(super) const WITHIN: Duration = Duration::from_secs(5);
 
-impl ObjectHome {
+impl ObjectServerHandle {
     /// Checks that `who` may perform every step of `part` at the object server `node`.
     pub(super) fn check_part(&self, who: &Identity, node: &str, part: &Part) -> Result<(), String> {
         for step in &part.steps {
@@ -71,14 +71,14 @@ impl ObjectHome {
     ) -> Result<Submission, (pb::failure::Code, String)> {
         use pb::failure::Code;
         let invalid = |error: wire::BadFrame| (Code::Invalid, error.to_string());
-        if run.parts.is_empty() || run.parts.len() > wire::HOMES_MAX {
+        if run.parts.is_empty() || run.parts.len() > wire::SERVERS_MAX {
             let text = format!(
                 "a transaction must involve 1 to {} object servers",
-                wire::HOMES_MAX
+                wire::SERVERS_MAX
             );
             return Err((Code::Invalid, text));
         }
-        if !run.home.is_empty() && wire::home_in(&run.home).map_err(invalid)? != self.id {
+        if !run.home.is_empty() && wire::server_id_in(&run.home).map_err(invalid)? != self.id {
             let text = format!(
                 "'{}' now has a different object database: its disk was replaced",
                 self.node
@@ -118,7 +118,7 @@ impl ObjectHome {
             parts,
             is_impatient: run.is_impatient,
             needs_confirmation: run.needs_confirmation,
-            until: Instant::now() + within.min(WITHIN_MAX),
+            until: Instant::now() + within.min(TRANSACTION_TIMEOUT_MAX),
         })
     }
 }

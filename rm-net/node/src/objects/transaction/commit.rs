@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_txn::{HomeId, Operation, TransactionId};
+use rm_txn::{Operation, ServerId, TransactionId};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Committed, Transaction, TransactionEnd};
-use crate::objects::client::HomeLink;
+use crate::objects::client::ObjectServerLink;
 use crate::objects::error::CommitError;
 use crate::objects::fencing;
 use crate::objects::snapshot::seen_in;
@@ -56,7 +56,7 @@ struct CommitProgress<'a> {
     node: Arc<str>,
     until: Instant,
     /// The identity of the server that received the first request.
-    asked: Option<HomeId>,
+    asked: Option<ServerId>,
     /// Whether an unanswered request may have committed the transaction, or may still do so.
     may_commit: bool,
 }
@@ -67,7 +67,7 @@ impl CommitProgress<'_> {
         let link = match client.link(&self.node).await {
             Ok(link) => link,
             // Waiting does not help if no server knows the name.
-            Err(error) if client.is_stranger(&self.node) => {
+            Err(error) if client.is_unknown_server(&self.node) => {
                 return Ok(Err(self.unless_in_doubt(error)));
             }
             Err(error) => return Err(error),
@@ -78,7 +78,7 @@ impl CommitProgress<'_> {
         ended
     }
 
-    async fn submit(&mut self, link: &HomeLink) -> TryResult {
+    async fn submit(&mut self, link: &ObjectServerLink) -> TryResult {
         // An older coordinator does not request a confirmation, so check the holds just before
         // submitting.
         if !link.confirms
@@ -91,7 +91,7 @@ impl CommitProgress<'_> {
             let run = self.transaction.to_wire(self.asked, left);
             let commits = !(run.needs_confirmation && link.confirms);
             let is_first = self.asked.is_none();
-            self.asked.get_or_insert(link.home);
+            self.asked.get_or_insert(link.server);
             let confirmation = match self.ask(link, Question::Run(run), commits).await? {
                 Answer::Prepared(confirmation) => confirmation,
                 Answer::Failure(failure) if is_first && failure.code() == Code::Forgotten => {
@@ -118,12 +118,12 @@ impl CommitProgress<'_> {
     /// Sends a request. If it `commits`, the outcome is in doubt until the answer arrives.
     async fn ask(
         &mut self,
-        link: &HomeLink,
-        question: Question,
+        link: &ObjectServerLink,
+        query: Question,
         commits: bool,
     ) -> Result<Answer, CommitError> {
         // A request that still waits for capacity has not been sent, and cannot commit.
-        let request = timeout_at(self.until, link.reserve(question)).await;
+        let request = timeout_at(self.until, link.reserve(query)).await;
         let request = request.ok().flatten().ok_or_else(|| self.no_answer())?;
         let was_in_doubt = self.may_commit;
         self.may_commit |= commits;
@@ -139,7 +139,7 @@ impl CommitProgress<'_> {
     }
 
     /// Interprets the coordinator's last answer.
-    async fn conclude(&self, link: &HomeLink, answer: Answer) -> TryResult {
+    async fn conclude(&self, link: &ObjectServerLink, answer: Answer) -> TryResult {
         let id = self.transaction.id;
         let committed = |version, sums| TransactionEnd::Committed(Committed { id, version }, sums);
         Ok(match answer {
@@ -163,7 +163,7 @@ impl CommitProgress<'_> {
     }
 
     /// Withdraws the transaction because of `error`.
-    async fn abort(&self, link: &HomeLink, error: CommitError) -> TryResult {
+    async fn abort(&self, link: &ObjectServerLink, error: CommitError) -> TryResult {
         if self.asked.is_some() {
             link.withdraw(self.transaction.id);
         }
@@ -173,11 +173,11 @@ impl CommitProgress<'_> {
     /// Reports `error`, unless a lookup shows that an earlier request has committed.
     ///
     /// The lookup also prevents a later commit.
-    async fn unless_committed(&self, link: &HomeLink, error: CommitError) -> TryResult {
+    async fn unless_committed(&self, link: &ObjectServerLink, error: CommitError) -> TryResult {
         if !self.may_commit || !self.writes() {
             return Ok(Err(error));
         }
-        if self.asked != Some(link.home) {
+        if self.asked != Some(link.server) {
             return Ok(Err(self.unknown()));
         }
         let id = self.transaction.id;
@@ -227,7 +227,7 @@ impl CommitProgress<'_> {
 }
 
 /// A guard that withdraws a transaction when its future is dropped.
-struct Withdrawal<'a>(Option<(&'a HomeLink, TransactionId)>);
+struct Withdrawal<'a>(Option<(&'a ObjectServerLink, TransactionId)>);
 
 impl Drop for Withdrawal<'_> {
     fn drop(&mut self) {

@@ -110,7 +110,7 @@ pub(super) fn own(
     let (cert, key) = (cert.given(), key.given());
     let parsed = PrivateKeyDer::from_pem_slice(&text);
     let parsed = parsed.map_err(|_| useless(key, hints::no_key(&text, key)))?;
-    let spans = go_together(&chain, cert, &parsed, key)?;
+    let spans = check_chain_and_key(&chain, cert, &parsed, key)?;
     Ok(OwnCertificate {
         chain,
         key: parsed,
@@ -120,7 +120,7 @@ pub(super) fn own(
 }
 
 /// Checks that peers can process the chain, and that its first certificate matches the key.
-fn go_together(
+fn check_chain_and_key(
     chain: &[CertificateDer<'_>],
     cert: &Path,
     key: &PrivateKeyDer<'_>,

@@ -48,7 +48,7 @@ const LOG_TARGET: &str = "rm_net::transport::tls";
 const ALPN: &[u8] = b"rm/1";
 
 /// How often the files are checked for changes.
-const LOOK: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The paths of the PEM files that contain certificates and keys.
 ///
@@ -314,7 +314,7 @@ impl TlsConfig {
     pub(super) async fn watch(self, ended: CancellationToken) {
         loop {
             tokio::select! {
-                () = tokio::time::sleep(LOOK) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
                 () = ended.cancelled() => return,
             }
             let this = self.clone();

@@ -151,7 +151,7 @@ impl TlsStream {
     }
 
     /// Sends `close_notify` if the socket accepts it.
-    pub(in crate::transport) fn say_end(&self) {
+    pub(in crate::transport) fn send_close_notify(&self) {
         let mut tls = self.tls();
         tls.send_close_notify();
         let _ = push(&mut tls, &self.socket);

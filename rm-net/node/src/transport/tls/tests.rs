@@ -13,7 +13,7 @@ use super::files::identity;
 use super::{CertificateRole, TlsConfig, TlsError, TlsFiles};
 
 /// An X.509 version 1 certificate, which `openssl x509 -req` creates if no extension is requested.
-const OF_VERSION_1: &str = "\
+const VERSION_1_CERTIFICATE: &str = "\
 -----BEGIN CERTIFICATE-----
 MIIBFzCBvwIUOoAchc8zNZKtXM9uyBRdj3QAbUQwCgYIKoZIzj0EAwIwDjEMMAoG
 A1UEAwwDb2xkMCAXDTI2MTIyNDA1MTcyN1oYDzIxMjYxMTMwMDUxNzI3WjAOMQww
@@ -91,7 +91,7 @@ fn refused(cert: &str, key: &str) -> String {
 #[test]
 fn version_1_certificate_error_suggests_signing_again() {
     let key = SelfSigned::new(&[], Some("a")).key;
-    let error = refused(OF_VERSION_1, &key);
+    let error = refused(VERSION_1_CERTIFICATE, &key);
     assert!(error.contains("a.pem is unusable"), "{error}");
     assert!(error.contains("old is X.509 version 1"), "{error}");
     assert!(error.contains("openssl x509 -req -extfile"), "{error}");
@@ -123,8 +123,8 @@ fn misordered_chain_is_distinguished_from_wrong_key() {
         error.contains("the wrong order: the key's certificate, own, is number 2"),
         "{error}"
     );
-    let stranger = SelfSigned::new(&[], Some("stranger"));
-    let error = refused(&right, &stranger.key);
+    let untrusted = SelfSigned::new(&[], Some("stranger"));
+    let error = refused(&right, &untrusted.key);
     assert!(error.contains("does not match the certificate"), "{error}");
 }
 

@@ -7,7 +7,7 @@ use rm_core::error::LostReason;
 use rm_core::id::{Boot, NodeId};
 use rm_core::runtime::Domain;
 use rm_core::session::packet::{Body, Packet, Welcome};
-use rm_core::session::{EndReason, Refusal, SessionEffect, SessionEffects, VoidReason};
+use rm_core::session::{EndReason, Refusal, SessionEffect, SessionEffects, TerminationReason};
 use rm_core::time::Time;
 use rm_core::view::{RootId, View};
 use tokio::sync::watch;
@@ -17,7 +17,7 @@ use super::connectivity::Connectivity;
 use super::{ClientPhase, SessionOutcome, SupervisedMember, Supervisor, own_phase, set};
 use crate::context::NodeContext;
 use crate::error::ConnectError;
-use crate::peer::{Conduct, Extended, Handler, Peer};
+use crate::peer::{Extended, Handler, Peer, ProtocolResult};
 use crate::server::{Server, commands};
 use crate::transport;
 use crate::upstream::cluster_sessions::ClusterSessions;
@@ -95,7 +95,7 @@ impl ClientHandler {
         }
     }
 
-    fn on_effect(&mut self, domain: &Domain, effect: SessionEffect) -> Conduct {
+    fn on_effect(&mut self, domain: &Domain, effect: SessionEffect) -> ProtocolResult {
         match effect {
             SessionEffect::Deliver(item) => {
                 return domain
@@ -149,8 +149,8 @@ impl ClientHandler {
     }
 
     /// Handles the termination of the session, which loses everything borrowed through it.
-    fn on_void(&mut self, domain: &Domain, why: &VoidReason) {
-        let lost = if *why == VoidReason::Expired {
+    fn on_void(&mut self, domain: &Domain, why: &TerminationReason) {
+        let lost = if *why == TerminationReason::Expired {
             self.outcome = SessionOutcome::Expired;
             LostReason::LeaseExpired
         } else {
@@ -180,10 +180,10 @@ impl ClientHandler {
         }
     }
 
-    fn on_welcome(&mut self, domain: &Domain, welcome: Welcome) -> Conduct {
+    fn on_welcome(&mut self, domain: &Domain, welcome: Welcome) -> ProtocolResult {
         // Borrowing from this process is an error, except that a member's borrower does borrow from
         // its own lender.
-        if welcome.boot == self.context.party.boot && self.member.is_none() {
+        if welcome.boot == self.context.incarnation.boot && self.member.is_none() {
             return Err("it is this node itself, which cannot borrow from itself".into());
         }
         self.lease = welcome.lease;
@@ -201,8 +201,8 @@ impl ClientHandler {
         known.cloned().unwrap_or_else(|| why.to_string())
     }
 
-    fn refusal(&self, why: &VoidReason) -> Option<ConnectError> {
-        let VoidReason::Ended(EndReason::Refused(Refusal { code, text })) = why else {
+    fn refusal(&self, why: &TerminationReason) -> Option<ConnectError> {
+        let TerminationReason::Ended(EndReason::Refused(Refusal { code, text })) = why else {
             return None;
         };
         let endpoint = self.endpoint.clone();
@@ -249,12 +249,12 @@ impl ClientHandler {
 impl Handler for ClientHandler {
     fn on_head(&mut self, _: Time, packet: &Packet) {
         if self.member.is_none() {
-            self.context.standing.set_epoch(packet.epoch);
+            self.context.node_state.set_epoch(packet.epoch);
         }
-        self.context.standing.observe(packet.stamp);
+        self.context.node_state.observe(packet.stamp);
     }
 
-    fn on_aside(&mut self, body: Body) -> Conduct {
+    fn on_out_of_band(&mut self, body: Body) -> ProtocolResult {
         let Some(domain) = self.context.domain() else {
             return Ok(());
         };
@@ -287,7 +287,7 @@ impl Handler for ClientHandler {
                 }
             }
             Body::Inspect { id, query } => match &self.server {
-                Some(server) => server.on_question(&self.peer, id, query),
+                Some(server) => server.on_query(&self.peer, id, query),
                 None => {
                     let node = NodeId::of_name(self.endpoint.as_bytes());
                     let answer =
@@ -304,16 +304,16 @@ impl Handler for ClientHandler {
                 }
             },
             Body::Inspected { id, answer } => {
-                self.context.inquiries.on_answer(self.peer.id, id, answer);
+                self.context.queries.on_answer(self.peer.id, id, answer);
             }
-            Body::Look(look) => domain.on_look(self.peer.id, *look),
+            Body::Look(probe) => domain.on_probe(self.peer.id, *probe),
             // The session handles all other packets itself.
             _ => {}
         }
         Ok(())
     }
 
-    fn on_effects(&mut self, _: Time, fx: &mut SessionEffects) -> Conduct {
+    fn on_effects(&mut self, _: Time, fx: &mut SessionEffects) -> ProtocolResult {
         let context = Arc::clone(&self.context);
         let _gathering = context.gather();
         let domain = context.domain();
@@ -346,7 +346,7 @@ impl Handler for ClientHandler {
         }
     }
 
-    fn on_offence(&mut self, why: &str) {
+    fn on_violation(&mut self, why: &str) {
         self.offence = Some(format!("the server violated the protocol: {why}"));
     }
 }

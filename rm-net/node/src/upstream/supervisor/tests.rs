@@ -16,7 +16,7 @@ use super::*;
 use crate::sys::executor::{Executor, Threads};
 use crate::transport::Transport;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const LEASE: Duration = Duration::from_secs(1);
 
 /// The server's end of one connection.
@@ -92,7 +92,7 @@ impl Server {
 }
 
 async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future)
+    tokio::time::timeout(TIMEOUT, future)
         .await
         .expect("in time")
 }

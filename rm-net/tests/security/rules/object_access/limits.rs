@@ -20,8 +20,8 @@ async fn a_list_over_its_limit_is_refused_before_it_is_decoded() {
         (run(fresh_id(1), puts(["a"; 1_025])), "Part.steps"),
         (read("a", 262_145), "Keys.keys"),
     ];
-    for (question, list) in oversized {
-        let Answer::Failure(failure) = caller.ask(question).await else {
+    for (query, list) in oversized {
+        let Answer::Failure(failure) = caller.ask(query).await else {
             panic!("{list} is over its limit");
         };
         assert_eq!(failure.code(), Code::Invalid);

@@ -167,13 +167,16 @@ impl Wire {
         within("a frame or the end of the connection", next).await
     }
 
-    async fn send(&mut self, questions: impl IntoIterator<Item = Question>) {
-        let request = |question| {
+    async fn send(&mut self, queries: impl IntoIterator<Item = Question>) {
+        let request = |query| {
             self.last_number += 1;
-            let (number, question) = (self.last_number, Some(question));
-            Said::Request(pb::Request { number, question })
+            let (number, query) = (self.last_number, Some(query));
+            Said::Request(pb::Request {
+                number,
+                question: query,
+            })
         };
-        let requests: Vec<_> = questions.into_iter().map(request).collect();
+        let requests: Vec<_> = queries.into_iter().map(request).collect();
         self.say(requests).await;
     }
 
@@ -187,8 +190,8 @@ impl Wire {
     }
 
     /// Sends a request, which must be answered before any other.
-    async fn ask(&mut self, question: Question) -> Answer {
-        self.send([question]).await;
+    async fn ask(&mut self, query: Question) -> Answer {
+        self.send([query]).await;
         let (number, answer) = self.response().await;
         assert_eq!(number, self.last_number, "{answer:?}");
         answer

@@ -1,7 +1,7 @@
 //! Tests that every request on an object connection follows the current rules.
 
 use rm_core::access::Action::{Inspect, Member, Read, Write};
-use rm_net::objects::{CommitError, Fate};
+use rm_net::objects::{CommitError, TransactionOutcome};
 use rm_test_support::net::RW;
 
 use super::*;
@@ -35,7 +35,7 @@ async fn a_listing_has_only_journal_entries_and_objects_that_the_caller_may_read
     let server = with_an_inspector().await;
     let socket = format!("unix:{}", server.dir.path().join("socket").display());
     let client = Client::connect(&socket).await.expect("connected");
-    let operation = client.operation("work").alone("a").alone("secret");
+    let operation = client.operation("work").exclusive("a").exclusive("secret");
     let _operation = operation.journal("n1").await.expect("begun");
     let keys = ["op/plain", "plain", "secret/a", "z/a", "z/secret"];
     let mut found = found(&server, puts(keys)).await;
@@ -70,14 +70,14 @@ async fn a_caller_cannot_end_the_transaction_of_another_identity() {
     owner.send([run(id, puts(["a"]))]).await;
     owner.pending().await;
     let unsent = fresh_id(1);
-    let questions = [
+    let queries = [
         Question::Withdraw(id),
         run(id, puts(["own/a"])),
         Question::Withdraw(unsent),
         Question::Outcome(unsent),
     ];
-    for question in questions {
-        assert_eq!(code(&other.ask(question).await), Some(Code::NotAllowed));
+    for query in queries {
+        assert_eq!(code(&other.ask(query).await), Some(Code::NotAllowed));
     }
     server.unblock().await;
     assert!(matches!(owner.response().await.1, Answer::Committed(_)));
@@ -108,7 +108,10 @@ async fn a_restarted_client_learns_the_outcome_of_its_transaction_without_inspec
     let committed = committed.expect("committed");
     client.close().await;
     let outcome = server.client().await.outcome(committed.id).await;
-    assert_eq!(outcome, Ok(Fate::Committed(committed.version)));
+    assert_eq!(
+        outcome,
+        Ok(TransactionOutcome::Committed(committed.version))
+    );
 }
 
 #[tokio::test]
@@ -117,8 +120,8 @@ async fn a_caller_without_a_right_to_objects_cannot_leave_refusals() {
     let server = ObjectServer::start(rules(vec![locks], vec![])).await;
     let (mut caller, id) = (server.anonymous().await, fresh_id(1));
     let empty = run(id, pb::Part::default());
-    for question in [Question::Withdraw(id), Question::Outcome(id), empty] {
-        assert_eq!(code(&caller.ask(question).await), Some(Code::NotAllowed));
+    for query in [Question::Withdraw(id), Question::Outcome(id), empty] {
+        assert_eq!(code(&caller.ask(query).await), Some(Code::NotAllowed));
     }
 }
 
@@ -128,8 +131,8 @@ async fn an_id_from_the_far_future_is_refused() {
     let mut caller = server.local().await;
     for stamp in [1 << 62, u64::MAX] {
         let id = pb::Id { stamp, client: 1 };
-        for question in [Question::Withdraw(id), Question::Outcome(id)] {
-            assert_eq!(code(&caller.ask(question).await), Some(Code::Invalid));
+        for query in [Question::Withdraw(id), Question::Outcome(id)] {
+            assert_eq!(code(&caller.ask(query).await), Some(Code::Invalid));
         }
     }
 }
@@ -199,7 +202,7 @@ async fn a_dialed_server_needs_the_member_right() {
         .expect("the server is listening");
     let dir = tempfile::tempdir().expect("a directory");
     let node = Node::builder().name("n2").listen("127.0.0.1:0").objects();
-    let node = node.other_home("n1", address.to_string());
+    let node = node.object_server("n1", address.to_string());
     let node = node.rules(rules(vec![anonymous([Write])], vec![]));
     let node = node.data_dir(dir.path()).start().await.expect("started");
     let address = node
@@ -224,12 +227,12 @@ async fn a_dialed_server_needs_the_member_right() {
 async fn an_object_connection_ends_when_its_ca_is_removed() {
     use rm_net::{TlsConfig, TlsFiles};
 
-    use rm_test_support::pki::{Authority, Good, Pki};
+    use rm_test_support::pki::{CertificateAuthority, Good, Pki};
 
     let (pki, kept, removed) = (
         Pki::new(),
-        Authority::new("kept"),
-        Authority::new("removed"),
+        CertificateAuthority::new("kept"),
+        CertificateAuthority::new("removed"),
     );
     pki.trust("ca.pem", &[&kept, &removed]);
     let files = |name: &str, ca| {

@@ -16,11 +16,11 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::time::{Duration, UNIX_EPOCH};
 
-use rm_txn::{Attempt, HomeId, TransactionId, Version};
+use rm_txn::{Attempt, ServerId, TransactionId, Version};
 use rusqlite::params;
 use serde::{Deserialize, Serialize};
 
-use super::{FILE, Log, home, number, out, since_2020};
+use super::{FILE, Log, number, out, server, since_2020};
 use crate::sys::clock::stamp_now;
 use crate::sys::durable::{publish, stage_private};
 
@@ -40,7 +40,7 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(10);
 /// The database that a witness last knew under a server name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OwnerRecord {
-    pub(crate) home: HomeId,
+    pub(crate) server: ServerId,
     pub(crate) generation: u64,
     /// A version that the database is known to have reached.
     pub(crate) version: Version,
@@ -80,7 +80,7 @@ impl Log {
         self.lineage.generation = self.meta_number("generation")?;
         self.lineage.complete_since = self.meta_number("complete_since")?;
         if let Some(known) = self.meta::<Vec<u8>>("home")? {
-            self.id = home(&known);
+            self.id = server(&known);
             return Ok(());
         }
         self.atomically(|log| {
@@ -167,7 +167,7 @@ impl Log {
             || self.skipped()?.iter().any(|it| it.contains(&known.version));
         let found = if own.generation > known.generation {
             return Ok(None);
-        } else if own.home != known.home {
+        } else if own.server != known.server {
             "another object database"
         } else if is_behind {
             "a newer state of the object database"
@@ -202,12 +202,12 @@ impl Log {
     }
 
     /// Returns the version of a committed attempt that `participant` has yet to acknowledge.
-    pub(crate) fn owed_version(&self, participant: HomeId, attempt: Attempt) -> Option<Version> {
+    pub(crate) fn owed_version(&self, participant: ServerId, attempt: Attempt) -> Option<Version> {
         let sql = "SELECT version, owed FROM commits WHERE run = ? AND number = ?";
         let (version, owed) = self.one(sql, [out(attempt.run), out(attempt.number)], |row| {
             Ok((number(row, 0)?, row.get::<_, Vec<u8>>(1)?))
         })?;
-        let is_owed = owed.chunks(16).any(|id| home(id) == participant);
+        let is_owed = owed.chunks(16).any(|id| server(id) == participant);
         is_owed.then_some(version)
     }
 
@@ -281,7 +281,7 @@ impl Log {
 
     fn owner_record(&self) -> rusqlite::Result<OwnerRecord> {
         Ok(OwnerRecord {
-            home: self.id,
+            server: self.id,
             generation: self.lineage.generation,
             version: self.meta_number("version")?,
         })
@@ -291,7 +291,7 @@ impl Log {
         let bytes = fs::read(self.files.dir().join(WITNESS)).ok()?;
         let file: WitnessFile = serde_json::from_slice(&bytes).ok()?;
         Some(OwnerRecord {
-            home: HomeId(u128::from_str_radix(&file.database, 16).ok()?),
+            server: ServerId(u128::from_str_radix(&file.database, 16).ok()?),
             generation: file.generation,
             version: file.version,
         })
@@ -307,7 +307,7 @@ impl Log {
             return;
         }
         let file = WitnessFile {
-            database: format!("{:032x}", record.home.0),
+            database: format!("{:032x}", record.server.0),
             generation: record.generation,
             version: record.version,
         };
@@ -338,7 +338,7 @@ impl Log {
         let mut owners = self.database.prepare(sql)?;
         let owners = owners.query_map([], |row| {
             let record = OwnerRecord {
-                home: home(&row.get::<_, Vec<u8>>(1)?),
+                server: server(&row.get::<_, Vec<u8>>(1)?),
                 generation: number(row, 2)?,
                 version: number(row, 3)?,
             };
@@ -349,11 +349,11 @@ impl Log {
 
     /// Records the database of another server in the current write.
     pub(crate) fn note_owner(&mut self, node: &str, record: OwnerRecord) {
-        let home = record.home.0.to_be_bytes();
-        self.write("DELETE FROM owners WHERE home = ?", [home]);
+        let server = record.server.0.to_be_bytes();
+        self.write("DELETE FROM owners WHERE home = ?", [server]);
         self.write(
             "INSERT OR REPLACE INTO owners VALUES (?, ?, ?, ?)",
-            params![node, home, out(record.generation), out(record.version)],
+            params![node, server, out(record.generation), out(record.version)],
         );
     }
 

@@ -16,7 +16,7 @@ use std::{fs, io};
 
 use prost::Message as _;
 use rm_process::FixedPath;
-use rm_txn::{Attempt, HomeId, PartState, Storage as _, Version};
+use rm_txn::{Attempt, PartState, ServerId, Storage as _, Version};
 use rusqlite::{Connection, OpenFlags, OptionalExtension as _, params_from_iter};
 use thiserror::Error;
 
@@ -77,8 +77,8 @@ pub struct Restore {
     name: String,
     staging: PathBuf,
     /// The coordinators whose records are in the backup.
-    coordinators: BTreeSet<HomeId>,
-    commits: BTreeMap<(HomeId, Attempt), Version>,
+    coordinators: BTreeSet<ServerId>,
+    commits: BTreeMap<(ServerId, Attempt), Version>,
     database: Option<Connection>,
     dir: LockedDir,
 }
@@ -109,19 +109,19 @@ impl Restore {
         restore.check_name().map(|()| restore)
     }
 
-    /// Declares that the backup has all records of the database `home`.
-    pub fn add_coordinator(&mut self, home: HomeId) {
-        self.coordinators.insert(home);
+    /// Declares that the backup has all records of the database `server`.
+    pub fn add_coordinator(&mut self, server: ServerId) {
+        self.coordinators.insert(server);
     }
 
-    /// Adds a chunk from the server `name`, whose database was `home`.
+    /// Adds a chunk from the server `name`, whose database was `server`.
     ///
     /// # Errors
     /// Fails if the chunk is damaged or cannot be inserted.
     pub fn add_chunk(
         &mut self,
         name: &str,
-        home: HomeId,
+        server: ServerId,
         chunk: &[u8],
     ) -> Result<(), OfflineError> {
         let damaged = || OfflineError::Refused("the backup is damaged".into());
@@ -140,7 +140,7 @@ impl Restore {
                 run: number("run")?,
                 number: number("number")?,
             };
-            self.commits.insert((home, attempt), number("version")?);
+            self.commits.insert((server, attempt), number("version")?);
         }
         if name != self.name {
             return Ok(());
@@ -191,7 +191,7 @@ impl Restore {
                 let is_new = !path.exists();
                 if is_new {
                     // Opening creates the current tables. The identity is deleted below.
-                    Log::open(&self.staging, HomeId(0), Participants::default())?;
+                    Log::open(&self.staging, ServerId(0), Participants::default())?;
                 }
                 let database = Connection::open(path)?;
                 database.execute_batch("BEGIN")?;

@@ -15,7 +15,7 @@ const LOG_TARGET: &str = "rm_net::objects::home::log::outcomes";
 /// The number of outcomes to retain.
 const OUTCOMES_MAX: i64 = 1_000_000;
 /// The number of outcomes that are discarded in one batch.
-const FORGOTTEN_AT_ONCE: i64 = 1_024;
+const FORGET_BATCH: i64 = 1_024;
 
 impl Log {
     pub(super) fn load_outcomes(&mut self) -> rusqlite::Result<()> {
@@ -83,14 +83,14 @@ impl Log {
     /// and advances the horizon.
     fn forget_outcomes(&mut self) {
         self.outcomes += 1;
-        if self.outcomes < OUTCOMES_MAX + FORGOTTEN_AT_ONCE {
+        if self.outcomes < OUTCOMES_MAX + FORGET_BATCH {
             return;
         }
         let sql = "SELECT stamp FROM outcomes WHERE stamp >= 0 ORDER BY stamp LIMIT 1 OFFSET ?";
-        let highest = self.one(sql, [FORGOTTEN_AT_ONCE - 1], |row| row.get::<_, i64>(0));
+        let highest = self.one(sql, [FORGET_BATCH - 1], |row| row.get::<_, i64>(0));
         let highest = highest.unwrap_or(0);
         self.write("DELETE FROM outcomes WHERE stamp <= ?", [highest]);
-        self.outcomes -= FORGOTTEN_AT_ONCE;
+        self.outcomes -= FORGET_BATCH;
         self.horizon = self.horizon.max(highest.cast_unsigned());
         let horizon = out(self.horizon);
         self.write(

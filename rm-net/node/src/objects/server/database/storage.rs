@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use rm_txn::{
-    Applied, Attempt, Checked, CommitRecord, HomeId, Key, Known, Operation, Part, PartId, Seen,
+    Applied, Attempt, Checked, CommitRecord, Key, Known, Operation, Part, PartId, Seen, ServerId,
     Storage, TransactionId, Value, Version,
 };
 use rusqlite::params;
 
-use super::{APPLYING, DONE, Job, Log, PREPARED, homes_out, number, out, part_of};
+use super::{APPLYING, DONE, Job, Log, PREPARED, number, out, part_of, server_ids_out};
 use crate::objects::wire;
 
 impl Storage for Log {
@@ -39,7 +39,7 @@ impl Storage for Log {
     }
 
     fn check(&mut self, id: PartId, attempt: Attempt, part: &Part) -> Checked {
-        if !self.participants.are_in(part) {
+        if !self.participants.are_affected_by(part) {
             return Checked::Fine;
         }
         let part = Arc::new(part.clone());
@@ -79,7 +79,7 @@ impl Storage for Log {
             self.record_outcome(id.transaction, version, &[]);
         }
         let (coordinator, stamp, client) = part_key(id);
-        if self.participants.are_in(&part) {
+        if self.participants.are_affected_by(&part) {
             self.write(
                 "UPDATE parts SET state = ?, version = ? WHERE coordinator = ? AND stamp = ? AND client = ?",
                 params![APPLYING, out(version), coordinator, stamp, client],
@@ -106,10 +106,17 @@ impl Storage for Log {
             let (run, number) = (out(record.attempt.run), out(record.attempt.number));
             self.write(
                 "INSERT INTO commits VALUES (?, ?, ?, ?, ?, ?)",
-                params![run, number, stamp, client, version, homes_out(&record.owed)],
+                params![
+                    run,
+                    number,
+                    stamp,
+                    client,
+                    version,
+                    server_ids_out(&record.owed)
+                ],
             );
         }
-        if !self.participants.are_in(own) {
+        if !self.participants.are_affected_by(own) {
             self.change(own, record.version);
             return Applied::Now;
         }
@@ -132,7 +139,7 @@ impl Storage for Log {
         );
     }
 
-    fn strike(&mut self, attempt: Attempt, owed: &BTreeSet<HomeId>) {
+    fn strike(&mut self, attempt: Attempt, owed: &BTreeSet<ServerId>) {
         let (run, number) = (out(attempt.run), out(attempt.number));
         if owed.is_empty() {
             self.write(
@@ -142,21 +149,21 @@ impl Storage for Log {
         } else {
             self.write(
                 "UPDATE commits SET owed = ? WHERE run = ? AND number = ?",
-                params![homes_out(owed), run, number],
+                params![server_ids_out(owed), run, number],
             );
         }
     }
 
-    fn pass(&mut self, coordinator: HomeId, over: Attempt) {
-        let home = coordinator.0.to_be_bytes();
+    fn pass(&mut self, coordinator: ServerId, over: Attempt) {
+        let server = coordinator.0.to_be_bytes();
         let (run, number) = (out(over.run), out(over.number));
         self.write(
             "DELETE FROM parts WHERE coordinator = ? AND state = ? AND (run, number) < (?, ?)",
-            params![home, DONE, run, number],
+            params![server, DONE, run, number],
         );
         self.write(
             "INSERT OR REPLACE INTO over VALUES (?, ?, ?)",
-            params![home, run, number],
+            params![server, run, number],
         );
     }
 }

@@ -23,9 +23,9 @@ fn put(value: &[u8]) -> Part {
 #[test]
 fn writes_survive_reopening_and_incarnation_advances() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut log = Log::open(dir.path(), HomeId(7), Participants::default()).expect("opened");
+    let mut log = Log::open(dir.path(), ServerId(7), Participants::default()).expect("opened");
     let part = PartId {
-        coordinator: HomeId(u128::MAX),
+        coordinator: ServerId(u128::MAX),
         transaction: id(1),
     };
     let attempt = Attempt { run: 3, number: 4 };
@@ -33,7 +33,7 @@ fn writes_survive_reopening_and_incarnation_advances() {
         attempt,
         transaction: id(2),
         version: 9,
-        owed: BTreeSet::from([HomeId(8), HomeId(9)]),
+        owed: BTreeSet::from([ServerId(8), ServerId(9)]),
     };
     log.begin();
     log.prepare(part, attempt, &put(b"first"));
@@ -42,8 +42,8 @@ fn writes_survive_reopening_and_incarnation_advances() {
     let run = log.run();
     drop(log);
 
-    let log = Log::open(dir.path(), HomeId(1), Participants::default()).expect("opened");
-    assert_eq!(log.id(), HomeId(7));
+    let log = Log::open(dir.path(), ServerId(1), Participants::default()).expect("opened");
+    assert_eq!(log.id(), ServerId(7));
     assert!(log.run() > run);
     let records = log.records().expect("read");
     assert_eq!(records.version, 9);
@@ -65,7 +65,7 @@ fn writes_survive_reopening_and_incarnation_advances() {
 #[test]
 fn failed_batch_leaves_no_changes() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut log = Log::open(dir.path(), HomeId(7), Participants::default()).expect("opened");
+    let mut log = Log::open(dir.path(), ServerId(7), Participants::default()).expect("opened");
     log.begin();
     log.change(&put(b"one"), 1);
     log.write("INSERT INTO nowhere VALUES (1)", []);
@@ -82,7 +82,7 @@ fn failed_batch_leaves_no_changes() {
 #[test]
 fn restored_database_does_not_reuse_incarnations() {
     let dir = tempfile::tempdir().expect("a directory");
-    let open = || Log::open(dir.path(), HomeId(7), Participants::default()).expect("opened");
+    let open = || Log::open(dir.path(), ServerId(7), Participants::default()).expect("opened");
     let log = open();
     let former = log.run();
     // Simulates an old copy of the database.
@@ -94,7 +94,7 @@ fn restored_database_does_not_reuse_incarnations() {
 #[test]
 fn commit_fails_if_the_database_file_was_deleted() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut log = Log::open(dir.path(), HomeId(7), Participants::default()).expect("opened");
+    let mut log = Log::open(dir.path(), ServerId(7), Participants::default()).expect("opened");
     std::fs::remove_file(dir.path().join(FILE)).expect("the file exists");
     log.begin();
     log.change(&put(b"lost"), 1);

@@ -4,14 +4,14 @@ use std::cmp::Reverse;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Instant;
 
-use super::{HomeDriver, HomeEvent};
+use super::{ObjectDriver, ObjectEvent};
 
 /// Maximum number of additional events that are taken from the queue for one batch.
 const BATCH_MAX: usize = 1_024;
 
-impl HomeDriver {
+impl ObjectDriver {
     /// Runs until a `Stop` event arrives or all senders have been dropped.
-    pub(in crate::objects::server) fn run(mut self, inbox: &Receiver<HomeEvent>) {
+    pub(in crate::objects::server) fn run(mut self, inbox: &Receiver<ObjectEvent>) {
         self.carry_out();
         self.finish_jobs();
         loop {
@@ -24,13 +24,13 @@ impl HomeDriver {
             self.log.begin();
             // Handle timers first, so that no read times out after it has been evaluated.
             self.ring();
-            let rest = if self.home.has_backlog() {
+            let rest = if self.server.has_backlog() {
                 0
             } else {
                 BATCH_MAX
             };
             for event in first.into_iter().chain(inbox.try_iter().take(rest)) {
-                if let HomeEvent::Stop(done) = event {
+                if let ObjectEvent::Stop(done) = event {
                     stopped = Some(done);
                     break;
                 }
@@ -56,9 +56,9 @@ impl HomeDriver {
         }
     }
 
-    fn next(&self, inbox: &Receiver<HomeEvent>) -> Result<HomeEvent, RecvTimeoutError> {
-        if self.home.has_backlog() && self.broken.is_none() {
-            return Ok(HomeEvent::Input(rm_txn::Input::Resume));
+    fn next(&self, inbox: &Receiver<ObjectEvent>) -> Result<ObjectEvent, RecvTimeoutError> {
+        if self.server.has_backlog() && self.broken.is_none() {
+            return Ok(ObjectEvent::Input(rm_txn::Input::Resume));
         }
         let alarm = self.alarms.peek().map(|Reverse((at, _))| *at);
         let due = match &self.broken {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rm_txn::{Attempt, Input, TransactionId};
 
-use super::{HomeDriver, HomeTimer};
+use super::{ObjectDriver, TxnTimer};
 use crate::objects::server::Responder;
 use crate::objects::wire::{self, pb};
 
@@ -14,14 +14,14 @@ use crate::objects::wire::{self, pb};
 /// It is shorter than the time that a read waits, so a suspended client fails no read.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
 
-impl HomeDriver {
+impl ObjectDriver {
     /// Starts waiting for a confirmation, and returns the answer that asks for it.
     pub(super) fn ask_client(
         &mut self,
         id: TransactionId,
         attempt: Attempt,
     ) -> pb::response::Answer {
-        self.alarm(CONFIRM_WITHIN, HomeTimer::Unconfirmed(id, attempt));
+        self.alarm(CONFIRM_WITHIN, TxnTimer::Unconfirmed(id, attempt));
         pb::response::Answer::Prepared(pb::Confirmation {
             id: Some(wire::id_out(id)),
             attempt: Some(wire::attempt_out(attempt)),
@@ -35,7 +35,7 @@ impl HomeDriver {
         let attempt = wire::attempt_in(confirmation.attempt);
         let id = confirmation.id.as_ref().map(wire::id_in).filter(|id| {
             confirmation.ticket == self.tickets.hash_one((id, attempt))
-                && self.home.awaits_confirmation(*id) == Some(attempt)
+                && self.server.awaits_confirmation(*id) == Some(attempt)
         });
         let Some(id) = id else {
             return reply.fail(pb::failure::Code::Nothing, "the attempt is over");

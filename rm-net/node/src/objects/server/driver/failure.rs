@@ -3,9 +3,9 @@
 
 use std::time::Instant;
 
-use rm_txn::{Effect, HomeId, Input, Known, Message, Outcome, Refusal, Say, TransactionId};
+use rm_txn::{Effect, Input, Known, Message, Outcome, Refusal, Say, ServerId, TransactionId};
 
-use super::{Broken, HomeDriver, HomeEvent, Question, RECOVER};
+use super::{Broken, ObjectDriver, ObjectEvent, ObjectQuery, RECOVERY_INTERVAL};
 use crate::objects::server::Responder;
 use crate::objects::wire::{self, pb};
 
@@ -14,35 +14,39 @@ const LOG_TARGET: &str = "rm_net::objects::home::driver::failure";
 /// Maximum number of requests that wait for one transaction whose outcome is unknown.
 const WAITING_MAX: usize = 8;
 
-impl HomeDriver {
+impl ObjectDriver {
     /// Handles an event while the disk cannot be written.
-    pub(super) fn take_while_broken(&mut self, event: HomeEvent, why: String, is_readable: bool) {
+    pub(super) fn take_while_broken(&mut self, event: ObjectEvent, why: String, is_readable: bool) {
         use pb::failure::Code::Unavailable;
         match event {
-            HomeEvent::Asked(Question::Outcome(id), reply) if self.log.in_doubt().contains(id) => {
+            ObjectEvent::Asked(ObjectQuery::Outcome(id), reply)
+                if self.log.in_doubt().contains(id) =>
+            {
                 reply.fail(Unavailable, format!("its outcome is not known yet: {why}"));
             }
-            HomeEvent::Asked(
-                question @ (Question::Read(_) | Question::Outcome(_) | Question::Pending),
+            ObjectEvent::Asked(
+                query @ (ObjectQuery::Read(_) | ObjectQuery::Outcome(_) | ObjectQuery::Pending),
                 reply,
-            ) if is_readable => self.on_question(question, reply),
-            HomeEvent::Asked(question @ Question::Maintenance(..), reply) => {
-                self.on_question(question, reply);
+            ) if is_readable => self.on_query(query, reply),
+            ObjectEvent::Asked(query @ ObjectQuery::Maintenance(..), reply) => {
+                self.on_query(query, reply);
             }
             // The attempt ended with the failure. The repeated request gets the outcome.
-            HomeEvent::Asked(Question::Confirm(_), reply) => {
+            ObjectEvent::Asked(ObjectQuery::Confirm(_), reply) => {
                 reply.fail(pb::failure::Code::Nothing, why)
             }
-            HomeEvent::Asked(Question::Run(run), reply) => self.fail(run.id, vec![reply], &why),
-            HomeEvent::Asked(_, reply) => reply.fail(Unavailable, why),
-            HomeEvent::Input(Input::Message { from, message })
+            ObjectEvent::Asked(ObjectQuery::Run(run), reply) => {
+                self.fail(run.id, vec![reply], &why)
+            }
+            ObjectEvent::Asked(_, reply) => reply.fail(Unavailable, why),
+            ObjectEvent::Input(Input::Message { from, message })
                 if matches!(message.say, Say::Lock { .. }) =>
             {
                 let why = why.into();
                 self.refuse_lock(from, message, Refusal::Unavailable { why });
             }
             // Participants keep objects locked until they learn how a transaction ended.
-            HomeEvent::Input(Input::Message { from, message })
+            ObjectEvent::Input(Input::Message { from, message })
                 if is_readable && self.log.in_doubt().may_answer(&message.say) =>
             {
                 self.input(Input::Message { from, message });
@@ -73,19 +77,19 @@ impl HomeDriver {
     }
 
     pub(super) fn cannot_write(&self, error: &rusqlite::Error) -> String {
-        let face = self.face.upgrade();
-        let node = face.as_ref().map_or("", |face| &face.node);
+        let handle = self.handle.upgrade();
+        let node = handle.as_ref().map_or("", |handle| &handle.node);
         format!("the object server '{node}' cannot write to its disk: {error}")
     }
 
     /// Immediately notifies the transaction coordinator that its part is refused, so that the
     /// coordinator does not wait for a timeout.
-    pub(super) fn refuse_lock(&self, coordinator: HomeId, message: Message, refusal: Refusal) {
-        if let Some(face) = self.face.upgrade() {
+    pub(super) fn refuse_lock(&self, coordinator: ServerId, message: Message, refusal: Refusal) {
+        if let Some(handle) = self.handle.upgrade() {
             let say = Say::Refused(refusal);
             let message = Message { say, ..message };
-            let said = wire::message_out((face.id, coordinator), &message);
-            face.say_to(coordinator, said);
+            let said = wire::message_out((handle.id, coordinator), &message);
+            handle.send_to_peer(coordinator, said);
         }
     }
 
@@ -149,10 +153,10 @@ impl HomeDriver {
             Ok(records) => {
                 let answered = self.clients.extract_if(|_, waiting| waiting.is_empty());
                 let refused = answered.map(|(id, _)| id);
-                let former = self.home.clone();
+                let former = self.server.clone();
                 let run = self.log.run();
                 let effects = &mut self.effects;
-                self.home = former.restart(run, (records, refused), &self.log, effects);
+                self.server = former.restart(run, (records, refused), &self.log, effects);
                 self.alarms.clear();
                 begun.err()
             }
@@ -163,7 +167,7 @@ impl HomeDriver {
             self.effects.clear();
             self.broken = Some(Broken {
                 why: self.cannot_write(&error),
-                until: Instant::now() + RECOVER,
+                until: Instant::now() + RECOVERY_INTERVAL,
                 is_readable,
             });
             return;
@@ -171,8 +175,8 @@ impl HomeDriver {
         self.broken = None;
         self.carry_out();
         self.finish_jobs();
-        if let Some(face) = self.face.upgrade() {
-            face.greet();
+        if let Some(handle) = self.handle.upgrade() {
+            handle.greet();
         }
     }
 }

@@ -1,18 +1,18 @@
 //! Work on the database as a whole: suspension, periodic checks, and operators' commands.
 //!
-//! [`screen`](HomeDriver::screen) sees each event before the state machine does. Everything that
-//! writes outside of a batch is deferred to [`maintain`](HomeDriver::maintain).
+//! [`screen`](ObjectDriver::screen) sees each event before the state machine does. Everything that
+//! writes outside of a batch is deferred to [`maintain`](ObjectDriver::maintain).
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rm_core::access::Identity;
-use rm_txn::{HomeId, Input, Message, Refusal, Say, TransactionId};
+use rm_txn::{Input, Message, Refusal, Say, ServerId, TransactionId};
 
-use super::{Broken, HomeDriver, HomeEvent, Question};
+use super::{Broken, ObjectDriver, ObjectEvent, ObjectQuery};
 use crate::objects::server::database::OwnerRecord;
 use crate::objects::server::owners::PEER_TIMEOUT;
-use crate::objects::server::{ObjectHome, Responder};
+use crate::objects::server::{ObjectServerHandle, Responder};
 use crate::objects::wire::pb::failure::Code;
 use crate::objects::wire::pb::maintenance::Request;
 use crate::objects::wire::pb::maintenance_reply::Reply;
@@ -27,7 +27,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An event about the database as a whole.
 #[derive(Debug)]
-pub(in crate::objects::server) enum Upkeep {
+pub(in crate::objects::server) enum MaintenanceEvent {
     /// A second has passed.
     Tick,
     /// The peers have responded to the first connection attempt, or have timed out.
@@ -35,7 +35,7 @@ pub(in crate::objects::server) enum Upkeep {
     /// A peer has introduced itself.
     Introduced {
         node: String,
-        home: HomeId,
+        server: ServerId,
         generation: Option<u64>,
         /// The database that the peer knows under this server's name.
         expected: Option<OwnerRecord>,
@@ -46,8 +46,9 @@ pub(in crate::objects::server) enum Upkeep {
 #[derive(Default)]
 pub(super) struct MaintenanceState {
     queued: Vec<(pb::Maintenance, Identity, Responder)>,
-    /// Requests that wait for [`Upkeep::PeersMet`]. The capacity of their connections bounds them.
-    held: Vec<HomeEvent>,
+    /// Requests that wait for [`MaintenanceEvent::PeersMet`]. The capacity of their connections
+    /// bounds them.
+    held: Vec<ObjectEvent>,
     held_since: Option<Instant>,
     has_met_peers: bool,
     /// Transactions that are refused, unless the disk shows after this batch that they committed.
@@ -67,13 +68,13 @@ impl MaintenanceState {
     }
 }
 
-impl HomeDriver {
+impl ObjectDriver {
     /// Suspends the objects, or ends the suspension if `reason` is `None`.
     pub(in crate::objects::server) fn set_suspension(&mut self, reason: Option<&str>) {
-        let Some(face) = self.face.upgrade() else {
+        let Some(handle) = self.handle.upgrade() else {
             return;
         };
-        let node = &face.node;
+        let node = &handle.node;
         let message = reason.map(|reason| {
             format!(
                 "the objects of '{node}' are suspended because {reason}: start the server on its \
@@ -84,21 +85,21 @@ impl HomeDriver {
         if let Some(message) = message.as_ref() {
             tracing::error!(target: LOG_TARGET, "{message}");
         }
-        face.set_suspension(self.log.generation(), message.clone());
+        handle.set_suspension(self.log.generation(), message.clone());
         self.maintenance.suspension = message;
     }
 
     /// Handles the events that the state machine must not see, and returns the others.
-    pub(super) fn screen(&mut self, event: HomeEvent) -> Option<HomeEvent> {
+    pub(super) fn screen(&mut self, event: ObjectEvent) -> Option<ObjectEvent> {
         let state = &mut self.maintenance;
-        let must_wait = !state.has_met_peers && self.home.version() == 0;
+        let must_wait = !state.has_met_peers && self.server.version() == 0;
         match event {
-            HomeEvent::Upkeep(upkeep) => self.on_upkeep(upkeep),
-            HomeEvent::Asked(Question::Run(_) | Question::Read(_), _) if must_wait => {
+            ObjectEvent::Maintenance(upkeep) => self.on_maintenance_event(upkeep),
+            ObjectEvent::Asked(ObjectQuery::Run(_) | ObjectQuery::Read(_), _) if must_wait => {
                 state.held_since.get_or_insert_with(Instant::now);
                 state.held.push(event);
             }
-            HomeEvent::Asked(Question::Outcome(id), reply)
+            ObjectEvent::Asked(ObjectQuery::Outcome(id), reply)
                 if state.suspension.is_some() || self.log.may_have_missed(id) =>
             {
                 let text = "the transaction may be older than this server's object database";
@@ -111,7 +112,7 @@ impl HomeDriver {
             }
             event if state.suspension.is_some() => return self.screen_suspended(event),
             event => {
-                if let HomeEvent::Input(Input::Message { from, message }) = &event {
+                if let ObjectEvent::Input(Input::Message { from, message }) = &event {
                     self.witness(*from, message);
                 }
                 return Some(event);
@@ -121,7 +122,7 @@ impl HomeDriver {
     }
 
     /// Records the version that a message proves its sender to have on disk.
-    fn witness(&mut self, from: HomeId, message: &Message) {
+    fn witness(&mut self, from: ServerId, message: &Message) {
         let is_writable = self.broken.is_none();
         let version = match message.say {
             Say::Commit { version } if is_writable => {
@@ -132,30 +133,30 @@ impl HomeDriver {
             Say::Done if is_writable => self.log.owed_version(from, message.attempt),
             _ => None,
         };
-        if let Some((version, face)) = version.zip(self.face.upgrade()) {
-            face.owners.on_version(from, version);
+        if let Some((version, handle)) = version.zip(self.handle.upgrade()) {
+            handle.owners.on_version(from, version);
         }
     }
 
-    fn screen_suspended(&mut self, event: HomeEvent) -> Option<HomeEvent> {
+    fn screen_suspended(&mut self, event: ObjectEvent) -> Option<ObjectEvent> {
         let why = self.maintenance.suspension.clone().unwrap_or_default();
         match event {
-            HomeEvent::Asked(Question::Run(run), reply)
-                if !self.home.is_running(run.id) && !self.awaiting.contains_key(&run.id) =>
+            ObjectEvent::Asked(ObjectQuery::Run(run), reply)
+                if !self.server.is_running(run.id) && !self.awaiting.contains_key(&run.id) =>
             {
                 // The withdrawal keeps a delayed duplicate from committing after an acceptance.
                 self.input(Input::Withdraw(run.id));
                 self.maintenance.refused.push((run.id, reply));
             }
-            HomeEvent::Asked(
-                Question::Read(_) | Question::Find(_) | Question::Marks(..),
+            ObjectEvent::Asked(
+                ObjectQuery::Read(_) | ObjectQuery::Find(_) | ObjectQuery::Marks(..),
                 reply,
             ) => {
                 reply.fail(Code::Unavailable, why);
             }
             // An outdated database would tell participants to abort what it has forgotten. They
             // repeat their messages until they get an answer.
-            HomeEvent::Input(Input::Message { from, message }) => {
+            ObjectEvent::Input(Input::Message { from, message }) => {
                 if matches!(message.say, Say::Lock { .. }) {
                     self.refuse_lock(from, message, Refusal::Unavailable { why: why.into() });
                 }
@@ -165,24 +166,25 @@ impl HomeDriver {
         None
     }
 
-    fn on_upkeep(&mut self, upkeep: Upkeep) {
+    fn on_maintenance_event(&mut self, upkeep: MaintenanceEvent) {
         match upkeep {
-            Upkeep::Tick => {
+            MaintenanceEvent::Tick => {
                 self.maintenance.is_tick_due = true;
                 let since = self.maintenance.held_since;
                 if since.is_some_and(|since| since.elapsed() >= PEER_TIMEOUT) {
                     self.release_held();
                 }
             }
-            Upkeep::PeersMet => self.release_held(),
-            Upkeep::Introduced {
+            MaintenanceEvent::PeersMet => self.release_held(),
+            MaintenanceEvent::Introduced {
                 node,
-                home,
+                server,
                 generation,
                 expected,
             } => {
-                let face = self.face.upgrade();
-                let record = face.and_then(|it| it.owners.on_introduction(&node, home, generation));
+                let handle = self.handle.upgrade();
+                let record =
+                    handle.and_then(|it| it.owners.on_introduction(&node, server, generation));
                 if let Some(record) = record.filter(|_| self.broken.is_none()) {
                     self.log.note_owner(&node, record);
                 }
@@ -222,16 +224,16 @@ impl HomeDriver {
         if !self.maintenance.is_tick_due && self.maintenance.queued.is_empty() {
             return;
         }
-        let Some(face) = self.face.upgrade() else {
+        let Some(handle) = self.handle.upgrade() else {
             return;
         };
         if std::mem::take(&mut self.maintenance.is_tick_due) {
-            self.on_tick(&face);
+            self.on_tick(&handle);
         }
         for (request, who, reply) in std::mem::take(&mut self.maintenance.queued) {
             let result = match request.request {
                 Some(Request::Accept(accept)) => self.accept(&who, &accept.reason),
-                Some(Request::Forget(forget)) => self.forget_server(&face, &who, &forget),
+                Some(Request::Forget(forget)) => self.forget_server(&handle, &who, &forget),
                 _ => {
                     let text = "this version of rmd does not support the request";
                     Err((Code::Invalid, text.into()))
@@ -244,19 +246,20 @@ impl HomeDriver {
         }
     }
 
-    fn on_tick(&mut self, face: &ObjectHome) {
-        let pending = self.home.pending().map(|view| view.transaction);
+    fn on_tick(&mut self, handle: &ObjectServerHandle) {
+        let pending = self.server.pending().map(|view| view.transaction);
         let oldest = pending.chain(self.awaiting.keys().copied());
         let oldest = oldest.map(|id| id.stamp).min();
         // `Relaxed` is enough. The first value is only reported, and the second only limits the
         // rate of ticks.
-        face.oldest_stamp
+        handle
+            .oldest_stamp
             .store(oldest.unwrap_or(u64::MAX), Ordering::Relaxed);
-        face.is_tick_queued.store(false, Ordering::Relaxed);
+        handle.is_tick_queued.store(false, Ordering::Relaxed);
         if self.broken.is_some() {
             return;
         }
-        if let Err(fault) = face.files.check() {
+        if let Err(fault) = handle.files.check() {
             return self.on_failure(&fault.into());
         }
         let saved_at = self.maintenance.saved_at.get_or_insert_with(Instant::now);
@@ -264,7 +267,7 @@ impl HomeDriver {
             *saved_at = Instant::now();
             self.log.write_witness();
             self.log.begin();
-            for (node, record) in face.owners.take_unsaved() {
+            for (node, record) in handle.owners.take_unsaved() {
                 self.log.note_owner(&node, record);
             }
             if let Err(error) = self.log.commit() {
@@ -296,21 +299,21 @@ impl HomeDriver {
     /// Deletes the records of a decommissioned server. Returns `true` if there were any.
     fn forget_server(
         &mut self,
-        face: &ObjectHome,
+        handle: &ObjectServerHandle,
         who: &Identity,
         forget: &pb::ForgetServer,
     ) -> Result<bool, (Code, String)> {
-        let (own, node) = (&face.node, &forget.node);
+        let (own, node) = (&handle.node, &forget.node);
         self.check_writable()?;
-        if face.home_named(node).is_some() {
+        if handle.server_named(node).is_some() {
             return Err((
                 Code::Rejected,
                 format!("'{node}' is running: stop it first"),
             ));
         }
-        let names = face.places.names();
-        let is_named = |home: &HomeId| names.get(home) == Some(node);
-        let waiting = (self.home.pending())
+        let names = handle.addresses.names();
+        let is_named = |server: &ServerId| names.get(server) == Some(node);
+        let waiting = (self.server.pending())
             .find(|view| is_named(&view.coordinator) || view.waits_for.iter().any(is_named));
         if let Some(view) = waiting {
             let text = format!(
@@ -323,8 +326,8 @@ impl HomeDriver {
         forgotten.map_err(|error| (Code::Unavailable, self.cannot_write(&error)))?;
         let reason = &forget.reason;
         tracing::warn!(target: "rm::audit", caller = %who, node, reason, "server forgotten");
-        face.owners.forget(node);
-        Ok(face.places.forget(node))
+        handle.owners.forget(node);
+        Ok(handle.addresses.forget(node))
     }
 
     fn check_writable(&self) -> Result<(), (Code, String)> {

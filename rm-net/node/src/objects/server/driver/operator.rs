@@ -2,27 +2,27 @@
 
 use std::collections::BTreeMap;
 
-use rm_txn::{HomeId, Input, Message, PendingView, Role, Say, TransactionId};
+use rm_txn::{Input, Message, PendingView, Role, Say, ServerId, TransactionId};
 
-use super::{Awaiting, HomeDriver};
+use super::{Awaiting, ObjectDriver};
 use crate::objects::wire::{self, pb};
 use crate::sys::clock::stamp_now;
 
 /// Maximum number of transactions in one listing.
 const PENDING_SHOWN: usize = 1_000;
 
-impl HomeDriver {
+impl ObjectDriver {
     pub(super) fn pending(&self) -> pb::PendingList {
         let names = self
-            .face
+            .handle
             .upgrade()
-            .map(|face| face.places.names())
+            .map(|handle| handle.addresses.names())
             .unwrap_or_default();
-        let own = names.get(&self.home.id()).cloned().unwrap_or_default();
+        let own = names.get(&self.server.id()).cloned().unwrap_or_default();
         let awaiting = self.awaiting.values().map(|awaiting| awaiting.entry(&own));
-        let views = self.home.pending().map(|view| entry_out(view, &names));
+        let views = self.server.pending().map(|view| entry_out(view, &names));
         let entries: Vec<_> = awaiting.chain(views).take(PENDING_SHOWN).collect();
-        let omitted = self.awaiting.len() + self.home.pending_count() - entries.len();
+        let omitted = self.awaiting.len() + self.server.pending_count() - entries.len();
         pb::PendingList {
             entries,
             omitted: omitted as u64,
@@ -37,11 +37,11 @@ impl HomeDriver {
         let Some(transaction) = settlement.id.as_ref().map(wire::id_in) else {
             return nothing("the request has no transaction ID");
         };
-        let (pending, reason) = (self.home.pending(), &*settlement.reason);
+        let (pending, reason) = (self.server.pending(), &*settlement.reason);
         let of_it: Vec<_> = pending
             .filter(|view| view.transaction == transaction)
             .collect();
-        let (from, view, say) = if let Ok(gone) = wire::home_in(&settlement.gone) {
+        let (from, view, say) = if let Ok(gone) = wire::server_id_in(&settlement.gone) {
             let view = of_it.iter().find(|view| view.waits_for.contains(&gone));
             let Some(view) = view.filter(|view| view.role == Role::Committed) else {
                 return nothing(
@@ -54,7 +54,7 @@ impl HomeDriver {
                 return nothing("this server is not waiting for the outcome of that transaction");
             };
             let version = match settlement.version {
-                0 => self.home.version() + 1,
+                0 => self.server.version() + 1,
                 known => known,
             };
             let say = if settlement.is_committed {
@@ -102,9 +102,14 @@ fn age(id: TransactionId) -> u64 {
     stamp_now().as_nanos().saturating_sub(id.stamp)
 }
 
-fn entry_out(view: PendingView, names: &BTreeMap<HomeId, String>) -> pb::PendingEntry {
+fn entry_out(view: PendingView, names: &BTreeMap<ServerId, String>) -> pb::PendingEntry {
     use pb::pending_entry::Role as Out;
-    let name = |home: &HomeId| names.get(home).cloned().unwrap_or_else(|| home.to_string());
+    let name = |server: &ServerId| {
+        names
+            .get(server)
+            .cloned()
+            .unwrap_or_else(|| server.to_string())
+    };
     let role = match view.role {
         Role::Collecting => Out::Collecting,
         Role::Committed => Out::Committed,
@@ -115,14 +120,14 @@ fn entry_out(view: PendingView, names: &BTreeMap<HomeId, String>) -> pb::Pending
     pb::PendingEntry {
         id: Some(wire::id_out(view.transaction)),
         role: role.into(),
-        coordinator: wire::home_out(view.coordinator),
+        coordinator: wire::server_id_out(view.coordinator),
         coordinator_node: name(&view.coordinator),
         keys: view.keys.iter().map(wire::key_out).collect(),
         waits_for: view.waits_for.iter().map(name).collect(),
         waits_for_ids: view
             .waits_for
             .iter()
-            .map(|home| wire::home_out(*home))
+            .map(|server| wire::server_id_out(*server))
             .collect(),
         behind: view.behind.map(wire::id_out),
         label: view.label.to_string(),

@@ -4,10 +4,10 @@
 use rm_wire::list_scan::Field;
 
 use super::KEYS_MAX;
-use crate::objects::wire::{HOMES_MAX, STEPS_MAX};
+use crate::objects::wire::{SERVERS_MAX, STEPS_MAX};
 
 /// Maximum number of object servers in an introduction.
-const PLACES_MAX: usize = 65_536;
+const ADDRESSES_MAX: usize = 65_536;
 /// Maximum number of entries in a list of pending transactions.
 const PENDING_MAX: usize = 4_096;
 
@@ -19,14 +19,14 @@ const SAID: &[Field] = &[
     Field::new("Said.message", 4, 1, MESSAGE),
 ];
 const INTRODUCTION: &[Field] = &[
-    Field::new("Introduction.places", 4, PLACES_MAX, &[]),
-    Field::new("Introduction.owners", 7, PLACES_MAX, &[]),
+    Field::new("Introduction.places", 4, ADDRESSES_MAX, &[]),
+    Field::new("Introduction.owners", 7, ADDRESSES_MAX, &[]),
 ];
 const REQUEST: &[Field] = &[
     Field::new("Request.run", 2, 1, TRANSACTION),
     Field::new("Request.read", 4, 1, KEYS),
 ];
-const TRANSACTION: &[Field] = &[Field::new("Transaction.parts", 3, HOMES_MAX, NODE_PART)];
+const TRANSACTION: &[Field] = &[Field::new("Transaction.parts", 3, SERVERS_MAX, NODE_PART)];
 const NODE_PART: &[Field] = &[Field::new("NodePart.part", 2, 1, PART)];
 const PART: &[Field] = &[Field::new("Part.steps", 1, STEPS_MAX, &[])];
 const KEYS: &[Field] = &[Field::new("Keys.keys", 1, KEYS_MAX, &[])];
@@ -39,12 +39,12 @@ const RESPONSE: &[Field] = &[
 const MAINTENANCE: &[Field] = &[Field::new("MaintenanceReply.status", 1, 1, STATUS)];
 const STATUS: &[Field] = &[Field::new("ObjectsStatus.keys", 3, KEYS_MAX, &[])];
 const VALUES: &[Field] = &[Field::new("Values.values", 1, KEYS_MAX, &[])];
-const SUMS: &[Field] = &[Field::new("Sums.values", 2, HOMES_MAX * STEPS_MAX, &[])];
+const SUMS: &[Field] = &[Field::new("Sums.values", 2, SERVERS_MAX * STEPS_MAX, &[])];
 const PENDING: &[Field] = &[Field::new("PendingList.entries", 1, PENDING_MAX, ENTRY)];
 const ENTRY: &[Field] = &[
     Field::new("PendingEntry.keys", 5, STEPS_MAX, &[]),
-    Field::new("PendingEntry.waits_for", 6, HOMES_MAX, &[]),
-    Field::new("PendingEntry.waits_for_ids", 10, HOMES_MAX, &[]),
+    Field::new("PendingEntry.waits_for", 6, SERVERS_MAX, &[]),
+    Field::new("PendingEntry.waits_for_ids", 10, SERVERS_MAX, &[]),
 ];
 const MESSAGE: &[Field] = &[
     Field::new("Message.lock", 5, 1, LOCK),
@@ -53,7 +53,7 @@ const MESSAGE: &[Field] = &[
 const LOCK: &[Field] = &[Field::new("Lock.part", 1, 1, PEER_PART)];
 /// Deliberately generous: if a later version sends a larger part, the participant refuses that
 /// transaction and keeps the connection.
-const PEER_PART: &[Field] = &[Field::new("Part.steps", 1, HOMES_MAX * STEPS_MAX, &[])];
+const PEER_PART: &[Field] = &[Field::new("Part.steps", 1, SERVERS_MAX * STEPS_MAX, &[])];
 const LOCKED: &[Field] = &[Field::new("Locked.seen", 2, STEPS_MAX, &[])];
 
 #[cfg(test)]

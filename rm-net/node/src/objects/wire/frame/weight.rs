@@ -68,9 +68,9 @@ pub(crate) struct RequestWeight {
 }
 
 impl RequestWeight {
-    pub(crate) fn of(question: &Question) -> Self {
+    pub(crate) fn of(query: &Question) -> Self {
         let values = |count: usize| count.saturating_mul(VALUE_BYTES_MAX).min(READ_BYTES_MAX);
-        let (lane, elements, answer_bytes) = match question {
+        let (lane, elements, answer_bytes) = match query {
             Question::Withdraw(_) | Question::Confirm(_) => (RequestLane::Control, 0, 0),
             Question::Run(run) => {
                 let parts = run.parts.iter().filter_map(|part| part.part.as_ref());
@@ -92,7 +92,7 @@ impl RequestWeight {
         };
         Self {
             lane,
-            request: units(question.encoded_len() + elements * ELEMENT_BYTES),
+            request: units(query.encoded_len() + elements * ELEMENT_BYTES),
             answer: units(answer_bytes),
         }
     }
