@@ -15,7 +15,7 @@ use crate::id::Incarnation;
 /// The process incarnations that may have valid loans from a root or from its previous incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Borrowers {
-    /// The number of sessions of each incarnation that has any.
+    /// The number of open sessions for each process incarnation that has at least one.
     present: BTreeMap<Incarnation, usize>,
     /// Borrowers from the root's previous incarnation that have not yet claimed all their loans.
     /// `None` means that these borrowers are unknown.

@@ -34,8 +34,8 @@ use crate::view::{Member, MemberState, RootId, View};
 /// Maximum number of past views that a member retains.
 pub const PAST_MAX: usize = 8;
 
-/// The duration reported when no loan is valid any longer but values may have been lost. A duration
-/// of zero would mean that no value was lost.
+/// The nominal duration that a member reports when all loans have expired but resource values may
+/// have been lost. A duration of zero would mean that no value was lost.
 const DOUBT: Duration = Duration::from_nanos(1);
 
 /// This member's root status for a resource.
@@ -57,8 +57,8 @@ pub(crate) enum MissingLedger {
     Free,
     /// No credit is lent, but the resource's value may have been lost.
     Doubtful,
-    /// All credit may be lent to an unknown node. The given pseudo debtor represents that node
-    /// until the given time.
+    /// All credit may be lent to an unknown node. Contains the pseudo debtor (a placeholder for
+    /// that node) and the time at which the loan expires.
     Unknown(PeerId, Time),
 }
 
@@ -79,7 +79,8 @@ struct Activation {
     may_be_lost: bool,
     /// The history reported by each member, including this one.
     told: Vec<MemberHistory>,
-    /// The types whose resources may have lost their values if they have no ledger.
+    /// The resource types for which a missing ledger means that the resource's value may have been
+    /// lost.
     doubted_types: BTreeSet<TypeId>,
 }
 
@@ -87,10 +88,11 @@ struct Activation {
 #[derive(Clone, Debug)]
 struct MemberHistory {
     by: RootId,
-    /// The member's views. Each view in which the member was active includes the state of its
-    /// resources without a ledger.
+    /// The views that the member adopted. Each view in which the member was active is paired with
+    /// the state to assume for resources that have no ledger.
     past: Vec<(Arc<View>, Option<MissingLedger>)>,
-    /// The types for which `Free` in `past` means `Doubtful`.
+    /// The resource types whose values may have been lost. For these types, a `Free` entry in
+    /// `past` is treated as `Doubtful`.
     doubted_types: BTreeSet<TypeId>,
 }
 
@@ -169,8 +171,9 @@ impl History {
         present.is_some_and(|past| past.activation.is_some())
     }
 
-    /// Activates the current view once every other member has reported its history. Resources that
-    /// no report covers may be lent under the view's lease or under a previous incarnation's lease.
+    /// Activates the current view once every other member has reported its history. A resource that
+    /// no report covers is assumed to be lent for the view's lease duration or for `former_lease`,
+    /// whichever is longer.
     pub(crate) fn activate(
         &mut self,
         now: Time,
@@ -178,8 +181,8 @@ impl History {
         former_lease: Duration,
         pseudo_debtors: &mut PseudoDebtors,
     ) {
-        // No types are needed here, because this member's own resources already record whether
-        // their values are possibly stale.
+        // The set of resource types can be empty here, because this member's own resources already
+        // record whether their values are possibly stale.
         let own = (self.me, now, self.reported(now, &BTreeSet::new()));
         let Some(present) = self.past.last_mut() else {
             return;
@@ -236,8 +239,8 @@ impl History {
             .is_some_and(|it| matches!(it.lost, MissingLedger::Unknown(_, until) if now < until))
     }
 
-    /// Returns `true` if `pseudo_debtor` belongs to a view in which no ledger was lost, so that it
-    /// has no loans.
+    /// Returns `true` if `pseudo_debtor` has no loans because it was created for a view in which no
+    /// ledger was lost.
     pub(crate) fn is_idle(&self, pseudo_debtor: PeerId) -> bool {
         let mut activations = self.past.iter().filter_map(|past| past.activation.as_ref());
         activations.any(|it| {
@@ -246,9 +249,9 @@ impl History {
         })
     }
 
-    /// Returns the member that has left since the previous view, if its state is the only missing
-    /// information. Every other member of the previous view must have been active in it and must
-    /// have reported.
+    /// Returns the member that has left since the previous view, provided that only this member's
+    /// state is unknown. Every other member of the previous view must have been active in that view
+    /// and must have reported.
     pub(crate) fn only_gone(&self, others: &[(RootId, Time, Vec<ReportedPast>)]) -> Option<RootId> {
         let present = self.view()?;
         let own = self
@@ -307,9 +310,9 @@ impl History {
         }
     }
 
-    /// Returns the report for other members: the views in which this member was active, and how
-    /// long loans without a ledger may remain valid. Resources of the `doubted` types may have lost
-    /// a value.
+    /// Returns the history to report to other members: the views in which this member was active,
+    /// and how long loans that no ledger records may remain valid. `doubted` lists the resource
+    /// types that may have lost a value.
     pub(crate) fn reported(&self, now: Time, doubted: &BTreeSet<TypeId>) -> Vec<ReportedPast> {
         let reported = self.past.iter().map(|past| {
             let activation = past.activation.as_ref();
@@ -323,8 +326,8 @@ impl History {
         reported.collect()
     }
 
-    /// Returns how long loans without a ledger may remain valid, in real time. Returns the lease
-    /// duration if this member is not yet active.
+    /// Returns how long loans that no ledger records may remain valid, in real time. Returns the
+    /// lease duration if this member is not yet active.
     pub(crate) fn grace(&self, now: Time) -> Duration {
         self.past.last().map_or(Duration::ZERO, |past| {
             let opened = past.activation.as_ref();
@@ -332,8 +335,8 @@ impl History {
         })
     }
 
-    /// Returns the newest view in which a reporting member was the active root of a resource for
-    /// which it reported no ledger. Returns 0 if there is no such view.
+    /// Returns the epoch of the newest view in which a reporting member was the resource's active
+    /// root. Used for a resource with no reported ledger. Returns 0 if there is no such view.
     pub(crate) fn version_without_ledger(&self, type_id: TypeId, key: &ResourceKey) -> u32 {
         let opened = self.past.last().and_then(|past| past.activation.as_ref());
         let told = opened.iter().flat_map(|opened| &opened.told);
@@ -364,7 +367,8 @@ impl Activation {
         }
     }
 
-    /// Returns `true` if resources of any type may have lost their values when they have no ledger.
+    /// Returns `true` if any resource without a ledger, regardless of its type, may have lost its
+    /// value.
     fn has_doubts(&self) -> bool {
         let told = self.told.iter().flat_map(|told| &told.past);
         let mut told = told.filter_map(|(_, absent)| *absent);
@@ -372,7 +376,7 @@ impl Activation {
         told.any(is_doubt) || (self.may_be_lost && is_doubt(self.lost))
     }
 
-    /// Returns how long loans without a ledger may remain valid, in real time, rounded up.
+    /// Returns how long loans that no ledger records may remain valid, in real time, rounded up.
     fn remaining(&self, now: Time) -> Duration {
         let told = self.told.iter().flat_map(|told| &told.past);
         let told = told.filter_map(|(_, absent)| *absent);

@@ -93,7 +93,8 @@ pub enum Adopted {
 struct Copy {
     version: u32,
     given: Vec<RootId>,
-    /// Whether the ledger was active at this member. If not, another member reported it.
+    /// Whether the ledger was active at this member. If `false`, another member reported the
+    /// ledger.
     is_own: bool,
     ledger: Ledger<Opaque>,
     /// The expiry time of each loan, on this node's clock.
@@ -125,19 +126,21 @@ pub struct Lender {
     /// them are known.
     first_borrowers: Option<BTreeSet<Incarnation>>,
     /// The process incarnations that may still have credit from a departed member, keyed by the
-    /// epoch in which the wait for them began.
+    /// epoch in which this lender began to wait for their claims.
     waits: BTreeMap<u32, BTreeSet<Incarnation>>,
     /// The process incarnations that have claimed all their loans in the current view. Tracked only
     /// while this lender may need to wait for claims.
     claimed: BTreeSet<Incarnation>,
     lists: Lists,
-    /// The number of waits that ended early because all borrowers had claimed their loans.
+    /// The number of times that the wait for earlier loans ended early because all borrowers had
+    /// claimed their loans.
     settled: u64,
     /// The predecessor's ledgers, until the first view decides whether they are current.
     saved: Option<SavedLedgers>,
-    /// The loans in those ledgers, if the predecessor was a standalone server.
+    /// The loans in the predecessor's ledgers, if the predecessor was a standalone server.
     inherited: Option<InheritedLoans>,
-    /// The types for which a ledger was dropped because the type is not registered here.
+    /// The resource types that are not registered at this member and whose reported ledgers were
+    /// therefore dropped.
     dropped_types: BTreeSet<TypeId>,
     is_over: bool,
 }
@@ -244,7 +247,7 @@ impl Lender {
         self.history.adopt(Arc::clone(view));
         self.lists.adopt(view.epoch() == former + 1);
         self.claimed.clear();
-        // From here on, the domain creates no resource that belongs to another root.
+        // From here on, the domain does not create resources that belong to another root.
         domain.set_term(&self.history);
         domain.on_epoch(view.epoch());
         let me = self.me;
@@ -256,14 +259,14 @@ impl Lender {
         Adopted::Present
     }
 
-    /// Returns the types for which a resource lost its value at this member.
+    /// Returns the resource types for which at least one resource lost its value at this member.
     fn doubted_types(&self, domain: &Domain) -> BTreeSet<TypeId> {
         let dropped = self.dropped_types.iter().copied();
         domain.doubted_types().chain(dropped).collect()
     }
 
-    /// Marks values as possibly stale for all types that the first release does not know, if
-    /// `report` comes from that release.
+    /// If `report` comes from a member that runs the first release, marks values as possibly stale
+    /// for all resource types that were added after that release.
     ///
     /// Such a member drops the ledgers of these types, but still reports that no value was lost.
     fn doubt_later_types(&self, report: &mut Report) {
@@ -332,8 +335,8 @@ impl Lender {
         self.copies.entry(key).or_default().push(copy);
     }
 
-    /// Records that member `from` has received all changes of this member's borrower list before
-    /// number `next`.
+    /// Records that member `from` has received all changes to this member's borrower list with
+    /// sequence numbers below `next`.
     pub fn on_borrowers_ack(&mut self, from: RootId, epoch: u32, next: u64) {
         if self.view().is_some_and(|view| view.epoch() == epoch) {
             self.lists.on_ack(from, next);
@@ -447,9 +450,10 @@ impl Lender {
     /// new borrowers. A new view unblocks them, because no borrower list has been announced in it
     /// yet.
     ///
-    /// The timeout is half a lease, by which time a dead member has been removed from the view. No
-    /// view may lie between the last view with that member and the first view without it, because
-    /// its successors rely on the borrower list of the last one.
+    /// The timeout is half a lease, which is long enough for a dead member to be removed from the
+    /// view. A shorter timeout could insert an extra view just before that removal. The dead
+    /// member's successors would then lack a borrower list, because they rely on the list from the
+    /// last view that contained the member.
     #[must_use]
     pub fn needs_epoch(&self, now: Time) -> bool {
         let lease = self.view().map(|view| view.lease().length());

@@ -52,8 +52,8 @@ pub struct BorrowerChanges {
     /// The sequence number of the first change. The other changes are numbered consecutively.
     /// Numbering starts at 0 in each view.
     pub first: u64,
-    /// The number of changes that make up the initial list. A copy is complete once it includes
-    /// them.
+    /// The number of changes that make up the initial list. A receiver's copy of the list is
+    /// complete once it includes these changes.
     pub initial: u64,
     /// The changes.
     pub changes: Vec<BorrowerChange>,
@@ -83,7 +83,7 @@ pub(super) struct Lists {
     /// view.
     told: Option<AnnouncedList>,
     kept: BTreeMap<RootId, Kept>,
-    /// The copies from the previous view.
+    /// The copies of other members' lists from the previous view.
     former: BTreeMap<RootId, Kept>,
 }
 
@@ -95,7 +95,7 @@ struct AnnouncedList {
     changes: VecDeque<BorrowerChange>,
     initial: u64,
     readers: BTreeMap<RootId, Reader>,
-    /// At least one member has acknowledged all changes before this number.
+    /// At least one member has acknowledged all changes before this sequence number.
     taken: u64,
     /// The entries that no member has acknowledged, each with its sequence number and the time at
     /// which it started waiting.
@@ -108,8 +108,8 @@ struct AnnouncedList {
 /// The replication progress of a member that receives the list.
 #[derive(Clone, Copy, Debug, Default)]
 struct Reader {
-    /// The member has acknowledged all changes before this number. `None` if it has not answered
-    /// yet.
+    /// The member has acknowledged all changes before this sequence number. `None` if the member
+    /// has not answered yet.
     acked: Option<u64>,
     said: Option<Time>,
 }
@@ -189,8 +189,8 @@ impl Lists {
         self.is_listed(incarnation)
     }
 
-    /// Returns `true` if credit may be lent to `incarnation`, because it has no unacknowledged
-    /// entry in an announced list.
+    /// Returns `true` if credit may be lent to `incarnation`. This is the case unless its entry in
+    /// the announced list is still waiting for an acknowledgment.
     pub(super) fn is_listed(&self, incarnation: Incarnation) -> bool {
         let told = self.told.as_ref();
         told.is_none_or(|told| !told.open.contains_key(&incarnation))
@@ -340,8 +340,8 @@ impl Lists {
     }
 }
 
-/// Merges all copies of the list of the departed member `of`, which yields every node that may have
-/// credit from it. Returns `None` if no copy is complete.
+/// Merges all copies of the borrower list of the departed member `of`. The result includes every
+/// node that may have credit from that member. Returns `None` if no copy is complete.
 pub(super) fn union<'a>(
     of: RootId,
     lists: impl Iterator<Item = &'a KeptBorrowers>,

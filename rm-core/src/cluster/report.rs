@@ -20,8 +20,8 @@ pub const PART_BYTES: usize = 256 << 10;
 /// learns that all their credit may be lent.
 pub const LEDGER_LOANS_MAX: usize = 1_024;
 
-/// Maximum number of types that a report lists as having possibly stale values. Beyond this limit,
-/// the report marks all types.
+/// Maximum number of resource types that a report lists as having possibly stale values. Beyond
+/// this limit, the report marks the values of all types as possibly stale.
 pub const DOUBTED_TYPES_MAX: usize = 256;
 
 /// A member's confirmation that it has adopted a view, with the ledgers for which the receiver is
@@ -49,7 +49,8 @@ pub struct Report {
     pub books: Vec<ReportedLedger>,
     /// Whether the reporter keeps copies of other members' borrower lists.
     pub keeps_borrowers: bool,
-    /// The reporter's copies of the borrower lists of departed members. These precede the ledgers.
+    /// The reporter's copies of the borrower lists of departed members. They are sent before the
+    /// ledgers.
     pub kept: Vec<KeptBorrowers>,
     /// Changes to the reporter's own borrower list. Sent after all parts have been acknowledged.
     pub borrowers: Option<BorrowerChanges>,
@@ -68,11 +69,11 @@ pub struct ReportedPast {
     /// that there are no such loans and no value was lost. `None` if the reporter was not active in
     /// the view.
     pub remaining: Option<Duration>,
-    /// If not empty, no unreported loan is valid, and only values of these types may have been
-    /// lost.
+    /// The resource types whose values may have been lost. If this set is not empty, all unreported
+    /// loans have expired and no other type has lost a value.
     ///
-    /// `remaining` is then one nanosecond, so that older versions treat the values of all types as
-    /// possibly stale.
+    /// In that case, `remaining` is one nanosecond, so that older versions treat the values of all
+    /// types as possibly stale.
     pub doubted_types: BTreeSet<TypeId>,
 }
 
@@ -89,7 +90,8 @@ pub struct ReportedLedger {
     pub key: ResourceKey,
     /// The newest view in which the ledger was active.
     pub version: u32,
-    /// The roots to which the ledger has been assigned since then, including the receiver.
+    /// The roots to which the ledger has been assigned since the view in `version`, including the
+    /// receiver.
     pub given: Vec<RootId>,
     /// The ledger.
     pub book: Ledger<Opaque>,

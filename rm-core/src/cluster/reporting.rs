@@ -6,9 +6,9 @@
 //! duplicated parts are therefore harmless, and nothing is buffered beyond what the current view
 //! needs.
 //!
-//! An acknowledgment travels over a different connection than its part, and that connection may be
-//! established later. The last acknowledgment is therefore also retransmitted on each new
-//! connection.
+//! An acknowledgment travels over a different connection than the part that it acknowledges, and
+//! that connection may be established later. The last acknowledgment is therefore also
+//! retransmitted on each new connection.
 //!
 //! A new view discards all unfinished reports and starts a new exchange.
 
@@ -31,7 +31,7 @@ struct UnsentReports {
     parts: Vec<Report>,
     /// The index of the first unacknowledged part.
     next: usize,
-    /// The time at which that part was last sent.
+    /// The time at which the first unacknowledged part was last sent.
     said: Option<Time>,
     /// Whether the receiver is active in this view, and has therefore taken over the ledgers sent
     /// to it.
@@ -146,8 +146,8 @@ impl Reporting {
         }
     }
 
-    /// Returns the epoch and the part to acknowledge again to member `to`. Returns them once per
-    /// new connection.
+    /// Returns the epoch and part number of the acknowledgment to resend to member `to`. Returns
+    /// `Some` at most once per new connection.
     pub(crate) fn take_due_ack(&mut self, to: RootId) -> Option<(u32, u32)> {
         let incoming = self.incoming.get_mut(&to)?;
         core::mem::take(&mut incoming.is_ack_due).then(|| (self.epoch, incoming.parts - 1))
@@ -218,8 +218,8 @@ impl Reporting {
         outgoing.is_some_and(|outgoing| outgoing.next == outgoing.parts.len())
     }
 
-    /// Returns the last part without its content, for use as a carrier of other updates. Returns
-    /// `None` if the member has not acknowledged all parts yet.
+    /// Returns the report's last part without its content, so that the caller can attach other
+    /// updates to it. Returns `None` if member `to` has not acknowledged all parts yet.
     pub(crate) fn last_part(&self, to: RootId) -> Option<Report> {
         let outgoing = self.outgoing.get(&to).filter(|_| self.has_all(to))?;
         outgoing.parts.last().map(Report::without_content)

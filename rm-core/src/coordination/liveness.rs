@@ -25,8 +25,8 @@ pub(super) struct LastHeartbeat {
     pub(super) record: Record,
     /// The revision that last modified the record.
     pub(super) modified: u64,
-    /// Whether the node has rewritten the record since it registered, which proves that it knows
-    /// its `reg`.
+    /// Whether the node has rewritten the record since it registered, which proves that the node
+    /// knows its registration number.
     pub(super) is_confirmed: bool,
     /// The time at which the last heartbeat was observed.
     pub(super) since: Time,
@@ -37,7 +37,8 @@ pub(super) struct LastHeartbeat {
 pub(super) struct Liveness {
     /// The registrations, keyed by `reg`.
     entries: BTreeMap<u64, LastHeartbeat>,
-    /// The members of the view whose record is gone, with the time at which that was observed.
+    /// The members of the view whose records have been deleted, with the time at which each
+    /// deletion was observed.
     gone: BTreeMap<u64, Time>,
 }
 

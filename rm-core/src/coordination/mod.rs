@@ -142,9 +142,10 @@ struct Proposing {
     due_since: Option<Time>,
     /// The earliest time to propose the change. Updated by each poll.
     at: Option<Time>,
-    /// The end of the backoff after the last proposal was answered.
+    /// The end of the backoff period that follows the result of the last proposal.
     not_before: Time,
-    /// If set, a new epoch is wanted after this one even if the members do not change.
+    /// If set, this node wants a view with a higher epoch than this value, even if the members do
+    /// not change.
     after: Option<u32>,
 }
 
@@ -267,8 +268,8 @@ impl Coordination {
         self.is_refused_permanently()
     }
 
-    /// Returns the registration of the member that has this node's name, if any. That member must
-    /// leave the view before this node can join.
+    /// Returns the registration number of another member that has the same name as this node, if
+    /// any. That member must leave the view before this node can join.
     #[must_use]
     pub fn waits_for(&self) -> Option<u64> {
         let stored = self.stored.as_ref().filter(|_| !self.recovery.needs_reset);
@@ -299,8 +300,8 @@ impl Coordination {
                     let at = self.proposing.at.unwrap_or(Time::MAX);
                     at.min(self.next_silence().unwrap_or(Time::MAX))
                 };
-                // Liveness check: a node that is polled less often than this assumes that it was
-                // paused.
+                // Also schedule a liveness check, because a node that goes too long without being
+                // polled assumes that it was paused.
                 beat.min(propose).min(self.checked_at.after(self.every()))
             }
         };
@@ -467,8 +468,8 @@ impl Coordination {
         (self.record.lease.member_length() / 16).max(GUARD)
     }
 
-    /// Returns `true` if the stored record of `reg` has the state `Left`. An earlier, delayed
-    /// heartbeat may have overwritten that state.
+    /// Returns `true` if the stored record of `reg` has the state `Left`. The stored record must be
+    /// checked because a delayed earlier heartbeat may have overwritten that state.
     fn is_known_to_leave(&self, reg: u64) -> bool {
         let entry = self.liveness.entry(reg);
         entry.is_some_and(|entry| entry.record.state == RecordState::Left)

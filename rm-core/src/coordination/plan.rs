@@ -116,7 +116,7 @@ impl Coordination {
         is_due.then_some(ViewChange { members, evicted })
     }
 
-    /// Returns `true` if member `reg` can no longer consider its membership valid.
+    /// Returns `true` if member `reg` can be evicted because it no longer relies on its membership.
     fn must_go(&self, reg: u64, now: Time) -> bool {
         let has_left = |entry: &LastHeartbeat| entry.record.state == RecordState::Left;
         self.dead.contains(&reg)
@@ -124,8 +124,8 @@ impl Coordination {
             || (self.reg() != Some(reg) && self.liveness.is_unresponsive(reg, now, self.wait()))
     }
 
-    /// Returns the nodes that may join `members`. Only the latest registration of each name
-    /// qualifies.
+    /// Returns the nodes that may be added to `members`. If a name has several registrations, only
+    /// the latest qualifies.
     fn joins(&self, now: Time, members: &[Member]) -> Vec<Member> {
         let mut names: BTreeSet<&[u8]> = members.iter().map(|it| it.name.as_slice()).collect();
         let regs: BTreeSet<u64> = members.iter().map(|it| it.reg).collect();
@@ -148,7 +148,8 @@ impl Coordination {
             .collect()
     }
 
-    /// Returns the number of apparently live nodes that propose before this node.
+    /// Returns the number of nodes that appear to be alive and are ahead of this node in the
+    /// proposal order.
     fn rank(&self, now: Time) -> u32 {
         let is_member = |reg: u64| {
             let members = self.stored.as_ref().map(|stored| stored.value.members());
@@ -173,8 +174,7 @@ impl Coordination {
         let mut compares = vec![self.view_is_unchanged()];
         let mut changes = Vec::new();
         for reg in plan.evicted {
-            // A deleted record needs no comparison, because no record can have its creation
-            // revision again.
+            // A deleted record needs no comparison, because its creation revision is never reused.
             if let Some(entry) = self.liveness.entry(reg) {
                 let key = Key::Record(entry.key.clone());
                 compares.push(Compare::Modified(key, entry.modified));
@@ -191,7 +191,8 @@ impl Coordination {
         // This cannot fail, because each member was validated and all names and registrations are
         // distinct.
         let view = View::new(epoch, self.record.lease.length(), plan.members).ok()?;
-        // Only a node that remembers no cluster gets here without a stored view.
+        // If there is no stored view, this node is founding a cluster. A node that remembers an
+        // earlier cluster writes a reset view instead.
         let first = Origin {
             run: self.run,
             epoch,

@@ -12,11 +12,13 @@
 //!   view until the old members have stopped renewing leases, and until at most one current lease
 //!   remains of the leases that they renewed.
 //!
-//! The wait is stored at the coordinator, so it also binds nodes that remember nothing and nodes
-//! that restart during the wait. Writing a reset view needs no registration.
+//! The wait is stored at the cluster coordinator, so it also applies to nodes that remember no
+//! cluster and to nodes that restart during the wait. A node does not need to be registered to
+//! write a reset view.
 //!
-//! A node that remembers nothing cannot tell an emptied coordinator from a new one. It founds a
-//! cluster and grants locks until the first node that does remember connects.
+//! A node that remembers no cluster cannot distinguish a coordinator that has lost its data from a
+//! new one. It founds a cluster and grants locks until a node that remembers the old cluster
+//! connects.
 
 use core::time::Duration;
 
@@ -41,7 +43,7 @@ pub struct SeenView {
     pub epoch: u32,
     /// The cluster's first epoch, or 0 if it is unknown.
     pub founded: u32,
-    /// The view's origin, if the view states one.
+    /// The view's origin, if it has one.
     pub origin: Option<Origin>,
     /// The longest lease under which a client may hold a lock during this view.
     pub lease: Duration,
@@ -84,7 +86,7 @@ pub enum Remembered {
 }
 
 impl Remembered {
-    /// Returns the longest lease under which a client may hold a lock of that cluster.
+    /// Returns the longest lease under which a client may hold a lock in the remembered cluster.
     #[must_use]
     pub const fn lease(&self) -> Duration {
         match self {
@@ -93,8 +95,8 @@ impl Remembered {
         }
     }
 
-    /// Returns an epoch above those that the cluster used, given that this value was read from a
-    /// data directory. `first_epoch` is the current time in minutes since 2020.
+    /// Returns an epoch higher than any that the remembered cluster used, assuming that `self` was
+    /// read from a data directory. `first_epoch` is the current time in minutes since 2020.
     #[must_use]
     pub fn epoch_bound(&self, first_epoch: u32) -> u32 {
         self.epoch().max(first_epoch).saturating_add(EPOCH_MARGIN)
@@ -125,7 +127,8 @@ impl Remembered {
             }
             Self::Registration { reg, minute, .. } => {
                 let is_listed = (view.members().iter()).any(|it| it.name == name && it.reg == reg);
-                // The version that wrote the directory founds clusters without an origin.
+                // The older version that wrote this data directory does not set an origin when it
+                // founds a cluster.
                 let is_founded_later = view.founded() > minute.saturating_add(1)
                     || (view.origin().is_some() && view.founded() >= minute);
                 snapshot.revision >= reg && (is_listed || !is_founded_later)
@@ -134,13 +137,15 @@ impl Remembered {
     }
 }
 
-/// The state of a node's comparison of the coordinator with the cluster that it remembers.
+/// The state that a node uses to check whether the stored view descends from the cluster that it
+/// remembers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recovery {
     remembered: Option<Remembered>,
     /// Whether `remembered` was read from a data directory.
     is_from_disk: bool,
-    /// Whether the stored view does not continue `remembered`, so that a reset view is due.
+    /// Whether a reset view must be written because the stored view does not descend from
+    /// `remembered`.
     pub(super) needs_reset: bool,
     /// The node grants locks only in epochs above this one.
     pub(super) epoch_floor: u32,
@@ -183,13 +188,14 @@ impl Coordination {
         self.view.as_ref().map(SeenView::of)
     }
 
-    /// Returns how long the cluster stays without members if the stored view is a reset view.
+    /// If the stored view is a reset view, returns how long the cluster must stay without members.
     #[must_use]
     pub fn reset_wait(&self) -> Option<Duration> {
         let view = &self.stored.as_ref()?.value;
         let former = former_lease(view)?;
         let membership = LeaseTerms::new(former).map_or(former, |it| it.member_length());
-        // The next members wait one lease of their own before they grant unclaimed credit.
+        // Subtract one current lease, because new members wait that long anyway before they grant
+        // unclaimed credit.
         let excess = former.saturating_sub(view.lease().length());
         Some(LeaseTerms::wait(membership + excess))
     }
@@ -199,7 +205,8 @@ impl Coordination {
         let Some(remembered) = self.recovery.remembered else {
             return;
         };
-        // A restored coordinator can reach the remembered epoch again with other members.
+        // A coordinator that was restored from a backup can reach the remembered epoch again with
+        // different members.
         let stored = snapshot.view.as_ref().map(|stored| &stored.value);
         let has_diverged = self.view().zip(stored).is_some_and(|(seen, stored)| {
             seen.epoch() == stored.epoch() && seen.members() != stored.members()
@@ -209,7 +216,7 @@ impl Coordination {
         let origin = stored.and_then(View::origin);
         let was_reset = (self.seen_view()).is_some_and(|seen| !seen.matches_origin(origin));
         if self.recovery.needs_reset || was_reset {
-            // The coordinator may give the same numbers to other processes now.
+            // The coordinator may now reuse these registration numbers for other processes.
             self.dead.clear();
             if matches!(self.phase, MembershipPhase::In(life) if life.is_member) {
                 self.fall_out(now);

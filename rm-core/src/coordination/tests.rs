@@ -355,7 +355,8 @@ fn restart_of_full_cluster_stays_within_transaction_limits() {
     assert!((64..128).all(|index| room.is_good(index)));
 }
 
-/// Returns the contents of a data directory in which an older version recorded only a registration.
+/// Returns the state that a node remembers from an older version's data directory, which records
+/// only a registration.
 fn registered(reg: u64, minute: u32) -> Remembered {
     let lease = LEASE_DEFAULT;
     Remembered::Registration { reg, minute, lease }
@@ -369,7 +370,7 @@ fn resets(mut room: Room, remembered: Remembered) -> bool {
     room.nodes[0].reset_wait().is_some()
 }
 
-/// Returns a cluster whose view an older version wrote.
+/// Returns a cluster whose view has no origin, as if an older version had written it.
 fn without_origin() -> Room {
     let mut room = Room::of(&["a"]);
     let stored = room.store.0.view.as_mut().unwrap();

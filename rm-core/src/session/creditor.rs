@@ -1,4 +1,5 @@
-//! The creditor's side of one session, from an accepted hello until the loans are reclaimed.
+//! The creditor's side of one session, from the acceptance of the debtor's `Hello` until the loans
+//! are reclaimed.
 //!
 //! The session is live from the start. It is terminated when the debtor sends `Bye`, when the same
 //! incarnation opens a later session, or when the lease expires. A broken connection does not end
@@ -45,8 +46,8 @@ pub struct CreditorConfig {
     pub reg: u64,
     /// The cluster's lease.
     pub terms: LeaseTerms,
-    /// The longest lease under which a claimed loan may be valid. This is the cluster's lease, or a
-    /// longer lease of a previous incarnation.
+    /// The longest lease under which a claimed loan may be valid. This is the cluster's lease, or
+    /// the lease of the creditor's previous incarnation if that was longer.
     pub claimed: Duration,
     /// The limit on items that the debtor has not yet acknowledged.
     pub window: Window,
@@ -61,9 +62,9 @@ pub struct CreditorConfig {
 pub enum Membership {
     /// The creditor is a confirmed member and is the root of the credit that it lends.
     Good,
-    /// The creditor lends borrowed credit, and its own lease is valid for the given duration on its
-    /// own clock ([`Domain::valid_for`](crate::runtime::Domain::valid_for)). It grants leases
-    /// of at most that duration.
+    /// The creditor lends credit that it has borrowed. Its own lease remains valid for the given
+    /// duration on its local clock ([`Domain::valid_for`](crate::runtime::Domain::valid_for)), so
+    /// it grants leases of at most that duration.
     Within(Duration),
     /// The creditor may have been evicted, or has no session with its own creditor. It answers no
     /// renewals in this state.
@@ -89,7 +90,7 @@ impl Membership {
 pub struct CreditorSession {
     /// The debtor.
     party: Incarnation,
-    /// The debtor's number for this session.
+    /// The number that the debtor assigned to this session.
     number: u64,
     terms: LeaseTerms,
     /// The longest lease under which the debtor's claimed loans may be valid.
@@ -99,10 +100,10 @@ pub struct CreditorSession {
     welcome: Welcome,
     /// Whether the welcome still has to be sent.
     welcome_due: bool,
-    /// The newest unanswered renewal.
+    /// The send time of the newest lease renewal that has not been answered yet.
     answer: Option<u64>,
-    /// The newest answer that the debtor has confirmed receiving. `None` if the debtor has not
-    /// renewed yet.
+    /// The newest renewal answer that the debtor has confirmed receiving. `None` if the debtor has
+    /// not renewed yet.
     heard: Option<u64>,
     /// The last time at which the debtor proved that it receives packets.
     proof: Option<Time>,
@@ -111,8 +112,8 @@ pub struct CreditorSession {
 }
 
 impl CreditorSession {
-    /// Creates the session for an admitted hello (see
-    /// [`CreditorSessions`](super::CreditorSessions)). The first packet to transmit is the welcome.
+    /// Creates the session for a `Hello` packet that [`CreditorSessions`](super::CreditorSessions)
+    /// has admitted. The first packet to transmit is the `Welcome`.
     #[must_use]
     pub fn accept(now: Time, config: &CreditorConfig, hello: &Hello) -> Self {
         Self {
@@ -276,8 +277,9 @@ impl CreditorSession {
     }
 
     /// Terminates the session and reclaims its loans immediately, because the same incarnation of
-    /// the debtor has dropped it and opened a later one. Call this only after
-    /// [`Admission::Succeeds`](super::Admission::Succeeds), which is the only proof of that.
+    /// the debtor has dropped this session and opened a later one. Call this only after
+    /// [`Admission::Succeeds`](super::Admission::Succeeds), which is the only proof that the
+    /// session was dropped.
     pub fn on_superseded(&mut self, fx: &mut SessionEffects) {
         let why = TerminationReason::Superseded;
         let reason = why.to_string();
@@ -285,7 +287,7 @@ impl CreditorSession {
     }
 
     /// Closes this side of the session and notifies the debtor. The session still waits for the
-    /// lease to expire, which resolves any messages that are queued but unsent.
+    /// lease to expire, after which any queued but unsent messages no longer matter.
     pub fn bye(&mut self, reason: &str, fx: &mut SessionEffects) {
         let reason = reason.to_owned();
         self.end(EndReason::Closed, Some(Body::Bye { reason }), fx);
@@ -350,7 +352,7 @@ impl CreditorSession {
         self.party
     }
 
-    /// Returns the debtor's number for this session.
+    /// Returns the number that the debtor assigned to this session.
     #[must_use]
     pub const fn number(&self) -> u64 {
         self.number
@@ -383,8 +385,8 @@ impl CreditorSession {
         self.link.on_heard(now, fx);
     }
 
-    /// Closes the current connection but keeps the session resumable. Resets the proof of receipt,
-    /// which applies to only one connection.
+    /// Closes the current connection but keeps the session resumable. The debtor must prove again
+    /// on the next connection that it receives packets.
     fn disconnect(&mut self, why: EndReason, fx: &mut SessionEffects) {
         if self.link.is_open() {
             self.link.on_disconnect();

@@ -106,13 +106,14 @@ struct Live {
     timeout: Duration,
     terms: LeaseTerms,
     lease: DebtorLease,
-    /// The number of the newest answer to a renewal.
+    /// Identifies the newest answered lease renewal by its send time.
     heard: u64,
     /// Whether to send a renewal as soon as the connection is writable.
     renew_due: bool,
-    /// Whether the start of jeopardy has been reported.
+    /// Whether the session has reported that the lease is in jeopardy (about to expire).
     in_jeopardy: bool,
-    /// Set once all claims for a view have been queued.
+    /// The pending announcement that all claims are complete. Set once all claims for a view have
+    /// been queued.
     claims: Option<Claims>,
 }
 
@@ -142,8 +143,8 @@ impl Live {
 impl DebtorSession {
     /// Handles a received packet.
     ///
-    /// The driver handles [`Body::Inspect`], [`Body::Command`] and their answers. The session only
-    /// treats them as evidence that the creditor is alive.
+    /// The driver handles [`Body::Inspect`], [`Body::Command`] and their answers. The session
+    /// treats these packets only as evidence that the creditor is alive.
     pub fn on_packet(&mut self, now: Time, body: Body, fx: &mut SessionEffects) {
         if self.expire(now, fx) || !self.link.is_open() {
             return;
@@ -263,8 +264,9 @@ impl DebtorSession {
         }
         let reason = reason.to_owned();
         let words = Body::Bye { reason };
-        // There is nothing to flush before the first answer, because nothing has been borrowed.
-        // While resuming, it is unknown which item the creditor expects next.
+        // There is nothing to flush before the first renewal is answered, because nothing has been
+        // borrowed. While resuming, the queue cannot be flushed because the creditor's position in
+        // the sequence is unknown.
         if self.deadline().is_some() && self.resuming().is_none() {
             self.link.part(words.clone());
         }
@@ -449,8 +451,8 @@ impl DebtorSession {
         fx.push(SessionEffect::Disconnected(why));
     }
 
-    /// Ends all communication. Also terminates the session, unless it has a lease under which
-    /// credit may be borrowed.
+    /// Ends all communication. Also terminates the session unless it has a valid lease, in which
+    /// case borrowed credit may still be in use.
     fn end(&mut self, why: EndReason, fx: &mut SessionEffects) {
         if self.link.is_over() {
             return;
@@ -493,8 +495,8 @@ impl DebtorSession {
         true
     }
 
-    /// Terminates the session and sends the reason to the creditor, so that it need not wait for
-    /// the lease.
+    /// Terminates the session and sends the reason to the creditor, so that the creditor need not
+    /// wait for the lease to expire.
     fn terminate_with_bye(&mut self, why: TerminationReason, fx: &mut SessionEffects) {
         let reason = why.to_string();
         self.terminate(why, Some(Body::Bye { reason }), fx);
@@ -515,8 +517,9 @@ impl DebtorSession {
         fx.push(SessionEffect::Void(why));
     }
 
-    /// Schedules a renewal if one is due. Renewals continue while the creditor seems unresponsive,
-    /// because after a pause the answer to a renewal may be the only packet that it has to send.
+    /// Schedules a renewal if one is due. Renewals continue even while the creditor seems
+    /// unresponsive, because a creditor that was paused may send nothing until it has a renewal to
+    /// answer.
     fn mark_renewal(&mut self, now: Time) {
         let renews = self.renews();
         if let DebtorState::Live(live) = &mut self.state {

@@ -1,8 +1,9 @@
 //! Session effects, which are the ordered events that a session reports to its driver.
 //!
 //! The driver passes its own list of effects with each input. It must apply the effects before the
-//! next input and before it transmits. The latter matters because a terminated session notifies the
-//! creditor, which then reclaims the loans. The holds must be marked as lost before that happens.
+//! next input and before it transmits. Applying them before transmitting matters because a
+//! terminated session notifies the creditor, which then reclaims the loans. The holds must be
+//! marked as lost before that happens.
 
 use thiserror::Error;
 
@@ -40,7 +41,7 @@ pub enum SessionEffect {
     },
     /// The unresponsive peer is responding again.
     Heard,
-    /// Debtor only: the lease was extended in time, which ends jeopardy.
+    /// Debtor only: the lease was extended in time and is no longer in jeopardy.
     JeopardyCleared,
     /// Debtor only: the lease deadline is near, and no renewal has been answered.
     JeopardyStarted {
@@ -141,7 +142,7 @@ pub enum EndReason {
     /// The peer sent a message that the receiving component rejected.
     #[error("the other side violated the protocol: {why}")]
     Wronged {
-        /// The violation.
+        /// A description of the violation.
         why: String,
     },
 }
@@ -171,7 +172,8 @@ pub enum TerminationReason {
         /// The reason that the creditor gave.
         reason: String,
     },
-    /// Debtor only: the session cannot be resumed because the sequence has an unrecoverable gap.
+    /// Debtor only: the session cannot be resumed because the message sequence has an unrecoverable
+    /// gap.
     #[error("the creditor {0}")]
     Gap(CannotResume),
     /// Creditor only: the same incarnation of the debtor opened a later session, so it has dropped

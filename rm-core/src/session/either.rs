@@ -172,7 +172,7 @@ impl Session {
         }
     }
 
-    /// Returns `true` if the connection is still needed, if only for the final packets.
+    /// Returns `true` if the connection is still needed, even if only to send the final packets.
     #[must_use]
     pub const fn is_connected(&self) -> bool {
         match self {
@@ -199,8 +199,8 @@ impl Session {
         }
     }
 
-    /// Returns `true` if this is a resumable debtor that is disconnected or has yet to announce
-    /// that its claims are complete.
+    /// Returns `true` if this is a debtor's session that can be resumed and that either is
+    /// disconnected or has not yet announced that its claims are complete.
     #[must_use]
     pub fn has_unsent_claims(&self) -> bool {
         match self {

@@ -130,8 +130,9 @@ impl LeaseTerms {
         nanos_u128(nanos)
     }
 
-    /// Converts this node's remaining lease on the local clock into the real-time lease that it may
-    /// grant to its debtors. Rounds down and is at most `L`.
+    /// Converts the time left on this node's own lease, measured on the local clock, into the
+    /// real-time lease that the node may grant to its debtors. The result is rounded down and is at
+    /// most `L`.
     #[must_use]
     pub fn within(self, duration: Duration) -> Duration {
         let nanos = duration.as_nanos() * (1_000 - u128::from(DRIFT_PER_MILLE)) / 1_000;
@@ -145,8 +146,8 @@ impl LeaseTerms {
         (length / 4).max(GUARD)
     }
 
-    /// Returns how long before its deadline a granted lease of `length` enters jeopardy. This is a
-    /// quarter of `length`.
+    /// Returns how long before its deadline a granted lease of `length` enters jeopardy (is
+    /// considered at risk of expiring). This is a quarter of `length`.
     #[must_use]
     pub fn jeopardy(length: Duration) -> Duration {
         length / 4
@@ -159,8 +160,8 @@ impl LeaseTerms {
         self.length / 2
     }
 
-    /// Returns the gap between two clock readings above which the clock is considered to have
-    /// jumped, which is `L/8`.
+    /// Returns the threshold for detecting clock jumps, which is `L/8`. A larger gap between two
+    /// clock readings counts as a jump.
     #[must_use]
     pub fn jump(self) -> Duration {
         self.length / 8
@@ -191,7 +192,7 @@ pub enum Renewed {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DebtorLease {
     terms: LeaseTerms,
-    /// The deadline for the first answer.
+    /// The deadline for the answer to the first renewal.
     answer_by: Time,
     /// The time at which the next renewal is due.
     renew_at: Time,
@@ -208,7 +209,7 @@ pub struct DebtorLease {
 /// The times at which a lease enters jeopardy and expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct LeaseValidity {
-    /// The start of jeopardy.
+    /// The time at which the lease enters jeopardy (is considered at risk of expiring).
     jeopardy: Time,
     /// The end of the lease, exclusive.
     deadline: Time,
@@ -229,8 +230,8 @@ impl DebtorLease {
         }
     }
 
-    /// Limits the wait for the first answer to `timeout`, even if `L` is longer. Nothing has been
-    /// borrowed yet, and another creditor may be available.
+    /// Limits the wait for the first answer to `timeout`, even if `L` is longer. Giving up early is
+    /// safe because nothing has been borrowed yet, and another creditor may be available.
     #[must_use]
     pub fn with_timeout(mut self, now: Time, timeout: Duration) -> Self {
         self.answer_by = self.answer_by.min(now.after(timeout));
@@ -320,7 +321,7 @@ impl DebtorLease {
             .map(|trust| trust.deadline)
     }
 
-    /// Returns the time at which jeopardy starts unless an answer arrives first.
+    /// Returns the time at which the lease enters jeopardy unless a renewal is answered first.
     #[must_use]
     pub fn jeopardy_at(&self) -> Option<Time> {
         self.trust
@@ -370,8 +371,8 @@ impl CreditorLease {
         }
     }
 
-    /// Records a renewal. `now` must be read after the receipt and before the answer. Until the
-    /// answer is sent, the creditor waits as if it granted the full `L`.
+    /// Records a renewal. `now` must be read after the renewal is received and before it is
+    /// answered. Until the answer is sent, the creditor waits as if it had granted the full `L`.
     pub fn on_renew(&mut self, now: Time) {
         self.received = self.received.max(now);
         let most = self.received.after(LeaseTerms::wait(self.terms.length));
@@ -388,9 +389,9 @@ impl CreditorLease {
         self.take_back_at = promised.max(self.claimed);
     }
 
-    /// Records a claim of a loan that was made under a lease of duration `lease`, which may be
-    /// longer than this one. That lease was last renewed before `now`, so it expires within `lease`
-    /// from `now`.
+    /// Records that the debtor has claimed a loan that was made under an earlier lease of duration
+    /// `lease`, which may be longer than the current lease. The earlier lease was last renewed
+    /// before `now`, so it expires within `lease` from `now`.
     pub fn on_claim(&mut self, now: Time, lease: Duration) {
         self.on_renew(now);
         self.claimed = self.claimed.max(now.after(LeaseTerms::wait(lease)));

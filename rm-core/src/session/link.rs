@@ -71,10 +71,10 @@ pub(super) struct SessionLink {
     acked: u64,
     /// The number of items received since the last acknowledgment.
     unacknowledged: usize,
-    /// The size of those items in bytes.
+    /// The total size in bytes of the items received since the last acknowledgment.
     unacknowledged_bytes: usize,
-    /// The arrival time of the first of those items. `None` if there are none or an acknowledgment
-    /// is already due.
+    /// The arrival time of the oldest unacknowledged item. `None` if there is no such item or an
+    /// acknowledgment is already due.
     ack_since: Option<Time>,
     /// Whether an acknowledgment must be sent, even without items.
     ack_due: bool,
@@ -333,7 +333,8 @@ macro_rules! link_accessors {
             self.link.is_open()
         }
 
-        /// Returns `true` if the connection is still needed, if only for the final packets.
+        /// Returns `true` if the connection is still needed, even if only to send the final
+        /// packets.
         #[must_use]
         pub const fn is_connected(&self) -> bool {
             self.link.is_needed()

@@ -57,7 +57,7 @@ pub enum Body {
     /// Sends an operator command to the peer, which answers with `Commanded`. Commands affect other
     /// users.
     Command {
-        /// The ID that the answer repeats.
+        /// The request ID, which the answer echoes.
         id: u64,
         /// The command to carry out.
         command: Command,
@@ -69,8 +69,8 @@ pub enum Body {
         /// The outcome of the command.
         outcome: Outcome,
     },
-    /// From the debtor: it has now claimed, over this session, all its loans of the resources that
-    /// belong to the creditor in the given view.
+    /// From the debtor: announces that the debtor has claimed, over this session, all its loans of
+    /// the resources that belong to the creditor in the given view.
     ClaimsSaid {
         /// The epoch of the view.
         epoch: u32,
@@ -95,7 +95,7 @@ pub enum Body {
     Hello(Hello),
     /// Either side: sends a read-only query, which is answered with `Inspected`.
     Inspect {
-        /// The ID that the answer repeats.
+        /// The request ID, which the answer echoes.
         id: u64,
         /// The query.
         query: Query,
@@ -104,7 +104,7 @@ pub enum Body {
     ///
     /// It is encoded as a `Show` query with a token, which earlier versions answer as a `Show`.
     CheckHold {
-        /// The ID that the answer repeats.
+        /// The request ID, which the answer echoes.
         id: u64,
         /// The hold.
         query: crate::runtime::HoldQuery,
@@ -127,12 +127,14 @@ pub enum Body {
         text: String,
     },
     /// From the debtor: requests an extension of the lease, and confirms the newest answer
-    /// received. A debtor that proves no receipt for half a lease is considered unresponsive.
+    /// received. The creditor considers the debtor unresponsive after half a lease without proof
+    /// that the debtor receives packets.
     Renew {
-        /// The debtor's clock just before sending. Other nodes treat it as an opaque number.
+        /// The debtor's clock reading just before sending. Other nodes treat it as an opaque
+        /// number.
         sent: u64,
-        /// The number of the newest answer that the debtor has received, or 0 if there is none yet.
-        /// This proves that the debtor receives packets.
+        /// The `sent` value of the newest `RenewAck` that the debtor has received, or 0 if there is
+        /// none yet. This proves that the debtor receives packets.
         heard: u64,
     },
     /// Member to member: confirms that a view was adopted, and hands over the resources for which
@@ -157,7 +159,7 @@ pub enum Body {
     },
     /// From the creditor: extends the lease.
     RenewAck {
-        /// The `sent` value of the `Renew` that is answered.
+        /// The `sent` value of the `Renew` packet that this packet answers.
         sent: u64,
         /// How long the lease is valid, in real time from `sent`.
         length: Duration,
@@ -185,7 +187,8 @@ pub struct Hello {
     pub ticket: Ticket,
     /// The number of this session between this incarnation and this creditor, starting at 1.
     pub session: u64,
-    /// The registration of the session's creditor. In a first hello, 0 accepts any creditor.
+    /// The registration number of the session's creditor. In a session's first hello, 0 accepts any
+    /// creditor.
     pub reg: u64,
     /// The sequence number of the next item that the debtor expects from the creditor. This is 1 in
     /// a new session.
@@ -203,7 +206,8 @@ pub struct Hello {
 pub struct Capital {
     /// The ID of the resource type.
     pub type_id: TypeId,
-    /// The capital of the type's resource named `any`.
+    /// The capital (total credit) that the type defines for a resource named `any`, which serves as
+    /// a sample.
     pub amount: Opaque,
 }
 
@@ -268,7 +272,8 @@ pub struct Item {
     /// The request that last released the transferred credit, if that request is part of a
     /// distributed trace. Used only for diagnostics.
     pub let_go: Option<Arc<Note>>,
-    /// The resource's capital as the debtor defines it, of at most [`CAPITAL_BYTES_MAX`] bytes. It
-    /// is sent with wants and claims if it differs from the capital of the resource named `any`.
+    /// The resource's capital as the debtor defines it, encoded in at most [`CAPITAL_BYTES_MAX`]
+    /// bytes. It is sent with wants and claims if it differs from the capital that the `Hello`
+    /// reported for the type.
     pub capital: Option<Box<Opaque>>,
 }

@@ -1,4 +1,4 @@
-//! Admission of new sessions, and what a hello proves about earlier sessions.
+//! Admission of new sessions, including the replacement and resumption of earlier sessions.
 //!
 //! A debtor numbers its sessions with each creditor from 1. Session `n + 1` proves that the same
 //! process incarnation has dropped session `n`. A different incarnation with the same name proves

@@ -11,10 +11,10 @@
 //! [`Window`], whichever is smaller. A renewal, which is not an item, therefore waits behind only a
 //! few items regardless of the backlog. Further items are queued without a number and are merged.
 //! Merging drops a recall that a later recall or grant replaces, and a want that a later want or
-//! the end of its request replaces. Both are registers, so only their latest value matters.
-//! Transfers of credit are never dropped. The backlog thus stays at one item per pending update,
-//! however long it waits. It is merged whenever it has doubled since the last merge, which keeps
-//! the amortized cost per item low.
+//! the end of its request replaces. Recalls and wants overwrite state at the receiver, so only the
+//! latest matters. Transfers of credit are never dropped. The backlog thus stays at one item per
+//! pending update, however long it waits. It is merged whenever it has doubled since the last
+//! merge, which keeps the amortized cost per item low.
 //!
 //! # Invariants
 //!
@@ -34,8 +34,8 @@ use crate::value::Value;
 
 use super::packet::Item;
 
-/// Maximum amount in flight. The peer processes an item in a few microseconds and normally
-/// acknowledges items long before this limit is reached.
+/// Maximum amount of unacknowledged data in flight. The peer processes an item in a few
+/// microseconds and normally acknowledges items long before this limit is reached.
 pub const IN_FLIGHT: Window = Window {
     items: 4_096,
     bytes: 1 << 20,
@@ -44,7 +44,8 @@ pub const IN_FLIGHT: Window = Window {
 #[doc(hidden)]
 pub use self::IN_FLIGHT as UNDER_WAY;
 
-/// The backlog size at which merging starts, unless a quarter of the window is smaller.
+/// The backlog size at which merging starts. A quarter of the window is used instead if that is
+/// smaller.
 const MERGE_FROM: Window = Window {
     items: 1_024,
     bytes: 256 << 10,
@@ -147,7 +148,7 @@ pub struct Outgoing {
     kept: VecDeque<Item>,
     /// The number of items in `kept` that were sent over the current connection.
     sent: usize,
-    /// The total weight of those items.
+    /// The total weight of the items in `kept` that were sent over the current connection.
     sent_bytes: usize,
     /// The number of items in `kept` that were sent over any connection and so have a sequence
     /// number.
@@ -343,8 +344,8 @@ impl Outgoing {
         weight
     }
 
-    /// Lifts the in-flight limit when the session closes, because no renewals need to get through
-    /// any longer.
+    /// Lifts the in-flight limit when the session closes. The limit exists to keep renewals from
+    /// being delayed, and no more renewals will be sent.
     pub(super) const fn close(&mut self) {
         self.in_flight_max = Window {
             items: usize::MAX,
@@ -382,11 +383,11 @@ impl Outgoing {
         self.waiting().fills(self.merge_at)
     }
 
-    /// Drops queued register updates that a later queued update supersedes.
+    /// Drops queued recalls and wants that a later queued message supersedes.
     ///
     /// Scans from newest to oldest. A recall is dropped if a later recall or grant for the same
-    /// resource follows, because both carry the entire register. A want is dropped if a later want
-    /// or an `Unwant` with the same order follows.
+    /// resource follows, because both carry the complete recall state. A want is dropped if a later
+    /// want or an `Unwant` for the same request follows.
     fn merge(&mut self) {
         let mut is_kept = vec![true; self.kept.len()];
         let mut superseded_registers: BTreeSet<(TypeId, &ResourceKey, Option<Order>)> =

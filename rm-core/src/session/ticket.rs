@@ -1,10 +1,10 @@
 //! Tickets, which prove that a hello comes from the process incarnation that it names.
 //!
-//! An incarnation's number is public, because every request order contains it. The number alone
-//! must therefore not suffice to open a session. Otherwise another peer could end the incarnation's
-//! current session, or claim its loans after a change of root. Each process chooses a random
-//! *ticket* at startup, and its incarnation number is a hash of that ticket. Only creditors receive
-//! the ticket. Any creditor can verify it without prior knowledge of the incarnation.
+//! An incarnation's number is public, because it is part of every request's ordering key. The
+//! number alone must therefore not suffice to open a session. Otherwise another peer could end the
+//! incarnation's current session, or claim its loans after a change of root. Each process chooses a
+//! random *ticket* at startup, and its incarnation number is a hash of that ticket. Only creditors
+//! receive the ticket. Any creditor can verify it without prior knowledge of the incarnation.
 //!
 //! The hash is SHA-256, truncated to the 64 bits of a [`Boot`]. Finding another ticket for a given
 //! number takes about 2^63 attempts, which must be completed during the lifetime of that

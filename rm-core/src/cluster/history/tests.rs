@@ -26,8 +26,7 @@ fn view(epoch: u32, members: &[(&str, u64)]) -> Arc<View> {
     Arc::new(view.founded_in(1))
 }
 
-/// Returns a key whose root is the last member in a view of `names`, and likewise in a view of any
-/// prefix of `names`.
+/// Returns a key that moves to each new member as the members in `names` join one by one.
 fn key(names: &[&str]) -> ResourceKey {
     let leads = |key: &ResourceKey| {
         (1..=names.len()).all(|count| {
@@ -176,8 +175,8 @@ fn resource_that_returns_from_departed_member_is_unknown() {
     // `b` never became active, because the resource was reassigned before `a`'s report reached it.
     a.adopt(view(3, &[("a", 1)]));
     a.activate(at(9), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
-    // `a` cannot know that. The resource was assigned to `b`, which has left and may have become
-    // active.
+    // `a` cannot know that `b` never became active. It only knows that the resource was assigned to
+    // `b`, which has since left.
     assert!(matches!(
         a.root_status(at(9), TYPE, &moved),
         RootStatus::Active(MissingLedger::Unknown(..))
@@ -249,7 +248,8 @@ fn departed_member_of_young_cluster_may_have_lent_credit() {
     ));
 }
 
-/// Views that are read from the cluster coordinator are not validated for this.
+/// A view that is read from the cluster coordinator may have an epoch older than the cluster's
+/// founding epoch, because nothing validates it.
 #[test]
 fn view_older_than_its_cluster_does_not_count_as_young() {
     let mut pseudo_debtors = PseudoDebtors::new();

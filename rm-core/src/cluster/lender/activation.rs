@@ -27,7 +27,7 @@ pub(super) struct PendingActivation {
     /// Whether all ledgers so far could be decoded.
     is_readable: bool,
     /// The pseudo debtors, keyed by loan holder, expiry time and index. The index distinguishes
-    /// several such loans within one ledger.
+    /// loans in one ledger that have the same holder and expiry time.
     peers: BTreeMap<(LoanHolder, Time, usize), PeerId>,
     /// The longest lease under which any of the credit was lent.
     lease: Duration,
@@ -88,15 +88,15 @@ impl Lender {
                 .pseudo_debtors
                 .peers()
                 .all(|it| self.history.is_idle(it));
-        // The list is sent to a member over that member's session. Until one member has such a
-        // session, no debtor may be made to wait for the list.
+        // The borrower list is sent over sessions between members. Until at least one member has
+        // such a session, debtors must not be made to wait for the list to be acknowledged.
         let mut keepers = self.reporting.keepers();
         if is_all && keepers.any(|id| self.reporting.has_all(id)) {
             self.lists.begin(self.reporting.keepers());
         }
     }
 
-    /// Ends each wait for lost loans in which all possible borrowers have made their claims.
+    /// Stops waiting for unreported loans once all their possible borrowers have sent their claims.
     fn settle(&mut self, now: Time, domain: &Domain) {
         while let Some((&epoch, _)) = self.waits.iter().find(|(_, left)| left.is_empty()) {
             self.waits.remove(&epoch);
@@ -153,7 +153,7 @@ impl Lender {
         });
     }
 
-    /// Opens about `most` resources, starting with those that have a ledger.
+    /// Opens at most about `most` resources, starting with those that have a ledger.
     pub(super) fn go_on(&mut self, now: Time, domain: &Domain, most: usize) {
         let (Some(mut pending), Some(view)) = (self.pending.take(), self.view().cloned()) else {
             return;

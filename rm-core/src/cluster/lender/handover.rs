@@ -13,8 +13,8 @@ use crate::time::Time;
 use crate::view::{RootId, View};
 
 impl Lender {
-    /// Removes the ledgers of resources that now belong to another root from the domain, and keeps
-    /// them as copies.
+    /// Finds the resources that now belong to another root, removes their ledgers from the domain,
+    /// and keeps the ledgers as copies.
     pub(super) fn give_up(
         &mut self,
         domain: &Domain,
@@ -47,8 +47,8 @@ impl Lender {
             // A ledger with too many loans is collapsed, so the holders of its loans are unknown.
             let until = |loan: &LedgerLoan<Opaque>| match is_collapsed {
                 true => last,
-                // A missing entry was a pseudo debtor that has expired. Its loans are being
-                // reclaimed.
+                // If the holder has no entry, it was a pseudo debtor that has expired, and its
+                // loans are being reclaimed.
                 false => ends.get(&loan.lessee).copied().unwrap_or(Time::ZERO),
             };
             let until = ledger.loans.iter().map(until).collect();
@@ -60,13 +60,14 @@ impl Lender {
                 until,
             };
             let copies = self.copies.entry((type_id, key)).or_default();
-            // Keep at most one own copy. This one is the newest.
+            // Keep at most one copy that originated at this member. The new copy supersedes all
+            // others.
             copies.clear();
             copies.push(copy);
         }
     }
 
-    /// Records the root to which `view` assigns each copy.
+    /// Records in each ledger copy the root to which `view` assigns the resource.
     pub(super) fn give(&mut self, view: &View) {
         for copies in self.copies.values_mut() {
             // A copy that was assigned to a member that has since left can never be used again.
@@ -83,7 +84,8 @@ impl Lender {
         }
     }
 
-    /// Starts to send each other member its report, with the copies whose root it now is.
+    /// Starts sending a report to each other member. A report includes the ledger copies of the
+    /// resources for which the receiver is now the root.
     pub(super) fn report(&mut self, now: Time, domain: &Domain, view: &View) {
         let past = self.history.reported(now, &self.doubted_types(domain));
         let mut ledgers = BTreeMap::<RootId, Vec<ReportedLedger>>::new();

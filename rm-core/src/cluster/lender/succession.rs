@@ -1,9 +1,10 @@
 //! Handover of all ledgers from a lender that stops to the process that replaces it.
 //!
 //! A standalone server, or the last member of a cluster, has no other member to report to. It
-//! [saves](Lender::save) its ledgers instead. Its successor adds two views to its own history: one
-//! in which it was the only root, and one without a root. The ledgers are its copies from the first
-//! of these views. From there on the ordinary handover applies, also to members of older versions.
+//! [saves](Lender::save) its ledgers instead. The successor adds two synthetic views to its own
+//! history: one in which it was the only root, and one without a root. It treats the saved ledgers
+//! as its own copies from the first of these views. The ordinary handover then applies, even if the
+//! receiving members run older versions.
 //!
 //! # Invariants
 //!
@@ -34,13 +35,13 @@ const SAVED_LOANS_MAX: u64 = 16_384;
 pub struct SavedLedgers {
     /// The last epoch for which the ledgers are known to be current.
     ///
-    /// `None` means that they apply to a view that founds a cluster.
+    /// `None` means that the ledgers apply to the first view of a new cluster.
     pub epoch: Option<u32>,
     /// The longest lease under which a loan in the ledgers may be valid.
     pub lease: Duration,
     /// The state of the resources that have no ledger.
     pub missing: MissingValues,
-    /// The ledgers that have a loan or a value.
+    /// The ledgers that contain a loan or a value.
     pub books: Vec<ReportedLedger>,
 }
 
@@ -48,13 +49,13 @@ pub struct SavedLedgers {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "a driver stores each variant")]
 pub enum MissingValues {
-    /// The resources are free. Resources of the listed types may have lost a value, and the others
-    /// have no value.
+    /// The resources are free. Resources of the listed types may have lost a value. Resources of
+    /// other types have no value.
     Doubted(BTreeSet<TypeId>),
     /// The resources are free, and any of them may have lost a value.
     AllDoubted,
-    /// The state is unknown, because the lender was still waiting for leases to expire after a
-    /// crash or had too many loans.
+    /// The state is unknown. Either the lender was still waiting for leases to expire after a
+    /// crash, or it had too many loans to save.
     MayBeLent,
 }
 
@@ -76,8 +77,9 @@ impl InheritedLoans {
 impl Lender {
     /// Ends the lender and returns its ledgers, if it was the only root of all resources.
     ///
-    /// Otherwise this returns `None` and changes nothing. `frozen` is as for
-    /// [`adopt`](Self::adopt). A lender that never had a view returns its predecessor's ledgers.
+    /// Otherwise, returns `None` and changes nothing. `frozen` has the same meaning as in
+    /// [`adopt`](Self::adopt). A lender that never adopted a view returns its predecessor's
+    /// ledgers.
     pub fn save(
         &mut self,
         now: Time,
@@ -92,7 +94,8 @@ impl Lender {
         let mut missing = self.history.as_only_root(now)?;
         let rootless = Arc::new(View::new(view.epoch(), view.lease().length(), Vec::new()).ok()?);
         self.go_on(now, &domain, usize::MAX);
-        // Requests and claims that arrive from now on are ignored, and repeated at the successor.
+        // Requests and claims that arrive from now on are ignored. Debtors resend them to the
+        // successor.
         let mut term = self.history.clone();
         term.adopt(rootless);
         domain.set_term(&term);
@@ -140,7 +143,8 @@ impl Lender {
         }
     }
 
-    /// Takes over the predecessor's ledgers if they are current in `first`, the first view.
+    /// Takes over the predecessor's ledgers if they are still up to date in `first`, this lender's
+    /// first view.
     pub(super) fn resume(&mut self, now: Time, first: &View) {
         let Some(saved) = self.saved.take() else {
             return;

@@ -11,7 +11,7 @@ use crate::owner::{Conversion, Origin};
 use crate::policy::Policy;
 use crate::value::{Value, ValueState};
 
-/// The root in the view of epoch 5.
+/// The peer ID of the next root, which takes over in epoch 5.
 const NEXT: PeerId = PeerId(101);
 /// The loan's ID at the first root.
 const OLD: LoanId = loan(1, 3);
@@ -30,14 +30,15 @@ fn borrower() -> UnitsOwner {
     owner
 }
 
-/// Creates the same debtor after a root change, before it has a session with the new root.
+/// Creates the debtor from `borrower` after a root change, before it has a session with the new
+/// root.
 fn orphan() -> UnitsOwner {
     let mut owner = borrower();
     owner.on_root_moved(NOW, &mut Fx::new());
     owner
 }
 
-/// Creates the same debtor with its claim in flight.
+/// Creates the debtor from `orphan` after it has sent its claim to the new root.
 fn claiming() -> UnitsOwner {
     let mut owner = orphan();
     owner.on_creditor_up(NOW, NEXT, 5, &mut Fx::new());

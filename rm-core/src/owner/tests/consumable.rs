@@ -10,7 +10,7 @@ use crate::owner::{Conversion, Owner, Request};
 use crate::policy::Policy;
 use crate::resource::{Lending, ResourceType};
 
-/// A number of arbitrary tickets.
+/// A request for a number of tickets, which any tickets can satisfy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Many(u32);
 

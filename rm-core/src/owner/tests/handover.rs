@@ -10,10 +10,11 @@ use crate::message::Message;
 use crate::owner::{Origin, Owner};
 use crate::policy::Policy;
 
-/// The debtor's peer ID at both roots, and the placeholder peer that represents it.
+/// The debtor's peer ID at both roots. `ABSENT` is the placeholder peer that represents the debtor
+/// until it has a session.
 const DEBTOR: PeerId = PeerId(1);
 const ABSENT: PeerId = PeerId(1_000);
-/// The second root's peer ID at the debtor.
+/// The peer ID by which the debtor knows the second root.
 const SECOND: PeerId = PeerId(101);
 
 const INCARNATION: Incarnation = Incarnation {

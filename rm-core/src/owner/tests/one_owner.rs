@@ -190,7 +190,8 @@ fn split_holds_share_a_fencing_token_and_end_independently() {
 #[test]
 fn merged_hold_has_larger_token_and_is_released_as_one() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
-    // The parts of a split write hold keep its token. A hold acquired afterward has a larger one.
+    // The parts of a split write hold keep the original fencing token. A hold acquired afterward
+    // has a larger token.
     owner.acquire(NOW, request(1, ALL), &mut fx);
     owner.split_hold(token(1), &Units(3), token(2));
     owner.split_hold(token(1), &Units(2), token(3));

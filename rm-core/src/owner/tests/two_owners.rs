@@ -311,8 +311,8 @@ fn continuous_writer_gets_higher_limit_before_tokens_run_out() {
     assert!((2..=10).contains(&messages), "{messages} messages");
 }
 
-/// Creates a root and a debtor that has earned a large fencing token range by writing repeatedly.
-/// The debtor has then returned its loan without using up that range.
+/// Creates a root and a debtor. The debtor has obtained a large fencing token range by writing
+/// repeatedly, and has then returned its loan without exhausting that range.
 fn with_room_from_a_former_loan() -> (UnitsOwner, UnitsOwner) {
     let (mut top, mut leaf) = lent(Policy::Exact, ALL);
     leaf.release(NOW, token(1), &mut Fx::new());

@@ -32,8 +32,8 @@ pub(super) fn joins_during(act: impl FnOnce()) -> usize {
     JOINS.get() - before
 }
 
-/// A count like [`credit::Units`], except that it counts its joins and conflicts as a read-write
-/// lock does.
+/// A unit count like [`credit::Units`], with two differences: it records the number of `join`
+/// calls, and it follows the conflict rules of a read-write lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Units(pub(super) u64);
 
@@ -153,7 +153,7 @@ pub(super) fn grants(fx: &Fx) -> Vec<u32> {
     fx.as_slice().iter().filter_map(granted).collect()
 }
 
-/// Returns each notified holder together with the request that is waiting for it.
+/// Returns each notified holder together with the request that the holder blocks.
 pub(super) fn told(fx: &Fx) -> Vec<(u32, u64)> {
     let told = |effect: &Effect<UnitsType>| match effect {
         Effect::Wanted { token, by } => Some((token.index, by.order.stamp.0)),

@@ -13,7 +13,7 @@ use crate::value::{VALUE_BYTES_MAX, Value, ValueState, WriteError};
 
 const DEBTOR: PeerId = PeerId(1);
 const OTHER: PeerId = PeerId(2);
-/// The first loan of a root.
+/// The ID of the first loan that a root issues.
 const LOAN: LoanId = LoanId {
     epoch: 1,
     counter: 1,
@@ -27,7 +27,7 @@ fn borrow(top: &mut UnitsOwner, name: PeerId, leaf: &mut UnitsOwner, index: u32,
     assert_eq!(below, [index]);
 }
 
-/// Returns all of the debtor's unused credit to its creditor.
+/// Makes the debtor return all its unused credit to its creditor.
 fn return_unused(top: &mut UnitsOwner, name: PeerId, leaf: &mut UnitsOwner) {
     let mut fx = Fx::new();
     leaf.return_spare(NOW, &mut fx);
@@ -355,8 +355,8 @@ fn an_older_version_does_not_replace_a_newer_one() {
 fn next_write_exceeds_a_version_at_the_fencing_limit() {
     let (mut top, leaf) = written();
     let highest = leaf.fence().limit();
-    // The return reports a fencing counter of 0, so the root must advance its counter from the
-    // version.
+    // The return reports a fencing counter of 0, so the root must use the value's version to
+    // advance its own counter.
     top.on_message(
         NOW,
         DEBTOR,
@@ -405,8 +405,8 @@ fn value_from_creditor_may_have_the_global_maximum_size() {
     }
 }
 
-/// The creditor never saw the loan become empty, so it sends the grant to a debtor that it believes
-/// to know the value.
+/// The creditor never saw the loan become empty, so it still believes that the debtor knows the
+/// value when it sends the grant.
 #[test]
 fn grant_that_crosses_full_return_restores_the_value() {
     let (mut top, mut leaf) = (root(Policy::Exact), debtor(Policy::Exact));

@@ -6,7 +6,7 @@ use crate::session::testing::{grant, ms, recall, want};
 use SessionEffect::{Deliver, Disconnected, Ended, Heard, Silent, Void};
 
 const L: Duration = Duration::from_secs(10);
-/// `wait(L)` in milliseconds.
+/// How long the creditor waits before reclaiming credit under a lease of `L`, in milliseconds.
 const WAIT: u64 = 10_220;
 
 /// A session that was accepted at time 0 and has sent its welcome, with its effects.
@@ -99,7 +99,7 @@ fn again(next_expected: u64) -> Hello {
     }
 }
 
-/// Returns the expected answer to that hello.
+/// Returns the `Welcome` packet that is expected in answer to a resuming hello.
 fn welcome(next_expected: u64) -> Body {
     Body::Welcome(Welcome {
         version: WIRE_VERSION,
@@ -197,7 +197,7 @@ fn relay_grants_and_waits_for_no_more_than_its_own_lease() {
     );
     let length = Duration::from_millis(4_900);
     assert_eq!(answer(5), Some(Body::RenewAck { sent: 77, length }));
-    // The sum of 100 ms, 1.02 times the lease duration, and the guard interval.
+    // The expected time is 100 ms plus 1.02 times the lease duration plus the guard interval.
     assert_eq!(bench.session.take_back_at(), Some(ms(100 + 4_998 + 20)));
     bench.packet(
         200,
@@ -358,7 +358,7 @@ fn reconnecting_does_not_renew_lease() {
 #[test]
 fn new_connection_replaces_open_connection() {
     let mut bench = Bench::renewed();
-    // The answer to this renewal would use the earlier connection.
+    // The answer to this renewal is pending on the old connection, so it must be discarded.
     bench.packet(
         150,
         Body::Renew {
@@ -422,7 +422,7 @@ fn creditor_lends_for_half_a_lease_after_renewal_or_new_ack() {
     assert!(!bench.session.may_lend(ms(5_100)));
     bench.session.push(grant(1)).unwrap();
     bench.sent();
-    // A packet without a new acknowledgment is not a proof of receipt.
+    // A packet without a new acknowledgment does not prove that the debtor receives packets.
     let effects = bench.packet(6_000, data(0, 1, &[want(1)]));
     assert_eq!(effects, [Deliver(want(1))]);
     assert!(!bench.session.may_lend(ms(6_000)));

@@ -14,7 +14,7 @@ use SessionEffect::{
 };
 
 const L: Duration = Duration::from_secs(10);
-/// `trust(L)` in milliseconds.
+/// How long the debtor treats a lease of `L` as valid, in milliseconds.
 const VALIDITY: u64 = 9_780;
 const BATCH: Window = Window {
     items: 3,
@@ -447,7 +447,7 @@ fn debtor_keeps_renewing_without_answers_and_confirms_last_answer() {
     let mut bench = Bench::live();
     bench.tick(2_600);
     assert_eq!(bench.sent(2_600), [renew_after(2_600, Some(100))]);
-    // Half a lease after the answer at 110.
+    // This is half a lease after the answer that arrived at 110 ms.
     assert_eq!(bench.tick(5_110), [Silent]);
     assert_eq!(bench.sent(5_110), [renew_after(5_110, Some(100))]);
     assert_eq!(bench.packet(5_300, ack(2_600)), [Heard, extended(2_600)]);

@@ -128,7 +128,8 @@ fn relayed_lease_ends_before_upstream_lease_despite_drift() {
     let own = Duration::from_secs(5);
     let passed_on = terms().within(own);
     assert_eq!(passed_on, Duration::from_millis(4_900));
-    // This is the real time after which a clock with maximum drift shows five seconds.
+    // The right-hand side is the real time after which a clock with maximum drift shows five
+    // seconds.
     assert!(passed_on < own * 1_000 / (1_000 + DRIFT_PER_MILLE as u32));
     assert_eq!(terms().within(Duration::from_secs(60)), L);
     assert_eq!(terms().within(Duration::ZERO), Duration::ZERO);

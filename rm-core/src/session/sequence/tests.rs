@@ -1,4 +1,4 @@
-//! Tests of sequence numbers, windows, acknowledgments and the merging of register updates.
+//! Tests of sequence numbers, windows, acknowledgments and the merging of superseded messages.
 
 use super::*;
 use crate::session::testing::{grant, recall, unwant, want};
@@ -282,7 +282,7 @@ fn repeated_register_updates_never_fill_window() {
         outgoing.push(want(round % 1_000)).unwrap();
     }
     assert!(outgoing.kept.len() <= 2_048);
-    // The latest update of each register remains.
+    // Only the latest version of each want remains.
     outgoing.merge();
     assert_eq!(outgoing.kept.len(), 1_000);
     // Items that cannot be merged eventually fill the window.
