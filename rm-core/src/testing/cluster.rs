@@ -85,7 +85,8 @@ pub struct Options {
     pub label: Option<String>,
     /// The group that the request belongs to.
     pub group: Option<GroupId>,
-    /// The time within which the holder promises to yield once another request waits for its hold.
+    /// The time within which the holder promises to release its hold once the hold blocks another
+    /// request.
     pub gives_way: Option<Duration>,
 }
 
@@ -107,7 +108,7 @@ struct Entry {
     conversion: Option<Outcome>,
     /// The request's most recent fencing token.
     fence: Option<u64>,
-    /// The waiting requests that the holder has been notified about.
+    /// The waiting requests about which this holder has been notified.
     told: Vec<Asked>,
 }
 
@@ -151,7 +152,7 @@ pub struct Cluster<T: ResourceType> {
     granted: Vec<Asked>,
     /// The request for each sequence number, starting at 1.
     ordered: Vec<Asked>,
-    /// For each node, the number of notifications that cached credit is leaving.
+    /// For each node, the number of notifications that cached credit is about to leave the node.
     leaving: Vec<usize>,
     now: Time,
 }
@@ -294,8 +295,8 @@ impl<T: ResourceType> Cluster<T> {
         }
     }
 
-    /// Returns `true` if another request fits between `than` and the next older request. Each gap
-    /// fits 32 such requests.
+    /// Returns `true` if a new request can be given a timestamp between `than` and the next older
+    /// request. Each gap has space for 32 such requests.
     #[must_use]
     pub fn can_be_older(&self, than: Asked) -> bool {
         self.stamp(than) - self.stamp_before(than) > 1
@@ -405,12 +406,12 @@ impl<T: ResourceType> Cluster<T> {
         });
     }
 
-    /// Makes a debtor return all credit that no request at that node holds or waits for.
+    /// Makes a debtor return all credit that is neither held nor awaited by a request at that node.
     pub fn return_spare(&mut self, node: usize) {
         self.input(node, |owner, now, fx| owner.return_spare(now, fx));
     }
 
-    /// Shuts down a node, after which it makes no more decisions.
+    /// Shuts down a node immediately, after which it grants no more requests.
     pub fn shut_down(&mut self, node: usize) {
         self.input(node, |owner, _, fx| owner.shut_down(fx));
     }
@@ -435,7 +436,8 @@ impl<T: ResourceType> Cluster<T> {
         self.shut_down_gracefully(node)
     }
 
-    /// Returns `true` if the node has completed its graceful shutdown and has nothing left.
+    /// Returns `true` if the node has completed its graceful shutdown, so that it has no holds or
+    /// loans left.
     #[must_use]
     pub fn is_shutdown_complete(&self, node: usize) -> bool {
         self.owners[node].is_shutdown_complete()

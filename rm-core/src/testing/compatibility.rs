@@ -4,7 +4,7 @@
 use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::resource::ResourceType;
 
-/// Returns the level that requests `ask` in the given compatibility class.
+/// Returns the request level for the credit `ask` in the given compatibility class.
 pub(super) fn level<T: ResourceType>(
     ask: &T::Credit,
     class: Option<CompatibilityClass>,
@@ -24,8 +24,8 @@ pub(super) fn differ(one: Option<CompatibilityClass>, other: Option<Compatibilit
 /// Returns the level that a request effectively waits for when the current compatibility class is
 /// `present`.
 ///
-/// A request in another class needs all the credit that is subject to classes, so that it can
-/// change the class.
+/// A request in another class needs all the credit to which compatibility classes apply, because
+/// only then can the class be changed.
 pub(super) fn reckoned<T: ResourceType>(
     ask: &T::Level,
     present: Option<CompatibilityClass>,

@@ -164,7 +164,7 @@ pub fn check_credit<C: Credit>(
     })
 }
 
-/// Tests that any two of `asks` that together exceed the capital also conflict.
+/// Tests that two amounts in `asks` conflict whenever their sum exceeds the capital.
 ///
 /// # Errors
 ///
@@ -271,7 +271,7 @@ pub fn check_type<T: ResourceType>(
     )
 }
 
-/// Number of epochs whose opening credit is compared, starting at epoch 1.
+/// Number of epochs, starting at epoch 1, whose initial credit is compared.
 const EPOCHS: u32 = 4;
 
 /// Tests a law over three amounts. A counterexample is printed with the variable names that the law
@@ -478,7 +478,8 @@ fn lattice_laws<C: Credit>() -> [(&'static str, Law<C>); 8] {
     ]
 }
 
-/// Returns the laws of addition that saturates at the capital, and of restriction to components.
+/// Returns the laws of `raise` (addition that saturates at the capital) and `restrict` (restriction
+/// to the components of another amount).
 fn capital_laws<C: Credit>() -> [(&'static str, Law<C>); 10] {
     [
         (
@@ -558,7 +559,8 @@ fn use_laws<C: Credit>() -> [(&'static str, Law<C>); 7] {
     ]
 }
 
-/// The part counts used to test `slice`. Zero is not a valid count, but it must not cause a panic.
+/// The numbers of parts with which `slice` is tested. Zero is not valid, but it must not cause a
+/// panic.
 const SLICES: [u32; 5] = [0, 1, 3, 16, u32::MAX];
 
 fn bytes_of<C: Credit>(credit: &C) -> Vec<u8> {
@@ -567,7 +569,8 @@ fn bytes_of<C: Credit>(credit: &C) -> Vec<u8> {
     bytes
 }
 
-/// Returns `true` if `decode` returns at all. Only a panic breaks the law.
+/// Returns `true` if `decode` returns, with either a value or an error. Only a panic breaks the
+/// law.
 fn is_answered<C: Credit>(bytes: &[u8]) -> bool {
     matches!(C::decode(bytes), Ok(_) | Err(Malformed))
 }

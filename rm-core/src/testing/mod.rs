@@ -82,8 +82,8 @@ pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> &str {
 
 /// Returns the number of resources that `f` visits on this thread.
 ///
-/// Tests use this to bound the cost of an input to a domain. An input that concerns one session or
-/// one resource must not visit all resources.
+/// Tests use this to bound the work that a domain does for one input. An input that concerns one
+/// session or one resource must not visit all resources.
 pub fn visits(f: impl FnOnce()) -> usize {
     crate::runtime::visits_during(f)
 }

@@ -1,7 +1,7 @@
 //! Suppression of panic output for panics that are caught and reported as failures.
 //!
 //! A search triggers the same panic many times while it looks for the smallest counterexample. With
-//! backtraces enabled, that would print hundreds of lines before the relevant one.
+//! backtraces enabled, those panics would print hundreds of lines before the relevant output.
 
 use std::cell::Cell;
 use std::panic::{set_hook, take_hook};

@@ -7,7 +7,7 @@ use crate::id::Order;
 use crate::message::{Message, Steps};
 use crate::value::Value;
 
-/// Formats a message. `name` returns the name of the request with a given order.
+/// Formats a message. `name` maps a request's ordering key to the request's name.
 pub(crate) fn of_message<C: Debug, L: Debug>(
     message: &Message<C, L>,
     name: &dyn Fn(&Order) -> String,

@@ -1,4 +1,4 @@
-//! Credit accounting for a test cluster, and the invariants on it.
+//! Credit accounting for a test cluster, and checks of the accounting invariants.
 
 use core::fmt;
 use std::iter;

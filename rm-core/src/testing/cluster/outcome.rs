@@ -85,8 +85,8 @@ impl<T: ResourceType> Cluster<T> {
         core::mem::take(&mut self.entries[asked.0 as usize].told)
     }
 
-    /// Returns how many times the node was notified that cached credit is leaving since the
-    /// previous call.
+    /// Returns how many times, since the previous call, the node was notified that cached credit is
+    /// about to leave it.
     pub fn take_leaving(&mut self, node: usize) -> usize {
         core::mem::take(&mut self.leaving[node])
     }

@@ -36,8 +36,8 @@ pub struct Scenario<A: ResourceType, B: ResourceType> {
     pub withdrawals: u8,
     /// Maximum number of probes that each task sends.
     pub looks: u8,
-    /// Maximum number of states to visit. If there are more states, a deterministic pseudorandom
-    /// subset is visited.
+    /// Maximum number of states to visit. If the scenario has more states, a deterministic
+    /// pseudorandom subset is visited.
     pub states_max: u64,
 }
 
@@ -71,7 +71,8 @@ pub struct Explored {
     pub deadlocks: u64,
     /// Number of requests that were denied because of a deadlock.
     pub denials: u64,
-    /// Number of deadlocks that one more probe failed to detect.
+    /// Number of deadlocks that remained undetected after each waiting transaction sent one more
+    /// probe.
     pub missed: u64,
     /// Number of states that were discovered but not visited.
     pub left: u64,
@@ -81,8 +82,8 @@ pub struct Explored {
 ///
 /// # Errors
 ///
-/// Fails if a request was denied although it was not in a deadlock or was not the youngest in it.
-/// The error describes the violation and the preceding state.
+/// Fails if a request was denied although its transaction was not the youngest member of a
+/// deadlock. The error describes the violation and the preceding state.
 pub fn explore<A: ResourceType, B: ResourceType>(
     scenario: &Scenario<A, B>,
 ) -> Result<Explored, String> {

@@ -10,7 +10,7 @@ use crate::deadlock::schedule::ProbeSchedule;
 use crate::id::{Incarnation, Order, PeerId};
 use crate::resource::ResourceType;
 
-/// The view of one node. The node's transaction is that of the task with the same number.
+/// One node's view of the model. Each node runs the task with the same number.
 pub(super) struct Site<'a, A: ResourceType, B: ResourceType> {
     world: &'a World<A, B>,
     node: usize,

@@ -17,11 +17,12 @@ use crate::testing::any_key;
 
 type Mail<T> = VecDeque<Message<<T as ResourceType>::Credit, <T as ResourceType>::Level>>;
 
-/// The state of one resource on all nodes. The last owner is the root.
+/// The state of one resource on all nodes. The last entry in `owners` is the root.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Part<T: ResourceType> {
     owners: Vec<Owner<T>>,
-    /// The message queues from each node to the root. `down` has the opposite direction.
+    /// The message queues from each node to the root. `down` holds the queues for the opposite
+    /// direction.
     up: Vec<Mail<T>>,
     down: Vec<Mail<T>>,
 }

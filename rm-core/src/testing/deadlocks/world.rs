@@ -77,7 +77,8 @@ enum Stage {
 }
 
 impl TaskState {
-    /// Returns the pending request, if any: whether it is for the first resource, and its token.
+    /// Returns the task's pending request, if any, as a flag that is `true` for the first resource
+    /// and the request's token.
     pub(super) const fn waits_for(&self) -> Option<(bool, Token)> {
         match self.stage {
             Stage::Waits(is_first) => Some((is_first, token(self.asked - 1))),
@@ -102,7 +103,8 @@ const fn token(index: u32) -> Token {
     }
 }
 
-/// Returns the start order of a node's transaction. The first task is the oldest.
+/// Returns the ordering key that represents the age of a node's transaction. The first task is the
+/// oldest.
 pub(super) const fn born(node: usize) -> Order {
     order(node, node as u64)
 }
@@ -211,7 +213,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         self.probes
             .sort_by_key(|(to, from, probe)| (*to, *from, probe.number, probe.path.len()));
         if self.probes.is_empty() {
-            // Records of finished probes have no observable effect.
+            // With no probes in flight, the schedules only record finished probes and can be reset.
             self.schedules.fill(ProbeSchedule::default());
         }
         for node in 0..self.task_states.len() {

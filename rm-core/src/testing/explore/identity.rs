@@ -28,8 +28,8 @@ pub(super) struct Scratch {
 }
 
 impl Scratch {
-    /// Records the link numbers from the owner at `node`, or from a message between `node` and its
-    /// creditor.
+    /// Records the loan IDs and want versions that occur in the owner at `node`, or in a message
+    /// between `node` and its creditor.
     fn note(&mut self, node: usize, numbers: &LinkNumbers) {
         for number in numbers.iter() {
             let link = match number.link {
@@ -113,8 +113,8 @@ fn number_of(class: Option<CompatibilityClass>) -> u32 {
     class.map_or(0, |CompatibilityClass(number)| 1 + u32::from(number))
 }
 
-/// Hashes a message except for its link numbers, which are recorded in `numbers` instead. As with
-/// owners, the message is destructured field by field.
+/// Hashes a message except for its loan IDs and want versions, which are recorded in `numbers`
+/// instead. As with owners, the message is destructured field by field.
 #[expect(clippy::too_many_lines, reason = "one arm for each message")]
 pub(super) fn hash_message<C: Credit, L: Hash>(
     message: &Message<C, L>,

@@ -173,8 +173,8 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         Ok(())
     }
 
-    /// Checks that all credit subject to compatibility classes is in the same class (or none yet),
-    /// and that all owners, messages and holders that record the class agree.
+    /// Checks that all credit to which compatibility classes apply is in the same class (or in none
+    /// yet), and that all owners, messages and holders agree on that class.
     fn check_classes(&self) -> Result<(), Fault> {
         let all = T::coloured(&self.plan.capital);
         if all.is_empty() {
@@ -218,7 +218,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
     }
 
     /// Returns the level that a request waits for in a quiescent state. A request outside the
-    /// current compatibility class waits for all credit that is subject to classes.
+    /// current compatibility class waits for all credit to which classes apply.
     fn reckoned(&self, ask: &T::Credit, class: Option<CompatibilityClass>) -> T::Level {
         reckoned::<T>(
             &level::<T>(ask, class),
@@ -263,8 +263,8 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         pending
     }
 
-    /// Checks that a quiescent state has no waiting `try`, and no waiting request that the free
-    /// credit would cover if it were allocated in request order.
+    /// Checks that a quiescent state has no undecided `try` request, and that no waiting request
+    /// could be granted by allocating the free credit in request order.
     fn check_progress(&self, pending: &[Pending<T::Level>]) -> Result<(), Fault> {
         let plan = self.plan;
         let mut free = match T::LENDING {
@@ -323,8 +323,9 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         Ok(())
     }
 
-    /// Checks graceful shutdowns in a quiescent state. A shutdown may only be incomplete if a
-    /// holder at or below that owner blocks it, and the owner must not keep free credit.
+    /// Checks graceful shutdowns in a quiescent state. An owner's shutdown may be incomplete only
+    /// if a holder at that owner or one of its descendants blocks it. The owner must not keep free
+    /// credit.
     fn check_shutdowns(&self) -> Result<(), Fault> {
         let plan = self.plan;
         for (node, owner) in self.owners().enumerate() {

@@ -187,17 +187,17 @@ impl<T: ResourceType> Explorer<T> {
         clients.into_iter().fold(self, Self::client)
     }
 
-    /// Includes fencing numbers in the state. This increases the number of states, but checks that
-    /// tokens increase on every path to a hold instead of on one path to each state.
+    /// Includes the fencing counters in the state. This increases the number of states, but checks
+    /// that fencing tokens increase on every path to a hold, not just on one path to each state.
     #[must_use]
     pub fn with_fences(mut self) -> Self {
         self.plan.clocks = FenceHashing::Kept;
         self
     }
 
-    /// Merges register messages (messages that supersede earlier ones) while they are queued. A new
+    /// Drops queued messages that a later message supersedes, as a real session does. A new
     /// `Recall` or a `Grant` drops undelivered `Recall`s. A new `Want` or `Unwant` drops
-    /// undelivered `Want`s with the same order. This option disables the reduction, so no
+    /// undelivered `Want`s for the same request. This option disables the reduction, so no
     /// interleaving is skipped.
     ///
     /// A message that is delivered before its successor is sent is not merged, so every combination

@@ -19,7 +19,7 @@ pub(super) struct Plan<T: ResourceType> {
     pub(super) tree: Tree,
     pub(super) clients: Vec<Client<T::Credit>>,
     pub(super) requests: Vec<Place>,
-    /// The order of each request.
+    /// The ordering key of each request.
     pub(super) orders: Vec<Order>,
     pub(super) capital: T::Credit,
     pub(super) settings: Arc<Settings>,
@@ -29,7 +29,7 @@ pub(super) struct Plan<T: ResourceType> {
 }
 
 impl<T: ResourceType> Plan<T> {
-    /// Returns the order of the request that a client makes at `step`.
+    /// Returns the ordering key of the request that a client makes at `step`.
     pub(super) fn order(&self, client: usize, step: usize) -> Order {
         let made = |place: &Place| place.client == client && place.step == step;
         let number = self
@@ -168,15 +168,15 @@ impl<T: ResourceType> Plan<T> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reduction {
-    /// Visits all interleavings. Use this for a credit algebra that may violate its laws, or as a
-    /// baseline for comparison.
+    /// Visits all interleavings. Use this for a credit type that may violate the algebraic laws, or
+    /// as a baseline for comparison.
     None,
     /// Uses persistent sets to visit only one ordering of independent steps at different nodes. The
     /// search still reaches every quiescent state and every step of every owner, so it finds the
     /// same violations in a fraction of the states.
     ///
-    /// The reduction is disabled where it could hide a violation: with merged registers, and when
-    /// two requests conflict although the capital covers both.
+    /// The reduction is disabled where it could hide a violation: when superseded messages are
+    /// merged, and when two requests conflict although the capital covers both.
     PersistentSets,
 }
 

@@ -39,8 +39,8 @@
 //!    ends with the next request. By 3, that state is visited. By 1, taking the cluster's message
 //!    first, the executions without another request are visited too.
 //!
-//! With merged registers, a sender modifies queued messages that the receiver could consume, so 1
-//! does not hold. The reduction is disabled in that case.
+//! When superseded messages are merged, a sender modifies queued messages that the receiver could
+//! consume, so argument 1 does not hold. The reduction is disabled in that case.
 
 use smallvec::SmallVec;
 
@@ -72,7 +72,7 @@ impl<T: ResourceType> Plan<T> {
         }
     }
 
-    /// Returns `true` if the clients' requests conflict only when they together exceed the capital.
+    /// Returns `true` if the clients' requests conflict only when their sum exceeds the capital.
     fn is_lawful(&self) -> bool {
         let asks = || self.clients.iter().flat_map(|client| client.asks());
         let fits = |a: &T::Credit, b: &T::Credit| {
@@ -145,7 +145,7 @@ impl<T: ResourceType> Plan<T> {
         unrest
     }
 
-    /// Returns the smallest cluster that contains `node`.
+    /// Returns the smallest cluster, as defined in the module documentation, that contains `node`.
     fn cluster(&self, node: usize, unrest: &EnabledSteps) -> Members {
         let mut members: Members = SmallVec::from_elem(false, self.tree.len());
         members[node] = true;
@@ -171,7 +171,7 @@ impl<T: ResourceType> Plan<T> {
     }
 }
 
-/// A flag for each node: whether it is in the cluster.
+/// For each node, whether it is in the cluster.
 type Members = SmallVec<[bool; 8]>;
 
 impl EnabledSteps {
@@ -180,15 +180,15 @@ impl EnabledSteps {
         on(Channel::up(debtor)) + on(Channel::down(debtor))
     }
 
-    /// Returns `true` if the debtor's empty upward channel can get a message while its creditor is
-    /// idle.
+    /// Returns `true` if the channel from `debtor` to its creditor is empty but could receive a
+    /// message without the creditor taking a step.
     fn may_come_from_below(&self, debtor: usize) -> bool {
         let is_moved = self.below[debtor] > 0 || self.has_message[Channel::down(debtor)];
         !self.has_message[Channel::up(debtor)] && is_moved
     }
 
-    /// Returns `true` if the debtor's empty downward channel can get a message while the debtor is
-    /// idle.
+    /// Returns `true` if the channel from the creditor to `debtor` is empty but could receive a
+    /// message without the debtor taking a step.
     fn may_come_from_above(&self, debtor: usize) -> bool {
         let beyond = self.below[0] - self.below[debtor] - self.on_link(debtor);
         let is_moved = beyond > 0 || self.has_message[Channel::up(debtor)];

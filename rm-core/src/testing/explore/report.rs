@@ -81,8 +81,8 @@ pub struct Violation {
     pub order: Vec<usize>,
     /// Number of steps in the trace, counting client actions and message deliveries.
     pub steps: usize,
-    /// Number of distinct states visited before the violation was found, summed over all orders.
-    /// This excludes the subsequent search for the shortest trace.
+    /// Number of distinct states visited before the violation was found, summed over all request
+    /// orders. This excludes the subsequent search for the shortest trace.
     pub states: u64,
     /// A human-readable trace that lists each action, the messages it caused, and the resulting
     /// ledger.
@@ -135,7 +135,7 @@ impl<T: ResourceType> Plan<T> {
     }
 
     /// Replays a counterexample to build a readable trace. `before` is the number of states visited
-    /// for earlier orders.
+    /// in earlier runs.
     pub(super) fn violation(&self, order: Vec<usize>, before: u64, found: Found) -> Violation {
         let mut trace = String::new();
         let mut store = Store::new();

@@ -177,14 +177,15 @@ impl<C> Client<C> {
         self.then(Step::Release)
     }
 
-    /// Appends a step that cancels the preceding request or conversion. If it has already been
-    /// granted, the step releases the hold, and the script continues after the end of that hold.
+    /// Appends a step that cancels the preceding request or conversion. If the request has already
+    /// been granted, the step releases the hold instead, and the script skips the hold's remaining
+    /// steps.
     #[must_use]
     pub fn cancel(self) -> Self {
         self.then(Step::Cancel)
     }
 
-    /// Appends a step in which the client's node returns the cached credit that no request there is
+    /// Appends a step in which the client's node returns the cached credit that no local request is
     /// waiting for.
     #[must_use]
     pub fn return_spare(self) -> Self {
@@ -239,7 +240,7 @@ impl<C> Client<C> {
         self
     }
 
-    /// Returns the index of the first step after the hold that contains `step`.
+    /// Returns the index of the first step after the end of the hold to which `step` belongs.
     pub(super) fn end_of_hold(&self, step: usize) -> usize {
         let rest = self.steps.iter().enumerate().skip(step);
         for (index, next) in rest {
@@ -371,7 +372,7 @@ pub(super) fn requests<C: Credit>(clients: &[Client<C>]) -> Vec<Place> {
 #[non_exhaustive]
 pub enum Orders {
     /// Every permutation of the new requests, combined with every permutation of the conversions.
-    /// Conversions get later timestamps, but their class orders them before new requests.
+    /// Conversions get later timestamps, but are still served before new requests.
     All,
     /// Every permutation of the clients. The requests of each client are consecutive.
     ByClient,
@@ -455,7 +456,8 @@ fn orders_of(requests: usize) -> usize {
 
 const TOO_MANY: &str = "too many orders to try them all: use Orders::ByClient or Orders::Sampled";
 
-/// Returns the order of request `number`, which is at position `age` in a run.
+/// Returns the ordering key for request `number`, which is at position `age` in the run's request
+/// order.
 pub(super) fn order_of(number: usize, age: usize, place: Place, node: usize) -> Order {
     Order {
         class: place.class,

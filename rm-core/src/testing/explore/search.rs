@@ -1,12 +1,12 @@
 //! The exhaustive state-space search.
 //!
 //! A depth-first search visits each state once and identifies it by a 128-bit fingerprint. It
-//! detects every cycle, because a state that leads back to itself is still on the current path. A
-//! cycle is a livelock, since only the protocol keeps it going. The search stores complete states
-//! only for the current path, and 16 bytes for every other state.
+//! detects every cycle, because a state that leads back to itself is still on the current path.
+//! Client scripts are finite, so a cycle consists only of protocol messages and is a livelock. The
+//! search stores complete states only for the current path, and 16 bytes for every other state.
 //!
-//! Depth-first search finds long counterexamples. When it finds one, a breadth-first search
-//! therefore looks for the shortest.
+//! Depth-first search tends to find long counterexamples. When it finds one, a breadth-first search
+//! then looks for the shortest.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -191,7 +191,8 @@ fn cycle_of(stack: &[Frame], states: usize, identity: u128) -> Found {
     }
 }
 
-/// Returns the shortest path to any fault, or `found` if the search for it exceeds the state limit.
+/// Returns the shortest path to any fault. Falls back to `found` if the search exceeds the state
+/// limit.
 fn shorter<T: ResourceType>(plan: &Plan<T>, found: Found) -> Found {
     let mut mover = Mover::new(plan);
     let start = mover.start();

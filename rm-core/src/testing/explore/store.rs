@@ -6,7 +6,7 @@
 //! different global state is a table lookup.
 //!
 //! Two owners have the same ID if they are equal. They have the same *shape* if they and their
-//! peers will behave identically from now on, except for the numbers on their links (see
+//! peers will behave identically from now on, apart from loan IDs and want versions (see
 //! `owner::view`). Both relations are decided by 128-bit hashes.
 
 use core::hash::Hash;
@@ -129,13 +129,13 @@ pub(super) enum Told {
     },
 }
 
-/// Whether queued register messages are merged.
+/// Whether a queued recall or want is dropped when a later message supersedes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Registers {
-    /// Every register update is sent.
+    /// Every message is delivered.
     #[default]
     AsTheyCome,
-    /// A register update replaces queued updates of the same register.
+    /// A message replaces the queued messages that it supersedes.
     Merged,
 }
 
@@ -242,7 +242,7 @@ impl<T: ResourceType> Store<T> {
     }
 
     pub(super) fn keep_credit(&mut self, credit: &T::Credit) -> CreditId {
-        // There is one credit per mode, so a linear search is fast enough.
+        // There is only one credit value per lock mode, so a linear search is fast enough.
         let index = self.credits.iter().position(|known| known == credit);
         CreditId(number(index.unwrap_or_else(|| {
             self.credits.push(credit.clone());
@@ -367,8 +367,8 @@ impl<T: ResourceType> Store<T> {
 /// Returns `true` if `new` supersedes `unsent`, so that `unsent` can be dropped.
 fn replaces<C, L>(new: &Message<C, L>, unsent: &Message<C, L>) -> bool {
     match (new, unsent) {
-        // A grant includes the recall register. A grant itself is never dropped, because its credit
-        // is not part of the register.
+        // A grant carries the current recall state, so it supersedes a recall. A grant itself is
+        // never dropped, because it transfers credit.
         (Message::Recall { .. } | Message::Grant(_), Message::Recall { .. }) => true,
         (Message::Unwant { order }, Message::Want(want)) => *order == want.order,
         (Message::Want(new), Message::Want(unsent)) => new.order == unsent.order,

@@ -39,8 +39,8 @@ pub(super) struct ClientState {
     /// The index of the client's next step.
     pub(super) next: u16,
     pub(super) phase: Phase,
-    /// Whether the pending request is uncontended: no other client has held or requested credit
-    /// since it was made.
+    /// Whether the pending request is uncontended, meaning that no other client has held or
+    /// requested credit since the request was made.
     pub(super) is_alone: bool,
     /// The credit that the client holds.
     pub(super) holds: CreditId,

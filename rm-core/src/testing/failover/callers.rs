@@ -74,7 +74,8 @@ pub(super) struct Asking<T: ResourceType> {
     drop_at: Time,
     /// Whether the request is a `try` or has a timeout.
     is_bounded: bool,
-    /// For a read-only request, the last number that was written when it was made, or 0.
+    /// For a read-only request, the last value written before the request was made, or 0 if it is
+    /// unknown.
     read_since: Option<u64>,
 }
 
@@ -103,8 +104,8 @@ impl<T: ResourceType> Caller<T> {
         matches!(self, Self::Idle(_))
     }
 
-    /// Polls the notifications of the caller's hold. Returns the time, on the caller's clock, by
-    /// which they must report the loss.
+    /// Polls the notification futures of the caller's hold. Returns the time, on the caller's
+    /// clock, by which they must report that the hold is lost.
     pub(super) fn listen(&mut self, counts: &mut Counts) -> Result<Option<Time>, Fault> {
         let Self::Holding(Holding {
             listener: Some(listener),
@@ -297,7 +298,7 @@ fn begin<T: ResourceType>(
         stage.plan.hold.draw(stage.random)
     };
     let held = Rc::new(held);
-    // A watched hold is never compacted, so every other hold goes without a listener.
+    // A hold with a listener is never compacted, so only every second hold gets one.
     let listens = stage.out.counts.granted.is_multiple_of(2);
     Ok(Holding {
         listener: listens.then(|| Listener::new(&held)),

@@ -123,7 +123,7 @@ impl<T: ResourceType> Oracle<T> {
         )))
     }
 
-    /// Returns the last number that was written to a resource, or 0 if it is not certain.
+    /// Returns the last number that was written to a resource, or 0 if that number is unknown.
     pub(super) fn written(&self, resource: usize) -> u64 {
         let known = &self.resources[resource];
         known

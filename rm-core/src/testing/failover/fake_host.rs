@@ -72,7 +72,7 @@ impl DriftingHost {
         self.inner().queue.pop_front()
     }
 
-    /// Removes and returns the creditors for which all claims were among the messages taken so far,
+    /// Removes and returns the creditors whose claim messages have all been taken from the queue,
     /// each with the epoch of the view.
     pub(super) fn take_claimed(&self) -> Vec<(PeerId, u32)> {
         core::mem::take(&mut self.inner().claimed)

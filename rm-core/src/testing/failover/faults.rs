@@ -148,8 +148,8 @@ impl Faults {
                 self.inject_fault(world, ill)
             }
             Kind::Deaths | Kind::Heirs => {
-                // A borrower list is only distributed once the lender no longer waits for credit
-                // lent by a former root.
+                // Leave time between crashes, because a lender distributes its borrower list only
+                // after it has stopped waiting for credit lent by a former root.
                 let pause = if world.plan.kind == Kind::Heirs { 4 } else { 2 };
                 self.next = world.now.after(pause * LEASE);
                 let index = self.random.below(world.plan.members as u64) as usize;
@@ -302,8 +302,8 @@ impl Faults {
         self.follow_ups.push((comes, FollowUp::Restart(newcomer)));
     }
 
-    /// Adds a member and removes it later, so that its resources move to it and back. One client is
-    /// partitioned during that time.
+    /// Adds a temporary member and removes it later, so that some resources move to that member and
+    /// back. One client is partitioned during that time.
     fn visit<T: ResourceType>(&mut self, world: &mut World<T>) {
         let guest = 0;
         world.kill(guest, true);
@@ -329,8 +329,8 @@ impl Faults {
                 let until = from.after(LEASE / 2 + part(random, LEASE));
                 (comes.after(long), from, until, 0..1)
             }
-            // The client receives packets only from the temporary member, and none from its
-            // successors.
+            // The client receives packets only from the temporary member, and none from that
+            // member's successors.
             _ => {
                 let goes = comes.after(long);
                 let from = comes.after(long - part(random, 4 * SECOND));

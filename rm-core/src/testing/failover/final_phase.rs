@@ -12,10 +12,10 @@ use super::process::Input;
 use super::world::World;
 use crate::resource::ResourceType;
 
-/// The time after the last fault within which every request must be granted.
+/// Maximum time after the last fault for all requests to be granted.
 pub(super) const HEALED: Duration = Duration::from_secs(60);
-/// Maximum number of attempts to return all credit to the roots. An attempt can fail if a member
-/// that was evicted late rejoins during it.
+/// Maximum number of attempts to return all credit to the roots. An attempt can fail if a recently
+/// evicted member rejoins in the middle of it.
 const RETURN_ATTEMPTS_MAX: usize = 3;
 /// The time allowed for the remaining credit to return to the roots.
 const SETTLED: Duration = Duration::from_secs(5);
@@ -87,14 +87,14 @@ impl<T: ResourceType> World<T> {
         })
     }
 
-    /// Returns `true` if no lender is waiting for an unknown debtor or still has to report the view
-    /// to a member.
+    /// Returns `true` if all lenders have finished waiting for unknown debtors and have sent their
+    /// reports to all members.
     fn is_known(&self) -> bool {
         let lives = self.processes.iter().flat_map(|process| &process.live);
         let mut lendings = lives.filter_map(|live| live.lending.as_ref());
         let borrowers = self.processes.len();
         lendings.all(|lending| {
-            // The sessions of dead processes have ended.
+            // The count matches once the sessions of dead processes have ended.
             lending.lender.next_tick().is_none() && lending.debtors() == borrowers
         })
     }

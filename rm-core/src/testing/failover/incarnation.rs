@@ -52,7 +52,8 @@ pub(super) struct Live<T: ResourceType> {
     pub(super) sweep_at: Time,
     pub(super) good_until: Time,
     pub(super) is_draining: bool,
-    /// Local time by which a listener must be notified of a loss, unless its lease is extended.
+    /// The local time by which a listener must be notified that its hold is lost, unless the lease
+    /// is extended.
     pub(super) notify_by: Time,
 }
 

@@ -82,7 +82,7 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// Checks that no running process has a listener whose hold has expired without a wake-up.
+    /// Checks that, in every running process, a listener is woken when its hold expires.
     fn check_notifications(&self) -> Result<(), Fault> {
         for process in &self.processes {
             let Some(live) = &process.live else {
@@ -140,7 +140,7 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// Checks that no successor waits out a full lease when all borrowers are alive and have
+    /// Checks that a successor does not wait for a full lease when all borrowers are alive and have
     /// therefore claimed their credit.
     fn check_successors(&self) -> Result<(), Fault> {
         for process in &self.processes {
@@ -159,8 +159,8 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// Checks that no borrower waits for a session because its lender cannot report it to another
-    /// member.
+    /// Checks that no borrower is kept waiting for a session because the lender cannot announce the
+    /// borrower to another member.
     fn check_sessions_are_admitted(&self) -> Result<(), Fault> {
         for process in &self.processes {
             let lending = process.live.as_ref().and_then(|live| live.lending.as_ref());
@@ -173,9 +173,9 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// Checks that no root waits out a lease while no member has ever left. In that case, some
-    /// member knows the state of every resource. A wait of a few milliseconds is allowed, because
-    /// that is how a possibly lost value is signaled.
+    /// Checks that roots do not wait for leases to expire as long as no member has ever left. In
+    /// that case, the state of every resource is known to some member. A wait of a few milliseconds
+    /// is allowed, because such a wait signals that a value may have been lost.
     fn check_no_grace_wait(&self) -> Result<(), Fault> {
         for process in &self.processes {
             let lending = process.live.as_ref().and_then(|live| live.lending.as_ref());

@@ -1,6 +1,6 @@
 //! A simulated holder that only awaits its notifications.
 //!
-//! Any call on a resource delivers an expired lease as a side effect, so a holder that polls
+//! Any call on a resource detects an expired lease as a side effect, so a holder that polls
 //! `is_valid` cannot reveal a missing wake-up. A [`Listener`] polls `lost()` and `wanted()` only
 //! after their wakers have been woken, as an async runtime does.
 

@@ -44,7 +44,8 @@ pub enum Kind {
     Standalone,
     /// Members crash and restart, with no other faults. No client may lose a hold.
     Deaths,
-    /// Like `Deaths`, but members only lend, so their successors know all borrowers.
+    /// Like `Deaths`, but members borrow nothing themselves, so a successor can hear from every
+    /// borrower of a crashed member.
     Heirs,
     /// A standalone server that restarts quickly. No client may lose a hold.
     Restarts,
@@ -53,8 +54,8 @@ pub enum Kind {
     Forced,
     /// A root and one of its debtors are partitioned together, and the root recovers first.
     Together,
-    /// A member joins and leaves again, while a client is partitioned from all members or from that
-    /// member.
+    /// A member joins and then leaves, while a client is partitioned from some or all of the
+    /// members.
     Visits,
 }
 
@@ -131,7 +132,7 @@ pub struct Schedule<'a, T: ResourceType> {
     pub resource_type: &'a T,
     /// A function that generates the level for each request.
     pub ask: fn(&mut Random) -> T::Level,
-    /// The command that replays the schedule when prefixed with `RM_SEED=n`.
+    /// The test command that replays the schedule when it is prefixed with `RM_SEED=n`.
     pub replay: &'a str,
 }
 

@@ -80,9 +80,9 @@ struct Flight {
 
 #[derive(Debug)]
 enum Cargo {
-    /// The next queued event for that end.
+    /// The next queued event for the given end of a connection.
     Next(Side, ConnectionId),
-    /// The host at that end detects that the connection is broken.
+    /// The host at the given end detects that the connection is broken.
     Notice(Side, ConnectionId),
     /// A connectionless message.
     Loose(Arrival),

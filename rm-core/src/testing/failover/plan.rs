@@ -63,8 +63,8 @@ pub(super) struct Plan<T: ResourceType> {
     /// Number of resources processed per batch. A batch size of one exercises every interleaving
     /// with other work.
     pub(super) batch: usize,
-    /// Whether servers also stop cleanly and save their ledgers, and whole clusters shut down
-    /// gracefully.
+    /// Whether the schedule includes clean stops, in which servers save their ledgers and whole
+    /// clusters shut down gracefully.
     pub(super) stops_cleanly: bool,
 }
 

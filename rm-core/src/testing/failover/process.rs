@@ -41,8 +41,8 @@ pub(super) struct Disk {
     pub(super) borrowers: Option<BTreeSet<Incarnation>>,
 }
 
-/// One in this many restarts follows a machine failure, after which the borrower list on disk may
-/// be incomplete.
+/// Every `MACHINE_FAILS`-th restart simulates a machine failure, after which the borrower list on
+/// disk may be incomplete.
 const MACHINE_FAILS: u32 = 4;
 
 /// A simulated process, which may be running or stopped.

@@ -56,7 +56,7 @@ pub(super) struct World<T: ResourceType> {
     pub(super) trusted: Vec<Vec<(T::Credit, Time)>>,
     pub(super) is_closing: bool,
     pub(super) last_view: Option<View>,
-    /// Whether no member has left yet and all past views are still retained.
+    /// Whether no member has left yet and the members still retain all past views.
     pub(super) is_complete: bool,
 }
 
@@ -367,7 +367,7 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// If the member has left the cluster, disconnects it from its creditors and stops it.
+    /// If a member has left the cluster, disconnects it from its creditors and stops its process.
     fn disconnect(&mut self, index: usize) -> Result<(), Fault> {
         let live = self.processes[index].live.as_mut();
         let Some(live) = live.filter(|live| live.has_left()) else {

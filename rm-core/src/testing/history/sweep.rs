@@ -136,8 +136,8 @@ pub(super) fn falling_token<A: Amount>(
     capital: &A::Credit,
     holds: &[Hold<'_, A>],
 ) -> Option<Violation> {
-    // Sort `BEGIN` first, because a hold that ends exactly when another begins did not certainly
-    // end before it.
+    // Sort `BEGIN` first. If one hold ends exactly when another begins, their order is uncertain,
+    // so they must not count as sequential.
     const BEGIN: u8 = 0;
     const END: u8 = 1;
     let mut moments = Vec::with_capacity(2 * holds.len());

@@ -36,8 +36,8 @@ pub(super) fn check_bytes<V>(
         laws: [allocation_law, is_answered, canonical_law, is_value],
     } = *codec;
     let values = Rc::new(values);
-    // Check lengths first. Mutated encodings can also contain huge lengths, which could exhaust
-    // memory.
+    // Check the allocation law first, because the mutated encodings below can also contain huge
+    // lengths, which could exhaust memory.
     let encodings = Rc::clone(&values).prop_map(move |value| encode(&value));
     check_lengths(allocation_law, encodings, decode, settings)?;
     let bent = (values, 0..WAYS, 0..RANDOM_BYTES_MAX, 1..=u8::MAX)

@@ -1,5 +1,5 @@
-//! The laws of compatibility classes, in which modes conflict with other classes but not with their
-//! own.
+//! The laws of compatibility classes. Modes in different classes conflict, while modes in the same
+//! class can be held together.
 
 use core::any::TypeId;
 use std::collections::HashSet;
@@ -29,8 +29,8 @@ pub(super) fn check_classes<T: ResourceType>(
         .filter_map(|level| T::colour_of(&level))
         .collect();
     let has_classes = !told.is_empty();
-    // A type that uses `InClass` as its level, or declares credit subject to classes, is expected
-    // to have at least two classes.
+    // A type that uses `InClass` as its level, or declares that classes apply to some of its
+    // credit, is expected to have at least two classes.
     let is_meant = TypeId::of::<T::Level>() == TypeId::of::<InClass<T::Credit>>()
         || !T::coloured(capital).is_empty();
     check(

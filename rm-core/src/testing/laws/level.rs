@@ -1,4 +1,4 @@
-//! The laws of levels, and of the credit that a level draws.
+//! The laws of request levels, and of the credit that is selected to satisfy a level.
 
 use proptest::strategy::Strategy;
 
@@ -130,7 +130,7 @@ fn order_laws<T: ResourceType>() -> [(&'static str, Law<T>); 5] {
     ]
 }
 
-/// Returns the laws for drawing credit and for encoding a level.
+/// Returns the laws for selecting credit that satisfies a level, and for encoding a level.
 fn draw_laws<T: ResourceType>() -> [(&'static str, Law<T>); 4] {
     [
         ("draw(c) <= c, and no more than the level", |s| {

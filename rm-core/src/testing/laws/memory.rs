@@ -27,11 +27,11 @@ const ENCODINGS: usize = 16;
 /// Number of byte offsets to try in each encoding, starting at the first byte.
 const PLACES_MAX: usize = 24;
 
-/// The claimed lengths, as powers of two.
+/// The exponents of the claimed lengths, which are powers of two.
 const POWERS: Range<u32> = 16..32;
 
-/// The minimum growth that counts, in kB. Unrelated concurrent activity in the process usually
-/// allocates less.
+/// The minimum memory growth that is attributed to the decoder, in kB. Unrelated concurrent
+/// activity in the process usually allocates less.
 const GROWTH_MIN: u64 = 16 << 10;
 
 /// Number of consecutive lengths for which memory must grow. One is not enough, because other

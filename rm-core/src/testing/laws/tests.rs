@@ -101,8 +101,9 @@ fn each_law_mentions_at_least_one_amount() {
     }
 }
 
-/// A buggy type that either never advances the fencing counter for a self-conflicting hold, or
-/// ignores that a partial loan can serve such a hold.
+/// A buggy resource type. If `TICKS` is `false`, a hold that conflicts with itself never advances
+/// the fencing counter. Otherwise the type wrongly claims that only a loan of the whole capital can
+/// advance it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Forgetful<const TICKS: bool>;
 

@@ -32,7 +32,7 @@ enum Meaning<C> {
 pub struct Language<T: ResourceType> {
     resource_type: T,
     words: Vec<(&'static str, Meaning<T::Credit>)>,
-    /// Words for levels that are not amounts of credit. Each entry has the word, an example
+    /// Words for request levels that are not amounts of credit. Each entry has the word, an example
     /// argument and the argument's parser.
     levels: Vec<LevelWord<T::Level>>,
 }
@@ -95,8 +95,8 @@ impl<T: ResourceType> Language<T> {
         self.with(name, Meaning::Argument { example, read })
     }
 
-    /// Defines a word for a level that is not an amount of credit, such as `any 3`. The arguments
-    /// are the same as for [`word_with`](Self::word_with).
+    /// Defines a word for a request level that is not an amount of credit, such as `any 3`. The
+    /// arguments are the same as for [`word_with`](Self::word_with).
     ///
     /// # Panics
     ///

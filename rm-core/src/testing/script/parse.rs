@@ -371,7 +371,7 @@ impl<T: ResourceType> Parser<'_, T> {
         }
     }
 
-    /// Parses a row, starting at its colon.
+    /// Parses a ledger row, starting at the colon after the node name.
     pub(super) fn row(&self, name: &str, tokens: &mut Tokens<'_>) -> Reading<Row<T::Credit>> {
         tokens.expect(":")?;
         let (mut cached, mut held, mut lent) = (None, None, None);

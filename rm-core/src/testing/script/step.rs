@@ -103,14 +103,15 @@ pub(super) enum Expectation<C> {
     },
     /// A hold was lost.
     Lost(usize),
-    /// Whether a node was notified that cached credit is leaving since the last such check.
+    /// Whether, since the last such check, a node was notified that cached credit is about to leave
+    /// it.
     Leaving {
         node: usize,
         was_told: bool,
     },
-    /// This many messages were delivered since the last count.
+    /// The number of messages delivered since the last such check.
     Messages(usize),
-    /// A node has exactly this much credit in one category.
+    /// A node has exactly the given amount of credit in one category.
     Place {
         node: usize,
         place: Place,

@@ -98,7 +98,7 @@ impl<'a, T: ResourceType> Client<'a, T> {
         (self.holds.clone(), self.colour)
     }
 
-    /// Returns `true` if the client is waiting for the request with this order.
+    /// Returns `true` if the client is waiting for the request identified by `order`.
     pub(super) fn waits_in(&self, order: Order) -> bool {
         let waits = matches!(self.phase, Phase::Converting | Phase::Waiting);
         waits && self.order == order
@@ -484,8 +484,8 @@ impl<T: ResourceType> World<'_, T> {
         self.end_wait(client)?;
         let state = &self.clients[client];
         let phase = state.phase;
-        // A `try` is also denied as busy if no response arrives before the try limit or its own
-        // deadline.
+        // A `try` request is also denied as busy if no response arrives within the configured
+        // `try_limit` or before the request's own deadline.
         let waited = Duration::from_nanos(self.now - state.asked_at);
         let is_due = state.deadline == Some(self.now);
         let answered = waited < self.plan.settings.try_limit && !is_due;

@@ -15,7 +15,7 @@ use crate::testing::history;
 /// Owners with at least this many debtors are checked periodically instead of after every input.
 const DEBTORS_CHECKED: u64 = 64;
 
-/// If more requests than this are waiting, holders are notified only of the oldest ones.
+/// If more requests than this are waiting, holders are notified only about the oldest ones.
 const NOTIFIED_WAITERS_MAX: usize = 64;
 
 impl<T: ResourceType> World<'_, T> {
@@ -102,8 +102,8 @@ impl<T: ResourceType> World<'_, T> {
         )))
     }
 
-    /// Checks that a quiescent state has no undecided `try`, and no waiting request that the free
-    /// credit would cover if it were allocated in request order.
+    /// Checks that a quiescent state has no undecided `try` request, and that no waiting request
+    /// could be granted by allocating the free credit in request order.
     fn check_progress(&self) -> Result<(), Fault> {
         let mut free = self.issued.less(self.oracle.held_total());
         let mut owners = self.nodes.iter().filter_map(|node| node.owner.as_ref());
@@ -178,8 +178,8 @@ impl<T: ResourceType> World<'_, T> {
         Ok(())
     }
 
-    /// Checks the clients' recorded history with the owner-independent history checker. In a
-    /// finished run, every request must have an outcome and every hold must have been released.
+    /// Checks the clients' recorded history with the standalone history checker. In a finished run,
+    /// every request must have an outcome and every hold must have been released.
     pub(super) fn check_history(&self) -> Result<(), Fault> {
         match history::check(|_| self.plan.capital.clone(), &self.report.history) {
             Err(violation) => Err(Fault(format!("the history is invalid {violation}"))),

@@ -43,7 +43,7 @@ impl Sometimes {
         span: DurationRange::NONE,
     };
 
-    /// Returns a random duration if the event occurs this time.
+    /// Decides randomly whether the event occurs, and returns a random duration if it does.
     pub(super) fn draw(self, random: &mut Random) -> Option<u64> {
         random.percent(self.percent).then(|| self.span.draw(random))
     }
@@ -167,8 +167,8 @@ impl<T: ResourceType> Clients<T> {
         self
     }
 
-    /// Makes the hold last for `duration` instead of the usual duration in `percent` percent of the
-    /// rounds.
+    /// In `percent` percent of the rounds, makes the hold last for `duration` instead of the usual
+    /// duration.
     #[must_use]
     pub fn stuck(mut self, percent: u32, duration: impl Into<DurationRange>) -> Self {
         self.stuck = sometimes(percent, duration);
@@ -182,15 +182,15 @@ impl<T: ResourceType> Clients<T> {
         self
     }
 
-    /// Makes `percent` percent of the requests a `try`, which does not wait for holders or older
-    /// requests.
+    /// Makes `percent` percent of the requests `try` requests, which do not wait for holders or
+    /// older requests.
     #[must_use]
     pub const fn trying(mut self, percent: u32) -> Self {
         self.tries = percent;
         self
     }
 
-    /// Gives `percent` percent of the requests a timeout of `timeout`.
+    /// Gives `percent` percent of the requests the specified timeout.
     #[must_use]
     pub fn with_deadline(mut self, percent: u32, timeout: impl Into<DurationRange>) -> Self {
         self.deadline = sometimes(percent, timeout);
@@ -222,8 +222,8 @@ impl<T: ResourceType> Clients<T> {
         self
     }
 
-    /// After `percent` percent of the rounds, makes the node return the cached credit that no
-    /// request there is waiting for.
+    /// After `percent` percent of the rounds, makes the node return the cached credit that no local
+    /// request is waiting for.
     #[must_use]
     pub const fn returning_spare(mut self, percent: u32) -> Self {
         self.return_spare = percent;
@@ -247,7 +247,7 @@ fn sometimes(percent: u32, duration: impl Into<DurationRange>) -> Sometimes {
     }
 }
 
-/// Splits a duration into its half, rounded down, and the remainder.
+/// Splits a duration into two halves. The first half is rounded down.
 pub(super) const fn halves(nanos: u64) -> (u64, u64) {
     (nanos / 2, nanos - nanos / 2)
 }

@@ -17,18 +17,18 @@
 //! gets more than it needs. Under policies in which debtors keep all credit that was not recalled,
 //! this can repeat indefinitely, and there is no bound.
 //!
-//! **When propagation starts.** Normally it starts when the request is made. It restarts when an
-//! older request at the same node, whose want also covered this request, finishes. It also restarts
-//! when the node returns credit for an older request elsewhere. If that return crosses the grant in
-//! flight, the creditor considers the request served until the node sends a new want, at most one
-//! round trip later.
+//! **When propagation starts.** A request normally starts to propagate when it is made. It starts
+//! again when an older request at the same node finishes, if that request's want also covered this
+//! one. It also starts again when the node returns credit for an older request elsewhere. If that
+//! return crosses the grant in flight, the creditor considers the request served until the node
+//! sends a new want, at most one round trip later.
 //!
-//! These checks apply only to flat trees with no more clients than a recall register has steps. In
-//! a deep tree, a request can temporarily lose its position. With more clients, a request far back
-//! in the queue is not propagated at all. With consumable credit, every node has its own supply, so
-//! there is no order between nodes. A `try` never waits, so it cannot be overtaken. For types with
-//! compatibility classes, a request's needs depend on the classes of other requests, so only
-//! progress is checked.
+//! These checks apply only to flat trees in which a single recall can list the requests of all
+//! clients. In a deep tree, a request can temporarily lose its position. With more clients, a
+//! request far back in the queue is not propagated at all. With consumable credit, every node has
+//! its own supply, so there is no order between nodes. A `try` never waits, so it cannot be
+//! overtaken. For types with compatibility classes, a request's needs depend on the classes of
+//! other requests, so only progress is checked.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
@@ -50,10 +50,11 @@ pub(super) struct Fairness {
     bounds_bypass: bool,
     /// Maximum message delay, in nanoseconds.
     delay_max: u64,
-    /// The requests that are due, each with the time at which it became due.
+    /// The requests that are due (that the free credit could satisfy), each with the time at which
+    /// it became due.
     due: BTreeMap<Order, u64>,
     /// The requests that stopped waiting within the last two round trips, each with its node and
-    /// that time.
+    /// the time at which it stopped.
     over: VecDeque<(u32, Order, u64)>,
 }
 
@@ -112,7 +113,8 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// Checks that a request that is about to be granted was not due for too long.
+    /// Checks that a request that is about to be granted has not waited too long since free credit
+    /// could have satisfied it.
     pub(super) fn check_grant(&mut self, client: usize) -> Result<(), Fault> {
         let order = self.clients[client].order;
         match self.fairness.due.get(&order) {
@@ -121,7 +123,8 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// Recomputes the due requests after an event, and checks that none has been due for too long.
+    /// Recomputes which requests the free credit could satisfy after an event, and checks that none
+    /// of them has waited too long.
     pub(super) fn check_waits(&mut self) -> Result<(), Fault> {
         if !self.fairness.is_kept || !self.oracle.take_changed() {
             return Ok(());
@@ -166,7 +169,8 @@ impl<T: ResourceType> World<'_, T> {
         )))
     }
 
-    /// Returns the maximum time that a request may be due, or `None` if there is no bound.
+    /// Returns how long a request may keep waiting once free credit could satisfy it, or `None` if
+    /// there is no bound.
     fn due_max(&self, client: usize) -> Option<u64> {
         let asked = &self.clients[client].asked;
         let its_kind = (asked.draw(&self.plan.capital), T::colour_of(asked));
@@ -178,7 +182,7 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// Returns the latest time at which a waiting request can have started to propagate from its
+    /// Returns the latest time at which a waiting request could have started to propagate from its
     /// node.
     fn propagation_start(&self, client: usize) -> u64 {
         let state = &self.clients[client];
@@ -234,8 +238,8 @@ impl<T: ResourceType> World<'_, T> {
     /// Returns `true` if the owner at `node` knows that a request needs some of `credit`, because
     /// the request waits there or the creditor has recalled credit for it.
     ///
-    /// A want lists only the components of the loan that must grow. The requesting node reports
-    /// that it needs other components only when it gives them away.
+    /// A want lists only the components of the loan that must grow. If the requesting node also
+    /// needs other components, it reports that need only when it has to give them up.
     fn knows(&self, node: usize, order: Order, credit: &T::Credit) -> bool {
         self.nodes[node].owner.as_ref().is_some_and(|owner| {
             let asks_back = |step: &Step<T::Credit>| {

@@ -24,7 +24,8 @@
 //! In a flat tree, the simulator also checks that overtaking and waiting are bounded by the time
 //! that a request takes to propagate. `fairness.rs` documents the rules.
 //!
-//! **Periodically**, at intervals that keep the run time linear, it checks the following:
+//! **Periodically**, at intervals that keep the run time linear, the simulator checks the
+//! following:
 //!
 //! 1. All credit in the system adds up to the capital.
 //! 2. The lists of an owner with more than 64 debtors are consistent.
@@ -176,8 +177,8 @@ impl<T: ResourceType> Simulation<T> {
     /// Creates a simulation of one resource of the given type on `tree`, with no clients.
     pub fn new(resource_type: &T, tree: Tree) -> Self {
         let settings = Settings {
-            // Each client has at most one pending request, so the number of clients already bounds
-            // the wants.
+            // Each client has at most one pending request, so the number of clients already limits
+            // the number of wants.
             wants_per_debtor_max: usize::MAX,
             // A small token range makes owners frequently exhaust and extend their fencing limits.
             fence_room: 4,
@@ -237,7 +238,7 @@ impl<T: ResourceType> Simulation<T> {
         self
     }
 
-    /// Stalls the link for one in `one_in` messages. A stalled link delivers nothing in that
+    /// Makes one in `one_in` messages stall its link. A stalled link delivers nothing in that
     /// direction for `duration`.
     pub fn stalling(mut self, one_in: u64, duration: impl Into<DurationRange>) -> Self {
         self.plan.stall = (one_in, duration.into());

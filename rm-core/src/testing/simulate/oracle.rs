@@ -1,8 +1,8 @@
 //! The simulator's oracle, which tracks all holds and requests and checks the global invariants on
 //! them.
 //!
-//! Holds and requests are grouped by amount, so any number of readers take a single entry. The cost
-//! of checking a grant grows with the number of distinct amounts, not with the number of clients.
+//! Holds and requests are grouped by amount, so all readers share a single entry. The cost of
+//! checking a grant grows with the number of distinct amounts, not with the number of clients.
 
 use core::marker::PhantomData;
 use std::collections::BTreeMap;
@@ -139,8 +139,8 @@ impl<T: ResourceType> Oracle<T> {
         }
     }
 
-    /// Returns the waiting clients that are older than `order` and conflict with `mode`. Consumable
-    /// credit has no such order, because every node has its own supply.
+    /// Returns the waiting clients whose requests are older than `order` and conflict with `mode`.
+    /// Returns none for consumable credit, because every node has its own supply.
     pub(super) fn passed_by(&self, mode: &Mode<T::Credit>, order: Order) -> Vec<u32> {
         let conflicts = |ask| T::LENDING == Lending::Loaned && self.conflicts(ask, mode);
         self.waiting

@@ -1,5 +1,5 @@
-//! Graceful shutdown of nodes during a run. No new request is granted at or below such a node, and
-//! all its credit is returned.
+//! Graceful shutdown of nodes during a run. A node that is shutting down returns all its credit,
+//! and no new request is granted at that node or its descendants.
 
 use super::actions::Phase;
 use super::oracle::Fault;
@@ -8,7 +8,8 @@ use crate::credit::Credit;
 use crate::id::Class;
 use crate::resource::ResourceType;
 
-/// The placeholder client number in the order of a graceful shutdown, which belongs to no client.
+/// The placeholder client number in the ordering key of a graceful shutdown, which belongs to no
+/// client.
 pub(super) const NO_CLIENT: u32 = u32::MAX;
 
 impl<T: ResourceType> World<'_, T> {
@@ -33,8 +34,8 @@ impl<T: ResourceType> World<'_, T> {
         })
     }
 
-    /// Checks graceful shutdowns in a quiescent state. A shutdown must be complete unless there is
-    /// a holder at or below the node, and the node must not keep free credit.
+    /// Checks graceful shutdowns in a quiescent state. A node's shutdown must be complete unless
+    /// the node or one of its descendants has a holder. The node must not keep free credit.
     pub(super) fn check_shutdowns(&self) -> Result<(), Fault> {
         for &(node, _) in &self.plan.shutdowns {
             let node = node as usize;

@@ -152,8 +152,8 @@ pub(super) struct World<'a, T: ResourceType> {
     pub(super) written: Option<u64>,
     /// The links that the current event used, identified by their debtors.
     pub(super) used: Vec<u32>,
-    /// The event numbers of the last global credit sum and, in `checked_at`, of the last
-    /// quiescent-state check.
+    /// The event number at which the total credit was last checked. `checked_at` is the event
+    /// number of the last quiescent-state check.
     pub(super) summed_at: u64,
     pub(super) checked_at: u64,
     trace_from: u64,
@@ -509,13 +509,13 @@ impl<'a, T: ResourceType> World<'a, T> {
         Ok(())
     }
 
-    /// Returns the order for a client's new request.
+    /// Returns the ordering key for a client's new request.
     pub(super) fn order(&mut self, client: usize, class: Class, round: u32) -> Order {
         let node = self.clients[client].node as usize;
         self.order_at(node, class, u64::from(round) << 32 | client as u64)
     }
 
-    /// Returns the order for an operation that starts now at `node`.
+    /// Returns the ordering key for an operation that starts now at `node`.
     pub(super) fn order_at(&mut self, node: usize, class: Class, seq: u64) -> Order {
         let place = &mut self.nodes[node];
         let clock = Time::from_nanos(self.now.saturating_add(place.skew));

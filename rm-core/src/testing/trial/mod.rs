@@ -119,7 +119,8 @@ use super::simulate::seeds;
 use crate::resource::ResourceType;
 use crate::runtime::Domain;
 
-/// Maximum number of points in a fault-free run. Each point adds one run per node and fault.
+/// Maximum number of points (places where a fault can be injected) in a fault-free run. Each point
+/// adds one run per node and fault.
 pub const POINTS_MAX: usize = 1_000;
 
 /// Default number of schedules.
@@ -128,13 +129,13 @@ const SEEDS: u64 = 8;
 type Register = Arc<dyn Fn(Domain) -> Domain>;
 
 /// A node failure. Every fault ends the node's session, so the node loses all its locks. The faults
-/// differ in when the node finds out.
+/// differ in when the node detects the loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Fault {
-    /// The node is paused for longer than its lease, and then resumes unaware. Other nodes may have
-    /// held its locks in the meantime. Unless it checks its guard first, only a fencing token can
-    /// stop its writes.
+    /// The node is paused for longer than its lease, and then resumes without noticing the pause.
+    /// Other nodes may have held its locks in the meantime. Unless the node checks its guard first,
+    /// only a fencing token can stop its writes.
     Pause,
     /// The node is partitioned and its lease expires, but it keeps running. Its guards report the
     /// loss immediately.

@@ -17,7 +17,7 @@ use crate::testing::random::Random;
 /// Maximum number of steps in a run. A terminating scenario needs far fewer.
 const TURNS_MAX: usize = 100_000;
 
-/// A paused node resumes before time advances with a probability of one in this number.
+/// The inverse of the probability that a paused node resumes before time advances.
 const WAKES_EARLY: u64 = 2;
 
 /// A fault to inject, with the node and the point.
@@ -150,7 +150,7 @@ fn rest(world: &World, points: usize, has_hit_holder: bool) -> Result<Ran, Strin
     ))
 }
 
-/// Polls a task, which runs until its next point.
+/// Polls a task, which runs until it is next pending.
 fn poll(world: &Rc<RefCell<World>>, index: usize) -> Result<(), String> {
     let lifted = world.borrow_mut().lift(index);
     let Some((mut task, waker)) = lifted else {

@@ -1,5 +1,5 @@
-//! The API for writing scenarios: the stage, its nodes, and the points at which other tasks can
-//! run.
+//! The API for writing trial scenarios: the `Stage` handle, its nodes, and the yield points at
+//! which other tasks can run.
 
 use core::fmt;
 use core::future::{Future, poll_fn};
@@ -98,7 +98,8 @@ impl Node {
         .await;
     }
 
-    /// Waits for `duration` of simulated time without taking real time. This also creates a point.
+    /// Waits for `duration` of simulated time without taking real time. Like `step`, this is a
+    /// point at which other tasks may run and this node may fail.
     ///
     /// This method is cancel safe.
     pub async fn sleep(&self, duration: Duration) {

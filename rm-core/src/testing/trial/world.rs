@@ -66,9 +66,9 @@ enum State {
 }
 
 struct Session {
-    /// The server's peer ID at the node.
+    /// The peer ID by which the node knows the server.
     up: PeerId,
-    /// The node's peer ID at the server.
+    /// The peer ID by which the server knows the node.
     down: PeerId,
     lease: Arc<LeaseDeadline>,
     /// Whether a fault has cut the session.
@@ -87,7 +87,7 @@ struct Running {
 /// An enabled step.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Choice {
-    /// A task runs until its next point.
+    /// A task runs until it is next pending.
     Poll(usize),
     /// The oldest message to a peer is delivered.
     Deliver(PeerId),
@@ -254,7 +254,8 @@ impl World {
         let deadlines = domains.filter_map(Domain::next_timer);
         let timers = self.timers.keys().next().map(|(time, _)| *time);
         let next = deadlines.chain(timers).min()?;
-        // A timer entry may be early, so always advance by at least one nanosecond.
+        // A timer entry may be earlier than the real deadline, so always advance by at least one
+        // nanosecond.
         Some(next.max(self.now().after(Duration::from_nanos(1))))
     }
 

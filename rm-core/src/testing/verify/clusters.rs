@@ -1,8 +1,8 @@
 //! Simulated clusters whose clients request the sample amounts. Simulation covers more nodes, more
 //! clients and more varied delays than an exploration can, but it is not exhaustive.
 //!
-//! Each run has its own seed, and its history is also checked. With consumable credit, a root that
-//! runs low starts its next epoch, and clients do not convert.
+//! Each run has its own seed, and its recorded history is also checked. With consumable credit,
+//! clients do not convert their holds, and a root that runs low on credit starts its next epoch.
 
 use core::fmt;
 use core::ops::AddAssign;

@@ -83,14 +83,15 @@ pub enum Budget {
     /// build, this takes seconds for a type with a small capital.
     #[default]
     Quick,
-    /// Adds scenarios with four clients or three levels of owners, more request orders, fencing
-    /// numbers in the state, merged registers, and many seeds. This takes minutes.
+    /// Also explores scenarios with four clients or three levels of owners and more request orders.
+    /// Repeats each scenario with fencing counters in the state and with superseded messages
+    /// merged, and simulates many seeds. This takes minutes.
     Thorough,
 }
 
 impl Budget {
-    /// Returns the maximum number of states per run. A type that exceeds it has too large a capital
-    /// for exploration.
+    /// Returns the maximum number of states per run. If a type exceeds this limit, its capital is
+    /// too large for exploration.
     const fn states_max(self) -> usize {
         match self {
             Self::Quick => 1_000_000,
@@ -162,8 +163,8 @@ impl<C: Credit> Samples<C> {
         })
     }
 
-    /// Returns the samples and the amounts derived from them and the capital by joining, meeting
-    /// and subtracting. Most amounts are within the capital, because the conflict laws hold
+    /// Returns the samples, plus the amounts derived from the samples and the capital by joining,
+    /// meeting and subtracting. Most amounts are within the capital, because the conflict laws hold
     /// trivially above it.
     fn amounts(&self, capital: &C) -> Vec<C> {
         let mut amounts = vec![C::empty(), capital.clone()];

@@ -2,8 +2,8 @@
 //!
 //! Every pair of samples is explored at two leaves in each way that two requests can interact: as
 //! plain requests, as `try` requests, with cancellation, with voluntary returns, and as an upgrade
-//! or downgrade. The most important pair, which is the most conflicting sample and the least
-//! conflicting one, is also explored in larger trees.
+//! or downgrade. The samples with the most and the fewest conflicts form the most important pair,
+//! which is also explored in larger trees.
 
 use core::fmt;
 
@@ -84,7 +84,8 @@ pub(super) struct Scenario<C> {
     pub(super) orders: Orders,
 }
 
-/// Maximum number of requests for which all orders are explored.
+/// Maximum number of requests for which all request orders are explored. Larger scenarios use a
+/// sample of the orders.
 const ALL_ORDERS_OF: usize = 3;
 
 // Node numbers in the trees.

@@ -18,8 +18,8 @@ use crate::session::{
 use crate::time::Time;
 use crate::view::{RootId, View};
 
-/// Minimum delay before a new session after a lease expires. It gives the operations started by a
-/// lost holder time to stop.
+/// Minimum delay before opening a new session after a lease expires. The delay gives operations
+/// that were started under a lost hold time to stop.
 const PAUSE_AFTER_EXPIRY: Duration = Duration::from_millis(250);
 /// Initial delay before reconnecting. The delay doubles after each consecutive failure, up to
 /// [`AGAIN_MAX`].
@@ -291,8 +291,8 @@ impl Borrower {
                     self.domain.on_root_up(root, upward.peer, trust);
                 }
                 Some(trust) if trust.extend(deadline) => {}
-                // The resources have already abandoned this session, and would wait forever for a
-                // new one.
+                // The resources have already treated this lease as expired, so they would wait
+                // forever for a new session unless this one is terminated.
                 Some(_) => upward.session.lapse(fx),
             },
             SessionEffect::Disconnected(why) => {
@@ -380,8 +380,8 @@ impl Borrower {
         });
     }
 
-    /// Returns `true` if the borrower has an open session with every member. Otherwise it queries
-    /// other nodes for the view.
+    /// Returns `true` if the borrower has an open session with every member. Until it does, the
+    /// borrower queries other nodes for the view.
     pub(in crate::testing::failover) fn is_settled(&self) -> bool {
         let is_well = |upward: &Upward| upward.is_welcome && upward.session.is_open();
         !self.upward.is_empty() && self.upward.values().all(is_well)

@@ -57,7 +57,8 @@ pub(in crate::testing::failover) struct Lending {
     downward: BTreeMap<PeerId, Downward>,
     /// Connections that have no session yet.
     pending: BTreeMap<ConnectionId, Line>,
-    /// The `Hello`s of pending connections that are waiting for their entry in the borrower list.
+    /// The `Hello` packets of pending connections whose entry in the borrower list has not been
+    /// acknowledged yet.
     hellos: BTreeMap<ConnectionId, Hello>,
     /// Members whose report could not be acknowledged because there was no connection, with the
     /// epoch of that report.
@@ -113,8 +114,8 @@ impl Lending {
         }
     }
 
-    /// Restores a standalone server's list of the borrowers that may still have credit from its
-    /// previous incarnation.
+    /// Restores a standalone server's list of the borrowers that may still have credit from the
+    /// server's previous incarnation.
     pub(in crate::testing::failover) fn come_after(
         &mut self,
         borrowers: Option<BTreeSet<Incarnation>>,
@@ -125,8 +126,8 @@ impl Lending {
         }
     }
 
-    /// Declares that this process borrows nothing, so other nodes need not wait for it after it
-    /// exits.
+    /// Declares that this process borrows nothing, so other nodes need not wait for its claims
+    /// after it exits.
     pub(in crate::testing::failover) const fn use_nothing(&mut self) {
         self.uses_nothing = true;
     }
@@ -223,8 +224,8 @@ impl Lending {
         self.work_off(peer, fx, out)
     }
 
-    /// Handles another member's report on a view. The report arrives on the session in which that
-    /// member is the creditor, so it is known to come from that member.
+    /// Handles another member's report on a view. The report arrives over a session that this
+    /// process opened to that member, which identifies the sender.
     pub(in crate::testing::failover) fn on_report(
         &mut self,
         now: Time,

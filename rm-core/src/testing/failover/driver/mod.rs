@@ -49,8 +49,7 @@ pub(super) struct Outbox {
     /// The human-readable trace, if tracing is enabled.
     pub(super) trace: Option<Vec<String>>,
     pub(super) counts: super::report::Counts,
-    /// The resources whose credit the current process has carried over to a different root during
-    /// this step.
+    /// The resources whose loans a new root has confirmed to the current process during this step.
     pub(super) carried: Vec<ResourceKey>,
 }
 
