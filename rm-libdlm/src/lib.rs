@@ -49,6 +49,7 @@
 //! the thread functions, and its blocking calls return -1 if the lock is not granted.
 
 mod block;
+mod calls;
 pub mod exports;
 mod handles;
 mod kill_switch;

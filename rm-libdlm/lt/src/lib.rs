@@ -23,6 +23,8 @@
 
 #[path = "../../src/block.rs"]
 mod block;
+#[path = "../../src/calls.rs"]
+mod calls;
 #[path = "../../src/exports.rs"]
 pub mod exports;
 #[path = "../../src/handles.rs"]

@@ -1,0 +1,236 @@
+//! Converts the arguments of exported functions to requests, and their results to C values.
+
+#![expect(unsafe_code, reason = "reads the pointers that C programs pass")]
+
+use core::ffi::{CStr, c_char, c_int, c_uint, c_void};
+use core::ptr;
+use core::slice;
+use std::sync::Arc;
+
+use rustix::io::Errno;
+
+use crate::block::{Lksb, NO_BLOCK, StatusBlock, address};
+use crate::handles;
+use crate::packet::{Callback, Lock, NAME_MAX, Name, Request, Unlock};
+use crate::space::{EINPROG, EUNLOCK, OpenSpace, PendingStatus};
+
+/// The flags that the library itself interprets.
+pub(crate) const CANCEL: u32 = 0x2;
+const CONVERT: u32 = 0x4;
+pub(crate) const VALBLK: u32 = 0x8;
+pub(crate) const IVVALBLK: u32 = 0x20;
+const ORPHAN: u32 = 0x4000;
+const FORCEUNLOCK: u32 = 0x2_0000;
+/// Makes a call wait for its outcome. The library implements it, so the agent never sees it.
+pub(crate) const WAIT: u32 = 0x8000_0000;
+
+/// Converts a result to a C return value, setting `errno` on failure.
+pub(crate) fn answer(result: Result<(), Errno>) -> c_int {
+    match result {
+        Ok(()) => 0,
+        Err(error) => {
+            errno::set_errno(errno::Errno(error.raw_os_error()));
+            -1
+        }
+    }
+}
+
+/// Converts a result to a C handle. On failure, sets `errno` and returns null.
+pub(crate) fn handle(opened: Result<usize, Errno>) -> *mut c_void {
+    match opened {
+        Ok(handle) => ptr::without_provenance_mut(handle),
+        Err(error) => {
+            answer(Err(error));
+            ptr::null_mut()
+        }
+    }
+}
+
+/// Returns the lockspace of a handle that this process is about to use.
+pub(crate) fn find(handle: *mut c_void) -> Result<Arc<OpenSpace>, Errno> {
+    handles::find(handle.addr()).and_then(supervised)
+}
+
+pub(crate) fn supervised(space: Arc<OpenSpace>) -> Result<Arc<OpenSpace>, Errno> {
+    space.supervise().map(|()| space)
+}
+
+/// Returns the handle of the default lockspace, opening it on first use.
+pub(crate) fn default_handle() -> Result<*mut c_void, Errno> {
+    handles::default().map(ptr::without_provenance_mut)
+}
+
+/// Returns the handle of the default lockspace, or null if it cannot be opened.
+pub(crate) fn default_or_null() -> *mut c_void {
+    default_handle().unwrap_or(ptr::null_mut())
+}
+
+pub(crate) unsafe fn name_of<'a>(name: *const c_char) -> Result<&'a [u8], Errno> {
+    if name.is_null() {
+        return Err(Errno::INVAL);
+    }
+    // SAFETY: `libdlm.h` requires a NUL-terminated string.
+    Ok(unsafe { CStr::from_ptr(name) }.to_bytes())
+}
+
+/// Waits while the block's status is in `pending_statuses`. In `libdlm_lt`, a failure status is
+/// returned as an error.
+pub(crate) fn wait(
+    space: &OpenSpace,
+    block: StatusBlock,
+    pending_statuses: &[c_int],
+) -> Result<(), Errno> {
+    let status = || {
+        let _blocks = space.blocks();
+        block.status()
+    };
+    space.wait_while(|| pending_statuses.contains(&status()))?;
+    let status = status();
+    if cfg!(feature = "lt") {
+        errno::set_errno(errno::Errno(status));
+        if status != 0 && status != EUNLOCK {
+            return Err(Errno::from_raw_os_error(status));
+        }
+    }
+    Ok(())
+}
+
+/// Fills in `call` from the program's pointers and sends the lock request.
+pub(crate) unsafe fn lock(
+    handle: *mut c_void,
+    lksb: *mut c_void,
+    (name, len): (*const c_void, c_uint),
+    mut call: Lock,
+) -> Result<(), Errno> {
+    let space = find(handle)?;
+    if lksb.is_null() {
+        return Err(Errno::INVAL);
+    }
+    let waits = call.flags & WAIT != 0;
+    call.flags &= !WAIT;
+    if waits {
+        // As in libdlm, the wait replaces the completion routine.
+        call.callback.completion = 0;
+        space.prepare_to_wait()?;
+    }
+    call.callback.status = address(lksb);
+    // SAFETY: `libdlm.h` requires a status block that stays valid until the lock is released.
+    let block = unsafe { StatusBlock::at(call.callback.status) };
+    if call.flags & CONVERT != 0 {
+        call.lock = block.lock();
+    } else if len > 0 {
+        if name.is_null() || len as usize > NAME_MAX {
+            return Err(Errno::INVAL);
+        }
+        // SAFETY: `libdlm.h` requires `name` to point to `len` bytes.
+        let name = unsafe { slice::from_raw_parts(name.cast(), len as usize) };
+        call.name = Name::new(name).ok_or(Errno::INVAL)?;
+    }
+    if call.flags & VALBLK != 0 {
+        let value = block.value();
+        call.has_value = value.is_some().into();
+        call.value = value.unwrap_or_default();
+    }
+    let blocks = space.blocks();
+    let begun = PendingStatus::with(block);
+    let made = space.call(&Request::Lock(call));
+    let number = made.inspect_err(|&error| begun.refused(error))?;
+    block.set_lock(u32::try_from(number).unwrap_or_default());
+    if call.flags & ORPHAN != 0 {
+        block.set_status(0);
+        return Ok(());
+    }
+    // After this point, the completion may arrive and the program may free the block.
+    drop(blocks);
+    if waits {
+        wait(&space, block, &[EINPROG])?;
+    }
+    Ok(())
+}
+
+pub(crate) unsafe fn unlock(
+    handle: *mut c_void,
+    number: u32,
+    flags: u32,
+    lksb: *mut c_void,
+    argument: *mut c_void,
+) -> Result<(), Errno> {
+    let space = find(handle)?;
+    if number == 0 {
+        return Err(Errno::INVAL);
+    }
+    let waits = flags & WAIT != 0;
+    if waits {
+        space.prepare_to_wait()?;
+    }
+    let is_plain = flags & (CANCEL | FORCEUNLOCK) == 0;
+    let mut own = Lksb::of(number);
+    // A blocking unlock needs a status block. A cancel or forced unlock uses the block of the call
+    // that it interrupts.
+    let lksb = if lksb.is_null() && is_plain && waits {
+        (&raw mut own).cast()
+    } else {
+        lksb
+    };
+    let status = address(lksb);
+    // SAFETY: `libdlm.h` requires null or a block that stays valid until the call completes. The
+    // local block is used only if this function waits for the completion.
+    let block = unsafe { StatusBlock::at(status) };
+    let value = if flags & VALBLK != 0 {
+        block.value()
+    } else {
+        None
+    };
+    let call = Unlock {
+        flags: flags & !WAIT,
+        lock: number,
+        // The previous call's block may have been freed when that call completed.
+        status: if lksb.is_null() && is_plain {
+            NO_BLOCK
+        } else {
+            status
+        },
+        argument: address(argument),
+        has_value: value.is_some().into(),
+        value: value.unwrap_or_default(),
+    };
+    let blocks = space.blocks();
+    let begun = PendingStatus::with(block);
+    let made = space.call(&Request::Unlock(call));
+    let follows = made.inspect_err(|&error| begun.refused(error))?;
+    if follows == 0 {
+        // There was nothing to cancel.
+        block.set_status(begun.before);
+        return Ok(());
+    }
+    drop(blocks);
+    if !waits || lksb.is_null() {
+        Ok(())
+    } else if flags & CANCEL != 0 {
+        wait(&space, block, &[EINPROG])
+    } else {
+        // An unread grant may arrive first.
+        wait(&space, block, &[EINPROG, 0])
+    }
+}
+
+/// Builds a lock request from the C arguments.
+pub(crate) fn call(
+    mode: u32,
+    flags: u32,
+    completion: *const c_void,
+    argument: *mut c_void,
+    blocking: *const c_void,
+) -> Lock {
+    Lock {
+        flags,
+        mode,
+        callback: Callback {
+            completion: address(completion),
+            argument: address(argument),
+            blocking: address(blocking),
+            ..Callback::NONE
+        },
+        ..Lock::default()
+    }
+}
