@@ -1,4 +1,4 @@
-//! Commit decisions whose write failed and may nevertheless have reached the disk.
+//! Tracking of commit decisions whose write reported a failure but may still have reached the disk.
 
 use std::collections::BTreeSet;
 
@@ -7,19 +7,21 @@ use crate::message::Say;
 
 /// The transactions that a failed write would have committed.
 ///
-/// After a failed write, storage shows the old state, but the next start may find the new one. The
-/// outcome of these transactions is unknown until a later write is synced, which overwrites the
-/// failed one, or until the process restarts. Meanwhile the driver reports no outcome for them.
+/// After a failed write, storage shows the old state, but the server may find the new state after a
+/// restart. The outcome of these transactions is unknown until the process restarts, or until a
+/// later write is synced and overwrites the failed one. Meanwhile the driver reports no outcome for
+/// them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct InDoubt(BTreeSet<TransactionId>);
 
 impl InDoubt {
-    /// Records that a write which commits these transactions failed with an unknown result.
+    /// Records that the write that would commit these transactions failed with an unknown result.
     pub fn on_failed_write(&mut self, committed: impl IntoIterator<Item = TransactionId>) {
         self.0.extend(committed);
     }
 
-    /// Records that a later write was synced, so none of the transactions is committed.
+    /// Records that a later write was synced. It overwrites the failed write, so none of the
+    /// transactions is committed.
     pub fn on_synced_write(&mut self) {
         self.0.clear();
     }
@@ -30,10 +32,12 @@ impl InDoubt {
         self.0.contains(&transaction)
     }
 
-    /// Returns `true` if a server that cannot write may answer `say` from what storage shows.
+    /// Returns `true` if a server that cannot write may answer the message `say` from its stored
+    /// state.
     ///
-    /// A participant's query needs no write. No query is answered while any outcome is unknown,
-    /// because each answer also declares all earlier attempts finished.
+    /// Answering a participant's query needs no write. However, no query is answered while any
+    /// outcome is unknown, because each answer also implies that all earlier attempts have
+    /// finished.
     #[must_use]
     pub fn may_answer(&self, say: &Say) -> bool {
         matches!(say, Say::Ask | Say::Locked { .. }) && self.0.is_empty()

@@ -36,7 +36,8 @@ pub struct TransactionId {
     pub client: u64,
 }
 
-/// Identifies one attempt to commit a transaction, among all attempts of its coordinator.
+/// Identifies one attempt to commit a transaction. The ID is unique among all attempts made by the
+/// same coordinator.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[expect(
     clippy::exhaustive_structs,
@@ -49,7 +50,7 @@ pub struct Attempt {
     pub number: u64,
 }
 
-/// Identifies a transaction's part at a participant.
+/// Identifies the part of a transaction that one participant executes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[expect(clippy::exhaustive_structs, reason = "it is a plain identifier")]
 pub struct PartId {

@@ -18,8 +18,8 @@
 //!
 //! A transaction's first attempt locks the objects at its coordinator, and may wait there because
 //! it holds no other locks yet. It then requests locks from all other servers concurrently. If it
-//! is blocked at one of them, the attempt is refused, unless the blockers are only waiting for
-//! their changes to be applied.
+//! is blocked at one of them, the attempt is refused, unless the blocking transactions have
+//! committed and are only waiting for their changes to be applied.
 //!
 //! A refused attempt is followed by an *ordered* attempt, which locks one server at a time in the
 //! order of the server IDs and waits in each queue. A transaction therefore waits only for
@@ -28,9 +28,10 @@
 //!
 //! # Confirmation
 //!
-//! A fenced transaction asks its client to confirm it after every server has locked its objects.
-//! The client then checks that it still holds its distributed locks. A later holder of those locks
-//! therefore finds the objects locked or already changed, and never sees them change afterwards.
+//! For a fenced transaction, the coordinator asks the client for confirmation after every server
+//! has locked the objects. The client then checks that it still holds its distributed locks. A
+//! later holder of those locks therefore finds the objects locked or already changed, and never
+//! sees them change afterward.
 //!
 //! # Examples
 //!

@@ -27,7 +27,8 @@ pub(crate) type Wanted = Arc<[(Key, ObjectMode)]>;
 pub(crate) struct Locks<O> {
     objects: BTreeMap<Key, ObjectLock<O>>,
     requests: BTreeMap<O, LockRequest>,
-    /// The queue position of the next request, which is the same in all queues.
+    /// The queue position for the next request. A request uses the same position in every object's
+    /// queue.
     next_place: u64,
 }
 

@@ -18,8 +18,8 @@ pub struct Message {
     pub transaction: TransactionId,
     /// The attempt that the message belongs to.
     pub attempt: Attempt,
-    /// In a message from a coordinator, the attempt below which all of its attempts have ended at
-    /// the recipient.
+    /// In a message from a coordinator, a low-water mark: all of the coordinator's attempts below
+    /// this one have ended at the recipient.
     pub over: Attempt,
     /// The message body.
     pub say: Say,
@@ -32,12 +32,13 @@ pub struct Message {
     reason = "a server must handle every message"
 )]
 pub enum Say {
-    /// The coordinator asks a participant to lock a part's objects and to hold the locks until it
-    /// learns the outcome.
+    /// The coordinator asks a participant to lock the objects in its part of the transaction, and
+    /// to hold the locks until the participant learns the outcome.
     Lock {
         /// The participant's part of the transaction.
         part: Arc<Part>,
-        /// Whether this is an ordered attempt, which waits in the lock queues.
+        /// Whether this attempt locks one server at a time in ID order, and may therefore wait in
+        /// the lock queues.
         is_in_order: bool,
     },
     /// The participant has locked the objects and stored the part on disk.
@@ -66,8 +67,8 @@ pub enum Say {
     },
     /// The participant acknowledges that the commit is on its disk.
     Done,
-    /// The coordinator releases the locks of this attempt and all earlier ones, without applying
-    /// anything.
+    /// The coordinator tells a participant to release the locks of this attempt and all earlier
+    /// ones, without applying any changes.
     Unlock,
     /// The participant queries the outcome of the attempt.
     Ask,

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use crate::id::TransactionId;
 use crate::transaction::{Outcome, Refusal};
 
-/// The refusals of one incarnation of an object server.
+/// The refusals that an object server has issued since its process started.
 ///
-/// **Bound.** When the table is full, the refusal with the lowest timestamp is discarded. From then
-/// on, no unknown transaction with a timestamp up to that one is executed. Discarding by timestamp
-/// rather than by arrival keeps the refusals of a client whose clock is ahead. Discarding those
-/// would lock out every client with a correct clock.
+/// **Size limit.** When the table is full, the refusal with the lowest timestamp is discarded. From
+/// then on, an unknown transaction is executed only if its timestamp is higher than the discarded
+/// one. Discarding by timestamp rather than by arrival keeps the refusals of a client whose clock
+/// is ahead. Discarding those would lock out every client with a correct clock.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Refusals {
     known: BTreeMap<TransactionId, Refusal>,
@@ -38,8 +38,8 @@ impl Refusals {
         }
     }
 
-    /// Returns the outcome of a transaction that is not in flight, or `None` if it was certainly
-    /// not refused.
+    /// Returns the outcome of a transaction that is not in flight, or `None` if it is certain that
+    /// the transaction was never refused.
     pub(crate) fn outcome(&self, id: TransactionId) -> Option<Outcome> {
         match self.known.get(&id) {
             Some(refusal) => Some(Outcome::Refused(refusal.clone())),

@@ -40,18 +40,20 @@ pub struct ObjectServer {
     running: BTreeMap<TransactionId, Running>,
     /// The committed transactions that some participants have not acknowledged yet.
     commits: BTreeMap<Attempt, CommitRecord>,
-    /// The attempts in `running` and `commits`, each paired with every server at which it has not
-    /// ended yet.
+    /// The attempts in `running` and `commits`, with one entry for each server at which the attempt
+    /// has not ended yet.
     open: BTreeSet<(ServerId, Attempt)>,
     /// The parts of transactions that other servers coordinate, and this server's own parts that
     /// are committed but not applied yet.
     guests: BTreeMap<PartId, Guest>,
     /// An index of the completed parts in `guests`, by coordinator and attempt.
     done: BTreeSet<(ServerId, Attempt, TransactionId)>,
-    /// For each coordinator, the attempt below which all attempts have ended at this server.
+    /// For each coordinator, a low-water mark: all of its attempts below this one have ended at
+    /// this server.
     over: BTreeMap<ServerId, Attempt>,
     refusals: Refusals,
-    /// The owners that have all of their locks and have not used them yet.
+    /// The transaction parts and reads that have acquired all of their locks and have not been
+    /// processed yet.
     granted: Vec<Locker>,
 }
 
@@ -60,7 +62,7 @@ pub struct ObjectServer {
 #[expect(clippy::exhaustive_structs, reason = "the caller sets each limit")]
 pub struct Limits {
     /// Maximum number of transactions that the server coordinates concurrently. The same limit
-    /// applies separately to the parts in which it participates.
+    /// applies separately to the transactions in which it is a participant.
     pub pending_max: usize,
     /// Maximum number of refusals that the server remembers.
     pub refusals_max: usize,
@@ -102,13 +104,13 @@ pub enum Input {
     /// A transaction timed out, or its client withdrew it. The transaction is refused unless it is
     /// already decided, even if its request has not arrived yet.
     Withdraw(TransactionId),
-    /// The client confirms an attempt after [`Effect::AskClient`]. This has no effect on any other
-    /// attempt, because the objects may have been unlocked in between.
+    /// The client confirms an attempt after [`Effect::AskClient`]. The confirmation is not valid
+    /// for any other attempt, because the objects may have been unlocked between attempts.
     Confirm(TransactionId, Attempt),
     /// The client did not confirm an attempt in time. The objects are unlocked, and the client may
     /// submit the transaction again.
     Unconfirmed(TransactionId, Attempt),
-    /// Continues after [`ObjectServer::has_backlog`] returned `true`.
+    /// Resumes the postponed work after [`ObjectServer::has_backlog`] has returned `true`.
     Resume,
     /// A client reads several objects atomically. The response is [`Effect::Values`].
     Read {
@@ -135,8 +137,8 @@ pub enum Input {
         /// `Ok` if the part's changes can be applied, or the reason for rejecting them.
         verdict: Result<(), Arc<str>>,
     },
-    /// The changes of a part that returned [`Applied::Later`](crate::Applied::Later) have been
-    /// applied.
+    /// The storage has applied the changes that it had deferred with
+    /// [`Applied::Later`](crate::Applied::Later).
     Applied(PartId),
 }
 
@@ -169,8 +171,7 @@ impl Locker {
     }
 }
 
-/// The context for processing one input, with the storage that it writes to and the effects that it
-/// produces.
+/// The context for processing one input: the server, its storage and the list of resulting effects.
 struct ServerTransition<'a, S> {
     server: &'a mut ObjectServer,
     storage: &'a mut S,
@@ -180,8 +181,8 @@ struct ServerTransition<'a, S> {
 }
 
 impl ObjectServer {
-    /// Creates the state machine from the records on disk. `run` must be higher than at every
-    /// earlier start, and must already be on disk.
+    /// Creates the state machine from the records on disk. The incarnation number `run` must be
+    /// higher than at every earlier start, and must already be on disk.
     ///
     /// The state machine immediately queries the coordinator of each part whose outcome is unknown.
     pub fn new(
@@ -275,7 +276,7 @@ impl ObjectServer {
         self.id
     }
 
-    /// Returns `true` if reads were postponed to limit the memory that one input takes.
+    /// Returns `true` if reads were postponed to limit the memory used while processing one input.
     #[must_use]
     pub const fn has_backlog(&self) -> bool {
         !self.granted.is_empty()
@@ -347,7 +348,7 @@ impl ObjectServer {
         Effect::Send { to, message }
     }
 
-    /// Returns the attempt below which all of this server's attempts have ended at `server`. It is
+    /// Returns the lowest attempt coordinated here that may still be open at `server`. It is
     /// tracked per server, so that one unresponsive server does not keep the others from discarding
     /// their records.
     fn over_at(&self, server: ServerId) -> Attempt {
@@ -375,7 +376,8 @@ impl<S: Storage> ServerTransition<'_, S> {
         self.server.granted.extend(granted);
     }
 
-    /// Continues the owners that have all of their locks, until the values loaded exceed the limit.
+    /// Processes the parts and reads that hold all of their locks, until the total size of the
+    /// loaded values exceeds the limit.
     fn use_locks(&mut self) {
         while self.loaded.get() <= self.server.limits.read_bytes_max
             && let Some(owner) = self.server.granted.pop()
@@ -406,7 +408,7 @@ impl<S: Storage> ServerTransition<'_, S> {
         self.ask(Locker::Read(token), wanted);
     }
 
-    /// Loads objects, and stops as soon as their values exceed the limit.
+    /// Loads objects, and fails as soon as the total size of their values exceeds the limit.
     fn load<'k>(&self, keys: impl Iterator<Item = &'k Key>) -> Result<Vec<Seen>, Refusal> {
         let mut bytes = 0;
         keys.map(|key| {
@@ -423,7 +425,8 @@ impl<S: Storage> ServerTransition<'_, S> {
         .collect()
     }
 
-    /// Evaluates a part under its locks. Returns the part to store, and the values to report.
+    /// Evaluates a transaction's part while its objects are locked. Returns the part to store, and
+    /// the values to report.
     fn evaluate(&self, part: &Arc<Part>) -> Result<(Arc<Part>, Vec<Seen>), Refusal> {
         let reads = part.steps.iter();
         let reads = reads.filter(|step| step.operation == Operation::Read);

@@ -1,8 +1,8 @@
-//! The rule that decides whether two rounds of reads show the state of a single moment.
+//! The rule that decides whether two rounds of reads form a consistent snapshot.
 
 use crate::id::Version;
 
-/// The result of reading objects at one server, without their values.
+/// The versions, but not the values, returned by one round of reads at one server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_structs,

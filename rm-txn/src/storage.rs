@@ -39,7 +39,7 @@ pub trait Storage {
     fn apply(&mut self, id: PartId, version: Version) -> Applied;
 
     /// Records the commit of a transaction that this server coordinates, and applies this server's
-    /// own part. `sums` must be stored with the outcome.
+    /// own part. `sums`, the results of the `Add` steps, must be stored with the outcome.
     fn commit(&mut self, record: &CommitRecord, own: &Part, sums: &[Seen]) -> Applied;
 
     /// Marks a part as done after the changes that were deferred with [`Applied::Later`] have been
@@ -59,7 +59,7 @@ pub trait Storage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "these are all possible states")]
 pub enum Known {
-    /// The transaction committed with this version and these sums.
+    /// The transaction committed with this version and these results of its `Add` steps.
     Committed(Version, Vec<Seen>),
     /// The transaction is so old that its outcome may have been discarded.
     Forgotten,
@@ -140,6 +140,7 @@ pub struct Records {
     pub commits: Vec<CommitRecord>,
     /// The stored parts of transactions.
     pub parts: Vec<PartRecord>,
-    /// For each coordinator, the attempt below which all attempts have ended at this server.
+    /// For each coordinator, a low-water mark: all of its attempts below this one have ended at
+    /// this server.
     pub over: Vec<(ServerId, Attempt)>,
 }

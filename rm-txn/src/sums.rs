@@ -1,4 +1,4 @@
-//! Evaluates the `Add` steps of a part whose objects are locked.
+//! Evaluation of the `Add` steps in a transaction's part, once its objects are locked.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub(crate) fn resolve(
     Ok(Arc::new(resolved))
 }
 
-/// Returns the sum of the last `Add` of each object. `resolved` is the result of [`resolve`].
+/// Returns the result of the last `Add` on each object. `resolved` is the result of [`resolve`].
 pub(crate) fn results<'a>(part: &'a Part, resolved: &'a Part) -> BTreeMap<&'a Key, &'a Value> {
     let steps = part.steps.iter().zip(&resolved.steps);
     let sums = steps.filter_map(|(step, done)| match (&step.operation, &done.operation) {
@@ -47,7 +47,8 @@ pub(crate) fn results<'a>(part: &'a Part, resolved: &'a Part) -> BTreeMap<&'a Ke
 
 fn add(key: &Key, current: Option<&[u8]>, amount: i64) -> Result<i64, Refusal> {
     let rejected = |why: String| Refusal::Rejected { why: why.into() };
-    // A file that a script stored usually ends with a newline.
+    // Trim whitespace, because a value that a script stored from a file usually ends with a
+    // newline.
     let parse = |bytes: &[u8]| str::from_utf8(bytes.trim_ascii()).ok()?.parse::<i64>().ok();
     let current = current.map_or(Some(0), parse).ok_or_else(|| {
         rejected(format!(

@@ -27,11 +27,11 @@ pub enum Operation {
     /// Deletes the object.
     Delete,
     /// Requires this fencing token to be at least the lock's high-water mark, which is stored under
-    /// the step's key. An odd token belongs to a writer and becomes the new mark. An even token
-    /// belongs to a reader and is only compared.
+    /// the step's key. An odd token belongs to a writer and becomes the new high-water mark. An
+    /// even token belongs to a reader and is only compared.
     Fence(u64),
     /// Adds to the value, which is a decimal `i64`. An absent object counts as 0. Once the object
-    /// is locked, the step becomes a [`Put`](Self::Put) of the sum, so storage never sees it.
+    /// is locked, the step becomes a [`Put`](Self::Put) of the sum, so storage never sees an `Add`.
     Add(i64),
 }
 
@@ -57,8 +57,8 @@ impl Operation {
         match self {
             Self::Read | Self::Expect(_) => false,
             Self::Put(_) | Self::Delete | Self::Add(_) => true,
-            // A mark that already has this token is only read, so that transactions under the same
-            // hold do not wait for each other.
+            // If the lock's high-water mark already equals this token, it is only read, so that
+            // transactions with the same token do not wait for each other.
             Self::Fence(token) => version < *token && is_writer(*token),
         }
     }
@@ -142,8 +142,8 @@ impl Part {
                         mark: now,
                     });
                 }
-                // The mark was deleted after the part requested only a shared lock on it. Writing
-                // the mark now would conflict with other readers.
+                // The lock's high-water mark was deleted after the part requested only a shared
+                // lock on it. Writing the high-water mark now would conflict with other readers.
                 Operation::Fence(token) if is_writer(*token) && *token > now => {
                     let lock = (key, ObjectMode::Exclusive);
                     if locks.binary_search(&lock).is_err() {
@@ -175,7 +175,7 @@ pub struct Request {
     pub parts: BTreeMap<ServerId, Arc<Part>>,
     /// Whether the transaction is refused instead of waiting if one of its objects is locked.
     pub is_impatient: bool,
-    /// Whether it commits only after [`Input::Confirm`](crate::Input::Confirm).
+    /// Whether the transaction commits only after [`Input::Confirm`](crate::Input::Confirm).
     pub needs_confirmation: bool,
 }
 
@@ -239,7 +239,7 @@ pub enum Refusal {
         /// The object's current version.
         version: Version,
     },
-    /// The lock that fences the transaction has had a later holder.
+    /// The lock that fences the transaction has since been acquired by another holder.
     #[error("the lock of {key} has been taken since, with token {mark}")]
     Fenced {
         /// The object server that refused the transaction.

@@ -547,7 +547,7 @@ fn an_addition_that_overflows_or_finds_no_number_changes_nothing() {
     );
 }
 
-/// Returns servers that each store a one-byte object and return at most one byte at once.
+/// Returns servers with a read limit of one byte, in which A and B each store a one-byte object.
 fn with_one_byte_reads() -> ObjectServers {
     let mut servers = ObjectServers::with(Limits {
         read_bytes_max: 1,

@@ -74,7 +74,7 @@ impl Credit for Bits {
         self.0 & other.0 != 0
     }
 
-    /// Returns one in `parts` of the items, starting with the lowest bits.
+    /// Returns `1 / parts` of the items, rounded down, starting with the lowest bits.
     fn slice(&self, parts: u32) -> Self {
         let count = self.0.count_ones() / parts.max(1);
         let rest = (0..count).fold(self.0, |rest, _| rest & (rest - 1));

@@ -1,4 +1,4 @@
-//! A request level for resource types with compatibility classes.
+//! A request level (the amount that a request asks for) for types with compatibility classes.
 
 use super::{CompatibilityClass, Credit, Level, Malformed};
 

@@ -294,7 +294,7 @@ impl<C: Credit> Level<C> for C {
     }
 }
 
-/// A compatibility class: a tag shared by all class-tagged credit of a resource.
+/// A compatibility class: a tag that determines which requests may hold a resource together.
 ///
 /// Requests in the same class are compatible, and requests in different classes always conflict.
 /// Counts alone cannot express this. See

@@ -20,7 +20,7 @@ pub(super) struct ProbeBudget<const POOL: u32> {
     second: u64,
     /// The number of probes taken from the pool in the current second.
     taken: u32,
-    /// The second that `used` refers to.
+    /// The second during which the counts in `used` were recorded.
     used_in: u64,
     /// The number of admitted probes by session. `None` stands for this node's own requests.
     used: BTreeMap<Option<PeerId>, u32>,
@@ -31,7 +31,7 @@ pub(super) struct ProbeBudget<const POOL: u32> {
 impl<const POOL: u32> ProbeBudget<POOL> {
     /// Takes one probe from the pool. Returns `false` if the pool is empty.
     pub(super) const fn take_from_pool(&mut self, now: Time) -> bool {
-        // Threads can arrive with slightly different times, and an older one must not refill it.
+        // Threads can pass slightly different times, and an earlier time must not refill the pool.
         let second = now.as_nanos() / 1_000_000_000;
         if second > self.second {
             self.second = second;

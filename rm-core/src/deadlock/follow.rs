@@ -37,8 +37,8 @@ pub trait NodeView {
     fn admits(&self, probe: &Probe, request: Order) -> bool;
 
     /// Returns `true` if an initial probe may be sent to the neighbor `to`. A probe sends the same
-    /// query to a neighbor only once, even on behalf of different requests. For a creditor, the
-    /// query includes the `want` that represents the request there.
+    /// query to a neighbor only once, even on behalf of different requests. If `to` is a creditor,
+    /// the query includes `want`, the request for credit that this node has queued there.
     fn admits_to(&self, probe: &Probe, to: PeerId, want: Option<&Order>) -> bool;
 
     /// Handles an initial probe that has returned to this node. Returns `true` if a confirmation
@@ -65,7 +65,7 @@ pub struct ProbeBlockers<T> {
     pub older: Vec<Order>,
     /// Debtors that may have conflicting holders.
     pub debtors: Vec<PeerId>,
-    /// The creditor, and the want that represents the request there.
+    /// The creditor, and the want (request for credit) that represents the blocked request there.
     pub creditor: Option<(PeerId, Order)>,
 }
 
@@ -95,8 +95,8 @@ pub enum Older<T> {
     /// The request has ended, or is not a blocker.
     Gone,
     /// The request is local. The list contains the blocking requests, each with its transaction, if
-    /// any. They include the request itself and other local requests that it represents on other
-    /// nodes.
+    /// any. It covers the request itself and any other local requests that share its place in the
+    /// queues of other nodes.
     Here(Vec<(Option<T>, Wait)>),
 }
 
@@ -107,7 +107,8 @@ pub enum Older<T> {
     reason = "constructed by implementors of the trait"
 )]
 pub struct TransactionSnapshot {
-    /// The order assigned when the transaction began, which serves as both its ID and its age.
+    /// The ordering key assigned when the transaction began. It identifies the transaction and
+    /// determines its age.
     pub born: Order,
     /// The number of releases that the transaction has performed.
     pub given_back: u64,
@@ -125,7 +126,7 @@ pub use self::TransactionSnapshot as Standing;
     reason = "constructed by implementors of the trait"
 )]
 pub struct Wait {
-    /// The order of the request, which also identifies it.
+    /// The request's ordering key, which also identifies the request.
     pub request: Order,
     /// The type of the resource.
     pub type_id: TypeId,
@@ -352,8 +353,8 @@ impl<G: NodeView> Way<'_, G> {
 }
 
 impl Probe {
-    /// Returns `true` if this is a confirmation probe at the last edge of its path, so the next
-    /// edge is the first one again.
+    /// Returns `true` if this is a confirmation probe at the last edge of its path, so that the
+    /// next edge closes the cycle.
     fn is_at_end(&self) -> bool {
         self.again.is_some() && self.place() + 1 == self.path.len()
     }

@@ -58,8 +58,8 @@ pub const PROBES_MAX: u32 = 1_000;
 pub use self::PROBES_MAX as LOOKS_MAX;
 
 /// Number of probes per second that a node examines for its debtors and its own requests, before
-/// fair shares apply. A relay can send twice [`PROBES_MAX`] in one of its seconds, and two of those
-/// can overlap one second here.
+/// fair shares apply. A relay can send twice [`PROBES_MAX`] in each one-second window, and two of
+/// the relay's windows can overlap one window on this node.
 pub const EXAMINED_MAX: u32 = 5_000;
 
 /// One edge in a probe's path: a waiting request and its transaction.
@@ -74,10 +74,10 @@ pub struct Link {
     pub transaction: Option<Order>,
     /// The transaction's release count when the probe visited it.
     pub given_back: u64,
-    /// The order of the waiting request.
+    /// The ordering key of the waiting request.
     pub request: Order,
-    /// `true` if this request blocks the previous one in the path because it is older. `false` if
-    /// its transaction holds credit that the previous request needs.
+    /// `true` if this request blocks the previous request in the path by being older. `false` if
+    /// this request's transaction holds credit that the previous request needs.
     pub is_older: bool,
     /// The type of the requested resource.
     pub type_id: TypeId,
@@ -105,7 +105,7 @@ pub struct Probe {
     pub again: Option<u32>,
     /// The amount that the current request asks for.
     pub level: Opaque,
-    /// The want that represents the current request at the creditor.
+    /// The want (request for credit) that represents the current request in the creditor's queue.
     pub want: Order,
     /// The older blocking request that the probe is routed to. If `None`, the probe is routed to
     /// the holders of the requested credit.

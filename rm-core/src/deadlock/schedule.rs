@@ -42,7 +42,7 @@ pub fn pause(probes: u32) -> Duration {
 pub struct ProbeSchedule {
     /// The number of the last probe that this node started.
     number: u64,
-    /// The budget for probes of debtors and of this node's own requests.
+    /// The budget for examining probes from debtors and from this node's own requests.
     examined: ProbeBudget<EXAMINED_MAX>,
     /// The budget for probes that go to a creditor.
     upstream: ProbeBudget<PROBES_MAX>,
@@ -79,7 +79,8 @@ impl ProbeSchedule {
         self.upstream.take_from_pool(now)
     }
 
-    /// Returns `true` if the node may examine another probe of a debtor, or of its own (`None`).
+    /// Returns `true` if the node may examine another probe from the debtor `from`. `None` stands
+    /// for the node's own requests.
     pub(crate) fn may_examine(&mut self, now: Time, from: Option<PeerId>) -> bool {
         self.examined.admit(now, from)
     }
@@ -101,8 +102,8 @@ impl ProbeSchedule {
     }
 
     /// Returns `true` if an initial probe may be sent to the neighbor `to`. A probe sends the same
-    /// query to a neighbor only once, even on behalf of different requests. For a creditor, the
-    /// query includes the `want` that represents the request there.
+    /// query to a neighbor only once, even on behalf of different requests. If `to` is a creditor,
+    /// the query includes `want`, the request for credit that this node has queued there.
     pub fn admits_to(&mut self, probe: &Probe, to: PeerId, want: Option<&Order>) -> bool {
         let at = probe.at();
         let mut query = Vec::with_capacity(64);

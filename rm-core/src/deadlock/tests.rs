@@ -55,7 +55,7 @@ fn node_limits_forwarded_probes_per_second() {
     assert!(schedule.has_room(now.after(Duration::from_secs(1))));
 }
 
-/// Offers `count` probes of one session in the given second, and returns how many are admitted.
+/// Submits `count` probes from one session in the given second, and returns the number admitted.
 fn offer(budget: &mut ProbeBudget<1_000>, second: u64, session: u32, count: u32) -> u32 {
     let now = Time::from_nanos(second * 1_000_000_000);
     let sender = Some(PeerId(session.into()));

@@ -14,10 +14,10 @@
 //! the cost of one recall every few handovers.
 //!
 //! **Invariants.** The policy moves credit only in ways that the rules of `balance` allow. Extra
-//! credit is sent only with a grant, and only from credit that is still free after the walk. An
-//! unsolicited return happens only if the owner has no holds, loans or waiting requests, so nothing
-//! here requests the credit again. The policy never delays a request or causes a new one, so it
-//! cannot introduce a message loop.
+//! credit is sent only with a grant, and only from credit that is still free after all waiting
+//! requests have been considered. An unsolicited return happens only if the owner has no holds,
+//! loans or waiting requests, so the owner does not request the credit again. The policy never
+//! delays a request or causes a new one, so it cannot introduce a message loop.
 //!
 //! **Size.** The state takes four bytes per owner and nothing per debtor. It counts events rather
 //! than time, and the counters saturate. An owner therefore stays deterministic and has few states.
@@ -45,7 +45,8 @@ const RETURNS_MAX: u8 = 8;
 /// The usage pattern that an owner has learned for its resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Learned {
-    /// As a creditor, the number of remaining grants to a sole debtor that include only a slice.
+    /// As a creditor, how many more grants to a sole debtor will include only a slice of the free
+    /// credit rather than all of it.
     shared: u8,
     /// As a debtor, the current strategy for unused credit.
     habit: Habit,
@@ -83,8 +84,8 @@ impl Learned {
         matches!(self.habit, Habit::Return { .. })
     }
 
-    /// Records that this creditor has sent `steps` to a debtor. Any recall marks the resource as
-    /// shared.
+    /// Records that this creditor has sent the recall `steps` to a debtor. Any recall marks the
+    /// resource as shared.
     pub(super) fn note_asked<C>(&mut self, steps: &Steps<C>) {
         if !steps.is_empty() {
             self.shared = SHARED_GRANTS;
@@ -96,8 +97,8 @@ impl Learned {
         self.was_used |= is_found;
     }
 
-    /// Records the last release at a debtor that returns credit on release. Returns `true` if the
-    /// debtor should return the credit this time too.
+    /// Records that the last hold was released while the strategy is to return credit on release.
+    /// Returns `true` if the debtor should return the credit this time too.
     const fn note_release(&mut self) -> bool {
         self.habit = match self.habit {
             Habit::Return { times } if times < RETURNS_MAX => Habit::Return { times: times + 1 },
@@ -158,7 +159,8 @@ impl<T: ResourceType> Owner<T> {
         self.extra_for_loan(&debtor.loan.clone(), debtor.may_have, free)
     }
 
-    /// Returns the extra credit for a debtor that has `loan` and is allowed the access `may_have`.
+    /// Returns the extra credit to add to a grant, given the debtor's `loan` and its permitted
+    /// access, `may_have`.
     pub(super) fn extra_for_loan(
         &mut self,
         loan: &T::Credit,

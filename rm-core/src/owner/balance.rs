@@ -40,9 +40,9 @@ use crate::message::Refusal;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// Maximum number of requests served in one walk, during which no other thread can use the
-/// resource. The owner then reports an already expired deadline, so that the next input serves the
-/// rest.
+/// Maximum number of requests served in one walk over the queue, during which no other thread can
+/// use the resource. At this limit, the owner reports an already expired deadline, so that it is
+/// called again to serve the remaining requests.
 const SERVED_MAX: usize = 128;
 
 impl<T: ResourceType> Owner<T> {
@@ -90,7 +90,7 @@ impl<T: ResourceType> Owner<T> {
             && !self.learned.returns_with_release()
     }
 
-    /// Removes debtors that have neither a loan nor a want.
+    /// Removes debtors that have neither a loan nor a pending request for credit.
     pub(super) fn forget_idle_debtors(&mut self) {
         if self.debtors.has_askers() {
             let done = self.waiting.take_done();
@@ -123,8 +123,9 @@ impl<T: ResourceType> Owner<T> {
             walk.tries += usize::from(item.try_only);
             let last = item.order;
             self.waiting.keep(item);
-            // Look for the tail only after the last recall step, because later requests must ask
-            // again for the credit that a step takes away.
+            // Look for the tail (the part of the queue that can only wait) only after the last
+            // recall step, because later requests must ask again for the credit that a step takes
+            // away.
             if next_step == steps.len() {
                 tail = self.tail_behind(&walk, last, unseen.front().map(|next| next.order));
             }
@@ -154,7 +155,7 @@ impl<T: ResourceType> Owner<T> {
         walk
     }
 
-    /// Returns the amount recalled by a step that allows this owner to retain `keep`.
+    /// Returns the amount that this owner must return if a recall step allows it to retain `keep`.
     pub(crate) fn recalled_by(&self, keep: &T::Credit) -> T::Level {
         T::Level::of(&self.borrowed).beyond(&T::Level::of(keep))
     }
@@ -362,7 +363,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Denies the `try` requests in `unseen`, the tail of the queue, where requests can only wait.
+    /// Denies the `try` requests in `unseen`, the unvisited tail of the queue, because no request
+    /// there can be granted immediately.
     fn deny_tries(&mut self, unseen: &mut VecDeque<Box<Waiting<T::Level>>>, fx: &mut Effects<T>) {
         let hears = |item: &Waiting<_>| {
             let debtor = item.asker.debtor();
@@ -406,9 +408,9 @@ impl<T: ResourceType> Owner<T> {
         pot.plus(&above, &self.capital)
     }
 
-    /// Returns `true` if `item` is in a conversion deadlock. This happens if an older conversion,
-    /// or an older request of a group with a hold, needs credit that `item` or its group already
-    /// holds.
+    /// Returns `true` if `item` is in a conversion deadlock: `item` or its group holds credit that
+    /// an older request needs, and that older request is a conversion or belongs to a group that
+    /// already has a hold.
     fn is_deadlocked(&self, walk: &Walk<T::Credit, T::Level>, item: &Waiting<T::Level>) -> bool {
         if walk.convert_missed.is_empty() || item.order.class != Class::Convert {
             return false;
@@ -422,8 +424,8 @@ impl<T: ResourceType> Owner<T> {
         })
     }
 
-    /// Returns the amount that a request still needs, and the amount that it expects older wants of
-    /// the same debtor to provide.
+    /// Returns the amount that a request still needs, and the amount that will be provided by
+    /// grants to older requests from the same debtor.
     pub(super) fn need(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,

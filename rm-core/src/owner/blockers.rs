@@ -34,8 +34,8 @@ const HOLDS_MAX: usize = 64;
 pub(crate) struct Blocked<'a, L> {
     /// The requested level.
     pub(crate) level: &'a L,
-    /// The order of the request, or of the want that represents it here. The want may belong to an
-    /// older request that asks for at least as much.
+    /// The ordering key of the request, or of the want (request for credit) that represents it at
+    /// this owner. The want may belong to an older request that asks for at least as much.
     pub(crate) want: Order,
     /// The origin of the query.
     pub(crate) from: AskedFrom,
@@ -49,7 +49,7 @@ pub(crate) struct Blocked<'a, L> {
 pub(crate) enum AskedFrom {
     /// The query comes from the creditor, and the request is queued on another node.
     Creditor,
-    /// The request is a want from this debtor.
+    /// The request is a want (request for credit) from this debtor.
     Debtor(PeerId),
     /// The request is local.
     Here,
@@ -65,7 +65,7 @@ pub(crate) struct OwnerBlockers {
     pub(crate) older: SmallVec<[Order; 1]>,
     /// Debtors whose loans may include blocking holds.
     pub(crate) debtors: Vec<PeerId>,
-    /// The want that represents the request at the creditor.
+    /// The want (request for credit) that represents the blocked request in the creditor's queue.
     pub(crate) want: Option<Order>,
 }
 
@@ -76,8 +76,8 @@ struct ClassedCredit<C> {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// Returns the definite blockers of a request that this owner knows about. The result is empty
-    /// if the request should be queued here but is not.
+    /// Returns the request's definite blockers, as far as this owner knows them. The result is
+    /// empty if the request should be queued here but is not.
     pub(crate) fn find_blockers(&self, of: Blocked<'_, T::Level>) -> OwnerBlockers {
         let mut found = OwnerBlockers::default();
         // Consumable credit is never returned, so no request waits for a holder.
@@ -138,8 +138,8 @@ impl<T: ResourceType> Owner<T> {
         found
     }
 
-    /// Returns the older requests that conflict with this one. Omits those whose blockers all block
-    /// this request too.
+    /// Returns the older requests that conflict with the request `of`. An older request is omitted
+    /// if everything that blocks it also blocks `of`.
     fn older_blockers(
         &self,
         of: &Blocked<'_, T::Level>,
@@ -147,8 +147,8 @@ impl<T: ResourceType> Owner<T> {
         (group, debtor): (Option<GroupId>, Option<PeerId>),
     ) -> SmallVec<[Order; 1]> {
         let items = self.waiting.iter().take(ITEMS_MAX);
-        // A debtor's want covers only the missing credit, so it may not reveal the original
-        // request. Only the debtor's node can tell whether that request conflicts.
+        // A debtor asks only for the credit that it lacks, which may be less than the original
+        // request. Only the debtor's node can determine whether the original request conflicts.
         let is_partial = |item: &Waiting<T::Level>| {
             item.asker.debtor().is_some() && item.level.only_where(of.level).is_zero()
         };
@@ -168,8 +168,8 @@ impl<T: ResourceType> Owner<T> {
             .take_while(|item| item.order < of.want)
             .filter(is_blocking);
         let older: SmallVec<[Order; 4]> = older.map(|item| item.order).collect();
-        // Rotate the selection, because one request cannot represent all similar ones: its
-        // transaction may be younger than the probe's sender.
+        // Rotate the selection between probes. One request cannot stand in for all similar ones,
+        // because the probe stops if that request's transaction is younger than the probe's sender.
         let first = (of.turn as usize).wrapping_mul(OLDER_MAX) % older.len().max(1);
         let turned = older[first..].iter().chain(&older[..first]);
         turned.copied().take(OLDER_MAX).collect()
@@ -221,8 +221,8 @@ impl<T: ResourceType> Owner<T> {
         are_unlike || one.credit.conflicts(&other.credit, &self.capital)
     }
 
-    /// Returns `true` if a hold taken from `loan` could block the request. It may conflict by
-    /// amount, or by a compatibility class that only the debtor knows.
+    /// Returns `true` if a hold taken from `loan` could block the request. Such a hold may conflict
+    /// by amount, or by a compatibility class that only the debtor knows.
     fn may_exclude(&self, loan: &T::Credit, asked: &ClassedCredit<T::Credit>) -> bool {
         let has_classified = || !loan.restrict(&T::coloured(&self.capital)).is_empty();
         loan.conflicts(&asked.credit, &self.capital) || (asked.colour.is_some() && has_classified())

@@ -11,7 +11,8 @@ use crate::time::Time;
 /// input. The explorer and the simulator check owners of any size.
 const CHECKED_MAX: usize = 128;
 
-/// Maximum queue length for which a second walk verifies that no decision was missed.
+/// Maximum queue length for which debug builds run `balance` again to verify that no decision was
+/// missed.
 const WALKED_MAX: usize = 32;
 
 impl<T: ResourceType> Owner<T> {
@@ -30,9 +31,9 @@ impl<T: ResourceType> Owner<T> {
         self.check_class();
     }
 
-    /// Asserts every invariant after an input, but only with debug assertions and only if the owner
-    /// is small. With thousands of waiting requests, the checks would make a user's program take
-    /// quadratic time.
+    /// Asserts every invariant after an input, but only if debug assertions are enabled and the
+    /// owner is small. With thousands of waiting requests, the checks would make a user's program
+    /// take quadratic time.
     pub(super) fn check_small(&self) {
         if cfg!(debug_assertions) && self.is_small() {
             self.check();
@@ -212,10 +213,10 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Asserts that a full walk would not grant or deny any request. Called when `balance` was
-    /// skipped: after a return that only adds to a reservation, or an input that changed only the
-    /// queue's tail. Recalls for newer requests may be deferred, because the oldest request comes
-    /// first.
+    /// Asserts that a full walk over the queue would not grant or deny any request. Called when
+    /// `balance` was skipped: after a return that only adds to a reservation, or an input that
+    /// changed only the queue's tail. Recalls for newer requests may be deferred, because the
+    /// oldest request comes first.
     pub(super) fn check_nothing_to_decide(&self, now: Time) {
         // A recall lists only a limited number of requests, and checking a long queue after each
         // input would take quadratic time.
@@ -235,7 +236,7 @@ impl<T: ResourceType> Owner<T> {
         );
     }
 
-    /// Returns the effects that a full walk would produce now.
+    /// Returns the effects that a full walk over the queue would produce now.
     fn effects_of_full_walk(&self, now: Time) -> Effects<T> {
         let (mut twin, mut fx) = (self.clone(), Effects::new());
         twin.waiting.forget_index();

@@ -49,8 +49,8 @@ use crate::time::Time;
 use crate::value::{VALUE_BYTES_MAX, Value};
 
 /// A loan that the root of the current view has not yet confirmed. The owner's borrowed amount is
-/// the part of the loan that is still valid. If it is empty, the loan is lost and only its ID
-/// remains.
+/// the part of the loan that is still valid. If that amount is empty, the loan is lost and only its
+/// ID remains.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Orphan<C> {
     /// The ID of the loan.
@@ -101,8 +101,8 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// Handles a new session with the root of the view of `epoch`. Claims the orphaned loan, if
-    /// any, and sends wants for the waiting requests.
+    /// Handles a new session with the node that is the root in the view numbered `epoch`. Claims
+    /// the orphaned loan, if any, and requests credit for the waiting requests.
     ///
     /// `epoch` is the epoch in which the debtor found that node to be the root. Report later views
     /// with [`on_view`](Self::on_view), provided that the root stays the same and no epoch is
@@ -160,8 +160,8 @@ impl<T: ResourceType> Owner<T> {
         self.orphan.is_some()
     }
 
-    /// Discards the wants sent to the creditor and the recalls received from it, which are now
-    /// obsolete.
+    /// Discards the requests for credit sent to the creditor and the recalls received from it, all
+    /// of which are now obsolete.
     pub(super) fn forget_creditor(&mut self) {
         self.recall.clear();
         self.wants.clear();
@@ -182,7 +182,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Sends the claim for the orphaned loan, if any. All wants are resent afterward.
+    /// Sends the claim for the orphaned loan, if any. All requests for credit are resent afterward.
     fn claim(&mut self, fx: &mut Effects<T>) {
         let (fence, value) = (self.fence.now(), self.claimed_value());
         let amount = self.borrowed.clone();
@@ -191,8 +191,8 @@ impl<T: ResourceType> Owner<T> {
             return;
         };
         self.wants.clear();
-        // The claim carries the value. An orphaned loan remains usable, so a later write sets the
-        // flag again.
+        // The claim carries the value, so the value no longer counts as unsent. An orphaned loan
+        // remains usable, and a later write sets the flag again.
         self.known.is_news = false;
         orphan.claim = Some(SentClaim {
             epoch: orphan.view,
@@ -300,8 +300,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns an unacceptable grant to its sender without recording it in the ledger. The want
-    /// that it answered will be sent again.
+    /// Returns an unacceptable grant to its sender without recording it in the ledger. The request
+    /// that the grant answered will be sent again.
     pub(super) fn send_back(&mut self, from: PeerId, grant: Grant<T::Credit>, fx: &mut Effects<T>) {
         let fence = self.fence.now();
         self.wants

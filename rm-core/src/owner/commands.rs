@@ -20,9 +20,9 @@ use crate::time::Time;
 const DUE_MAX: usize = 256;
 
 impl<T: ResourceType> Owner<T> {
-    /// Takes `ask` directly from the cache and returns the fencing token. Returns `None` if the
-    /// credit is not cached or a decision is needed, for example because a request is waiting or a
-    /// recall is pending.
+    /// Takes the requested amount, `ask`, directly from the cache and returns the fencing token.
+    /// Returns `None` if the credit is not cached or a decision is needed, for example because a
+    /// request is waiting or a recall is pending.
     ///
     /// On success, this is equivalent to [`acquire`](Self::acquire), but needs no request order.
     pub fn take(
@@ -285,7 +285,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Splits `part` off a hold into a new hold with the token `new`. Both holds have the same
-    /// fencing token and the same promise to yield.
+    /// fencing token and share any promise to yield to waiting requests.
     ///
     /// Credit moves only between the two holds, so `balance` does not need to run.
     ///
@@ -317,7 +317,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Merges the hold `from` into the hold `into`, and returns the fencing token of the result.
     /// This is normally the larger of the two tokens. A new token is issued if the merged hold
-    /// advances the fencing counter, but the hold with the larger token did not.
+    /// requires a unique token and the larger token may be shared with other holds.
     ///
     /// Returns `None` and leaves both holds unchanged if a new token is needed but none is
     /// available, if either hold belongs to a group, or if their promises to yield differ.
@@ -372,7 +372,7 @@ impl<T: ResourceType> Owner<T> {
             .get_mut(into)
             .expect("its presence was checked above");
         hold.merge(other, fence);
-        // No credit was freed, but the fencing tokens may now be running low.
+        // No credit was freed, but the supply of fencing tokens may now be running low.
         self.balance(now, Spare::Keep, fx);
         Some(fence)
     }
@@ -482,16 +482,16 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// Extends the deadline of an expired request if the creditor may still report its blockers,
-    /// and returns `true` in that case. The creditor knows the original deadline, so its answer
-    /// should already be in flight.
+    /// Extends the deadline of an expired request if the creditor may still report what blocked the
+    /// request, and returns `true` in that case. The creditor knows the original deadline, so its
+    /// answer should already be in flight.
     fn extend_for_blockers(&self, now: Time, waiting: &mut Waiting<T::Level>) -> bool {
         let is_asked = || {
             let has_creditor = matches!(self.upstream, Upstream::Debtor { peer: Some(_), .. });
             has_creditor && self.wants.iter().any(|want| want.order == waiting.order)
         };
-        // Extend only once. If `try_until` is set, the request is a `try` or has already been
-        // extended.
+        // Extend only once. If `try_until` is set, this is a `try` request or its deadline has
+        // already been extended.
         if waiting.try_until.is_some() || !is_asked() {
             return false;
         }
@@ -502,8 +502,9 @@ impl<T: ResourceType> Owner<T> {
         !duration.is_zero()
     }
 
-    /// Inserts a local request into the queue. Local orders are unique, so a queued entry with the
-    /// same order must be an illegitimate want from a debtor. That want is denied.
+    /// Inserts a local request into the queue. The ordering keys of local requests are unique, so a
+    /// queued entry with the same key must be an invalid request from a debtor. That entry is
+    /// denied.
     pub(super) fn insert(&mut self, waiting: Box<Waiting<T::Level>>, fx: &mut Effects<T>) {
         if let Some(intruder) = self.waiting.take(waiting.order) {
             assert!(

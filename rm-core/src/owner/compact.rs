@@ -35,8 +35,8 @@ pub(crate) struct CompactOwner<C> {
     loans: Loans<C>,
 }
 
-/// The loans of a compact owner, boxed to take one word. Most owners have no loan except the one in
-/// [`CompactUpstream::Lent`].
+/// The loans of a compact owner, boxed so that the field occupies one word. Most owners have no
+/// loan except the one in [`CompactUpstream::Lent`].
 type Loans<C> = Option<Box<SmallVec<[CompactLoan<C>; 1]>>>;
 
 /// A compact owner and its hold.
@@ -203,8 +203,9 @@ impl<T: ResourceType> Owner<T> {
         self.holds.is_empty().then(|| self.compact_but_holds())?
     }
 
-    /// Returns the compact forms of a debtor's ledger and of the hold of `token`. That hold must be
-    /// the only activity, and must have no group or promise to yield.
+    /// Returns the compact forms of a debtor's ledger and of the hold identified by `token`. That
+    /// hold must be the only activity, and must neither belong to a group nor have promised to
+    /// yield.
     pub(crate) fn compact_held(&self, token: Token) -> Option<WithHold<T::Credit>> {
         let hold = self.holds.get(token)?;
         let is_plain = hold.ties().is_none() && hold.fence == self.last_token(&hold.credit);
@@ -231,7 +232,8 @@ impl<T: ResourceType> Owner<T> {
         fence
     }
 
-    /// Returns the fencing token that a hold of `held` has if it was the most recent grant.
+    /// Returns the fencing token of a hold on the credit `held`, assuming that it was the most
+    /// recent grant.
     fn last_token(&self, held: &T::Credit) -> u64 {
         self.fence.now().saturating_sub(self.ticks(held).into())
     }
@@ -257,11 +259,12 @@ impl<T: ResourceType> Owner<T> {
             holds: _,
             is_wanted: _,
             heard: _,
-            // These are empty if the owner is settled.
+            // These are empty if no decision is pending.
             waiting: _,
             recall: _,
             wants: _,
-            // No want is outstanding, so versions are not needed to match answers.
+            // No request to the creditor is outstanding, so the version is not needed to match
+            // answers.
             version: _,
             fence,
             known,
@@ -287,8 +290,9 @@ impl<T: ResourceType> Owner<T> {
             .map(|(peer, debtor)| debtor.compact(peer));
         let loans = loans.collect::<Option<_>>()?;
         let source = match *upstream {
-            // The restored root's term starts no later than the epoch in which it is restored. A
-            // debtor with an older claim is asked to repeat it.
+            // `since` is not stored. The restored root's term starts no later than the epoch in
+            // which the root is restored, and a debtor that sends an older claim is asked to repeat
+            // it.
             Upstream::Root(RootTerm {
                 since: _,
                 stage: RootStage::Active | RootStage::Recovering,
@@ -301,8 +305,8 @@ impl<T: ResourceType> Owner<T> {
                 peer,
                 loan,
                 dead: _,
-                // The epoch in the loan ID provides the same information while a loan from this
-                // root exists.
+                // `since` is not stored. While a loan from this root exists, the epoch in the loan
+                // ID provides the same information.
                 since: _,
             } => CompactUpstream::Debtor {
                 learned: *learned,
@@ -461,10 +465,10 @@ impl<C: Credit> Debtor<C> {
             // These only determine the size of the debtor's next fencing limit.
             room: _,
             asked_at: _,
-            // Each want sets this again.
+            // This is set again whenever the debtor requests credit.
             may_have: _,
             unresponsive,
-            // The owner is settled, so no recall is pending.
+            // The owner has no pending decisions, so no recall is outstanding.
             sent: _,
             name,
             absent,

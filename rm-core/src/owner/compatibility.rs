@@ -32,7 +32,7 @@ use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::error::PeerMisbehaved;
 use crate::resource::ResourceType;
 
-/// Returns the level of `credit`, given the resource's current compatibility class.
+/// Converts `credit` to a request level, given the resource's current compatibility class.
 pub(crate) fn level_in<T: ResourceType>(
     credit: &T::Credit,
     class: Option<CompatibilityClass>,
@@ -53,14 +53,14 @@ impl<T: ResourceType> Owner<T> {
         self.colour
     }
 
-    /// Returns `true` if any part of `credit` is class-tagged.
+    /// Returns `true` if any part of `credit` is subject to compatibility classes.
     fn is_classified(&self, credit: &T::Credit) -> bool {
         let all = T::coloured(&self.capital);
         !all.is_empty() && !credit.restrict(&all).is_empty()
     }
 
-    /// Returns `true` if class-tagged credit is cached or held here. In that case the owner knows
-    /// its class, if it has one.
+    /// Returns `true` if credit that is subject to compatibility classes is cached or held here. In
+    /// that case the owner knows the current class, if one has been assigned.
     fn has_classified(&self) -> bool {
         self.is_classified(&self.borrowed.less(&self.lent))
     }
@@ -76,9 +76,9 @@ impl<T: ResourceType> Owner<T> {
         is_other.then(|| ask.at_least(&T::Level::of(&T::coloured(&self.capital))))
     }
 
-    /// Widens a request during a walk. Returns `None` if older recall steps take all class-tagged
-    /// credit from this owner and the request holds none. The class will then be unknown,
-    /// regardless of the credit that older requests obtain.
+    /// Like `widened`, but accounts for the older items in the current walk. Returns `None` if
+    /// older recall steps take all class-tagged credit from this owner and the request holds none.
+    /// The class will then be unknown, regardless of the credit that older requests obtain.
     pub(super) fn widened_then(
         &self,
         walk: &Walk<T::Credit, T::Level>,
@@ -95,9 +95,9 @@ impl<T: ResourceType> Owner<T> {
     /// Returns `true` if this owner may change the compatibility class when it grants a widened
     /// request.
     ///
-    /// It may not for a debtor that has class-tagged credit or will receive some for an older want.
-    /// Nor may it for a group, whose members can request different classes. A group holds all
-    /// class-tagged credit in the existing class instead.
+    /// The change is not allowed for a debtor that has class-tagged credit or will receive some for
+    /// an older request. Nor is it allowed for a group, whose members can request different
+    /// classes. A group holds all class-tagged credit in the existing class instead.
     pub(super) fn may_reclassify(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,

@@ -1,15 +1,15 @@
 //! The root's handling of claims after a root change.
 //!
 //! A debtor may claim the credit that the ledger records for it, either under the claimed loan ID
-//! or as an absent debtor, plus any credit attributed to unknown debtors. If that covers the claim,
-//! the root issues one loan for exactly the claimed amount, with a new ID. Any excess in the
-//! debtor's entry is freed, because that credit was being returned under an ID that is now
-//! obsolete. Otherwise the root refuses the claim and changes nothing. The recorded loan may still
-//! be valid, so it ends only when its lease expires.
+//! or in an entry inherited from the former root, plus any credit attributed to unknown debtors. If
+//! that credit covers the claim, the root issues one loan for exactly the claimed amount, with a
+//! new ID. Any excess in the debtor's entry is freed, because the excess was being returned under
+//! an ID that is now obsolete. If the claim is not covered, the root refuses it and changes
+//! nothing. The recorded loan may still be valid, so it ends only when its lease expires.
 //!
-//! **Invariant.** A claim leaves any other loan of the same debtor intact, unless that loan is an
-//! absent debtor's entry or was itself created by a claim. The grant for such a loan may still be
-//! in flight, and the debtor will accept or return it.
+//! **Invariant.** A claim leaves the debtor's other loans intact, because a grant for one of them
+//! may still be in flight, and the debtor will accept or return that grant. The exceptions are a
+//! loan inherited from the former root and a loan that was itself created by a claim.
 
 use std::sync::Arc;
 
@@ -102,7 +102,8 @@ impl<T: ResourceType> Owner<T> {
         own
     }
 
-    /// Returns the placeholder peers that represent the absent loan holder `holder`.
+    /// Returns the placeholder peer IDs that represent `holder`, a loan holder that has no session
+    /// with this root.
     fn absent(&self, holder: LoanHolder) -> Vec<PeerId> {
         let debtors = self.debtors.loan_holders();
         let absent = debtors.filter(|(_, debtor)| debtor.absent == Some(holder));
@@ -115,7 +116,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Ends a loan and frees its credit. Returns the credit and the loan's fencing limit. The next
-    /// `balance` removes the debtor unless it has a want.
+    /// `balance` removes the debtor unless it has a pending request.
     pub(super) fn end_loan(&mut self, peer: PeerId) -> (T::Credit, u64) {
         let Some(debtor) = self.debtors.get_mut(peer) else {
             return (T::Credit::empty(), 0);
@@ -167,10 +168,11 @@ impl<T: ResourceType> Owner<T> {
         self.debtors.place(peer);
     }
 
-    /// Handles the receipt of a debtor that has all write credit in the ledger, but claims nothing.
+    /// Handles the claim of a debtor that claims nothing, although the ledger shows it with all
+    /// write credit. `receipt` is the debtor's copy of the last value that it returned.
     ///
-    /// If the claim names the ledger's loan, the debtor's return was lost. Otherwise the grant
-    /// never reached the debtor, and the ledger's value is still current.
+    /// If the claim has the same loan ID as the ledger, the debtor's return was lost. Otherwise the
+    /// grant never reached the debtor, and the ledger's value is still current.
     fn apply_receipt(&mut self, receipt: &Arc<Value>, highest: u64, is_same_loan: bool) {
         if **receipt == Value::not_written() {
             return;

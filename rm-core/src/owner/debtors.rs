@@ -1,7 +1,7 @@
 //! The debtors of one owner.
 //!
-//! Debtors with a loan are stored separately from those that only have wants, so that a search for
-//! credit to recall can skip the latter.
+//! Debtors with a loan are stored separately from those that are only waiting for credit, so that a
+//! search for credit to recall can skip the latter.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ type Map<C> = BTreeMap<PeerId, Box<Debtor<C>>>;
 pub(super) struct Debtors<C> {
     /// Debtors that have a loan.
     loan_holders: Map<C>,
-    /// Debtors without a loan. The next `balance` removes those that have no want.
+    /// Debtors without a loan. The next `balance` removes those that have no pending request.
     askers: Option<Box<Askers<C>>>,
     /// Debtors with a loan whose request for a higher fencing limit could not be granted yet.
     #[expect(
@@ -60,7 +60,7 @@ impl<C: Credit> Debtors<C> {
     }
 
     /// Records that a debtor no longer waits for a higher fencing limit. If its loan has ended, the
-    /// debtor must ask again under the next loan.
+    /// debtor must request the limit again once it has a new loan.
     pub(super) fn pay_limit(&mut self, peer: PeerId) {
         if let Some(owed) = &mut self.owed {
             owed.remove(&peer);
@@ -173,9 +173,9 @@ impl<C: Credit> Debtors<C> {
         self.drop_askers();
     }
 
-    /// Removes debtors that have neither a loan nor a want. Checks the debtors in `done`, whose
-    /// last want has ended, and those whose loan has ended. If `done` is `None`, checks all debtors
-    /// without a loan.
+    /// Removes debtors that have neither a loan nor a pending request. Checks the debtors in
+    /// `done`, whose last request has ended, and those whose loan has ended. If `done` is `None`,
+    /// checks all debtors without a loan.
     pub(super) fn forget_done(
         &mut self,
         done: Option<Vec<PeerId>>,

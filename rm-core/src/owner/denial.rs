@@ -56,7 +56,7 @@ impl<T: ResourceType> Owner<T> {
         fx.push(Effect::Deny { token, why });
     }
 
-    /// Reports the debtors that have the credit that the denied request lacks, unless a specific
+    /// Reports which debtors have the credit that the denied request needed, unless a specific
     /// holder is already known. These debtors received a recall but have not returned the credit.
     fn report_borrowers(
         &self,

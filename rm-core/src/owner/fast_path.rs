@@ -28,8 +28,8 @@ impl<T: ResourceType> Owner<T> {
             })
     }
 
-    /// Returns the fencing bound for the fast path. A caller may issue its own token only while the
-    /// fencing counter is below this bound.
+    /// Returns the upper bound on fencing tokens for the fast path. A caller may issue its own
+    /// token only while the fencing counter is below this bound.
     #[must_use]
     pub fn fast_path_fence_bound(&self) -> u64 {
         self.fence.quiet_end()

@@ -1,8 +1,8 @@
-//! A shortcut for the first loan of an idle root, which turns a want directly into a grant and a
-//! compact ledger.
+//! A shortcut for the first loan of an idle root, which turns a debtor's request directly into a
+//! grant and a compact ledger.
 //!
-//! Most resources are requested by one debtor and stay there. The only decision is then how much
-//! extra credit the policy adds, so the shortcut skips the queue and the walk.
+//! Most resources are requested by a single debtor, which then keeps them. The only decision is how
+//! much extra credit the policy adds, so the shortcut skips the queue and `balance`.
 //!
 //! **Invariant.** The grant and the ledger are identical to those produced by [`Owner::on_message`]
 //! and [`Owner::compact`]. Builds with debug assertions always run both paths and compare the
@@ -28,8 +28,8 @@ pub(crate) struct FirstLoan<C> {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// Answers a want if this owner is an idle root and the shortcut applies, and returns `None`
-    /// otherwise. In both cases, the owner must be discarded afterward.
+    /// Answers a debtor's request if this owner is an idle root and the shortcut applies, and
+    /// returns `None` otherwise. In both cases, the owner must be discarded afterward.
     pub(crate) fn first_loan(
         &mut self,
         peer: PeerId,

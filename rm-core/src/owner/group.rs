@@ -79,8 +79,8 @@ impl<T: ResourceType> Owner<T> {
         true
     }
 
-    /// Passes the credit `left` by a departing member to the rest of its group. Returns the part
-    /// that they do not need.
+    /// Passes `left`, the credit of a departing member, to the remaining members of its group.
+    /// Returns the part that they do not need.
     fn leave_group(&mut self, group: GroupId, left: T::Credit) -> T::Credit {
         let is_member = |(_, other): &(Token, &mut Hold<T::Credit>)| other.group() == Some(group);
         match self.holds.iter_mut().find(is_member) {

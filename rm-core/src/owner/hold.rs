@@ -1,4 +1,4 @@
-//! The table of local holds (PROTECT pins).
+//! The table of local holds, which correspond to PROTECT pins in Motr.
 //!
 //! The table is dense and indexed by token, so acquiring or releasing takes one access. Tokens come
 //! from a slab that hands out the lowest free slots, so the table grows only to the peak number of
@@ -42,7 +42,7 @@ pub(super) struct Ties<C> {
     pub(super) told: C,
     /// The time within which the holder has promised to yield.
     pub(super) gives_way: Option<Duration>,
-    /// The deadline for yielding, once the hold is contended.
+    /// The deadline by which the holder must release the hold. Set once the hold is contended.
     pub(super) overdue_at: Option<Time>,
 }
 

@@ -37,8 +37,8 @@ pub struct Origin {
     pub may_have: Access,
 }
 
-/// Creates an origin for a setup without views. Every message counts as current, and the sender's
-/// identity is not needed because there are no claims.
+/// Creates an origin for a setup without cluster views. Every message counts as current, and the
+/// sender's identity is not needed because loans are never claimed at a new root.
 impl From<PeerId> for Origin {
     fn from(peer: PeerId) -> Self {
         Self {
@@ -50,8 +50,8 @@ impl From<PeerId> for Origin {
     }
 }
 
-/// A debtor that asks for a higher fencing limit again within this many nanoseconds gets twice the
-/// token range.
+/// If a debtor asks for a higher fencing limit again within this many nanoseconds, its range of
+/// fencing tokens is doubled.
 const ASKED_AGAIN_NANOS: u64 = 1_000_000_000;
 
 impl<T: ResourceType> Owner<T> {
@@ -257,7 +257,8 @@ impl<T: ResourceType> Owner<T> {
             return Ok(());
         };
         if debtor.id != Some(loan) {
-            // That loan has ended, and its credit was accounted for then.
+            // The loan named in the message has ended, and its credit was accounted for at that
+            // time.
             return Ok(());
         }
         if !debtor.loan.covers(delta) {
@@ -292,9 +293,9 @@ impl<T: ResourceType> Owner<T> {
         Ok(())
     }
 
-    /// Returns `true` if a return from `from` only adds to the oldest request's reservation. This
-    /// is the case if that request needs the entire capital and still lacks some of it. The request
-    /// has then already recalled every loan, and reserves all free credit.
+    /// Returns `true` if the credit returned by the debtor `from` only adds to the oldest request's
+    /// reservation. This is the case if that request needs the entire capital and still lacks some
+    /// of it. The request has then already recalled every loan, and reserves all free credit.
     ///
     /// No request can be decided in that case, so `balance` can be skipped. Otherwise a writer that
     /// waits for thousands of caching readers would cause a walk over all of them for each return.
@@ -307,9 +308,9 @@ impl<T: ResourceType> Owner<T> {
                 Some(self.has_already(oldest.asker, oldest.group))
             }
             Asker::Debtor(peer, _) => {
-                // Exclude three cases. An unresponsive debtor reserves nothing. A debtor that has
-                // just returned credit lacks more than before. Another want from the same debtor
-                // may depend on this reservation.
+                // Exclude three cases: the debtor is unresponsive and so reserves nothing, it has
+                // just returned credit and so lacks more than before, or it has another request
+                // that may depend on this reservation.
                 let is_alone = self.waiting.wants_of(peer) == 1;
                 let debtor = self.debtors.get(peer);
                 debtor
@@ -376,8 +377,8 @@ impl<T: ResourceType> Owner<T> {
             && is_loan
         {
             // The old fencing limit belonged to the previous loan. The creditor tracks only the new
-            // loan's limit, and skips only past that limit if this node fails. A limit request made
-            // under the previous loan may also never be answered.
+            // loan's limit, and advances its counter only past that limit if this node fails. In
+            // addition, a limit request made under the previous loan may never be answered.
             self.fence.forget_limit();
         }
         self.borrowed = borrowed;
@@ -399,7 +400,7 @@ impl<T: ResourceType> Owner<T> {
         fx: &mut Effects<T>,
     ) {
         let Some(index) = self.wants.iter().position(|w| closes(w, order, version)) else {
-            // The denial refers to an older version of the want. The current version is still
+            // The denial refers to an older version of the request. The current version is still
             // outstanding.
             return;
         };
@@ -410,7 +411,7 @@ impl<T: ResourceType> Owner<T> {
         waiting.denied_above = true;
         waiting.blockers.extend(blockers);
         waiting.blockers.truncate(BLOCKERS_MAX);
-        // If the creditor reports busy for a `try` request, this owner's debtors may still have
+        // Even if the creditor denies a `try` request as busy, this owner's debtors may still have
         // enough credit.
         if (why != Refusal::Busy || !waiting.try_only)
             && let Some(waiting) = self.waiting.take(order)
@@ -505,8 +506,8 @@ impl<T: ResourceType> Owner<T> {
                 .debtors
                 .get_mut(peer)
                 .expect("a debtor that awaits a limit has a loan");
-            // The debtor's counter may have reached its limit, because it sends no messages while
-            // it uses cached credit.
+            // Assume that the debtor's fencing counter has reached its limit. The actual value is
+            // unknown, because the debtor sends no messages while it uses cached credit.
             let limit = own.min(now.max(debtor.limit).saturating_add(2 * debtor.room));
             if let Some(loan) = debtor.id
                 && limit > debtor.limit
@@ -523,7 +524,7 @@ fn closes<L>(want: &PendingWant<L>, order: Order, version: Version) -> bool {
     want.order == order && want.version == version
 }
 
-/// Checks that recall steps are sorted by order and within the length limit.
+/// Checks that the recall steps are sorted by request order and that there are not too many.
 fn check_steps<C>(steps: &Steps<C>) -> Result<(), PeerMisbehaved> {
     let sorted = steps.windows(2).all(|pair| pair[0].order < pair[1].order);
     if sorted && steps.len() <= STEPS_MAX {

@@ -103,8 +103,8 @@ use crate::policy::Policy;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// Maximum number of steps in a recall. One step would be sufficient, but more steps save round
-/// trips.
+/// Maximum number of steps in a recall. Each step asks for credit on behalf of one request. One
+/// step would be sufficient, but more steps save round trips.
 pub const STEPS_MAX: usize = 64;
 
 /// One node's ledger for one resource, as a deterministic state machine. See the module
@@ -135,9 +135,9 @@ pub struct Owner<T: ResourceType> {
     waiting: WaitQueue<T::Level>,
     /// The unsatisfied steps of the creditor's latest recall, sorted by order.
     recall: Vec<RecallStep<T::Credit>>,
-    /// The outstanding wants at the creditor, sorted by order.
+    /// The outstanding wants (requests for credit) sent to the creditor, sorted by request order.
     wants: SmallVec<[PendingWant<T::Level>; 1]>,
-    /// The version of the last want sent.
+    /// The version number of the last request sent to the creditor.
     version: Version,
     fence: FenceClock,
     known: KnownValue,
@@ -151,7 +151,8 @@ pub struct Owner<T: ResourceType> {
     orphan: Option<Box<Orphan<T::Credit>>>,
     /// At a root, the work left over from taking over the resource.
     succession: Option<Box<Succession<T::Credit>>>,
-    /// The order of the graceful shutdown, if one has started. See `shutdown`.
+    /// The graceful shutdown's position in the request order, if a shutdown has started. See
+    /// `shutdown`.
     shutting_down: Option<Order>,
     /// The ID of the last loan that this owner issued.
     last_loan: LoanId,
@@ -188,10 +189,10 @@ struct Debtor<C> {
     room: u64,
     /// The time of the debtor's last request for a higher fencing limit.
     asked_at: Option<Time>,
-    /// Whether the debtor is unresponsive, in which case its wants are skipped.
+    /// Whether the debtor is unresponsive, in which case its requests are skipped.
     unresponsive: bool,
-    /// The highest access that the rules allow this debtor. Its wants are within this bound, and
-    /// extra credit must be too.
+    /// The highest access that the access rules allow this debtor. The debtor's requests are within
+    /// this bound, and any extra credit must be too.
     may_have: Access,
     name: LoanName,
     /// The loan holder, if the loan belongs to a debtor that has no session with this root yet.
@@ -207,14 +208,15 @@ enum LoanName {
     Granted,
     /// The loan was created by a claim, and the debtor may still use the claimed ID.
     Claimed,
-    /// The debtor has since claimed another loan, and returns any grant with this loan's ID.
+    /// The debtor has since claimed another loan, and sends back any grant that carries this loan's
+    /// ID.
     Forgotten,
 }
 
 impl<C: Credit> Debtor<C> {
     /// Returns `true` if lending to this debtor would be useless, because it is unresponsive or
-    /// would reject the grant. A loan that the debtor has forgotten ends once all of its credit has
-    /// been returned.
+    /// would reject the grant. A loan in the `Forgotten` state ends once all of its credit has been
+    /// returned.
     fn cannot_accept_grants(&self) -> bool {
         self.unresponsive || self.name == LoanName::Forgotten
     }
@@ -236,7 +238,7 @@ impl<C: Credit> Debtor<C> {
     }
 }
 
-/// A step of the creditor's recall.
+/// One step of the creditor's recall, which asks for credit back on behalf of one request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct RecallStep<C> {
     step: Step<C>,
@@ -259,7 +261,7 @@ impl<C> RecallStep<C> {
     }
 }
 
-/// An outstanding want at the creditor.
+/// An outstanding want: a request for credit that this owner has sent to its creditor.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct PendingWant<L> {
     order: Order,
@@ -474,7 +476,7 @@ impl<T: ResourceType> Owner<T> {
         self.debtors.loan_holders().map(|(peer, d)| (peer, &d.loan))
     }
 
-    /// Returns `true` if `debtor` has a loan or a want.
+    /// Returns `true` if `debtor` has a loan or a pending request.
     #[must_use]
     pub fn knows(&self, debtor: PeerId) -> bool {
         self.debtors.contains(debtor)
@@ -537,8 +539,8 @@ impl<T: ResourceType> Owner<T> {
         T::opening(&self.capital, self.last_loan.epoch)
     }
 
-    /// Returns `true` if a request for `level` can ever be granted. The level must not exceed the
-    /// capital or, at a root of consumable credit, the supply of one epoch.
+    /// Returns `true` if a request for `level` can ever be granted. The requested amount must not
+    /// exceed the capital. At a root of consumable credit, it must not exceed one epoch's supply.
     fn is_possible(&self, level: &T::Level) -> bool {
         let most = match T::LENDING {
             Lending::UsedUp if self.is_root() => T::Level::of(&self.opening()),
@@ -547,8 +549,8 @@ impl<T: ResourceType> Owner<T> {
         most.reaches(level)
     }
 
-    /// Returns `true` if a hold of `held` advances the fencing counter. Consumable credit never
-    /// does, because each unit is held only once and its holds cannot conflict.
+    /// Returns `true` if a hold on the credit `held` advances the fencing counter. Consumable
+    /// credit never does, because each unit is held only once and its holds cannot conflict.
     fn ticks(&self, held: &T::Credit) -> bool {
         T::LENDING == Lending::Loaned && T::ticks(held, &self.capital)
     }

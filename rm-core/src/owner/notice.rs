@@ -28,10 +28,10 @@ use crate::time::Time;
 /// wait behind the older ones anyway.
 pub(super) const MISSED_MAX: usize = 64;
 
-/// Below this number of holds, every holder is checked after each walk.
+/// If there are fewer holds than this, every holder is checked after each walk over the queue.
 const HOLDS_FEW: usize = 16;
 
-/// The amount that a request or recall step still lacks after a walk.
+/// The amount that a request or recall step still lacks after a walk over the queue.
 pub(super) struct Missed<L> {
     pub(super) order: Order,
     pub(super) level: L,
@@ -42,8 +42,8 @@ pub(super) struct Missed<L> {
     pub(super) group: Option<GroupId>,
 }
 
-/// The waiting requests that a large set of holders was last notified about. This is only an
-/// optimization, and is ignored for equality and hashing.
+/// The waiting requests that the holders were last notified about, tracked only if there are many
+/// holders. This is only an optimization, and is ignored for equality and hashing.
 #[derive(Clone, Debug)]
 pub(super) struct LastNotices<L>(Option<Box<[(Order, L)]>>);
 
@@ -187,7 +187,8 @@ impl<T: ResourceType> Owner<T> {
             if let Some(hold) = self.holds.get(token)
                 && Self::may_write(hold.asked(), &self.capital)
             {
-                // The holder may have been in the middle of an update that the value describes.
+                // The holder may have been interrupted while it updated the data that the
+                // resource's value describes.
                 self.doubt_value();
             }
             self.end_hold(token);

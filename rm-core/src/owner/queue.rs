@@ -32,33 +32,34 @@ pub(super) struct WaitQueue<L> {
 /// The index of a long queue, which is updated incrementally.
 #[derive(Clone, Debug, Default)]
 struct Index {
-    /// The number of waiting requests, including those temporarily removed by a walk.
+    /// The number of waiting requests, including those that `balance` has temporarily removed.
     count: usize,
-    /// The order of each local request or conversion, indexed by token slot.
+    /// The ordering key of each local request or conversion, indexed by token slot.
     tokens: Vec<Option<(u32, Order)>>,
-    /// The wants of each debtor, in order.
+    /// The ordering keys of each debtor's requests, sorted.
     debtors: BTreeMap<PeerId, SmallVec<[Order; 1]>>,
     due: BTreeSet<(Time, Order)>,
     /// The number of `try` requests.
     tries: u32,
     /// The number of group requests that have not been moved ahead of new requests.
     grouped: u32,
-    /// The number of requests for no credit.
+    /// The number of requests that ask for zero credit.
     empty: u32,
-    /// Debtors whose last want has ended since the previous call to `take_done`.
+    /// Debtors whose last request has ended since the previous call to `take_done`.
     done: Vec<PeerId>,
     tail: Option<Tail>,
-    /// Whether the last walk stopped at its limit, so that more requests may be ready to be served.
+    /// Whether the last walk over the queue stopped after serving the maximum number of requests,
+    /// so that more may be ready.
     is_cut: bool,
 }
 
-/// The start of a queue's tail.
+/// The start of a queue's tail, the part in which requests can only wait.
 #[derive(Clone, Debug)]
 pub(super) struct Tail {
-    /// Requests with a later order are in the tail.
+    /// Requests that are ordered after this key are in the tail.
     pub(super) after: Order,
-    /// Debtors with reserved credit. Their later wants are not in the tail, because the reservation
-    /// may serve them.
+    /// Debtors for which credit is reserved. Their later requests are not in the tail, because the
+    /// reserved credit may satisfy them.
     pub(super) reserved_for: SmallVec<[PeerId; 2]>,
 }
 
@@ -226,7 +227,7 @@ impl<L> WaitQueue<L> {
         gone
     }
 
-    /// Removes and returns the wants of one debtor.
+    /// Removes and returns the requests of one debtor.
     pub(super) fn extract_of(&mut self, peer: PeerId) -> Vec<Box<Waiting<L>>> {
         match &self.index {
             Some(index) => {
@@ -287,7 +288,7 @@ impl<L> WaitQueue<L> {
         }
     }
 
-    /// Returns the number of queued wants from `peer`.
+    /// Returns the number of queued requests from the debtor `peer`.
     pub(super) fn wants_of(&self, peer: PeerId) -> usize {
         match &self.index {
             Some(index) => index.debtors.get(&peer).map_or(0, SmallVec::len),
@@ -298,7 +299,7 @@ impl<L> WaitQueue<L> {
         }
     }
 
-    /// Returns the debtors whose last want has ended since the previous call, or `None` if the
+    /// Returns the debtors whose last request has ended since the previous call, or `None` if the
     /// queue does not track them.
     pub(super) fn take_done(&mut self) -> Option<Vec<PeerId>> {
         let index = self.index.as_mut()?;
@@ -318,12 +319,12 @@ impl<L> WaitQueue<L> {
         self.index.as_ref().map_or(0, |index| index.tries as usize)
     }
 
-    /// Returns `true` if the queue is long and contains a request for no credit.
+    /// Returns `true` if the queue is long and contains a request that asks for zero credit.
     pub(super) fn has_empty(&self) -> bool {
         self.index.as_ref().is_some_and(|index| index.empty > 0)
     }
 
-    /// Drops the index, and with it the tail.
+    /// Drops the index, including the recorded start of the queue's tail.
     pub(super) fn forget_index(&mut self) {
         self.index = None;
     }
@@ -333,7 +334,8 @@ impl<L> WaitQueue<L> {
         self.index.is_some()
     }
 
-    /// Returns `true` if a request with this order and requester belongs to the tail.
+    /// Returns `true` if a request with this order and requester belongs to the tail, the part of
+    /// the queue in which requests can only wait.
     pub(super) fn is_in_tail(&self, order: Order, asker: Asker) -> bool {
         let tail = self.index.as_ref().and_then(|index| index.tail.as_ref());
         tail.is_some_and(|tail| {
@@ -355,7 +357,7 @@ impl<L> WaitQueue<L> {
         }
     }
 
-    /// Sets the tail that a walk has found, or `None` if it is unknown.
+    /// Records where the queue's tail starts. `None` means that the start is unknown.
     pub(super) fn set_tail(&mut self, tail: Option<Tail>) {
         if let Some(index) = &mut self.index {
             index.tail = tail;

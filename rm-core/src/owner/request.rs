@@ -19,7 +19,7 @@ pub struct Request<L> {
     /// The request's position in the global request order. It must be unique in the cluster,
     /// regardless of its class.
     pub order: Order,
-    /// The requested level.
+    /// The requested amount.
     pub ask: L,
     /// Whether to fail instead of waiting for holders or older requests.
     pub try_only: bool,
@@ -56,8 +56,8 @@ impl<L> Request<L> {
 pub struct Conversion<L> {
     /// The token of the hold to convert.
     pub token: Token,
-    /// The order of the conversion, which must have class `Convert`. The conversion of an empty
-    /// hold waits in class `New`.
+    /// The conversion's position in the request order, which must have class `Convert`. The
+    /// conversion of an empty hold is queued with class `New` instead.
     pub order: Order,
     /// The target level.
     pub to: L,
@@ -68,7 +68,8 @@ pub struct Conversion<L> {
 }
 
 impl<L> Conversion<L> {
-    /// Creates a conversion of the hold of `token` to the level `to` that waits indefinitely.
+    /// Creates a request to convert the hold identified by `token` to the level `to`. The request
+    /// waits indefinitely.
     pub const fn new(token: Token, order: Order, to: L) -> Self {
         Self {
             token,
@@ -87,16 +88,16 @@ pub(super) struct Waiting<L> {
     /// The time at which the request arrived here, for diagnostics.
     pub(super) since: Time,
     pub(super) asker: Asker,
-    /// For a debtor's want, the level that its loan must reach. For a local request, the final
-    /// level of the hold.
+    /// For a debtor's request, the amount that its loan must reach. For a local request, the total
+    /// amount that it will hold.
     pub(super) level: L,
     /// Whether the request asks for no credit, so that no holder can block it.
     pub(super) is_empty: bool,
     pub(super) try_only: bool,
     /// The time at which the request times out.
     pub(super) deadline: Option<Time>,
-    /// For a `try` request, the time at which peers that have not answered count as busy. For an
-    /// expired request, the time until which it waits for the creditor to report its blockers.
+    /// For a `try` request, the time after which peers that have not answered count as busy. For an
+    /// expired request, the deadline for the creditor to report what blocked the request.
     pub(super) try_until: Option<Time>,
     pub(super) note: Option<Arc<Note>>,
     /// Whether the creditor has denied the request.
@@ -107,7 +108,8 @@ pub(super) struct Waiting<L> {
     pub(super) blockers: Blockers,
     /// The group of a local request.
     pub(super) group: Option<GroupId>,
-    /// A local request's promise to yield, which applies once it is granted.
+    /// The time within which a local request promises to release its hold once the hold is
+    /// contended.
     pub(super) gives_way: Option<Duration>,
 }
 
@@ -145,7 +147,7 @@ impl<L> Waiting<L> {
 pub(super) enum Asker {
     /// A local holder that is converting its hold.
     Convert(Token),
-    /// A debtor, with the version of its want.
+    /// A debtor, with the version number of its request.
     Debtor(PeerId, Version),
     /// A local request.
     Local(Token),
@@ -198,10 +200,10 @@ pub struct WaitingView<'a, L> {
     pub since: Time,
     /// The token, if the request is local.
     pub token: Option<Token>,
-    /// The debtor that sent the request, if it is a want.
+    /// The debtor that sent the request, or `None` if the request is local.
     pub debtor: Option<PeerId>,
-    /// For a debtor's want, the level that its loan must reach. For a local request, the final
-    /// level of the hold.
+    /// For a debtor's request, the amount that its loan must reach. For a local request, the total
+    /// amount that it will hold.
     pub level: &'a L,
     /// Whether the request fails instead of waiting for holders or older requests.
     pub try_only: bool,

@@ -32,8 +32,8 @@ use crate::time::Time;
 impl<T: ResourceType> Owner<T> {
     /// Asks `peer`, or all debtors if it is `None`, to return all credit even if it is in use.
     ///
-    /// An absent debtor receives no message. Its loan ends when its lease expires, or through
-    /// [`close_loans`](Self::close_loans).
+    /// A debtor without a session receives no message. Its loan ends when its lease expires, or
+    /// through [`close_loans`](Self::close_loans).
     pub fn revoke(&mut self, peer: Option<PeerId>, reason: &Arc<str>, fx: &mut Effects<T>) {
         for (to, debtor) in self.debtors.loan_holders() {
             if let (Some(loan), None) = (debtor.id, debtor.absent)
@@ -45,8 +45,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Applies changed access rules. Denies the wants and cooperatively revokes the loans that are
-    /// no longer allowed. `allowance` returns the permitted access for each debtor.
+    /// Applies changed access rules. Denies the debtors' requests that are no longer allowed, and
+    /// cooperatively revokes such loans. `allowance` returns the permitted access for each debtor.
     pub fn enforce(
         &mut self,
         now: Time,
@@ -108,7 +108,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Immediately closes the loan of `peer` and frees its credit. If `peer` is `None`, closes all
-    /// loans, including those of absent debtors.
+    /// loans, including those of debtors without a session.
     pub fn close_loans(
         &mut self,
         now: Time,
@@ -154,7 +154,8 @@ impl<T: ResourceType> Owner<T> {
             return;
         }
         if !self.holds.is_empty() && Self::may_write(&self.borrowed, &self.capital) {
-            // A holder may be in the middle of an update that the value describes.
+            // A holder may be in the middle of updating the data that the resource's value
+            // describes.
             self.doubt_value();
         }
         for (token, hold) in self.holds.take_all() {

@@ -53,8 +53,8 @@ impl<T: ResourceType> Owner<T> {
             self.lose_loan(why, fx);
         }
         if let Some(orphan) = &mut self.orphan {
-            // The orphaned loan ends with its claim's session. The root may have confirmed the
-            // claim, and reclaims the credit when the session ends.
+            // The orphaned loan ends with the session on which it was claimed. The root may have
+            // confirmed the claim, and reclaims the credit when the session ends.
             orphan.claim = None;
         }
         self.forget_creditor();
@@ -74,14 +74,14 @@ impl<T: ResourceType> Owner<T> {
         self.lent = T::Credit::empty();
         self.forget_value();
         self.colour = None;
-        // The debtors' loans were part of the lost credit, so their later returns are ignored by
-        // loan ID. Their fencing limits are reset too, because this owner's next loan may have a
-        // lower limit.
+        // The debtors' loans were part of the lost credit, so later returns that carry those loan
+        // IDs are ignored. The debtors' fencing limits are reset too, because this owner's next
+        // loan may have a lower limit.
         let room = self.settings.fence_room;
         for (_, debtor) in self.debtors.iter_mut() {
             *debtor = Debtor {
                 unresponsive: debtor.unresponsive,
-                // The debtor's wants stay queued, so its permitted access must still limit any
+                // The debtor's requests stay queued, so its permitted access must still limit any
                 // extra credit.
                 may_have: debtor.may_have,
                 ..Debtor::new(room)
@@ -91,7 +91,7 @@ impl<T: ResourceType> Owner<T> {
         self.recalling = 0;
     }
 
-    /// Marks a debtor as unresponsive. Its wants are skipped until
+    /// Marks a debtor as unresponsive. Its requests are skipped until
     /// [`on_debtor_heard`](Self::on_debtor_heard) is called, so that no credit is sent where it
     /// cannot be used. Its existing loan remains until the lease expires.
     pub fn on_debtor_unresponsive(&mut self, now: Time, peer: PeerId, fx: &mut Effects<T>) {
@@ -118,7 +118,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Reclaims a debtor's loan and discards its wants. Call this after the debtor's session has
+    /// Reclaims a debtor's loan and discards its requests. Call this after the debtor's session has
     /// ended and its lease has expired.
     pub fn on_debtor_down(&mut self, now: Time, peer: PeerId, fx: &mut Effects<T>) {
         self.forget_claim(peer);
@@ -137,7 +137,8 @@ impl<T: ResourceType> Owner<T> {
             self.fence.enter_epoch(epoch);
             self.last_loan = LoanId { epoch, counter: 0 };
             if T::LENDING == Lending::UsedUp && !self.is_recovering() {
-                // The unused credit of the old epoch is discarded, which leaves a gap.
+                // The unused credit of the old epoch is discarded, so those units are never handed
+                // out.
                 self.borrowed = self.borrowed.less(&self.cached);
                 self.cached = self.opening();
                 self.borrowed = sum(&self.borrowed, &self.cached);

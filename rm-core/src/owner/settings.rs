@@ -11,12 +11,13 @@ use crate::policy::Policy;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Settings {
-    /// The process incarnation that keeps the ledger. Blocked requests report it as the blocker.
+    /// The process incarnation that keeps the ledger. It is reported as the blocker when a local
+    /// hold blocks a request.
     pub party: Incarnation,
     /// The human-readable description used for local holders that did not provide one.
     pub unlabelled: Arc<Note>,
     /// The default lending policy, which determines how much extra credit is granted. It applies
-    /// unless the type or the resource has its own.
+    /// unless the resource type or the resource has its own policy.
     pub policy: Policy,
     /// How long a `try` request waits for answers from peers. Peers that do not answer count as
     /// busy. Defaults to 1 second.
@@ -24,7 +25,8 @@ pub struct Settings {
     /// How long an expired request may wait for the creditor to report its blockers. The extra wait
     /// never exceeds the time that the request has already waited. Defaults to zero.
     pub answer_limit: Duration,
-    /// Maximum number of queued wants per debtor. Further wants are denied. Defaults to 4,096.
+    /// Maximum number of queued requests per debtor. Further requests are denied. Defaults to
+    /// 4,096.
     pub wants_per_debtor_max: usize,
     /// Maximum size in bytes of a value that is written locally or by a debtor. It must be the same
     /// on all nodes, and is capped at [`VALUE_BYTES_MAX`](crate::value::VALUE_BYTES_MAX). Defaults

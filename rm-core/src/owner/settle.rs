@@ -1,5 +1,5 @@
-//! The second phase of `balance`, which applies the lending policy to the walk's results and sends
-//! returns, wants, grants and recalls.
+//! The second phase of `balance`, which applies the lending policy to the results of the walk over
+//! the queue, and sends the `Return`, `Want`, `Grant` and `Recall` messages.
 //!
 //! The message order matters. A return is sent before any `Busy`, `Unwant` or `Want` from the same
 //! run, so that the creditor's ledger never shows more credit than the debtor has asked to keep.
@@ -75,7 +75,8 @@ impl<T: ResourceType> Owner<T> {
         fx: &mut Effects<T>,
     ) {
         if spare == Spare::Return && T::LENDING == Lending::UsedUp && !self.is_root() {
-            // Consumable credit cannot be returned, so discard it and leave a gap.
+            // Consumable credit cannot be returned, so discard it. Those units are never handed
+            // out.
             self.borrowed = self.borrowed.less(&walk.free);
             self.cached = self.cached.less(&walk.free);
             walk.free = T::Credit::empty();
@@ -131,7 +132,8 @@ impl<T: ResourceType> Owner<T> {
         );
         self.forget_class();
         if T::PROTECTS_VALUE && !Self::may_read(give, &self.capital) {
-            // Other credit says nothing about the value, and must not make a receipt.
+            // Credit other than write credit does not protect the value, so returning it must not
+            // record the value as returned.
             return;
         }
         if !Self::may_read(&self.borrowed, &self.capital) {
@@ -139,7 +141,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Updates the outstanding wants at the creditor to match the result of the walk.
+    /// Sends, updates or withdraws requests to the creditor so that they match the result of the
+    /// walk.
     fn settle_wants(&mut self, now: Time, walk: &Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
         let Upstream::Debtor {
             peer: Some(creditor),
@@ -166,13 +169,14 @@ impl<T: ResourceType> Owner<T> {
             }
             fx.send(creditor, Message::Want(self.want(now, *order, level)));
         }
-        // Withdraw wants last. Withdrawing a want before its replacement arrives would let newer
-        // requests overtake the replacement.
+        // Withdraw obsolete requests last. If a request were withdrawn before its replacement
+        // arrived, newer requests could overtake the replacement.
         self.wants.retain(|want| {
             let place = walk
                 .wanted
                 .binary_search_by_key(&want.order, |wanted| wanted.0);
-            // Keep the wants of requests that a truncated walk did not visit.
+            // If the walk stopped early, keep asking for credit for the requests that it did not
+            // visit.
             let is_unseen = walk.is_cut && self.waiting.find(want.order).is_ok();
             let is_wanted = place.is_ok() || is_unseen;
             if !is_wanted {
@@ -195,8 +199,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Creates a plan for each debtor with a pending recall, so that recalls that the walk did not
-    /// renew are withdrawn.
+    /// Adds each debtor with a pending recall to the walk's plans, so that its recall is withdrawn
+    /// unless the walk has renewed it.
     fn plan_recalled(&self, walk: &mut Walk<T::Credit, T::Level>) {
         if self.recalling > 0 && !walk.is_cut {
             let recalled = self

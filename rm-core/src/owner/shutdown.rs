@@ -114,9 +114,9 @@ impl<T: ResourceType> Owner<T> {
     }
 }
 
-/// Returns the order for the shutdown's recall step. Steps must be sorted and this one comes last,
-/// so the order is moved behind any newer step from the creditor. Returns `None` if no later order
-/// exists, which defers the recall until that step is satisfied.
+/// Returns the ordering key for the shutdown's recall step. Steps must be sorted and this one comes
+/// last, so the key is moved past any newer step from the creditor. Returns `None` if no later key
+/// exists, which defers the recall until the creditor's step is satisfied.
 fn behind<C>(order: Order, steps: &[RecallStep<C>]) -> Option<Order> {
     let Some(last) = steps.last().map(|last| last.step.order) else {
         return Some(order);

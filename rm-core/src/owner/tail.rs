@@ -1,4 +1,5 @@
-//! The tail of a long queue: the requests behind those that reserve all obtainable credit.
+//! The tail of a long queue: the requests that can only wait, because earlier requests have
+//! reserved all obtainable credit.
 //!
 //! A walk stops once it has granted, reserved or requested all credit. Later requests would find no
 //! free credit, no peer to ask and no holder to notify. The cost of an input therefore does not
@@ -67,8 +68,8 @@ impl<T: ResourceType> Owner<T> {
         if self.is_root() || walk.loan.reaches(&all) {
             return true;
         }
-        // The wants suffice only if they cover every component, so that each later request must
-        // wait for them.
+        // The requests already sent suffice only if they cover every component of the capital, so
+        // that each later request must wait behind them.
         walk.wanted.len() >= WANTS_MAX && walk.waits.is_power_of_two() && {
             let nothing = T::Level::of(&T::Credit::empty());
             let wanted = walk.wanted.iter();
@@ -82,7 +83,7 @@ impl<T: ResourceType> Owner<T> {
         self.holds.is_empty() || walk.is_missed_enough(&self.capital)
     }
 
-    /// Returns `true` if no debtor with reserved credit has a want later in the queue.
+    /// Returns `true` if no debtor with reserved credit has another request later in the queue.
     fn reserves_for_no_later_want(&self, walk: &Walk<T::Credit, T::Level>) -> bool {
         walk.reserved_for.iter().all(|peer| {
             let seen = walk.plans.get(peer).map_or(0, |plan| plan.wants);
@@ -111,7 +112,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Finishes an input that changed only the tail.
+    /// Finishes handling an input that changed only the tail of the queue, and so needs no
+    /// decision.
     pub(super) fn decide_nothing(&mut self, now: Time) {
         self.forget_idle_debtors();
         if cfg!(debug_assertions) {
@@ -120,6 +122,6 @@ impl<T: ResourceType> Owner<T> {
     }
 }
 
-/// Number of wants at the creditor after which a debtor can stop sending more, if later requests
-/// would wait for the same credit.
+/// Number of outstanding requests to the creditor at which a debtor may stop sending more, provided
+/// that later requests would wait for the same credit.
 const WANTS_MAX: usize = 64;

@@ -23,9 +23,9 @@
 //! * An absent debtor (one without a session) has a normal loan in the ledger, but receives no
 //!   messages. The loan ends when it is claimed, or in the same way as the loan of a failed debtor.
 //!
-//! **Fairness.** A handed-over ledger includes the orders of the waiting requests. These *inherited
-//! barriers* block newer requests until the requester sends its wants again. They expire after one
-//! second, because the requester may have failed.
+//! **Fairness.** A handed-over ledger includes the ordering keys of the waiting requests. These
+//! *inherited barriers* block newer requests until the requester resends its requests. The barriers
+//! expire after one second, because the requester may have failed.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -39,13 +39,13 @@ use crate::message::{Claim, Message, Unclaimed};
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// How long requests that waited at the previous root block newer requests.
+/// How long newer requests are held back for the requests that were waiting at the previous root.
 const INHERITED_BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A root's term: when it began, and whether the root may currently act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct RootTerm {
-    /// The epoch from which this node counts as the root without interruption.
+    /// The epoch since which this node has been the root without interruption.
     pub(super) since: u32,
     pub(super) stage: RootStage,
     /// Whether the node's cluster membership is uncertain.
@@ -76,7 +76,8 @@ impl RootTerm {
 pub(super) struct Succession<C> {
     /// Unanswered claims, oldest first, with at most one per session.
     pub(super) claims: Vec<RecordedClaim<C>>,
-    /// Inherited barriers: the sorted orders of the requests that waited at the previous root.
+    /// Inherited barriers: the sorted ordering keys of the requests that were waiting at the
+    /// previous root.
     pub(super) bars: Vec<Order>,
     /// The time at which the inherited barriers expire.
     pub(super) barred_until: Time,
@@ -105,8 +106,8 @@ impl<C> Succession<C> {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// Creates a recovering root, which was appointed by the view of `epoch` and has no ledger yet.
-    /// It only records wants and claims until it is [activated](Self::activate).
+    /// Creates a recovering root, which was appointed in the view numbered `epoch` and has no
+    /// ledger yet. It only records requests and claims until it is [activated](Self::activate).
     ///
     /// `fence` and `last_loan` are the highest fencing counter and loan ID of any owner of this
     /// resource that this node has evicted.
@@ -231,8 +232,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Resumes this root once its membership is known to have been valid throughout. Claims that
-    /// arrived during the suspension are answered before the first grant.
+    /// Resumes this root once its cluster membership is known to have been valid throughout the
+    /// suspension. Claims that arrived in the meantime are answered before the first grant.
     pub fn resume(&mut self, now: Time, fx: &mut Effects<T>) {
         if let Upstream::Root(term) = &mut self.upstream {
             term.is_suspended = false;
@@ -331,7 +332,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Handles a claim. Discards the debtor's earlier wants, because the debtor sends them again.
+    /// Handles a claim. Discards the debtor's earlier requests, because the debtor sends them
+    /// again.
     pub(super) fn on_claim(
         &mut self,
         (peer, incarnation): (PeerId, Incarnation),
@@ -371,7 +373,7 @@ impl<T: ResourceType> Owner<T> {
         fx.send(peer, Message::Unclaimed { epoch, old, why });
     }
 
-    /// Returns `true` if `peer` has a loan, a want or a recorded claim at this owner.
+    /// Returns `true` if `peer` has a loan, a pending request or a recorded claim at this owner.
     pub(crate) fn is_concerned_with(&self, peer: PeerId) -> bool {
         let claims = self.succession.iter().flat_map(|left| &left.claims);
         self.knows(peer) || claims.into_iter().any(|recorded| recorded.peer == peer)
@@ -387,7 +389,7 @@ impl<T: ResourceType> Owner<T> {
     fn bar(&mut self, now: Time, mut orders: Vec<Order>) {
         orders.sort_unstable();
         orders.dedup();
-        // A requester that has already resent its wants is in the queue and needs no inherited
+        // A requester that has already resent its requests is in the queue and needs no inherited
         // barrier.
         orders.retain(|order| self.waiting.iter().all(|w| w.order.party != order.party));
         if !orders.is_empty() {
@@ -417,7 +419,7 @@ impl<T: ResourceType> Owner<T> {
         (!left.bars.is_empty()).then_some(left.barred_until)
     }
 
-    /// Removes the requester's inherited barriers up to `order`. A debtor resends its wants in
+    /// Removes the requester's inherited barriers up to `order`. A debtor resends its requests in
     /// order, so an older request that has not arrived by now has ended.
     pub(super) fn lift_bars(&mut self, order: Order) {
         if let Some(left) = &mut self.succession {

@@ -17,10 +17,10 @@
 //! the value is marked as possibly stale. This applies even if no value is known, because the first
 //! write may have been lost.
 //!
-//! A return that crosses a root change is lost too. If the type [protects its
-//! value](ResourceType::PROTECTS_VALUE), the debtor keeps a *receipt* of the value that it
-//! returned, and sends it with its empty claim. The new root then does not need to mark the value
-//! as possibly stale.
+//! A return that is in flight during a root change is lost too. If the type [protects its
+//! value](ResourceType::PROTECTS_VALUE), the debtor keeps a copy of the value that it returned (a
+//! *receipt*), and sends the copy with its empty claim. The new root then does not need to mark the
+//! value as possibly stale.
 
 use std::sync::Arc;
 
@@ -38,8 +38,8 @@ pub(super) struct KnownValue {
     pub(super) value: Option<Arc<Value>>,
     /// Whether the value has yet to be sent to the creditor.
     pub(super) is_news: bool,
-    /// Whether `value` is only a receipt, which means that the debtor has no credit and has not
-    /// written since.
+    /// Whether `value` is only a receipt, a copy of the last value returned to the creditor. In
+    /// that case the debtor has no credit and has not written since the return.
     pub(super) is_receipt: bool,
 }
 
@@ -53,13 +53,14 @@ impl<T: ResourceType> Owner<T> {
         self.known.value.as_ref()
     }
 
-    /// Returns the value for a claim: the current value, or the receipt if no credit is left.
+    /// Returns the value to send with a claim: the current value or, if no credit is left, the copy
+    /// of the last value returned.
     pub(super) fn claimed_value(&self) -> Option<Arc<Value>> {
         let nothing_written = || self.known.is_receipt.then(|| Value::not_written().into());
         self.known.value.clone().or_else(nothing_written)
     }
 
-    /// Tells a new debtor that its node has made no write that the root may have missed.
+    /// Records in a new debtor that its node has made no write that the root may have missed.
     pub(crate) const fn start_with_receipt(&mut self) {
         self.known.is_receipt = T::PROTECTS_VALUE;
     }
@@ -72,12 +73,13 @@ impl<T: ResourceType> Owner<T> {
         T::PROTECTS_VALUE && !(self.known.is_receipt && self.known.value.is_none())
     }
 
-    /// Returns `true` if a request with this note only reads the value.
+    /// Returns `true` if the label in `note` marks the request as one that only reads the value.
     pub(crate) fn is_read_only(note: Option<&Arc<Note>>) -> bool {
         T::PROTECTS_VALUE && note.is_some_and(|note| note.label == READ_ONLY_LABEL)
     }
 
-    /// Returns the answer to a read-only request, if the `free` credit excludes every writer.
+    /// Returns the answer to a read-only request, provided that `free` includes some write credit,
+    /// which proves that there is no writer.
     pub(super) fn answer_to_read(&self, free: &T::Credit) -> Option<Blocker> {
         let value = self.value().cloned();
         let value = value.unwrap_or_else(|| Arc::new(Value::not_written()));
@@ -184,15 +186,15 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns the value if losing this owner would make the creditor mark it as possibly stale,
-    /// and returning the spare credit would prevent that.
+    /// Returns the value if it is at risk: the creditor would mark it as possibly stale if this
+    /// owner failed, and returning the spare credit would prevent that.
     #[must_use]
     pub fn unreturned_value(&self) -> Option<&Arc<Value>> {
         self.value().filter(|_| self.can_prevent_doubt())
     }
 
-    /// Returns the size of the value if returning the spare credit would keep it from becoming
-    /// possibly stale. A missing value counts as size 0 if the type protects its value.
+    /// Returns the size of the value if returning the spare credit would keep the value from being
+    /// marked as possibly stale. A missing value counts as size 0 if the type protects its value.
     pub(crate) fn unreturned_bytes(&self) -> Option<usize> {
         let bytes = self.value().map(|value| value.bytes.len());
         let bytes = bytes.or(T::PROTECTS_VALUE.then_some(0));
@@ -217,9 +219,9 @@ impl<T: ResourceType> Owner<T> {
         T::LENDING == Lending::Loaned && !credit.restrict(&pen).is_empty()
     }
 
-    /// Returns `true` if evicting the owner would not lose the value. The caller must carry the
-    /// possibly stale state over to the next owner. If the type protects its value, the owner is
-    /// kept instead.
+    /// Returns `true` if evicting the owner would not lose the value. If the value is marked as
+    /// possibly stale, the caller must carry that flag over to the next owner. For a type that
+    /// protects its value, such an owner is not evicted.
     pub(super) fn has_no_bytes(&self) -> bool {
         let is_kept = |value: &Value| T::PROTECTS_VALUE && value.is_doubtful();
         self.value()
@@ -237,7 +239,8 @@ impl<T: ResourceType> Owner<T> {
         self.known = KnownValue::default();
     }
 
-    /// Forgets the value after the last write credit has been returned, or keeps it as a receipt.
+    /// Handles the return of the last write credit. Forgets the value, or keeps it as a record of
+    /// what was returned if the type protects its value.
     pub(super) fn on_write_credit_returned(&mut self) {
         if T::PROTECTS_VALUE {
             self.known.is_receipt = true;
@@ -264,8 +267,8 @@ impl<T: ResourceType> Owner<T> {
     /// If one hold wrote several times, the last write wins. No other hold wrote in between, and
     /// the debtor's messages arrive in order.
     ///
-    /// The fencing counter advances past the version, as it does for every token. Otherwise the
-    /// next writer could get a smaller version.
+    /// The fencing counter advances past the value's version, as it does for every fencing token.
+    /// Otherwise the next writer could get a smaller version.
     pub(super) fn on_value_from_below(&mut self, value: Option<Arc<Value>>, limit: u64) {
         if let Some(value) = value
             && value.version <= limit

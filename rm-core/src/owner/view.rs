@@ -18,7 +18,8 @@ use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::value::Value;
 
-/// A number that is only compared with others of its kind on the same link.
+/// A loan ID or request version, which is only compared with others of its kind on the same
+/// creditor-debtor link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LinkNumber {
     /// The link's debtor, identified by its index in the tree, which is also its [`PeerId`].
@@ -28,18 +29,18 @@ pub(crate) struct LinkNumber {
     pub(crate) value: u64,
 }
 
-/// The link from an owner or channel to its creditor. Index 0 is available because the root is
-/// never a debtor.
+/// The link index that denotes the link from an owner or channel to its creditor. Index 0 is
+/// available because the root is never a debtor.
 pub(crate) const OWN_LINK: u8 = 0;
 
-/// The kind of a link number.
+/// Whether a link number is a loan ID or a request version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NumberKind {
     Loan,
     Version,
 }
 
-/// The link numbers of an owner or message, in order of appearance.
+/// The loan IDs and request versions in an owner or message, in order of appearance.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LinkNumbers {
     list: Vec<LinkNumber>,
@@ -81,9 +82,9 @@ pub(crate) enum FenceHashing {
     Kept,
 }
 
-/// Hashes an order. Within one exploration, the sequence number identifies a request. The timestamp
-/// and class are hashed too, because a shutdown's recall step can have a later timestamp than the
-/// shutdown, and a group request can change its class.
+/// Hashes a request's ordering key. Within one exploration, the sequence number identifies a
+/// request. The timestamp and class are hashed too, because a shutdown's recall step can have a
+/// later timestamp than the shutdown, and a group request can change its class.
 pub(crate) fn hash_order<H: Hasher>(order: &Order, state: &mut H) {
     state.write_u8(order.class as u8);
     state.write_u64(order.seq);
@@ -91,12 +92,12 @@ pub(crate) fn hash_order<H: Hasher>(order: &Order, state: &mut H) {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// Returns the outstanding wants at the creditor.
+    /// Returns the outstanding requests that this owner has sent to its creditor.
     pub(crate) fn pending_wants(&self) -> impl Iterator<Item = (Order, Version)> {
         self.wants.iter().map(|want| (want.order, want.version))
     }
 
-    /// Returns the debtors' wants that are queued here.
+    /// Returns the debtors' requests that are queued at this owner.
     pub(crate) fn debtors_wants(&self) -> impl Iterator<Item = (PeerId, Order, Version)> {
         self.waiting
             .iter()
@@ -118,8 +119,8 @@ impl<T: ResourceType> Owner<T> {
             .flat_map(|(peer, d)| d.sent.iter().map(move |step| (peer, step)))
     }
 
-    /// Hashes the fields that distinguish this owner's state. Link numbers are appended to
-    /// `numbers` instead.
+    /// Hashes the fields that distinguish this owner's state. Loan IDs and request versions are
+    /// appended to `numbers` instead.
     #[expect(
         clippy::too_many_lines,
         reason = "lists every field, so that a new one is not overlooked"
@@ -326,7 +327,8 @@ fn hash_waiting<L: Hash, H: Hasher>(item: &Waiting<L>, numbers: &mut LinkNumbers
         .hash(state);
 }
 
-/// Hashes a value. During exploration, the bytes identify the write and therefore its version.
+/// Hashes a value. During exploration, each write has distinct bytes, so the bytes also determine
+/// the version.
 pub(crate) fn hash_value<H: Hasher>(
     value: Option<&Arc<Value>>,
     clocks: FenceHashing,

@@ -23,13 +23,13 @@ const ITEMS_MAX: usize = 64;
 /// Maximum number of holds to examine.
 const HOLDS_MAX: usize = 32;
 
-/// A list of requests, identified by their orders.
+/// A list of requests, identified by their ordering keys.
 pub(crate) type Orders = Vec<Order>;
 
 /// The edges of the wait-for graph at one owner.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WaitGraph {
-    /// Each request that waits behind older requests, with those requests. Transitive edges are
+    /// Maps each blocked request to the older requests that it waits behind. Transitive edges are
     /// omitted.
     behind: Vec<(Order, Orders)>,
     /// Each blocking hold, with the requests that it blocks.
@@ -79,7 +79,7 @@ impl<T: ResourceType> Owner<T> {
             return WaitGraph::default();
         }
         let holds = self.blocking_holds(&items);
-        // Express each item's request as a part of the capital.
+        // Express the amount that each item asks for as a part of the capital.
         let asked = items.iter().map(|item| match item {
             WaitVertex::Request(waiting) => waiting.level.draw(&self.capital),
             WaitVertex::Step(_, keep) => self.recalled_by(keep).draw(&self.capital),
@@ -109,7 +109,8 @@ impl<T: ResourceType> Owner<T> {
         WaitGraph { behind, holds }
     }
 
-    /// Returns the requests for which `peer` has an unsatisfied recall.
+    /// Returns the requests on whose behalf credit was recalled from `peer` and has not been
+    /// returned yet.
     pub(crate) fn debtor_wanted_by(&self, peer: PeerId) -> Orders {
         let steps = self.debtors.get(peer).map(|debtor| &debtor.sent);
         let steps = steps.into_iter().flatten().take(EDGES_MAX);
@@ -128,8 +129,8 @@ impl<T: ResourceType> Owner<T> {
         items
     }
 
-    /// Returns the holds that have credit that the items lack. Each part of a hold is attributed to
-    /// the oldest item that needs it.
+    /// Returns the holds whose credit is needed by the waiting `items`. Each part of a hold is
+    /// attributed to the oldest item that needs it.
     fn blocking_holds(&self, items: &[WaitVertex<'_, T>]) -> Vec<(Token, Orders)> {
         let mut walk = Walk::new(self);
         let mut owed = T::Level::of(&T::Credit::empty());

@@ -1,4 +1,5 @@
-//! The working state of one walk of `balance`, and its operations on debtors' loans.
+//! The working state of one walk (a pass of `balance` over the wait queue), and its operations on
+//! debtors' loans.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,10 +27,10 @@ pub(super) struct Walk<C, L> {
     pub(super) keep_total: C,
     /// The projected state of each debtor that the walk has affected.
     pub(super) plans: BTreeMap<PeerId, DebtorPlan<C, L>>,
-    /// The smallest level that covers what older conversions lack, per group. `None` stands for
-    /// conversions without a group.
+    /// For each group, the smallest amount that covers the credit that its older conversions lack.
+    /// `None` stands for conversions without a group.
     pub(super) convert_missed: BTreeMap<Option<GroupId>, L>,
-    /// The wants to send to the creditor, sorted by order.
+    /// The requests for credit to send to the creditor, sorted by request order.
     pub(super) wanted: SmallVec<[(Order, L); 1]>,
     /// The grants to debtors, in the order in which they were made.
     pub(super) grants: SmallVec<[PendingGrant<C>; 1]>,
@@ -41,12 +42,13 @@ pub(super) struct Walk<C, L> {
     pub(super) missed: Vec<Missed<L>>,
     /// The amounts that visited items could not get, each with the requesting debtor, if any.
     unmet: Vec<(Option<PeerId>, L)>,
-    /// The smallest level that covers what requests lack, excluding conversions and group members.
+    /// The smallest amount that covers the credit that waiting requests lack, excluding conversions
+    /// and group members.
     missed_by_new: L,
     /// The number of requests that were granted or denied.
     pub(super) served: usize,
-    /// Whether the walk stopped at its limit. The free credit is then kept for the unvisited
-    /// requests.
+    /// Whether the walk stopped after serving the maximum number of requests. The free credit is
+    /// then kept for the unvisited requests.
     pub(super) is_cut: bool,
     /// The number of visited requests that keep waiting.
     pub(super) waits: usize,
@@ -60,19 +62,20 @@ pub(super) struct Walk<C, L> {
 pub(super) struct DebtorPlan<C, L> {
     /// The debtor's loan after the recalls planned so far.
     pub(super) keep: C,
-    /// The level of the debtor's loan once its older wants are served.
+    /// The size of the debtor's loan once its older requests are served.
     pub(super) projected: L,
-    /// The credit reserved here for the debtor's wants.
+    /// The credit reserved here for the debtor's requests.
     pub(super) laid: C,
-    /// The number of the debtor's visited wants that keep waiting.
+    /// The number of the debtor's requests that the walk has visited and that keep waiting.
     pub(super) wants: usize,
     /// The recall steps to send to the debtor.
     pub(super) steps: Steps<C>,
 }
 
 impl<C: Credit, L: Level<C>> DebtorPlan<C, L> {
-    /// Records that a want for `level` is or will be served, so that newer wants need only the
-    /// difference. Does nothing for consumable credit, whose wants are not cumulative.
+    /// Records that the debtor's request for `level` is or will be served, so that its newer
+    /// requests need only the difference. Does nothing for consumable credit, because requests for
+    /// it are not cumulative.
     pub(super) fn serve(&mut self, level: &L, lending: Lending) {
         if lending == Lending::Loaned {
             self.projected = self.projected.at_least(level);
@@ -86,13 +89,13 @@ pub(super) struct PendingGrant<C> {
     pub(super) order: Order,
     pub(super) version: Version,
     pub(super) delta: C,
-    /// The compatibility class of the class-tagged part of `delta`.
+    /// The compatibility class of the credit in `delta`, if any of that credit has one.
     pub(super) colour: Option<CompatibilityClass>,
 }
 
 impl<C> PendingGrant<C> {
-    /// Creates the answer to the given version of a want. The compatibility class is set when the
-    /// credit is lent.
+    /// Creates a grant that answers the given version of a debtor's request. The compatibility
+    /// class is set when the credit is lent.
     pub(super) const fn new(peer: PeerId, order: Order, version: Version, delta: C) -> Self {
         Self {
             peer,
@@ -116,8 +119,8 @@ pub(super) struct Asking<'a> {
 
 impl<C: Credit, L: Level<C>> Walk<C, L> {
     pub(super) fn new<T: ResourceType<Credit = C, Level = L>>(owner: &Owner<T>) -> Self {
-        // Consumable credit is not a loan, so each want states only the amount that its own request
-        // lacks.
+        // Consumable credit is not a loan, so each request to the creditor states only the amount
+        // that is missing, not a total.
         let loan = match T::LENDING {
             Lending::Loaned => L::of(&owner.borrowed),
             Lending::UsedUp => L::of(&C::empty()),
@@ -155,13 +158,13 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         }
     }
 
-    /// Returns `true` if the recorded items contend for all credit, or have reached the maximum
-    /// number that holders are notified about.
+    /// Returns `true` if the recorded waiting items contend for all credit, or if their number has
+    /// reached the maximum that holders are notified about.
     pub(super) fn is_missed_enough(&self, capital: &C) -> bool {
         self.missed.len() >= MISSED_MAX || self.missed_by_new.reaches(&L::of(capital))
     }
 
-    /// Records that a debtor's want keeps waiting, with `have` reserved for it.
+    /// Records that a debtor's request keeps waiting, and reserves the credit `have` for it.
     pub(super) fn reserve<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,
@@ -197,21 +200,23 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         })
     }
 
-    /// Records that an item, which may be a want from `debtor`, could not get `miss`.
+    /// Records that an item could not get the amount `miss`. `debtor` is the requesting debtor, if
+    /// any.
     pub(super) fn note_unmet(&mut self, debtor: Option<PeerId>, miss: &L) {
-        // Until some debtor has a plan, no credit is reserved for a debtor.
+        // Credit can be reserved only for a debtor that has a plan, so there is nothing to record
+        // until a plan exists.
         if !self.plans.is_empty() && !miss.is_zero() {
             self.unmet.push((debtor, miss.clone()));
         }
     }
 
-    /// Returns the credit that a want can take from the reservations of the same debtor's older
-    /// wants. Returns `None` unless that credit covers all of `tail`.
+    /// Returns the credit that a debtor's request can take from the reservations of the same
+    /// debtor's older requests. Returns `None` unless that credit covers all of `tail`.
     ///
-    /// Credit that other requesters' older items could not get is excluded. It belongs to them if
-    /// the debtor's older want has been withdrawn, and that withdrawal may already be in flight.
-    /// Those items are older than this want but not older than the reservations, because they leave
-    /// none of the credit that they lack for later items.
+    /// Credit that older items of other requesters could not get is excluded. That credit belongs
+    /// to those items if the debtor's older request has been withdrawn, and the withdrawal may
+    /// already be in flight. Those items are older than this request but not older than the
+    /// reservations, because an item that lacks credit leaves none of that credit for later items.
     pub(super) fn take_from_reserved<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,
@@ -245,16 +250,17 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
     }
 
     /// Recalls the missing credit from every debtor except the requester. `miss` selects the needed
-    /// part of each loan. Every debtor is asked for the full amount, because it is unknown which
-    /// can return it first. Otherwise the request might wait for held credit while another debtor's
-    /// credit is idle.
+    /// part of each loan. Every debtor is asked for the full amount, because it is not known which
+    /// one can return it first. Otherwise the request might wait for held credit while another
+    /// debtor's credit is idle.
     pub(super) fn ask<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,
         asking: &Asking<'_>,
         miss: impl Fn(&C) -> C,
     ) {
-        // Consumable credit is never recalled, even if an older want received it in this same walk.
+        // Consumable credit is never recalled, even if an older request received it in this same
+        // walk.
         if T::LENDING == Lending::UsedUp || self.keep_total.is_empty() {
             return;
         }

@@ -1,4 +1,4 @@
-//! Encoding and decoding of views and reports.
+//! Encoding and decoding of cluster views, and of the reports that members exchange.
 
 use core::time::Duration;
 use std::sync::Arc;

@@ -20,11 +20,12 @@ use super::limits::{
     CREDIT_BYTES_MAX, DURATION_MAX, ITEMS_MAX, LEASE_MAX, NOTE_BYTES_MAX, STEPS_MAX,
 };
 
-/// The encoded form of a note, and the decoded note.
+/// The encoded bytes of a note (a request's human-readable description), and the decoded note.
 type KnownNote = (Box<[u8]>, Arc<Note>);
 
 thread_local! {
-    /// The last note decoded on this thread. Most of a client's requests carry the same note.
+    /// The last request description decoded on this thread. Most of a client's requests carry the
+    /// same description.
     static LAST_NOTE: RefCell<Option<KnownNote>> = const { RefCell::new(None) };
 }
 

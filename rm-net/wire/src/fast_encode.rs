@@ -16,7 +16,8 @@ use super::limits::{
     CREDIT_BYTES_MAX, DURATION_MAX, ITEMS_MAX, LEASE_MAX, NOTE_BYTES_MAX, STEPS_MAX,
 };
 
-/// The key of `wall_nanos` (field 16), which is the only two-byte key that this encoder writes.
+/// The protobuf key of `wall_nanos` (field 16), which is the only two-byte key that this encoder
+/// writes.
 pub(super) const WALL_KEY: [u8; 2] = [0x81, 0x01];
 
 /// Indicates that the fast encoder does not support a packet.

@@ -191,8 +191,8 @@ impl Decoder for PacketCodec {
     }
 }
 
-/// Recognizes another protocol by its first bytes, which would be an oversized length in a frame
-/// header.
+/// Recognizes another protocol by its first bytes, which look like an oversized length when read as
+/// a frame header.
 fn foreign(buffer: &BytesMut) -> Option<&'static str> {
     let words: [(&[u8], &str); 4] = [
         (b"HTTP", "HTTP"),

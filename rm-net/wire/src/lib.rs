@@ -195,12 +195,12 @@ fn is_surely_short(packet: &Packet, bytes_max: usize) -> bool {
     items.iter().map(Item::weight).sum::<usize>() <= bytes_max / 2
 }
 
-/// The packets that one packet is split into. There is almost always just one.
+/// The packets that result from splitting a packet. There is almost always just one.
 pub(crate) type Parts = SmallVec<[pb::Packet; 1]>;
 
 fn split(epoch: u32, stamp: u64, data: pb::Data, bytes_max: usize) -> Parts {
-    // Upper bounds on the encoded size of a `Packet` and its `Data` without the items, and on the
-    // size of an item's header.
+    // Upper bounds on the encoded size of a `Data` packet without its items, and on the size of an
+    // item's header.
     const HEAD_BYTES: usize = 64;
     const ITEM_HEAD_BYTES: usize = 8;
 

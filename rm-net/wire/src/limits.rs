@@ -25,7 +25,8 @@ use super::WireError;
 /// Maximum number of items in one `Data` packet. More items are split across several packets.
 pub const ITEMS_MAX: usize = 64;
 
-/// Maximum number of steps in one recall register.
+/// Maximum number of steps in one recall. Each step asks for credit back on behalf of one waiting
+/// request.
 pub const STEPS_MAX: usize = 64;
 
 /// Maximum size of an encoded credit, in bytes.

@@ -1,9 +1,9 @@
 //! Counts the entries of the lists in an encoded message, before the message is decoded.
 //!
-//! A list entry of two bytes can occupy hundreds of bytes once it is decoded, so a limit on the
-//! frame's length does not bound memory. The scan allocates nothing. It descends only into the
-//! fields of a table, so its depth does not depend on the input. A field that leads to a list may
-//! occur once, because the decoder would merge repeated occurrences.
+//! A two-byte list entry can occupy hundreds of bytes once it is decoded, so a limit on the frame's
+//! length does not bound memory. The scan allocates nothing. It descends only into the fields
+//! listed in a static table, so its depth does not depend on the input. A message field that
+//! contains a list may occur only once, because the decoder would merge repeated occurrences.
 
 use crate::WireError;
 
@@ -17,7 +17,8 @@ pub struct Field {
 }
 
 impl Field {
-    /// Describes a field that may occur `max` times and whose messages contain the fields `inside`.
+    /// Describes a field that may occur up to `max` times. `inside` lists the nested fields to
+    /// check.
     pub const fn new(name: &'static str, number: u32, max: usize, inside: &'static [Self]) -> Self {
         assert!(inside.len() <= FIELDS_MAX);
         Self {
@@ -29,7 +30,7 @@ impl Field {
     }
 }
 
-/// Maximum number of fields on one level of a table.
+/// Maximum number of fields that a table of limits may list for one message.
 pub const FIELDS_MAX: usize = 8;
 
 /// An undecoded field of a message.
@@ -130,13 +131,14 @@ fn malformed(detail: &str) -> WireError {
     }
 }
 
-/// Compares a table with its schema. Tests use this to find lists that have no limit.
+/// Helpers that compare a table of limits with its protobuf schema. Tests use them to find lists
+/// that have no limit.
 pub mod schema {
     use std::collections::BTreeSet;
 
     use super::Field;
 
-    /// Returns the name and number of each list in a table.
+    /// Returns the name and field number of each repeated field in a table of limits.
     pub fn counted_lists(table: &[Field]) -> BTreeSet<(String, u32)> {
         let mut counted = BTreeSet::new();
         let mut left = vec![table];

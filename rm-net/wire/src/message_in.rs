@@ -27,7 +27,8 @@ use super::{WireError, generated as pb};
 pub(super) fn item(item: pb::Item) -> Result<Item, WireError> {
     Ok(Item {
         type_id: TypeId(item.type_id),
-        // This note is only diagnostic, so an invalid one is dropped instead of failing the packet.
+        // This description is only diagnostic, so an invalid one is dropped instead of failing the
+        // packet.
         let_go: note(item.let_go).unwrap_or_default(),
         key: key("Item.key", &item.key)?,
         capital: item.capital.as_ref().map(own_capital).transpose()?,

@@ -190,8 +190,8 @@ const fn refusal(why: Refusal) -> pb::Refusal {
     }
 }
 
-/// Converts a request's order. The result is always `Some`, because message fields in the generated
-/// structs are optional.
+/// Converts a request's ordering key. The result is always `Some`, because message fields in the
+/// generated structs are optional.
 pub(super) fn order(order: &Order) -> Option<pb::Order> {
     let class = match order.class {
         Class::Convert => pb::Class::Convert,

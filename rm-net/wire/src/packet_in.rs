@@ -13,8 +13,8 @@ use super::limits::{self, LEASE_MAX};
 use super::message_in::{item, text, unknown};
 use super::{WireError, cluster, command, generated as pb, inspect, probe};
 
-/// Converts a packet. If it has no known body, `unknown_body` is the field number of its unknown
-/// body, if any, which must come from a newer version.
+/// Converts a packet. `unknown_body` is the field number of an unrecognized body from a newer
+/// version, if any. It is used only if the packet has no known body.
 pub(super) fn packet(packet: pb::Packet, unknown_body: Option<u32>) -> Result<Packet, WireError> {
     let Some(it) = packet.body else {
         return Err(match unknown_body {
@@ -120,8 +120,9 @@ fn capital(capital: &pb::Capital) -> Result<Capital, WireError> {
     })
 }
 
-/// Extracts the ticket. A `Hello` from another wire version may omit it, so that the peer is
-/// refused with the more helpful version mismatch error.
+/// Extracts the ticket from a `Hello`. A peer with another wire version may omit the ticket. That
+/// is accepted here, so that the peer is later refused with the more helpful version mismatch
+/// error.
 fn ticket(hello: &pb::Hello) -> Result<Ticket, WireError> {
     let bytes = &hello.ticket;
     if hello.version != WIRE_VERSION && bytes.len() != TICKET_BYTES {

@@ -1,5 +1,5 @@
-//! The limit of each list in `proto/rm.proto`, which [`list_scan`](crate::list_scan) checks before
-//! decoding.
+//! The size limit for each repeated field in `proto/rm.proto`. [`list_scan`](crate::list_scan)
+//! checks these limits before decoding.
 
 use rm_core::command::RELEASED_MAX;
 use rm_core::deadlock::PATH_MAX;
@@ -92,7 +92,7 @@ const COMMANDED: &[Field] = &[Field::new("Commanded.released", 5, 1, RELEASED)];
 const RELEASED: &[Field] = &[Field::new("ReleasedOutcome.loans", 1, RELEASED_MAX, &[])];
 
 /// Rejects a packet in which a repeated field exceeds its limit. Otherwise returns the number of
-/// the first field that could be a body.
+/// the first field that could be the packet's body.
 pub(super) fn check(packet: &[u8]) -> Result<Option<u32>, WireError> {
     walk(packet, PACKET)?;
     let mut rest = packet;

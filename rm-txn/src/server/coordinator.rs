@@ -22,7 +22,8 @@ pub(super) struct Running {
     asked: BTreeSet<ServerId>,
     /// The servers that have granted all locks, with the version and the values that each reported.
     pub(super) locked: BTreeMap<ServerId, (Version, Vec<Seen>)>,
-    /// The coordinator's own part with its sums, once its objects are locked.
+    /// The coordinator's own part, with each `Add` replaced by its result. Set once the part's
+    /// objects are locked.
     own: Option<Arc<Part>>,
     /// The most recent blocking transaction.
     pub(super) behind: Option<TransactionId>,
@@ -93,8 +94,8 @@ impl ObjectServer {
         self.running.contains_key(&transaction)
     }
 
-    /// Returns the attempt of `transaction` that waits for
-    /// [`Input::Confirm`](crate::Input::Confirm).
+    /// Returns the attempt of `transaction` that is waiting for
+    /// [`Input::Confirm`](crate::Input::Confirm), if any.
     #[must_use]
     pub fn awaits_confirmation(&self, transaction: TransactionId) -> Option<Attempt> {
         let running = self.running.get(&transaction)?;
@@ -275,14 +276,14 @@ impl<S: Storage> ServerTransition<'_, S> {
         }
     }
 
-    /// Commits an attempt that was waiting for its client.
+    /// Commits an attempt that was waiting for its client's confirmation.
     pub(super) fn confirm(&mut self, of: (TransactionId, Attempt)) {
         if self.server.awaits_confirmation(of.0) == Some(of.1) {
             self.decide(of.0);
         }
     }
 
-    /// Ends an attempt that was waiting for its client, without refusing the transaction.
+    /// Ends an attempt that its client did not confirm, without refusing the transaction.
     pub(super) fn unconfirmed(&mut self, of: (TransactionId, Attempt)) {
         if self.server.awaits_confirmation(of.0) == Some(of.1) {
             self.give_up(of.0);
@@ -318,7 +319,8 @@ impl<S: Storage> ServerTransition<'_, S> {
             self.tell(transaction, Outcome::Read(seen));
         } else {
             self.server.version = version;
-            // A sum has no version yet. Values that a writing transaction reads are not reported.
+            // Keep only the results of `Add` steps, which have no version yet. Values that a
+            // writing transaction reads are not reported.
             seen.retain(|seen| seen.version == 0 && seen.value.is_some());
             seen.iter_mut().for_each(|sum| sum.version = version);
             applied = self
@@ -381,7 +383,8 @@ impl<S: Storage> ServerTransition<'_, S> {
         if let Some(by) = running.map(|running| running.behind) {
             self.refuse(transaction, Refusal::Withdrawn { by });
         } else if self.server.commit_state(transaction, self.storage) == CommitState::Unknown {
-            // Record the refusal, so that a request that the withdrawal overtook cannot commit.
+            // Record the refusal, so that the transaction cannot commit if its request arrives
+            // after the withdrawal.
             let refusal = Refusal::Withdrawn { by: None };
             self.server.refusals.add(transaction, refusal);
         }

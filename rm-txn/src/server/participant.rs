@@ -24,7 +24,7 @@ pub(super) struct Guest {
     pub(super) state: GuestState,
 }
 
-/// The state of a part.
+/// The state of a transaction's part at a participant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum GuestState {
     /// The part is waiting for its locks, or for the storage to check it.
@@ -122,9 +122,9 @@ impl<S: Storage> ServerTransition<'_, S> {
         self.ask(Locker::Part(id), wanted);
     }
 
-    /// Returns the first blocker of a new part, and whether the part may wait although it holds
-    /// locks at other servers. It may wait if all holders are only applying their changes and no
-    /// other request is queued. Returns `None` if nothing blocks the part.
+    /// Returns the first blocker of a new part, and whether the part may wait even though its
+    /// transaction holds locks at other servers. The part may wait if all holders are only applying
+    /// their changes and no other request is queued. Returns `None` if nothing blocks the part.
     fn first_blocker(&self, wanted: &Wanted) -> Option<(Option<TransactionId>, bool)> {
         let blockers = self.server.locks.blockers(wanted);
         let first = blockers.first?;
@@ -161,7 +161,7 @@ impl<S: Storage> ServerTransition<'_, S> {
         }
     }
 
-    /// Continues a part that has acquired all of its locks.
+    /// Continues processing a part that has acquired all of its locks.
     pub(super) fn on_guest_locks(&mut self, id: PartId) {
         let Some(Guest {
             attempt,

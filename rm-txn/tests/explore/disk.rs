@@ -11,7 +11,7 @@ use rm_txn::{
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Disk {
     id: Option<ServerId>,
-    /// The transactions that changed its objects, in order.
+    /// The transactions that changed objects on this disk, in order.
     pub(crate) log: Vec<TransactionId>,
     objects: BTreeMap<Key, (Version, Option<Value>)>,
     parts: BTreeMap<PartId, (Attempt, PartState)>,

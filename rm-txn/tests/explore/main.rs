@@ -63,7 +63,7 @@ struct Visit {
     place: usize,
     /// The lowest index of an open state that is reachable from this one (Tarjan's low-link).
     back_to: usize,
-    /// Whether this state is final or can leave its strongly connected component.
+    /// Whether this state is final, or leads to a state outside its strongly connected component.
     leads_on: bool,
 }
 
@@ -261,8 +261,8 @@ fn two_conflicting_transactions_with_slow_storage() {
     });
 }
 
-/// A transaction may wait for the third one's changes while it holds the other object, but only if
-/// no other request is queued.
+/// A transaction that holds one object may wait for the third transaction's changes to the other
+/// object to be applied, but only if no other request is queued.
 #[test]
 fn two_conflicting_transactions_behind_a_third_with_slow_storage() {
     explore(&Scenario {
@@ -328,7 +328,7 @@ fn write_skew_is_prevented() {
     });
 }
 
-/// A record moves from one server to the other and back, so both reads can find nothing.
+/// A record moves from one server to the other and back, so a reader can find it at neither server.
 #[test]
 fn a_snapshot_is_consistent_while_objects_are_created_and_deleted() {
     let moves = |from, to| (0, vec![(from, Does::Delete), (to, Does::Write)]);

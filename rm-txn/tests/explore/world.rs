@@ -61,7 +61,8 @@ pub(crate) struct Scenario {
     /// Whether participants query an outcome only when no message about the attempt is in flight.
     /// This reduces the number of interleavings in larger models.
     pub(crate) is_patient: bool,
-    /// The first transaction runs under a lock that passes to a successor.
+    /// Whether the first transaction runs under a distributed lock that later passes to another
+    /// client.
     pub(crate) is_fenced: bool,
 }
 
@@ -71,7 +72,7 @@ enum Told {
     Nothing,
     Committed,
     /// Refused by this incarnation of the coordinator. Requests to an incarnation are lost when it
-    /// ends, so a duplicate cannot reach a later one.
+    /// ends, so a duplicate request cannot reach a later incarnation.
     Refused(u64),
 }
 
@@ -98,7 +99,8 @@ pub(crate) struct World {
     net: Vec<(u128, Rc<Envelope>)>,
     told: Vec<Told>,
     left: Budget,
-    /// The reads of the reader, each with the length of the server's log at that time.
+    /// The reads that the snapshot reader has made, each with the length of the server's log at
+    /// that time.
     seen: Vec<(usize, ReadRound)>,
     handover: Handover,
     attempts: u64,
@@ -180,8 +182,8 @@ impl World {
         };
         let push: &mut Push<'_> = &mut push;
         let name = |make: &dyn Fn() -> String| if is_named { make() } else { String::new() };
-        // A client that learns a decided outcome affects nothing else, so other interleavings need
-        // not be explored.
+        // Reporting an already decided outcome to a client affects nothing else, so other
+        // interleavings need not be explored.
         let hears = |transaction: &usize| {
             let (coordinator, _) = &scenario.transactions[*transaction];
             self.told[*transaction] == Told::Nothing

@@ -1,5 +1,5 @@
-//! Tests of trace contexts on the wire. They are carried in notes, and an invalid context is
-//! ignored.
+//! Tests of trace contexts on the wire. A context is carried in a request's description (`Note`),
+//! and an invalid context is ignored.
 
 use rm_core::id::NOTE_BYTES_MAX;
 use rm_core::trace::TraceContext;
@@ -10,7 +10,8 @@ fn trace() -> TraceContext {
     TraceContext::new(0xab, 0xcd, 1).expect("the IDs are nonzero")
 }
 
-/// Returns a traced want, which also carries the note of the request that released the credit.
+/// Returns an item with a traced `Want` message. The item also carries the description of the
+/// request that released the credit.
 fn traced() -> Item {
     let note = Note::with_trace("w", "", "n", Some(trace()));
     let Message::Want(want) = want() else {

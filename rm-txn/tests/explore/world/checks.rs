@@ -27,7 +27,8 @@ impl World {
         self.late_write()
     }
 
-    /// Checks that each committed addition reported its place in the order of additions.
+    /// Checks that each committed `Add` of 1 reported a sum equal to its position in the server's
+    /// log.
     fn wrong_sum(&self, scenario: &Scenario) -> Option<String> {
         for (server, (_, node)) in self.nodes.iter().enumerate() {
             for (before, id) in node.disk.log.iter().enumerate() {

@@ -11,17 +11,17 @@ use crate::disk::Disk;
 /// The state of a server whose last write failed.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct FailedWrite {
-    /// The contents that the next start finds.
+    /// The disk contents that the server would find after a restart.
     written: Disk,
     in_doubt: InDoubt,
 }
 
 impl World {
-    /// Delivers a message whose write arrives but is reported as failed. Returns `false` if the
-    /// message causes no write.
+    /// Delivers a message that causes a write, which reaches the disk but is reported as failed.
+    /// Returns `false` if the message causes no write.
     pub(super) fn deliver_and_fail(&mut self, server: usize, input: Input) -> bool {
         let before = self.nodes[server].1.disk.clone();
-        // The driver executes no effects of a failed write.
+        // After a failed write, the driver does not execute the input's effects.
         drop(self.effects(server, input));
         let written = self.nodes[server].1.disk.clone();
         if super::print_of(&written) == super::print_of(&before) {
@@ -53,7 +53,8 @@ impl World {
         effects
     }
 
-    /// Adds the two ways in which a failure ends.
+    /// Adds the two steps that can end a write failure: a later write succeeds, or the server
+    /// restarts.
     pub(super) fn recovery_steps(
         &self,
         server: usize,

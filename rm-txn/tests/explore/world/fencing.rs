@@ -1,6 +1,8 @@
-//! Transaction 0 runs under a distributed lock that passes to a successor at any moment.
+//! A model in which transaction 0 runs under a distributed lock that may pass to another client
+//! (the successor) at any moment.
 //!
-//! The successor only reads, so no high-water mark rises. It must never see an object change.
+//! The successor only reads, so it raises no fencing high-water mark. It must never see an object
+//! change.
 
 use rm_txn::{Attempt, Input};
 

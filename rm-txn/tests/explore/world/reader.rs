@@ -25,7 +25,8 @@ impl World {
         })
     }
 
-    /// Makes the next read, and starts again if the second round differs from the first.
+    /// Performs the reader's next read, and restarts the snapshot if the second round differs from
+    /// the first.
     pub(super) fn reader_step(
         &self,
         of: [usize; 2],
