@@ -34,7 +34,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the response to a query.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a disconnect to complete. The wait is extended only while the server is
-/// still receiving the messages that precede the `Bye`.
+/// still receiving the messages that precede the final `Bye` packet.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The default server address.
 pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7600";
@@ -99,7 +99,7 @@ pub struct Client {
 impl Drop for Client {
     fn drop(&mut self) {
         if self.is_inherited() {
-            // The leaked clone keeps every shared part alive, so none of their destructors runs.
+            // Leak a clone, so that a forked child runs no destructor of the inherited state.
             std::mem::forget(self.clone());
         }
     }
@@ -192,7 +192,7 @@ impl Client {
         Arc::clone(&self.objects)
     }
 
-    /// Asks the lock service about the hold with `token`. Returns `None` if an old server refuses.
+    /// Checks whether the hold with `token` is live. Returns `None` if an old server refuses.
     #[cfg(feature = "txn")]
     pub(crate) async fn check_hold(
         &self,
@@ -250,8 +250,8 @@ impl Client {
     }
 
     /// Asks the transaction coordinator `node` for the outcome of a transaction.
-    /// [`CommitError::Unknown`] contains the coordinator's name. Its answer is authoritative even
-    /// if other servers are unreachable.
+    /// [`CommitError::Unknown`] contains the coordinator's name. The coordinator's answer is
+    /// authoritative even if other servers are unreachable.
     ///
     /// # Errors
     ///
@@ -313,8 +313,8 @@ impl Client {
     }
 
     async fn ask(&self, query: Query) -> Result<Answer, InspectError> {
-        // Send a query about a resource to its root, which has the most information. Any member can
-        // answer the other queries.
+        // Send a query about a resource to that resource's root server, which has the most
+        // information. Any member can answer the other queries.
         let root = match &query {
             Query::Show { type_id, key } => {
                 let view = self.domain.view();
@@ -346,7 +346,7 @@ impl Client {
         self.lease().is_some()
     }
 
-    /// Returns `true` if the client belongs to a process that this one was forked from.
+    /// Returns `true` if this process inherited the client from its parent through `fork`.
     ///
     /// An inherited client cannot be used. Connect a new one instead.
     #[must_use]
@@ -404,14 +404,14 @@ impl Client {
         self.shut_down_gracefully(within).await
     }
 
-    /// Disconnects and waits for the server to acknowledge it.
+    /// Disconnects and waits for the server to acknowledge the disconnect.
     ///
     /// All credit is returned immediately, together with any values that this client wrote.
     /// Remaining guards are lost. This method is cancel safe: the client disconnects even if the
     /// future is dropped.
     ///
-    /// Closing takes at most one second unless there is still something to return. In that case it
-    /// continues while the server makes progress, for up to one minute. If the connection is
+    /// Closing takes at most one second unless credit or values remain to be returned. In that case
+    /// it continues while the server makes progress, for up to one minute. If the connection is
     /// broken, the client waits up to half the lease (7.5 s by default) to reconnect or for another
     /// cluster member to take over.
     pub async fn close(&self) {

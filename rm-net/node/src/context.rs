@@ -64,7 +64,8 @@ const BUDGET_MAX: usize = 1_024;
 
 /// The peers to flush when this thread has finished processing a packet.
 struct DeferredFlushes {
-    /// The context that is processing the packet. Flushes for other contexts are not deferred.
+    /// Identifies the context that is processing the packet. Flushes for other contexts are not
+    /// deferred.
     context: Incarnation,
     peers: SmallVec<[PeerId; 8]>,
 }
@@ -73,8 +74,9 @@ thread_local! {
     static DEFERRED_FLUSHES: RefCell<Option<DeferredFlushes>> = const { RefCell::new(None) };
 }
 
-/// The host of one domain. Its tasks hold a strong reference to the context but only a weak one to
-/// the domain, so they stop when the domain is no longer used.
+/// The environment in which one domain (a set of resources) runs. The context's tasks hold a strong
+/// reference to the context but only a weak one to the domain, so they stop when the domain is no
+/// longer used.
 pub(crate) struct NodeContext {
     pub(crate) name: String,
     /// Runs the context's tasks.
@@ -107,7 +109,7 @@ pub(crate) struct NodeContext {
     pub(crate) objects: Arc<OnceLock<Arc<dyn ObjectService>>>,
     /// Pending queries to peers.
     pub(crate) queries: PendingQueries,
-    /// Quota for the pending wants of all debtors.
+    /// Limits the total number of pending wants (requests for credit) from all debtors.
     pub(crate) wants: Mutex<Quota>,
     /// Counters for metrics.
     #[cfg(feature = "metrics")]
@@ -191,12 +193,12 @@ impl NodeContext {
         self.node_state.domain()
     }
 
-    /// Returns a handle to the domain that counts as a user of it.
+    /// Returns a handle to the domain. Like an application's handle, it keeps the domain in use.
     pub(crate) fn domain_in_use(&self) -> Option<Domain> {
         self.node_state.domain.get()?.upgrade_as_user()
     }
 
-    /// Returns the counts of this context and its domain, for metrics.
+    /// Returns the metric counters of this context and its domain.
     #[cfg(feature = "metrics")]
     pub(crate) fn counted<'a>(&'a self, domain: &'a Domain) -> NodePart<'a> {
         NodePart {
@@ -213,8 +215,8 @@ impl NodeContext {
         PacketBatch::start(self)
     }
 
-    /// Records that this thread must flush `to` later. Returns `false` if flushes are not being
-    /// deferred for this context.
+    /// Records that this thread must flush the peer `to` later. Returns `false` if flushes are not
+    /// being deferred for this context.
     fn defer_flush(&self, to: PeerId) -> bool {
         let noted = DEFERRED_FLUSHES.try_with(|gathered| {
             let mut gathered = gathered.borrow_mut();
@@ -228,8 +230,8 @@ impl NodeContext {
             }
             true
         });
-        // A thread that is exiting defers nothing. It can still get here, because it may drop
-        // guards after this thread-local is destroyed.
+        // A thread that is exiting defers nothing. Such a thread can still reach this code, because
+        // it may drop lock guards after the thread-local has been destroyed.
         noted.unwrap_or(false)
     }
 
@@ -266,8 +268,8 @@ impl NodeContext {
         }
     }
 
-    /// Returns `true` if this node has sent its claims to every creditor with which it has a
-    /// session.
+    /// Returns `true` if this node has sent its claims (reports of the credit that it has already
+    /// borrowed) to every creditor with which it has a session.
     pub(crate) fn has_claimed(&self) -> bool {
         let is_claiming = self.domain().is_some_and(|domain| domain.is_claiming());
         let mut peers = self.peers.all().into_iter();
@@ -346,7 +348,8 @@ impl Host for NodeContext {
     fn queue(&self, to: PeerId, item: Item) {
         if let Some(peer) = self.peers.get(to) {
             if matches!(item.message, Message::Grant(_) | Message::Deny { .. }) {
-                // This message answers one of the peer's wants.
+                // A grant or denial answers one of the peer's requests, so free that request's
+                // quota slots.
                 for wants in [&peer.wants, &self.wants] {
                     let mut wants = wants.lock().unpoisoned();
                     wants.give_back();
@@ -435,7 +438,8 @@ impl Host for NodeContext {
     }
 
     fn may_block(&self) -> bool {
-        // Not a `Once`, which a forked child may inherit in the locked state.
+        // Use an atomic instead of a `Once`, which a forked child could inherit in the locked
+        // state.
         static HAS_WARNED: AtomicBool = AtomicBool::new(false);
         let present = tokio::runtime::Handle::try_current().ok();
         let Some(present) = present.filter(|_| is_in_task()) else {

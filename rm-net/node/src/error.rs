@@ -126,8 +126,8 @@ pub enum StartError {
     System(#[from] io::Error),
 }
 
-/// Returns the first remedy for an unusable data directory. An error about the directory's
-/// contents names its own remedy.
+/// Returns the first part of the advice for an unusable data directory. An error about the
+/// directory's contents already includes a remedy, so only a connecting word is returned for it.
 fn remedy(source: &io::Error) -> &'static str {
     match source.kind() {
         io::ErrorKind::InvalidData => "otherwise ",
@@ -232,8 +232,8 @@ impl ConnectError {
         match self {
             // A socket's permissions are set shortly after it is created.
             Self::SocketDenied { .. } => true,
-            // Either a successor will replace the server, as after a crash, or the server is still
-            // joining its cluster.
+            // The refusal is temporary if the server is stopping and will be replaced, as after a
+            // crash, or is still joining its cluster.
             Self::Refused { code, .. } => matches!(code, RefuseCode::Stopping),
             Self::BadName(_)
             | Self::BadEndpoint(_)

@@ -4,8 +4,8 @@
 //! A fenced file consists of three files in one directory:
 //!
 //! * `NAME` holds the content. It is always complete, and any program may read it.
-//! * `NAME.fence` holds the high-water [`HighWaterMark`], which is the highest token that has
-//!   written.
+//! * `NAME.fence` holds the [`HighWaterMark`] (the *mark*), which is the highest token that has
+//!   been used for a write.
 //! * `NAME.lock` is locked with `flock` while a writer checks its token and replaces the content.
 //!   It is never replaced, because a lock on a replaced file would not exclude other writers.
 //!
@@ -22,9 +22,9 @@
 //! writer overwrites any leftover temporary files. The mark is raised *before* the content is
 //! replaced, so the content's token never exceeds the mark.
 //!
-//! For the same reason, a reader needs no lock. It reads the content first and the mark second. If
-//! that mark admits the reader's token, the mark that belonged to the content would have admitted
-//! it too.
+//! For the same reason, a reader needs no lock. It reads the content first and the mark second. The
+//! mark only rises, so if it admits the reader's token, the mark at the time when the content was
+//! written would have admitted the token too.
 //!
 //! Writers never wait. If the file is locked, the write fails with [`FencedFileError::Busy`]. The
 //! distributed lock that issued the token already excludes other valid holders, so the competing
@@ -44,7 +44,7 @@ use thiserror::Error;
 
 use crate::sys::durable::{ExclusiveFlock, found, publish, stage};
 
-/// Maximum size of the mark file: twenty digits and a newline.
+/// Maximum size of the high-water mark file: twenty digits and a newline.
 const MARK_BYTES_MAX: u64 = 21;
 
 /// A file that is replaced atomically and rejects writes with stale fencing tokens.
@@ -69,7 +69,7 @@ pub struct FencedFile {
     content: PathBuf,
     mark: PathBuf,
     lock: PathBuf,
-    /// Keeps the other paths valid.
+    /// The resolved directory, kept so that the paths in the other fields stay valid.
     _dir: FixedPath,
 }
 
@@ -122,7 +122,7 @@ impl FencedFile {
     /// Returns a [`FencedFileError`] if a holder with a later token has written, or if the content
     /// or the mark cannot be read.
     pub fn read(&self, token: u64) -> Result<Option<Vec<u8>>, FencedFileError> {
-        // Read the content before the mark. See the module documentation.
+        // Read the content before the high-water mark. See the module documentation.
         let content = found(fs::read(&self.content)).map_err(at(&self.content))?;
         let admitted = self.mark()?.admit_read(token);
         admitted.map_err(|refused| self.refused(refused))?;
@@ -153,7 +153,7 @@ impl FencedFile {
         self.replace(token, None, &mut |_| Ok(()))
     }
 
-    /// Returns the high-water mark, which is the highest token that has written.
+    /// Returns the high-water mark, which is the highest token that has been used for a write.
     ///
     /// # Errors
     ///
@@ -188,7 +188,8 @@ impl FencedFile {
             .map_err(at(&self.content))
     }
 
-    /// Performs steps 2 to 4. The caller holds the lock and has checked the token.
+    /// Performs steps 2 to 4 of a write (see the module documentation). The caller holds the lock
+    /// and has checked the token.
     fn replace_locked(
         &self,
         mark: HighWaterMark,
@@ -260,13 +261,14 @@ pub enum FencedFileError {
         /// The path of the lock file.
         lock: PathBuf,
     },
-    /// The mark file is invalid, so the last writer's token is unknown. Nothing was written.
+    /// The high-water mark file is invalid, so the last writer's token is unknown. Nothing was
+    /// written.
     #[error(
         "{} is damaged: replace its content with one line containing an odd number higher \
          than every token issued so far, such as the token of a newly acquired write guard", path.display()
     )]
     Damaged {
-        /// The path of the mark file.
+        /// The path of the high-water mark file.
         path: PathBuf,
     },
     /// An I/O operation on the file or its directory failed.

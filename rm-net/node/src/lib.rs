@@ -24,7 +24,7 @@
 //!
 //! # Log targets
 //!
-//! Users' log filters name targets such as `rm_net::server`. Each file that logs therefore declares
+//! Users filter logs by targets such as `rm_net::server`. Each file that logs therefore declares
 //! its target as `LOG_TARGET`. A target starts with `rm_net` and does not change when its file
 //! moves.
 

@@ -72,7 +72,8 @@ pub struct Node {
     addresses: Vec<Address>,
     /// The state of the sessions with the node's creditors, if it has any.
     phase: Option<watch::Receiver<ClientPhase>>,
-    /// The node's cluster membership, if any. For a member, `domain` is the borrower's domain.
+    /// The node's cluster membership, if any. On a member, `domain` belongs to the part that
+    /// borrows credit, not to the part that lends it.
     #[cfg(feature = "etcd")]
     member: Option<Arc<ClusterMember>>,
 }
@@ -80,7 +81,7 @@ pub struct Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if self.is_inherited() {
-            // The leaked clone keeps every shared part alive, so none of their destructors runs.
+            // Leak a clone, so that a forked child runs no destructor of the inherited state.
             std::mem::forget(self.clone());
         }
     }
@@ -164,7 +165,7 @@ impl Node {
         &self.domain
     }
 
-    /// Returns `true` if the node belongs to a process that this one was forked from.
+    /// Returns `true` if this process inherited the node from its parent through `fork`.
     ///
     /// An inherited node cannot be used. Stopping or dropping it has no effect on the parent.
     #[must_use]
@@ -178,7 +179,7 @@ impl Node {
         self.domain.totals()
     }
 
-    /// Returns the histogram of the times that debtors waited for this node's grants.
+    /// Returns a histogram of how long debtors waited for this node's grants.
     pub(crate) fn waits(&self) -> Waits {
         #[cfg(feature = "etcd")]
         if let Some(registration) = self
@@ -227,8 +228,8 @@ impl Node {
         self.address
     }
 
-    /// Returns `true` if the node can grant locks. A standalone node always can. A relay or cluster
-    /// member can while it has a session with a creditor.
+    /// Returns `true` if the node can grant locks. This is always true for a standalone node. For a
+    /// relay or cluster member, it is true while the node has a session with a creditor.
     #[must_use]
     pub fn is_connected(&self) -> bool {
         if self.is_inherited() {
@@ -238,8 +239,8 @@ impl Node {
         phase.is_none_or(|phase| matches!(*phase.borrow(), ClientPhase::Connected { .. }))
     }
 
-    /// Stops denying client requests during shutdown. Until they time out, the requests wait for
-    /// the server that replaces this one, as they do after a crash.
+    /// Stops denying client requests during shutdown. The requests instead wait for the server that
+    /// replaces this one, as they do after a crash, or until they time out.
     pub(crate) fn leave_clients_waiting(&self) {
         self.context.leave_clients_waiting();
     }
@@ -286,15 +287,16 @@ impl Node {
     /// the last member of a cluster. Other members hand theirs over in [`drain`](Self::drain).
     ///
     /// Locks held by this process are lost immediately, and its requests fail. Clients keep their
-    /// locks until their leases expire, and the next start waits for that. This method is cancel
-    /// safe: the node stops even if the future is dropped.
+    /// locks until their leases expire, and a restarted node waits for those leases. This method is
+    /// cancel safe: the node stops even if the future is dropped.
     ///
     /// A relay (a node with a [creditor](NodeBuilder::creditor)) first returns the values that were
     /// written through it. It disconnects from its creditor as soon as none of its clients has a
-    /// valid lease, provided that this happens within one second or that its threads keep running.
-    /// Otherwise the creditor reclaims the credit when the relay's lease expires. Values that the
-    /// relay's clients have written and still cache are then marked as possibly stale. To avoid
-    /// that, call [`shut_down_gracefully`](Self::shut_down_gracefully) first, which recalls them.
+    /// valid lease, provided that this happens within one second or that the relay's threads keep
+    /// running. Otherwise the creditor reclaims the credit when the relay's lease expires. Values
+    /// that the relay's clients have written and still cache are then marked as possibly stale. To
+    /// avoid that, first call [`shut_down_gracefully`](Self::shut_down_gracefully), which recalls
+    /// those values.
     ///
     /// In a forked child, this method does nothing and reports an unclean stop.
     pub async fn stop(&self) -> StopReport {
@@ -308,7 +310,8 @@ impl Node {
             return self.stop_member(Arc::clone(member)).await;
         }
         if self.phase.is_some() {
-            // Do this before the domain shuts down, because it cannot return anything afterwards.
+            // Return the values first, because the domain cannot return anything after it shuts
+            // down.
             self.domain.return_values();
             self.context.stopping.cancel();
         }
@@ -316,7 +319,8 @@ impl Node {
         // Shut down before unlocking the directory, or this node and its successor could both grant
         // locks.
         self.domain.shut_down();
-        // Save before the sessions end, because the ledgers refer to their debtors.
+        // Save the ledgers before the sessions end, because the ledgers refer to those sessions'
+        // debtors.
         let ledgers = self.server.as_ref().and_then(|server| server.save());
         self.context.stopping.cancel();
         let Some(server) = &self.server else {

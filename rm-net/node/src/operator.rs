@@ -27,7 +27,8 @@ use crate::transport::{self, Stream, Transport};
 
 /// How long to wait for a response.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// An operator borrows nothing, so it never sends sequenced messages.
+/// The smallest possible send window. An operator borrows nothing, so it never sends sequenced
+/// messages.
 const WINDOW: Window = Window { items: 1, bytes: 1 };
 
 /// An administrative connection to one server, for sending queries and commands.

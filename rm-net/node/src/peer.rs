@@ -15,8 +15,8 @@
 //! also be taken while the output lock is held. A resource lock is never taken while either of
 //! those is held, and no lock is held across `.await`.
 //!
-//! **Ordering.** Only the session's own task delivers its messages and events. Nothing is therefore
-//! delivered after the session has ended, and nothing from one connection is delivered after
+//! **Ordering.** Only the session's own task delivers its messages and events. As a result, nothing
+//! is delivered after the session has ended, and nothing from one connection is delivered after
 //! something from the next. To end a session, other tasks ask the session's task
 //! ([`Peer::supersede`]).
 //!
@@ -64,8 +64,8 @@ mod writer;
 pub(crate) use self::session_task::DISCONNECT_MAX;
 
 /// Limit on the data that may await a peer's acknowledgment. Exceeding it means that the peer is
-/// not reading and that the queued messages cannot be merged. The window is large enough to grant
-/// all of a session's waiting wants together, including their values.
+/// not reading and that the queued messages cannot be merged. The window is large enough to hold
+/// grants, including their values, for all of a session's waiting requests.
 pub(crate) const WINDOW: Window = Window {
     items: 1 << 20,
     bytes: 512 << 20,
@@ -115,23 +115,24 @@ pub(crate) struct Peer {
     aside: Mutex<VecDeque<Body>>,
     /// Set while the reader is processing input. The reader flushes when it has finished.
     is_reading: AtomicBool,
-    /// Set if the most recent grants arrived as a batch and no renewal has been answered since.
+    /// Set if the most recent grants arrived as a batch and no lease renewal has been answered
+    /// since. Writes are coalesced while this is set.
     had_batch: AtomicBool,
     lease: OnceLock<Arc<LeaseDeadline>>,
-    /// Set if the window overflowed. A message was then dropped, so the session is unusable.
+    /// Set if the send window overflowed. A message was then dropped, so the session is unusable.
     overrun: OnceLock<WindowFull>,
     is_superseded: AtomicBool,
     is_dismissed: AtomicBool,
     /// Canceled when the session has ended and its loans have been reclaimed.
     pub(crate) over: CancellationToken,
-    /// The creditor's count of this peer's waiting wants.
+    /// On the creditor's side, the count of this peer's waiting wants (requests for credit).
     pub(crate) wants: Mutex<Quota>,
     /// A single permit, which limits the peer to one command at a time.
     pub(crate) commands: Arc<Semaphore>,
     /// One permit for each query from the peer that may be processed concurrently.
     pub(crate) queries: Arc<Semaphore>,
-    /// One permit for each hold check that may be in flight to the peer, which drops excess
-    /// queries.
+    /// One permit for each hold check that may be in flight to the peer. The limit is needed
+    /// because the peer drops excess queries.
     pub(crate) hold_checks: Semaphore,
 }
 
@@ -189,9 +190,9 @@ impl Peer {
         }
     }
 
-    /// Asks this session to end because the same debtor incarnation has opened a newer one. The
-    /// session's own task ends it. If another task did, the end could overtake messages that this
-    /// task has received but not yet delivered.
+    /// Asks this session to end because the same debtor process has opened a newer session. The
+    /// session's own task ends it. If another task did so, the termination could overtake messages
+    /// that the session's task has received but not yet delivered.
     pub(crate) fn supersede(&self) {
         // Release pairs with the acquire in `is_superseded`.
         self.is_superseded.store(true, Ordering::Release);
@@ -202,8 +203,8 @@ impl Peer {
         self.is_superseded.load(Ordering::Acquire)
     }
 
-    /// Asks this creditor session to end. The session's task sends a `Bye`, then waits for the
-    /// debtor to respond or for its lease to expire.
+    /// Asks this session with a debtor to end. The session's task sends a `Bye`, then waits for the
+    /// debtor to respond or for the debtor's lease to expire.
     pub(crate) fn dismiss(&self) {
         // Release pairs with the acquire in `is_dismissed`.
         self.is_dismissed.store(true, Ordering::Release);
@@ -214,12 +215,13 @@ impl Peer {
         self.is_dismissed.load(Ordering::Acquire)
     }
 
-    /// Records that all claims for the view of `epoch` have been queued.
+    /// Records that all claims to previously borrowed credit have been queued for the view of
+    /// `epoch`.
     pub(crate) fn say_claims(&self, epoch: u32) {
         self.state().session.say_claims(epoch);
     }
 
-    /// Returns `true` if the window has capacity for many more messages.
+    /// Returns `true` if the send window has capacity for many more messages.
     pub(crate) fn has_room(&self) -> bool {
         self.state().session.has_room()
     }
@@ -245,8 +247,8 @@ impl Peer {
 
     /// Processes all packets in `input`, then writes the responses.
     ///
-    /// A packet from a view that has not been adopted yet is left in `held`, and all later packets
-    /// remain in `input`.
+    /// A packet that belongs to a view that this node has not adopted yet is left in `held`, and
+    /// all later packets remain in `input`.
     fn on_input(
         &self,
         connection: &Arc<Connection>,
@@ -365,11 +367,11 @@ impl Peer {
     fn input(&self, f: impl FnOnce(&mut SessionState)) {
         let mut state = self.state();
         f(&mut state);
-        // End the lease before any thread can write the final packet, which allows the creditor to
-        // lend the credit again.
+        // End the lease before any thread can write the final packet, because that packet allows
+        // the creditor to lend the credit again.
         if state.session.is_terminated()
             && let Some(lease) = self.lease.get()
-            // Check first, so that an expired lease is recorded as expired.
+            // Check the lease before ending it, so that an expired lease is recorded as expired.
             && lease.is_good(read_lease_clock())
         {
             lease.end();
@@ -403,8 +405,8 @@ impl Peer {
         self.act(tell(handler), |session, _, fx| session.lapse(fx));
     }
 
-    /// For a creditor session, returns when the loans will be reclaimed unless the debtor renews
-    /// its lease.
+    /// For a session with a debtor, returns the time at which the loans will be reclaimed unless
+    /// the debtor renews its lease.
     pub(crate) fn take_back_at(&self) -> Option<Time> {
         self.state().session.take_back_at()
     }
@@ -418,8 +420,8 @@ impl Peer {
         self.state().session.has_unacknowledged()
     }
 
-    /// Returns `true` if the creditor has not yet been told that all claims were sent, or is
-    /// currently unreachable.
+    /// Returns `true` if the creditor is currently unreachable, or has not yet been told that this
+    /// node has sent all of its claims.
     pub(crate) fn has_unsent_claims(&self) -> bool {
         self.state().session.has_unsent_claims()
     }
@@ -510,9 +512,9 @@ const fn is_out_of_band(body: &Body) -> bool {
     )
 }
 
-/// Returns `true` if a packet can be processed before its view is adopted. This holds for the view
-/// itself and for packets that precede any view. It does not hold for a debtor's `Bye`, which does
-/// not cover resources that the new view has moved away from this node.
+/// Returns `true` if a packet can be processed before the view of its epoch is adopted. This is
+/// true of the view itself and of packets that precede any view. A debtor's `Bye` must wait,
+/// because it does not apply to resources that the new view has moved away from this node.
 const fn is_before_views(packet: &Packet, is_creditor: bool) -> bool {
     match packet.body {
         Body::View(_) | Body::Welcome(_) | Body::Gone { .. } | Body::Refuse { .. } => true,

@@ -1,4 +1,4 @@
-//! The server, which is the creditor's side of connections and manages the lifecycle of their
+//! The server, which handles the creditor's side of connections and manages the lifecycle of their
 //! sessions.
 
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ pub(crate) use self::accept::accept;
 pub(crate) use self::accept::{NoServer, non_membership_reason};
 pub(crate) use self::queries::totals_by_name;
 
-/// How long a new connection has to send its hello.
+/// How long a new connection may take to send its `Hello` packet.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of concurrent sessions per identity, including those that are only waiting for
 /// their lease to expire. The total limit is twice this number.
@@ -71,18 +71,19 @@ pub(crate) enum TreePosition {
         store: Box<Store>,
         lender: Box<Lender>,
     },
-    /// A relay. It borrows what it lends, so its own lease covers its loans if it crashes.
+    /// A relay, which borrows the credit that it lends. If the relay crashes, its own lease
+    /// protects its loans until they expire.
     Relay { creditor: String },
 }
 
 /// Overrides for a server's default limits.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ServerLimits {
-    /// How long a new connection has to send its hello.
+    /// How long a new connection may take to send its `Hello` packet.
     pub(crate) hello_timeout: Option<Duration>,
-    /// Maximum number of waiting wants across all sessions.
+    /// Maximum number of waiting wants (requests for credit) across all sessions.
     pub(crate) wants_max: Option<u64>,
-    /// This process's own incarnation, if the process takes no locks itself.
+    /// This process's own incarnation if the process takes no locks itself, and `None` otherwise.
     pub(crate) idle: Option<Incarnation>,
 }
 
@@ -92,7 +93,7 @@ pub(crate) struct Server {
     pub(crate) context: Arc<NodeContext>,
     pub(crate) config: CreditorConfig,
     pub(crate) started: Time,
-    /// The lender, which tracks the resources that this node is the root of. `None` for a relay.
+    /// The lender, which tracks the resources for which this node is the root. `None` for a relay.
     lender: Option<Mutex<Lender>>,
     /// A copy of the view that the lender has adopted, readable without waiting for the lender's
     /// lock.
@@ -100,16 +101,18 @@ pub(crate) struct Server {
     early_reports: Mutex<BTreeMap<RootId, Report>>,
     /// Notified when the lender has work to do.
     lender_changed: Notify,
-    /// Notified when another member acknowledges this member's borrowers, or when the view changes.
+    /// Notified when another member acknowledges this member's list of borrowers, or when the view
+    /// changes.
     listed: Notify,
     idle: Option<Incarnation>,
     hello_timeout: Duration,
-    /// Maximum number of waiting wants across all sessions. Further wants are refused.
+    /// Maximum number of waiting wants (requests for credit) across all sessions. Further wants are
+    /// refused.
     wants_max: u64,
     /// Rate limiter for logging failed handshakes.
     refusals: RefusalLog,
-    /// Rate limiter for logging callers that the rules do not admit. It is separate so that
-    /// unauthenticated callers cannot crowd out these entries.
+    /// Rate limiter for logging callers that the access rules reject. It is separate from
+    /// `refusals` so that unauthenticated callers cannot crowd out these log entries.
     unadmitted: RefusalLog,
     /// Rate limiter for logging sessions that are refused later during admission.
     denied: RefusalLog,
@@ -124,17 +127,17 @@ pub(crate) struct Server {
     /// For a relay, the address of its creditor.
     creditor: Option<String>,
     /// The on-disk record of outstanding loans. This lock is held both to admit a session and to
-    /// record that none is left, so the record exists before the first session and is cleared only
-    /// when there are no sessions. It may be held during slow disk I/O, so only blocking tasks take
-    /// it, and they take it before the `sessions` lock.
+    /// record that no session is left, so the record exists before the first session and is cleared
+    /// only when there are no sessions. The lock may be held during slow disk I/O, so only blocking
+    /// tasks take it. They take it before the `sessions` lock.
     notes: Mutex<LoanNotes>,
-    /// This lock is held only briefly.
+    /// The registry of sessions. This lock is held only briefly.
     sessions: Mutex<CreditorSessions>,
     /// Set when a graceful shutdown has completed. All credit has been returned, and no session
     /// will borrow any again.
     pub(crate) is_shutdown_complete: AtomicBool,
-    /// Set while a blocking maintenance task is running. If the disk hangs, only one such task
-    /// waits for it, instead of one more every second.
+    /// Set while a blocking maintenance task is running. If the disk hangs, this flag prevents
+    /// another blocked task from piling up every second.
     is_maintained: Arc<AtomicBool>,
     /// Tracks how long there has been no session.
     quiet: Mutex<Quiet>,
@@ -272,8 +275,8 @@ impl Server {
         }
         self.context.peers.add(&peer);
         if self.check_access(&hello, &pending.identity).is_err() {
-            // The rules changed after admission, and the peer was not yet in the table when they
-            // were enforced.
+            // The rules changed after admission. Enforcing them missed this peer, because it was
+            // not in the peer table yet.
             peer.dismiss();
         }
         pending.hello = Some(hello);

@@ -2,10 +2,11 @@
 //! application installs. Requires the `metrics` feature. See [`names`] for the list of metrics.
 //!
 //! Metrics are recorded in two ways, depending on their cost. The outcome of an uncached request
-//! and the duration of its hold are recorded as they happen. All other metrics are recorded only
-//! when the application calls `publish_metrics`, typically before a scrape. They come from counters
-//! that are maintained anyway (cache hits, recalls, lost locks) or from visiting each resource (the
-//! oldest holder). A cached acquisition therefore costs the same with or without metrics.
+//! and the time for which its lock is held are recorded as they happen. All other metrics are
+//! recorded only when the application calls `publish_metrics`, typically before a scrape. They come
+//! from counters that are maintained anyway (cache hits, recalls, lost locks) or from visiting each
+//! resource (the oldest holder). A cached acquisition therefore costs the same with or without
+//! metrics.
 //!
 //! **Locks.** The recorder is external code, so it is never called while a resource lock is held.
 //! Concurrent calls to `publish_metrics` are serialized.
@@ -87,7 +88,7 @@ impl Telemetry {
     }
 }
 
-/// The counts of one part of a node: its borrower or its lender.
+/// The metric counters of one part of a node, either the part that borrows or the part that lends.
 pub(crate) struct NodePart<'a> {
     pub(crate) telemetry: &'a Telemetry,
     pub(crate) domain: &'a Domain,
@@ -128,7 +129,7 @@ impl Telemetry {
 
 /// Returns how much a counter has increased since it was last published, and updates `told`.
 fn since(told: &mut u64, now: u64) -> u64 {
-    // Never decrease. A scan may briefly miss some counts while resources are becoming idle.
+    // Never report a decrease. A scan may briefly undercount while resources are becoming idle.
     let new = now.saturating_sub(*told);
     *told += new;
     new

@@ -196,7 +196,7 @@ impl Etcd {
 
 impl Drop for Etcd {
     fn drop(&mut self) {
-        // It may have been killed already.
+        // Ignore errors, because the server may have been killed already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -20,8 +20,8 @@
 //!
 //! **Readiness.** The layer is ready when the inner service is ready. Anything that the service
 //! reserves in `poll_ready`, such as a concurrency slot, stays reserved while the request waits for
-//! its lock. Place limit layers outside this layer, where they also bound the number of waiting
-//! requests.
+//! its lock. Place concurrency-limiting layers outside this layer, where they also bound the number
+//! of waiting requests.
 //!
 #![cfg_attr(not(doctest), doc = include_str!("tower_example.md"))]
 
@@ -176,8 +176,8 @@ where
     }
 }
 
-/// Acquires the lock. After a timeout, makes one `try` request, limited to
-/// [`BLOCKER_QUERY_TIMEOUT`], because its error lists the blockers.
+/// Acquires the lock. After a timeout, makes one `try` request, because the error from such a
+/// request lists the blockers. That request is limited to [`BLOCKER_QUERY_TIMEOUT`].
 async fn take(layer: &LockLayer, named: &Named, parts: &Parts) -> Result<AnyGuard, AcquireError> {
     let lock = RwLock::new(&layer.locks, named.name());
     let label = (layer.label)(parts);

@@ -9,7 +9,7 @@ use rm_core::runtime::{Domain, DomainSettings, Role};
 use crate::context::NodeContext;
 use crate::context::types::TypeList;
 
-/// How long a timed-out request waits for the server to report its blockers.
+/// How long a timed-out request waits for the server to report what blocked the request.
 const ANSWER_LIMIT: Duration = Duration::from_millis(100);
 
 /// Overrides for a domain's default limits.
@@ -17,7 +17,7 @@ const ANSWER_LIMIT: Duration = Duration::from_millis(100);
 pub(crate) struct DomainLimits {
     /// Maximum number of resources that have any state.
     pub(crate) resources_max: Option<usize>,
-    /// Maximum number of resources of one type that a single session may cause to exist.
+    /// Maximum number of resources of one type that may be created on behalf of a single session.
     pub(crate) session_resources_max: Option<usize>,
     /// Maximum size of a value in bytes.
     pub(crate) value_bytes_max: Option<usize>,

@@ -1,4 +1,5 @@
-//! Asks other nodes whether a hold is still live.
+//! Asks other nodes whether a hold (an acquired lock, identified by its fencing token) is still
+//! live.
 //!
 //! The response uses the format of a `Show` response, so nodes running earlier versions can take
 //! part.
@@ -21,7 +22,8 @@ pub(crate) const RELAY_WAIT: Duration = Duration::from_millis(1_500);
 #[cfg(feature = "txn")]
 pub(crate) const CLIENT_WAIT: Duration = Duration::from_secs(2);
 
-/// Queries the resource's creditor. Returns `None` if an old server refuses the query.
+/// Asks the resource's creditor about a hold. Returns `None` if the creditor runs an earlier
+/// version and refuses the query.
 pub(crate) async fn ask_root(
     context: &NodeContext,
     domain: &Domain,
@@ -34,7 +36,8 @@ pub(crate) async fn ask_root(
     }
 }
 
-/// Queries `peer`. Returns `None` if the peer runs an earlier version and refuses the query.
+/// Asks `peer` about a hold. Returns `None` if the peer runs an earlier version and refuses the
+/// query.
 pub(crate) async fn ask(
     context: &NodeContext,
     peer: PeerId,

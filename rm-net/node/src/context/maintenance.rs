@@ -1,10 +1,10 @@
 //! A domain's single timer task, which handles request and lease deadlines and runs periodic
 //! maintenance.
 //!
-//! **Invariant.** This task runs as long as any request is waiting. If it runs on the application's
-//! runtime (because the background thread is disabled) and that runtime shuts down, all requests
-//! fail too. Nothing else would complete them, because locks can be used from any runtime and can
-//! outlive this one.
+//! **Invariant.** This task runs as long as any request is waiting. If the task runs on the
+//! application's runtime (because the background thread is disabled) and that runtime shuts down,
+//! all waiting requests fail. They would otherwise hang, because locks can be used from any runtime
+//! and can outlive the one that runs this task.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::context::NodeContext;
 const SWEEP: Duration = Duration::from_secs(1);
 /// Maximum interval between a client's sweeps. The interval doubles while the client is idle.
 const SWEEP_MAX: Duration = Duration::from_secs(16);
-/// A deadline at most this far away is awaited with a single sleep.
+/// If a deadline is at most this far away, the task waits for it with a single sleep.
 const FINAL_SLEEP_MAX: Duration = Duration::from_millis(250);
 
 /// Spawns the maintenance task, which runs until the domain is no longer used.
@@ -58,8 +58,8 @@ fn sleep_for(remaining: Duration) -> Duration {
 }
 
 /// A guard that fails the domain's requests when the timer task ends, because nothing would time
-/// them out or read the server's responses afterwards. It first returns locally written values and
-/// disconnects.
+/// them out or read the server's responses afterwards. Before failing them, the guard sends locally
+/// written values back to the server and disconnects.
 struct Service(Arc<NodeContext>);
 
 impl Service {

@@ -15,7 +15,7 @@ pub(crate) type BoxFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
 /// The object server of a node.
 pub(crate) trait ObjectService: Send + Sync {
-    /// Serves a connection whose hello was accepted, until the connection closes.
+    /// Serves a connection whose `Hello` packet was accepted, until the connection closes.
     fn serve(self: Arc<Self>, pending: PendingConnection, welcome: Welcome) -> BoxFuture<'static>;
 
     /// Applies changed access rules to open connections and pending transactions.

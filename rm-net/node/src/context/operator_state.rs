@@ -1,7 +1,7 @@
-//! The node state that is reported to operators, and their drain command.
+//! The node state that is reported to operators, and the drain command that an operator may send.
 //!
-//! This state affects only when the node shuts down, and the application that runs the node makes
-//! that decision.
+//! This state affects only the timing of the node's shutdown. The application that runs the node
+//! decides whether to shut it down.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
@@ -27,7 +27,7 @@ pub(crate) struct OperatorState {
     coordinator: Mutex<Option<CoordinatorView>>,
     /// Number of views adopted since startup.
     views: AtomicU64,
-    /// Number of times that a lease on borrowed credit was in jeopardy.
+    /// Number of times that a lease on borrowed credit was in jeopardy (about to expire unrenewed).
     jeopardies: AtomicU64,
     /// Number of times that a debtor with outstanding loans was unresponsive for a whole lease.
     leases_lost: AtomicU64,
@@ -76,7 +76,7 @@ impl OperatorState {
             .fetch_add(loans as u64, Ordering::Relaxed);
     }
 
-    /// Returns the number of times that a lease on borrowed credit was in jeopardy.
+    /// Returns the number of times that a lease on borrowed credit was about to expire unrenewed.
     #[cfg(feature = "metrics")]
     pub(crate) fn jeopardies(&self) -> u64 {
         // Relaxed: the counter is only reported.

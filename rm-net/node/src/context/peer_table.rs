@@ -12,8 +12,8 @@ use crate::peer::Peer;
 /// The sessions of a node.
 #[derive(Default)]
 pub(crate) struct PeerTable {
-    /// There are few peers, or their IDs are consecutive, so a tree is faster than a hash map with
-    /// a DoS-resistant hasher.
+    /// The peers by ID. There are few peers, or their IDs are consecutive, so a tree is faster than
+    /// a hash map with a DoS-resistant hasher.
     peers: RwLock<BTreeMap<PeerId, Arc<Peer>>>,
     /// The most recently assigned ID. 0 is never assigned.
     last: AtomicU64,

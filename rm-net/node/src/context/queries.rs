@@ -19,7 +19,8 @@ use crate::sys::executor::Executor;
 #[derive(Debug, Default)]
 pub(crate) struct PendingQueries {
     next: AtomicU64,
-    /// Keyed by peer and query ID, so that one peer cannot answer a query sent to another.
+    /// The response channels, keyed by peer and query ID so that one peer cannot answer a query
+    /// sent to another.
     open: Mutex<Open>,
 }
 
@@ -38,7 +39,7 @@ impl PendingQueries {
         self.send(executor, peer, question, timeout).await
     }
 
-    /// Sends the packet that `query` builds from a new ID, and waits for the answer.
+    /// Calls `query` with a new query ID, sends the resulting packet, and waits for the answer.
     pub(crate) async fn send(
         &self,
         executor: &Executor,
@@ -66,7 +67,7 @@ impl PendingQueries {
         }
     }
 
-    /// Delivers a response to the waiting caller. Drops the response if there is none.
+    /// Delivers a response to the waiting caller. Drops the response if no caller is waiting.
     pub(crate) fn on_answer(&self, from: PeerId, id: u64, answer: Answer) {
         if let Some(sender) = self.lock().remove(&(from, id)) {
             // The caller may have stopped waiting.

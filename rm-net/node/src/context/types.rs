@@ -1,7 +1,7 @@
 //! The resource types registered with a node or client.
 //!
-//! Nodes may register different types. A creditor denies a want for an unknown type and reports
-//! that as the reason.
+//! Nodes may register different types. A creditor denies a request for a type that it does not
+//! know, and gives the unknown type as the reason.
 
 use core::fmt;
 use std::collections::BTreeMap;

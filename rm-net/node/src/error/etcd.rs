@@ -1,4 +1,5 @@
-//! Errors of a cluster member's connection to etcd, and the limits that they report.
+//! Errors from a cluster member's connection to etcd, and the limits that the error messages
+//! mention.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Extension traits through which `rm-cli` calls crate-private methods of public types.
 //!
-//! Public methods would become part of `rm-net`, which re-exports these types.
+//! If these methods were public, they would become part of the API of `rm-net`, which re-exports
+//! these types.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,7 +15,7 @@ use crate::{ConnectError, InspectError, Node, NodeBuilder, Operator, StartError,
 
 /// Internal methods of [`Node`].
 pub trait NodeExt {
-    /// Returns the histogram of the times that debtors waited for grants.
+    /// Returns a histogram of how long debtors waited for grants.
     fn waits(&self) -> Waits;
 
     /// Stops answering requests, so that clients wait for the next server as they do after a crash.
@@ -33,8 +34,8 @@ pub trait NodeExt {
         query: Query,
     ) -> impl Future<Output = Result<Answer, InspectError>> + Send;
 
-    /// Runs `check` on a blocking thread spawned from a session thread. Returns `true` if `check`
-    /// returned, which also shows that the session threads are running.
+    /// Spawns a task on a session thread, which in turn runs `check` on a blocking thread. Returns
+    /// `true` if `check` completed, which also shows that the session threads are running.
     fn run_health_check(
         &self,
         check: impl FnOnce() + Send + 'static,
@@ -81,8 +82,8 @@ pub trait NodeBuilderExt: Sized {
     /// Sets the highest priority that a request of this process can have.
     fn priority_max(self, priority: Duration) -> Self;
 
-    /// Declares that this process takes no locks, so other members need not wait for it after a
-    /// crash.
+    /// Declares that this process takes no locks, so other members need not wait for it after it
+    /// crashes.
     #[cfg(feature = "etcd")]
     fn only_lends(self) -> Self;
 

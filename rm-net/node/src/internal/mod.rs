@@ -35,7 +35,8 @@ pub use crate::sys::executor::available;
 pub use crate::sys::process_identity::host_name;
 pub use crate::transport::unix::{SocketFile, check_directory, place};
 
-/// Returns the counters of a new server's status report. Tests check that each has a metric.
+/// Returns the counters in a newly started server's status report. Tests check that each counter
+/// has a metric.
 #[must_use]
 pub fn initial_counters() -> Vec<(String, u64)> {
     let mut counters = totals_by_name(&Totals::default());

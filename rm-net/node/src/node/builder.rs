@@ -150,10 +150,11 @@ impl NodeBuilder {
     /// can also take locks itself. If you add several addresses, they are tried in turn. They must
     /// all belong to the same server, which may itself be a relay.
     ///
-    /// A relay neither needs nor uses a data directory, because its own lease covers its loans if
-    /// it crashes. The leases of its clients never outlast its own. If the creditor stays
-    /// unreachable until the relay's lease expires, the guards of the relay and of its clients are
-    /// therefore lost by then. Give a relay the same lease duration as the root.
+    /// A relay neither needs nor uses a data directory. If it crashes, its creditor reclaims
+    /// nothing until the relay's lease expires, and the leases of the relay's clients never outlast
+    /// that lease. So if the creditor stays unreachable, the guards of the relay and of its clients
+    /// are lost by the time the relay's lease expires. Give a relay the same lease duration as the
+    /// root.
     ///
     /// The relay starts even if its creditor is not reachable yet. Requests wait until it connects
     /// (see [`Node::is_connected`]).
@@ -190,7 +191,7 @@ impl NodeBuilder {
     /// A [data directory](Self::data_dir) is recommended but not required. With one, a member that
     /// restarts after a crash does not have to wait for the other members to detect that its
     /// previous process is unresponsive. The directory also lets a restarted member notice that
-    /// etcd has lost its data, and wait out the old leases.
+    /// etcd has lost its data, and wait for the old leases to expire.
     ///
     /// The node starts even if etcd is not reachable yet, and requests wait until it has joined
     /// (see [`Node::is_connected`]). All members must use the same [lease](Self::lease) duration,
@@ -242,8 +243,8 @@ impl NodeBuilder {
     /// Allows the node to take over the objects that its data directory stores under the node name
     /// `previous`. This renames `previous:KEY` to `NAME:KEY`.
     ///
-    /// Without this, a node refuses to start if the stored objects belong to a different name. The
-    /// call has no effect once the objects have been renamed. It implies
+    /// Without this call, a node refuses to start if the stored objects belong to a different node
+    /// name. The call has no effect once the objects have been renamed. It implies
     /// [`objects`](Self::objects).
     #[cfg(feature = "objects")]
     #[must_use]
@@ -252,8 +253,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Adds the name and address of another object server. Cluster members discover each other
-    /// without this.
+    /// Adds the name and address of another object server. Cluster members do not need this,
+    /// because they discover each other.
     #[cfg(feature = "objects")]
     #[must_use]
     pub fn object_server(mut self, node: impl Into<String>, address: impl Into<String>) -> Self {
@@ -295,8 +296,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets the maximum number of resources of one type that a single session may cause to exist on
-    /// the server. Requests for further resources are rejected. The default is 1,048,576.
+    /// Sets the maximum number of resources of one type that the server creates on behalf of a
+    /// single session. Requests for further resources are rejected. The default is 1,048,576.
     #[must_use]
     pub const fn session_resources_max(mut self, count: usize) -> Self {
         self.domain_limits.session_resources_max = Some(count);
@@ -336,14 +337,15 @@ impl NodeBuilder {
     }
 
     /// Declares that this process takes no locks, so other cluster members do not have to wait for
-    /// it after a crash.
+    /// it after it crashes.
     #[cfg(feature = "etcd")]
     pub(crate) const fn only_lends(mut self) -> Self {
         self.only_lends = true;
         self
     }
 
-    /// Sets how long a new connection has to send its hello. The default is 5 s. For tests only.
+    /// Sets how long a new connection may take to send its `Hello` packet. The default is 5 s. For
+    /// tests only.
     #[doc(hidden)]
     #[must_use]
     pub const fn hello_timeout(mut self, timeout: Duration) -> Self {

@@ -40,7 +40,7 @@ impl Node {
     ///
     /// For a resource with outstanding loans, the node asks the debtors for their holders. A debtor
     /// that does not respond within 400 ms is reported as unresponsive. A listing contains the
-    /// resources that this node is the root of or has borrowed.
+    /// resources for which this node is the root, and those that it has borrowed.
     ///
     /// Totals and listings visit every resource. With millions of resources this takes a noticeable
     /// fraction of a second, so avoid running them on a runtime thread that other tasks need. This
@@ -92,7 +92,7 @@ impl Node {
         Err(InspectError::Unavailable)
     }
 
-    /// Answers a query for a node that has no server.
+    /// Answers a query on a node that does not serve clients.
     fn answer_locally(&self, query: &Query) -> Answer {
         match query {
             Query::Status => Answer::Status(self.status()),
@@ -102,7 +102,7 @@ impl Node {
         }
     }
 
-    /// Returns the status of a node that has no server.
+    /// Returns the status of a node that does not serve clients.
     fn outline(&self) -> StatusView {
         StatusView {
             name: self.context.name.clone(),

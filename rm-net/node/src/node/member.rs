@@ -1,5 +1,5 @@
-//! A cluster member, which has two parts. The lender is the root of the resources that the view
-//! assigns to it. The borrower takes locks on resources of any member.
+//! A cluster member, which has two parts. The *lender* is the root of the resources that the
+//! cluster view assigns to this member. The *borrower* takes locks on the resources of any member.
 //!
 //! ```text
 //! coordinator ── state ──> Member ──> Registration: the lender's domain and server
@@ -11,9 +11,10 @@
 //! registration ends, and the coordinator registers the node again. The borrower keeps its credit
 //! and claims it from the new roots.
 //!
-//! **Invariants.** A lender has exactly one registration, and adopts only views that contain it.
-//! Once its membership has expired, it answers no renewals and lends nothing. This does not depend
-//! on task scheduling, because every use checks the clock.
+//! **Invariants.** A lender has exactly one registration, and adopts only views that contain that
+//! registration. Once its membership has expired, the lender answers no lease renewals and lends
+//! nothing. This does not depend on task scheduling, because every use of the membership checks the
+//! clock.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -50,7 +51,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for another member to answer a query.
 const ANSWER: Duration = Duration::from_secs(2);
 
-/// The settings used to create the lender for each registration.
+/// The settings for creating a new lender each time the member registers with the cluster
+/// coordinator.
 #[derive(Debug)]
 pub(crate) struct LenderPlan {
     pub(crate) name: String,
@@ -66,8 +68,8 @@ pub(crate) struct LenderPlan {
     pub(crate) dir: Option<Arc<MemberDir>>,
 }
 
-/// One registration of the lender, with the domain and server that last as long as the
-/// registration.
+/// The lender for one registration with the cluster coordinator. Its domain and server last as long
+/// as that registration.
 #[derive(Clone, Debug)]
 pub(crate) struct RegisteredLender {
     me: RootId,
@@ -85,7 +87,7 @@ pub(crate) struct ClusterMember {
     states: watch::Receiver<State>,
     registration: Mutex<Option<RegisteredLender>>,
     recording: watch::Sender<Recording>,
-    /// Whether the member is leaving and no longer starts lenders, because it saves its ledgers.
+    /// Set when the member is leaving and saving its ledgers, so that no new lender is started.
     is_retired: AtomicBool,
 }
 
@@ -139,7 +141,7 @@ impl ClusterMember {
             .await
     }
 
-    /// Tracks the coordinator's state until the borrower is asked to stop.
+    /// Tracks the cluster coordinator's state until the member is asked to stop.
     pub(crate) async fn run(self: Arc<Self>) {
         let recorded = async {
             if let Some(dir) = self.plan.dir.clone() {
@@ -210,8 +212,8 @@ impl ClusterMember {
         registration
             .server
             .on_good_until(state.good_until.unwrap_or(Time::ZERO));
-        // Process the founding view too, because a later view may have replaced it before this task
-        // ran.
+        // Process the cluster's founding (first) view too, because a later view may have replaced
+        // it before this task ran.
         for view in state.founding.iter().chain(&state.view) {
             let was_member = registration.server.view().is_some();
             if !was_member && !view.has(registration.me) {
@@ -220,14 +222,14 @@ impl ClusterMember {
                 tracing::warn!(target: LOG_TARGET, %view, "evicted: this node discards its ledgers and registers again");
                 self.end_registration();
             }
-            // Update the borrower after the lender, so that a debtor that learns of a view from its
-            // root finds that the root has adopted it.
+            // Update the borrower after the lender. A debtor that learns of a view from its root
+            // server can then rely on that server having adopted the view.
             self.cluster.on_view(Arc::clone(view));
         }
     }
 
-    /// Performs periodic checks. Requests a new epoch if a counter is running out, and reports a
-    /// previous process incarnation that is known to be dead.
+    /// Performs periodic checks. Requests a new epoch if a counter is about to be exhausted, and
+    /// tells the coordinator if this node's previous process incarnation is known to be dead.
     async fn maintain(&self, state: &State) {
         let needs_epoch = |registration: RegisteredLender| {
             registration.domain.needs_epoch() || registration.server.needs_epoch()

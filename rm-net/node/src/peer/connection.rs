@@ -25,13 +25,13 @@ const LINGER: Duration = Duration::from_millis(300);
 /// A connection that is not attached to a session yet, with the data already read from it.
 pub(crate) struct PendingConnection {
     pub(crate) stream: Stream,
-    /// The authenticated identity of the other end. A server is anonymous here, although its
-    /// certificate was verified.
+    /// The authenticated identity of the other end. For an outgoing connection this is anonymous,
+    /// even if the server's certificate was verified.
     pub(crate) identity: Identity,
     pub(crate) codec: PacketCodec,
     /// Bytes that were read but not decoded yet.
     pub(crate) input: BytesMut,
-    /// The peer's hello, or `None` for an outgoing connection.
+    /// The peer's `Hello` packet, or `None` for an outgoing connection.
     pub(crate) hello: Option<Hello>,
     /// The permit from the server's connection limiter.
     pub(crate) room: Option<ConnectionPermit>,
@@ -92,8 +92,8 @@ pub(crate) struct WriteBuffer {
 
 /// A current or former connection of a session.
 pub(crate) struct Connection {
-    /// Declared before `stream`, so that the record is dropped before the socket's address can be
-    /// reused.
+    /// The record of an outgoing connection. It is declared before `stream`, so that it is dropped
+    /// before the socket's address can be reused.
     _call: Option<MadeConnection>,
     /// The connection's number within its session, starting at 1.
     pub(crate) number: u64,

@@ -16,7 +16,8 @@ pub(crate) struct ConnectionLimiter {
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit {
     of_sessions: Arc<Semaphore>,
-    /// Initially a caller permit. Exchanged for a session permit once the connection has a session.
+    /// Initially a permit from the pool for new callers. It is exchanged for a session permit once
+    /// the connection has a session.
     permit: OwnedSemaphorePermit,
 }
 

@@ -27,9 +27,9 @@ pub(crate) struct SharedNodeState {
     adopted: watch::Sender<Option<u32>>,
     /// The view that is sent to debtors.
     view: RwLock<Option<Arc<View>>>,
-    /// Number of this node's creditor sessions that are currently suspending renewals for its
-    /// debtors. A session counts from its end until it is replaced, even though the credit borrowed
-    /// over it may still be valid.
+    /// Number of this node's upstream sessions that are currently suspending lease renewals for its
+    /// debtors. An upstream session is counted from when it ends until it is replaced, even though
+    /// the credit borrowed over it may still be valid.
     pub(crate) withheld: AtomicUsize,
     /// For a cluster member, the time in nanoseconds until which its membership is known to be
     /// valid.
@@ -96,8 +96,8 @@ impl SharedNodeState {
         view.as_ref().filter(|view| view.epoch() > epoch).cloned()
     }
 
-    /// Advances the local timestamp to the one in a packet header, unless that one is implausibly
-    /// far ahead.
+    /// Advances the local timestamp to `stamp`, which comes from a packet header, unless `stamp` is
+    /// implausibly far ahead.
     pub(crate) fn observe(&self, stamp: Stamp) {
         let Some(domain) = self.domain() else {
             return;
@@ -127,7 +127,7 @@ impl SharedNodeState {
         }
     }
 
-    /// Sets the time from which renewals are no longer answered.
+    /// Sets the time at which the membership expires. After that, lease renewals are not answered.
     pub(crate) fn set_good_until(&self, until: Time) {
         self.good_until.store(until.as_nanos(), Ordering::Release);
     }

@@ -1,8 +1,9 @@
-//! The role of a caller, which the prefix of its name announces before it sends a request.
+//! Caller roles. A caller announces its role with a prefix of its name, before it sends any
+//! request.
 
 /// Prefix of the names of operator connections.
 pub(crate) const OPERATOR_PREFIX: &str = "operator@";
-/// Prefix of the names of object connections.
+/// Prefix of the names of connections to an object server.
 #[cfg(feature = "txn")]
 pub(crate) const OBJECTS_PREFIX: &str = "objects@";
 

@@ -11,8 +11,8 @@ use crate::transport::Stream;
 /// The local and remote addresses of this node's outgoing connections.
 ///
 /// If the node connects to itself, the accepted connection has the same pair of addresses. No other
-/// process's connection can have that pair. The ticket would not work for this purpose, because
-/// every creditor knows it.
+/// process's connection can have that pair. The node's secret ticket would not prove the origin,
+/// because every creditor knows the ticket.
 #[derive(Debug, Default)]
 pub(crate) struct SelfConnections {
     made: Mutex<BTreeSet<Ends>>,

@@ -30,19 +30,19 @@ const LOG_TARGET: &str = "rm_net::peer::session_task";
 /// Maximum number of bytes per read.
 const READ_BYTES: usize = 64 << 10;
 
-/// How long to wait for a `Bye` to be written to a debtor, and then again for the debtor to receive
-/// it.
+/// The timeout for writing a `Bye` to a debtor. The same timeout then applies to waiting for the
+/// debtor to receive it.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to wait for a creditor to receive a `Bye`.
 const BYE_TIMEOUT: Duration = Duration::from_secs(1);
-/// If other messages precede the `Bye`, how long to wait between signs of progress from the
-/// creditor. After that, the messages may be lost.
+/// How long to wait for the creditor to make progress if other messages precede the `Bye`. After
+/// this timeout, those messages may be lost.
 const DISCONNECT_STEP: Duration = Duration::from_secs(15);
 /// Maximum total duration of a disconnect from a creditor.
 pub(crate) const DISCONNECT_MAX: Duration = Duration::from_secs(60);
 
-/// Maximum sleep while messages are in flight. Other tasks then also write to the peer, and their
-/// writes may move the next deadline.
+/// Maximum time that the session's task sleeps while messages are in flight. During that time other
+/// tasks also write to the peer, and their writes may move the next deadline.
 const NAP: Duration = Duration::from_millis(250);
 
 /// Number of consecutive reads after which the task yields to timers and other tasks, no matter how
@@ -54,7 +54,8 @@ pub(crate) struct Reading {
     connection: Arc<Connection>,
     codec: PacketCodec,
     input: BytesMut,
-    /// A packet from a view that has not been adopted yet. Reading pauses until it is.
+    /// A packet from a view that has not been adopted yet. Reading pauses until the view is
+    /// adopted.
     held: Option<Box<Packet>>,
 }
 
@@ -69,8 +70,8 @@ enum Close {
 }
 
 impl Peer {
-    /// Offers a new connection to the session, closing any earlier offer that is still pending. If
-    /// the session has ended, the peer is notified instead.
+    /// Offers a new connection to the session, closing any earlier offered connection that is still
+    /// pending. If the session has ended, the peer is told so instead.
     pub(crate) fn offer(&self, pending: PendingConnection) {
         let mut next = self.next.lock().unpoisoned();
         let former = match &mut *next {
@@ -122,7 +123,8 @@ impl Peer {
     fn install(&self, pending: PendingConnection) -> Reading {
         let PendingConnection {
             stream,
-            // Equal to the session's identity, because no other identity is admitted.
+            // This is the same as the session's identity, because only that identity may resume the
+            // session.
             identity: _,
             mut codec,
             input,
@@ -134,7 +136,8 @@ impl Peer {
             codec.on_session();
         }
         let number = self.state().connection;
-        // Queries sent over the previous connection have timed out or will.
+        // Discard the out-of-band packets of the previous connection. The queries that they belong
+        // to have timed out or soon will.
         self.aside().clear();
         let connection = Arc::new(Connection::new(number, stream, (room, call)));
         let place = self.connection.write();
@@ -222,16 +225,16 @@ impl Peer {
         None
     }
 
-    /// The phase of [`run_connection`](Self::run_connection) in which packets flow in both
-    /// directions.
+    /// Exchanges packets in both directions. This is the main phase of
+    /// [`run_connection`](Self::run_connection).
     async fn converse(
         &self,
         reading: &mut Reading,
         writer: &mut AbortOnDrop<()>,
         handler: &mut dyn Handler,
     ) -> Close {
-        // Both are reused across iterations, so that a packet costs neither a new timer nor a new
-        // waiter registration.
+        // Reuse `alarm` and `changed` across iterations, so that a packet costs neither a new timer
+        // nor a new waiter registration.
         let mut alarm = Alarm::new();
         let mut changed = pin!(self.changed.notified());
         let mut reads = 0;
@@ -265,8 +268,8 @@ impl Peer {
                     match ready.and_then(|()| connection.stream.try_read_buf(input, READ_BYTES)) {
                         Ok(0) => return Close::Over,
                         Ok(_) => reads += 1,
-                        // Count this too, because a peer can keep TLS busy with records that carry
-                        // no data.
+                        // Count this as a read too, because a peer can keep TLS busy with records
+                        // that carry no data.
                         Err(error) if error.kind() == io::ErrorKind::WouldBlock => reads += 1,
                         Err(error) => {
                             handler.on_broken(&error);
@@ -295,8 +298,8 @@ impl Peer {
         }
     }
 
-    /// Handles other tasks' requests to this session, before any further input is delivered.
-    /// Returns the reason if the connection must be closed.
+    /// Handles other tasks' requests to this session, before any further input is delivered. If the
+    /// connection must be closed, returns the reason.
     fn check_requests(&self, handler: &mut dyn Handler) -> Option<Close> {
         // The debtor has dropped this session.
         if self.is_superseded() {
@@ -395,7 +398,7 @@ impl Peer {
     }
 }
 
-/// Waits until the view of the held packet has been adopted.
+/// Waits until this node has adopted the view that the packet in `held` is waiting for.
 async fn adopted(node_state: &SharedNodeState, held: Option<&Packet>) {
     if let Some(packet) = held {
         node_state.adopted(packet.epoch).await;

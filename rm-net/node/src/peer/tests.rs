@@ -47,7 +47,8 @@ impl Handler for Greeter {
     fn on_broken(&mut self, _: &io::Error) {}
 }
 
-/// Returns a pending connection that started with `hello`, and the debtor's end of it.
+/// Returns a pending connection whose first packet was `hello`, and the debtor's end of the
+/// connection.
 async fn connect(context: &NodeContext, hello: &Hello) -> (PendingConnection, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound").to_string();

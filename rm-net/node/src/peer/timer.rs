@@ -10,8 +10,8 @@ use std::time::Duration;
 use rm_core::time::Time;
 use tokio::time::{Sleep, sleep};
 
-/// The timer is reset if it would fire more than this much too early, so that an idle session wakes
-/// only for its renewals.
+/// How early the timer may fire. A timer that would fire any earlier is reset, so that an idle
+/// session wakes only for its lease renewals.
 const EARLY_MAX: Duration = Duration::from_millis(500);
 
 /// A timer that may fire early but never late.
@@ -58,8 +58,8 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3_600);
 
-    /// Sets an alarm to one hour, moves it to `duration`, and returns the delay after which it will
-    /// fire.
+    /// Sets an alarm to one hour, reschedules it to `duration`, and returns the delay after which
+    /// it will fire.
     fn moved_to(duration: Duration) -> Duration {
         let mut alarm = Alarm::new();
         let mut set = |duration| {

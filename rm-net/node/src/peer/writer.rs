@@ -3,9 +3,9 @@
 //!
 //! **Coalescing.** A batch of grants wakes many tasks, which then send their next requests one
 //! after another. One write per request would cost both sides more than the requests themselves.
-//! The tasks therefore leave writing to the writer task. It first yields the CPU once, so that
-//! requesting threads on the same CPU can finish. Coalescing ends when a smaller set of grants or a
-//! renewal response arrives.
+//! The tasks therefore leave writing to the writer task. The writer task first yields the CPU once,
+//! so that requesting threads on the same CPU can finish. Coalescing ends when a smaller set of
+//! grants or a renewal response arrives.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -28,9 +28,10 @@ const LOG_TARGET: &str = "rm_net::peer::writing";
 /// Number of bytes to buffer before writing.
 const WRITE_BYTES: usize = 64 << 10;
 
-/// With this many items in flight, the peer is considered busy. A thread that queues another item
-/// then leaves it to the writer task, which batches it with items from other threads. The value is
-/// smaller than one batch of a peer that processes all of its input before responding.
+/// Number of in-flight items at which the peer is considered busy. A thread that queues another
+/// item then leaves it to the writer task, which batches it with items from other threads. The
+/// value is smaller than the batch handled by a peer that processes all of its input before
+/// responding.
 const BUSY: usize = 8;
 
 /// Minimum number of grants in one packet that counts as a batch.
@@ -65,7 +66,8 @@ impl Peer {
         }
     }
 
-    /// Starts or stops coalescing, depending on an incoming packet.
+    /// Starts or stops write coalescing, depending on whether an incoming packet is a batch of
+    /// grants.
     pub(super) fn note_batch(&self, body: &Body) {
         let is_grant = |item: &&Item| matches!(item.message, Message::Grant(_));
         let is_batch = match body {
@@ -84,8 +86,8 @@ impl Peer {
         self.had_batch.load(Ordering::Relaxed)
     }
 
-    /// Writes as much queued output as the socket accepts, regardless of how much is in flight. For
-    /// callers that cannot wait for the writer task.
+    /// Writes as much queued output as the socket accepts, regardless of how much is in flight. Use
+    /// this when the caller cannot wait for the writer task.
     pub(crate) fn write_now(&self) {
         if let Some(connection) = self.connection() {
             self.write_or_wake(&connection);
@@ -190,7 +192,8 @@ impl Peer {
         let packet = Packet {
             // A creditor uses the epoch of the last view that it sent.
             epoch: match &body {
-                // A receiver that has not adopted the report's view holds the report until it has.
+                // Use at least the report's epoch, so that the receiver holds the report back until
+                // it has adopted that view.
                 Body::Report(report) => output.told.max(report.epoch),
                 _ if tells => output.told,
                 _ => self.node_state.epoch(),

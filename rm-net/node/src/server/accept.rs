@@ -24,16 +24,16 @@ const LOG_TARGET: &str = "rm_net::server::accept";
 /// Maximum number of concurrent connections without a session. Further connections wait to be
 /// accepted.
 const CALLERS_MAX: usize = 16_384;
-/// Maximum number of admitted connections: one for each session, as many object connections, and
-/// some that are closing or about to replace another.
+/// Maximum number of admitted connections. This allows one for each session, the same number of
+/// object server connections, and some that are closing or about to replace another.
 const CONNECTIONS_MAX: usize = 4 * SESSIONS_MAX + SESSIONS_MAX / 4;
 /// How long to wait before accepting again after an error, such as running out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// The reason why the node currently has no server.
+/// The reason why the node cannot currently serve callers.
 #[derive(Debug)]
 pub(crate) struct NoServer {
-    /// The context of the process as a whole.
+    /// The node's process-wide context, which exists even without a server.
     pub(crate) context: Arc<NodeContext>,
     pub(crate) why: String,
 }
@@ -55,7 +55,7 @@ impl NoServer {
     }
 }
 
-/// Returns the reason, for callers, why this node is not currently a member of its cluster.
+/// Returns a message that tells callers why this node is not currently a member of its cluster.
 pub(crate) fn non_membership_reason(context: &NodeContext) -> String {
     let coordinator = context.operators.coordinator().unwrap_or_default();
     match &*coordinator.last_error {

@@ -1,9 +1,9 @@
-//! Access control for this server. Every hello, query and command is checked against the rules
-//! before it takes effect.
+//! Access control for this server. Every `Hello` packet, query and command is checked against the
+//! rules before it takes effect.
 //!
-//! The core checks debtors' wants and claims through [`Host::allowance`]. This process's own
+//! `rm-core` checks debtors' requests and claims through [`Host::allowance`]. This process's own
 //! borrowing is not checked. The socket addresses prove that a connection comes from this process.
-//! Its ticket would not prove that, because every creditor knows it.
+//! The process's secret ticket would not prove that, because every creditor knows the ticket.
 //!
 //! [`Host::allowance`]: rm_core::runtime::Host::allowance
 
@@ -22,8 +22,8 @@ use rm_process::Unpoisoned as _;
 use super::Server;
 use crate::peer::Peer;
 
-/// Number of lease periods that a debtor has to return credit that new rules forbid. A relay may
-/// need one of them to wait out its own unresponsive debtors.
+/// Number of lease periods within which a debtor must return credit that new rules forbid. A relay
+/// may need one period to wait for the leases of its own unresponsive debtors to expire.
 const SETTLE_LEASES: u32 = 2;
 
 /// A caller's role under the access rules, used to decide which limits apply.
@@ -54,8 +54,8 @@ impl Server {
         self.context.rules.present().check(identity, action, target)
     }
 
-    /// Checks that the caller may connect under the name in `hello`. A member's name requires the
-    /// member permission.
+    /// Checks that the caller may connect under the name in `hello`. Using the name of a cluster
+    /// member requires the member permission.
     pub(super) fn check_access(&self, hello: &Hello, identity: &Identity) -> Result<(), Refusal> {
         if !self.has_rules_for(identity) {
             return Ok(());
@@ -122,7 +122,7 @@ impl Server {
         }
     }
 
-    /// Returns `true` if `peer` may take or inspect the resource.
+    /// Returns `true` if `peer` may lock or inspect the resource.
     pub(super) fn may_lock(&self, peer: &Peer, type_id: TypeId, key: &ResourceKey) -> bool {
         let allows = |action| {
             self.check_peer(peer, action, Target::Resource(type_id, key))
@@ -140,8 +140,9 @@ impl Server {
 
     /// Enforces changed rules, visiting every resource.
     ///
-    /// Debtors are asked to return credit that they may no longer have. Sessions of identities that
-    /// are no longer admitted end immediately. Sessions that fail to return the credit end later.
+    /// Debtors are asked to return credit that they are no longer allowed to have. Sessions of
+    /// identities that are no longer admitted end immediately. Sessions that fail to return the
+    /// credit end later.
     pub(crate) fn enforce(&self) {
         if let Some(domain) = self.context.domain() {
             domain.enforce();
@@ -179,7 +180,7 @@ impl Server {
         }
     }
 
-    /// Returns the number of rules, and the actions that they allow anonymous callers.
+    /// Returns the number of rules, and the actions that the rules permit for anonymous callers.
     pub(super) fn describe_rules(&self) -> (u32, String) {
         let rules = self.context.rules.present();
         let nobody = Identity::anonymous();

@@ -27,10 +27,10 @@ use crate::transport::{Caller, Unopened};
 
 const LOG_TARGET: &str = "rm_net::server::admission";
 
-/// The first bytes of a TLS handshake. A hello never starts with them.
+/// The first bytes of a TLS handshake. A plaintext `Hello` packet never starts with them.
 const TLS_HANDSHAKE: &[u8] = &[22, 3];
 
-/// The result of admitting a hello.
+/// The result of admitting a connection based on its `Hello` packet.
 enum Admitted {
     /// The connection opens a new session with this peer ID.
     New(Hello, PeerId),
@@ -39,8 +39,8 @@ enum Admitted {
 }
 
 impl Server {
-    /// Serves one connection from its first byte. Returns when the session that it opened has
-    /// ended, or when it has been handed to the session that it resumes.
+    /// Serves one connection from its first byte. If the connection opens a session, returns when
+    /// that session ends. If it resumes a session, returns after handing it to that session.
     pub(super) async fn serve(self: Arc<Self>, caller: Caller, permit: ConnectionPermit) {
         let from = caller.from();
         let until = Instant::now() + self.hello_timeout;
@@ -71,8 +71,8 @@ impl Server {
         };
         let answer = match timeout_at(until, first_packet(&mut pending)).await {
             Ok(Ok(packet)) => {
-                // Check only now, because this node records an outgoing connection before it sends
-                // the hello.
+                // Check for a self-connection only after the first packet arrives. By then this
+                // node is certain to have recorded the outgoing end.
                 if self.context.self_connections.has(&pending.stream) {
                     pending.identity = Identity::own_process();
                 }
@@ -170,8 +170,8 @@ impl Server {
             node: NodeId::of_name(&hello.name),
             boot: hello.boot,
         };
-        // Operators are not listed as borrowers. They borrow nothing, so a successor would wait in
-        // vain for their claims.
+        // Operators are not listed as borrowers. They borrow nothing, so a server that takes over
+        // from this one would wait in vain for their claims.
         let borrows = !is_operator(&hello.name);
         if borrows && !self.announce(incarnation).await {
             self.on_no_session(incarnation);
@@ -212,8 +212,8 @@ impl Server {
                 Ok(Admitted::Resumes(hello, peer))
             }
             Ok(Admission::Succeeds { ends }) => {
-                // A previous session that is not in the table yet checks for itself, before it
-                // starts, whether it was superseded.
+                // If the previous session is not in the peer table yet, it will notice before it
+                // starts that it was superseded.
                 if let Some(former) = self.context.peers.get(ends) {
                     former.supersede();
                     former.over.cancelled().await;
@@ -223,7 +223,7 @@ impl Server {
         }
     }
 
-    /// Checks that the first packet of a connection is an acceptable hello, without regard to
+    /// Checks that the first packet of a connection is an acceptable `Hello`, without regard to
     /// existing sessions.
     async fn check_hello(&self, packet: Packet, identity: &Identity) -> Result<Hello, Body> {
         let Packet {
@@ -251,8 +251,9 @@ impl Server {
         self.check_access(&hello, identity).map_err(refuse)?;
         let is_another = hello.reg != 0 && hello.reg != self.config.reg;
         if hello.session == 0 && self.context.node_state.membership() == Membership::Suspended {
-            // An evicted member's view may share no member with the current one, and the caller
-            // would conclude that its endpoints belong to different clusters.
+            // Do not send the view. If this member was evicted, its view may have no member in
+            // common with the current view, and the caller would conclude that its endpoints belong
+            // to different clusters.
             return Err(gone());
         }
         if hello.session == 0 || (is_another && self.lender.is_some()) {
@@ -263,8 +264,9 @@ impl Server {
                 .view_after(0)
                 .map_or_else(gone, Body::View));
         }
-        // Adopt the caller's view first. The hello may imply that an earlier session was dropped,
-        // and that must not reclaim loans that the newer view has moved.
+        // Wait until the caller's view is adopted. The `Hello` may imply that an earlier session
+        // was dropped, and ending that session must not reclaim loans that the newer view has
+        // moved.
         if self.context.node_state.has_to_adopt(epoch) {
             let adopted = self.context.node_state.adopted(epoch);
             if tokio::time::timeout(self.hello_timeout, adopted)

@@ -1,8 +1,8 @@
 //! Tracks clients with skewed wall clocks in order to warn operators. Such clients' requests are
 //! served out of order.
 //!
-//! Each client sends its wall clock time with its renewals. Its timestamps would not reveal the
-//! skew, because they follow the highest timestamp that the client has seen.
+//! Each client sends its wall clock time with its lease renewals. Its request timestamps would not
+//! reveal the skew, because they follow the highest timestamp that the client has seen.
 
 use std::fmt;
 use std::sync::Mutex;
@@ -14,10 +14,10 @@ use rm_process::Unpoisoned as _;
 /// Prefix of every clock skew warning.
 pub const WARNING: &str = "the wall clock of ";
 
-/// A clock that is ahead by less than this is harmless.
+/// Minimum lead that is reported. A clock that is ahead by less than this is harmless.
 const AHEAD_MIN: Duration = Duration::from_secs(1);
-/// A clock that appears to be behind by less than this may be correct, because packets can be
-/// delayed.
+/// Minimum lag that is reported. A clock that appears to be behind by less than this may be
+/// correct, because packets can be delayed.
 const BEHIND_MIN: Duration = Duration::from_secs(10);
 /// How long a client is remembered after its last renewal.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(300);
@@ -110,8 +110,8 @@ mod tests {
         Time::from_nanos(secs * 1_000_000_000)
     }
 
-    /// Records at `now` that the clock of `node` shows `theirs` while the server's shows noon.
-    /// Returns `true` if the skew is newly detected.
+    /// Records a reading, taken at `now`, in which the clock of `node` shows `theirs` and the
+    /// server's clock shows noon. Returns `true` if the skew is newly detected.
     fn note(clocks: &WrongClocks, now: u64, node: &str, theirs: u64) -> bool {
         let walls = (at(theirs), at(NOON));
         clocks.note(at(now), node, walls).is_some()

@@ -112,7 +112,8 @@ impl Server {
         }
     }
 
-    /// Accepts a drain of this node. For another member, returns that member's address.
+    /// Accepts a drain command if `node` is this node. If `node` is another member, returns that
+    /// member's address.
     fn may_drain(&self, node: &str) -> Outcome {
         if node == self.context.name {
             return Outcome::Draining;
@@ -214,7 +215,8 @@ impl Server {
         let now = self.context.now();
         let until = match self.context.peers.get(debtor) {
             Some(peer) => peer.take_back_at(),
-            // The debtor's loan predates this server's start or its term as root.
+            // The debtor has no session here, because its loan was made before this server started
+            // or became the resource's root.
             None => Some(now.after(self.members().grace)),
         };
         let most = LeaseTerms::wait(self.config.terms.length());

@@ -125,7 +125,8 @@ impl Server {
         Ok(())
     }
 
-    /// Records that a debtor has sent all of its claims to this server for the view of `epoch`.
+    /// Records that a debtor has sent this server all of its claims to previously borrowed credit,
+    /// for the view of `epoch`.
     fn on_claims_said(self: &Arc<Self>, incarnation: Incarnation, epoch: u32) {
         let now = self.context.now();
         let is_recent = (self.lender())

@@ -14,8 +14,8 @@ use crate::peer::role::is_operator;
 
 const LOG_TARGET: &str = "rm_net::server::files";
 
-/// Number of file descriptors that clients cannot use. With a low limit, a quarter of the limit is
-/// reserved instead.
+/// Number of file descriptors that clients cannot use. If the process's limit is low, a quarter of
+/// the limit is reserved instead.
 const KEPT: u64 = 64;
 
 /// Returns the number of open files at which a server with a limit of `most` stops accepting
@@ -31,8 +31,8 @@ pub fn is_short(health: &HealthView) -> bool {
 }
 
 impl Server {
-    /// Refuses a caller for which too few file descriptors are left. `open` is a lower bound for
-    /// the number of open files without this connection.
+    /// Refuses a caller if too few file descriptors are left for it. `open` is a lower bound on the
+    /// number of open files, not counting this connection.
     pub(super) fn check_files(
         &self,
         hello: &Hello,
@@ -59,7 +59,8 @@ impl Server {
     }
 }
 
-/// Returns `true` if a caller may take one of the `left` file descriptors of the reserve.
+/// Returns `true` if a caller may use a reserved file descriptor when only `left` descriptors
+/// remain.
 #[cfg_attr(
     not(feature = "objects"),
     expect(unused_variables, reason = "only object connections need `left`")
@@ -68,8 +69,8 @@ fn has_reserve(name: &[u8], role: CallerRole, left: u64) -> bool {
     match role {
         CallerRole::Client => false,
         CallerRole::Unrestricted => is_operator(name),
-        // Object connections of operators and programs have the same name, so they get only the
-        // first half of the reserve.
+        // Object server connections use the same name prefix whether they come from an operator or
+        // an application, so they may use only the first half of the reserve.
         #[cfg(feature = "objects")]
         CallerRole::Operator if crate::peer::role::is_for_objects(name) => left > KEPT / 2,
         CallerRole::Operator => is_operator(name),

@@ -1,7 +1,9 @@
-//! Answers queries about whether a hold is still live.
+//! Answers queries about whether a hold (an acquired lock, identified by its fencing token) is
+//! still live.
 //!
-//! The query travels up to the resource's root, and from there down along the current loans. A hold
-//! whose loan the root has closed is therefore not found, even if its holder has not noticed.
+//! The query travels up to the resource's root, and from there down along the current loans. If the
+//! root has closed the loan behind a hold, the hold is therefore not found, even if its holder has
+//! not noticed the loss.
 
 use std::sync::Arc;
 
@@ -41,7 +43,8 @@ impl Server {
         };
         let is_from_debtor = asker.is_creditor();
         if is_from_debtor && !self.may_lock(asker, query.type_id, &query.key) {
-            // The caller cannot be the holder, and learns nothing about the lock.
+            // A caller without access cannot be the holder. This answer reveals nothing about the
+            // lock.
             return Some(HoldState::Superseded(u64::MAX));
         }
         if is_from_debtor && self.role == NodeRole::Relay {
@@ -72,7 +75,7 @@ impl Server {
         })
     }
 
-    /// Asks `debtors` concurrently, until one of them has the hold.
+    /// Queries `debtors` concurrently, until one of them reports that the hold is live.
     async fn ask_about_hold(
         &self,
         debtors: Vec<rm_core::id::PeerId>,

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use rm_core::time::Time;
 
-/// How long after its last session a standalone server records on disk that no lease is
-/// outstanding. The delay spares a program that repeatedly takes a lock for a moment from waiting
-/// for a disk write each time.
+/// How long a standalone server waits after its last session before it records on disk that no
+/// lease is outstanding. Without the delay, a program that repeatedly takes a lock for a moment
+/// would wait for a disk write each time.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// The time since which there has been no session.
+/// The start of the current period without sessions, if any.
 #[derive(Debug, Default)]
 pub(super) struct Quiet(Option<Time>);
 

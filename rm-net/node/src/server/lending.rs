@@ -1,13 +1,14 @@
-//! The server's role as a member: it adopts views, exchanges reports, and tracks how long it may
-//! lend.
+//! The server's role as a cluster member. The server adopts views, exchanges reports with the other
+//! members, and tracks how long it may lend.
 //!
 //! [`Lender`] makes the decisions. This module supplies it with the sessions' leases, message
 //! delivery and the time.
 //!
 //! The lender's lock is held while resources are visited, and is taken only when no other lock is
-//! held. No wakers run under it, because a member's lender has no holds of its own. (A standalone
-//! server does, but no view takes resources away from it.) Renewals and hellos never wait for the
-//! lock. They read the membership from the context and use a copy of the last adopted view.
+//! held. No wakers run under the lock, because a member's lender has no local lock holders. (A
+//! standalone server does, but no view takes resources away from it.) Renewals and `Hello` packets
+//! never wait for the lock. They read the membership from the context and use a copy of the last
+//! adopted view.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard};
@@ -24,8 +25,8 @@ use rm_process::Unpoisoned as _;
 use super::Server;
 use crate::peer::Peer;
 
-/// How long a new session waits for another member to learn of it. By then, a member that responds
-/// to no one has been removed from the view or has a newer one.
+/// How long a new session waits for another member to learn of its borrower. Within this time, a
+/// member that is unresponsive to all peers has been removed from the view or has a newer view.
 const LIST_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Maximum interval between checks of the lender's deadline, because timers may stop while the
@@ -70,8 +71,8 @@ impl Server {
         adopted
     }
 
-    /// Moves a standalone server to a new epoch because the current epoch's numbers are running
-    /// out. No resource changes its root.
+    /// Moves a standalone server to a new epoch because the current epoch's counters are almost
+    /// exhausted. The server remains the root of every resource.
     pub(super) fn enter(&self, epoch: u32) {
         let present = self.lender().and_then(|lender| lender.view().cloned());
         let next = present.and_then(|view| {
@@ -86,7 +87,7 @@ impl Server {
         }
     }
 
-    /// Tells the lender of a view that precedes its first one.
+    /// Passes the lender a view from before this node joined the cluster.
     #[cfg(feature = "etcd")]
     pub(crate) fn observe(&self, view: &View) {
         if let Some(mut lender) = self.lender() {
@@ -113,7 +114,8 @@ impl Server {
     /// Records that this node's membership is valid until `until`.
     pub(crate) fn on_good_until(&self, until: Time) {
         self.context.node_state.set_good_until(until);
-        // Flush renewal responses that were waiting for this, before blocking on the lender's lock.
+        // Flush renewal responses that were waiting for the extended membership. Do so before
+        // blocking on the lender's lock.
         for peer in self.context.peers.all() {
             peer.flush();
         }
@@ -126,8 +128,8 @@ impl Server {
     /// Handles another member's report about a view. The report is authentic, because it arrives
     /// over the session in which that member is the creditor.
     ///
-    /// If this node has not adopted that view yet, it keeps the report until it has, because the
-    /// sender does not repeat it soon.
+    /// If this node has not adopted that view yet, it stores the report until then, because the
+    /// sender will not resend the report soon.
     pub(crate) fn on_report(&self, from: RootId, report: Report) {
         let Some(mut lender) = self.lender() else {
             return;
@@ -144,16 +146,17 @@ impl Server {
         }
     }
 
-    /// Locks the reports for views that have not been adopted yet. There is at most one per member,
-    /// because a member sends the next part only after an acknowledgment.
+    /// Locks the stored reports for views that have not been adopted yet. There is at most one per
+    /// member, because a member sends the next part of its report only after an acknowledgment.
     fn early_reports(&self) -> MutexGuard<'_, BTreeMap<RootId, Report>> {
         let early = self.early_reports.lock();
         early.unpoisoned()
     }
 
-    /// Sends a packet to another member over the session in which this node is the creditor, which
-    /// identifies the sender. Without a connection, the lender resends it on the next one. If the
-    /// queue is full, the lender resends it after a delay.
+    /// Sends a packet to another member. It uses the session in which this node is the creditor,
+    /// because that session identifies the sender. If there is no connection, the lender resends
+    /// the packet on the next connection. If the queue is full, the lender resends it after a
+    /// delay.
     fn tell(&self, to: RootId, body: &Body) {
         let peers = self.context.peers.all();
         for peer in peers.iter().filter(|peer| peer.incarnation.node == to.node) {
@@ -195,16 +198,16 @@ impl Server {
         self.lender_changed.notify_one();
     }
 
-    /// Returns `true` if this member's successors must know about a process incarnation. They need
-    /// not know about this process if it takes no locks. It would die with the member, and they
-    /// would wait for it in vain.
+    /// Returns `true` if the members that take over from this one must know about a process
+    /// incarnation. The exception is this process, if it takes no locks. It dies together with the
+    /// member, so they would wait for its claims in vain.
     fn is_counted(&self, incarnation: Incarnation) -> bool {
         self.idle != Some(incarnation)
     }
 
     /// Announces a process incarnation that is requesting a session, and waits until another member
-    /// knows of it, so that successors can rely on the list of borrowers. Returns `false` on
-    /// timeout.
+    /// knows of it. Members that later take over from this one can then rely on the list of
+    /// borrowers. Returns `false` on timeout.
     pub(super) async fn announce(&self, incarnation: Incarnation) -> bool {
         if !self.is_counted(incarnation) {
             return true;

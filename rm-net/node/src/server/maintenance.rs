@@ -26,14 +26,15 @@ impl Server {
         }
     }
 
-    /// Starts periodic maintenance unless it is still running. Maintenance starts a new epoch if
-    /// numbers are running out, and records on disk when no lease is outstanding.
+    /// Starts periodic maintenance unless the previous run is still in progress. Maintenance starts
+    /// a new epoch if the epoch's counters are almost exhausted. If no lease is outstanding, it
+    /// records that on disk.
     pub(crate) fn periodic_maintenance(self: &Arc<Self>) {
         let Some(only) = ExclusiveRun::begin(&self.is_maintained) else {
             return;
         };
         let server = Arc::clone(self);
-        // Maintenance may write to the disk.
+        // Use a blocking thread, because maintenance may write to the disk.
         self.context.executor.spawn_blocking(move || {
             server.maintain();
             drop(only);
@@ -72,12 +73,12 @@ impl Server {
         quiet.has_lasted(self.context.now(), !self.sessions().is_empty())
     }
 
-    /// Records on disk that no lease is outstanding, if that is the case. Returns `true` if it is.
+    /// If no lease is outstanding, records that on disk and returns `true`.
     fn note_all_back(&self) -> std::io::Result<bool> {
         let mut notes = self.notes();
         let in_grace = !self.grace().is_zero();
-        // Acquire pairs with the release in `Node::shut_down_gracefully`, which follows its check
-        // of every resource.
+        // Acquire pairs with the release in `Node::shut_down_gracefully`, which sets the flag after
+        // it has checked every resource.
         let is_all_back =
             self.is_shutdown_complete.load(Ordering::Acquire) || self.sessions().is_empty();
         if in_grace || !is_all_back {

@@ -25,8 +25,8 @@ const ASKED_MAX: usize = 64;
 /// How long to wait for a debtor's response before reporting it as unresponsive. Halved if the
 /// query came from a creditor.
 const DEBTOR_QUERY_TIMEOUT: Duration = Duration::from_millis(400);
-/// Maximum number of concurrent queries that visit all resources. The others wait, and each session
-/// can have only a few of them.
+/// Maximum number of concurrent queries that visit all resources. Further queries wait, and each
+/// session can have only a few waiting.
 pub(super) const LONG_QUERIES_MAX: usize = 2;
 
 impl Server {
@@ -214,9 +214,9 @@ const fn is_long(query: &Query) -> bool {
 
 /// Returns how long debtors have to respond.
 ///
-/// A query from a creditor gets half the time, so that one unresponsive debtor does not make this
-/// node miss its own deadline. Two stacked relays both use that half, so the lower relay may be
-/// reported as unresponsive because of its debtor.
+/// For a query from a creditor, debtors get half the time, so that one unresponsive debtor does not
+/// make this node miss its own deadline. In a chain of two relays, both use the same halved
+/// timeout, so an unresponsive debtor may cause the lower relay to be reported as unresponsive.
 fn timeout(asker: Option<&Peer>) -> Duration {
     match asker {
         Some(asker) if !asker.is_creditor() => DEBTOR_QUERY_TIMEOUT / 2,
@@ -244,7 +244,7 @@ impl PartialAnswer {
         gathered
     }
 
-    /// Adds `incarnations` to the number of omitted entries.
+    /// Increases the count of omitted entries by the given number.
     fn omit(&mut self, incarnations: usize) {
         let incarnations = u32::try_from(incarnations).unwrap_or(u32::MAX);
         self.view.omitted = self.view.omitted.saturating_add(incarnations);

@@ -1,4 +1,4 @@
-//! A rate limiter for logging refused callers. Callers are refused before they authenticate, so
+//! A rate limiter for logging refused callers. Even unauthenticated callers can cause refusals, so
 //! they could otherwise flood the log. Only some refusals are logged, and the next line reports how
 //! many were suppressed.
 

@@ -1,4 +1,5 @@
-//! Limits on the number of waiting wants at a server, per session and in total.
+//! Limits on the number of wants (requests for credit) waiting at a server, per session and in
+//! total.
 //!
 //! **Invariant.** Every want, even a refused one, counts against both its session and the node.
 //! Every grant or denial decrements both counts (`NodeContext::queue`). A recount corrects for
@@ -15,14 +16,15 @@ use super::Server;
 use crate::peer::Peer;
 use crate::peer::role::is_operator;
 
-/// Default limit on waiting wants across all sessions. Further wants are refused.
+/// Default limit on waiting wants (requests for credit) across all sessions. Further wants are
+/// refused.
 pub(super) const WANTS_MAX: u64 = 4_194_304;
-/// Limit on the waiting wants of one session. Further wants are refused.
+/// Limit on the waiting wants (requests for credit) of one session. Further wants are refused.
 const SESSION_WANTS_MAX: u64 = 262_144;
 
 impl Server {
-    /// Returns `true` if the debtor's message is within the limits. Counts the message if it is a
-    /// want.
+    /// Returns `true` if the debtor's message is within the limits. If the message requests credit,
+    /// it is counted against the quotas.
     pub(super) fn has_room_for(&self, peer: &Peer, domain: &Domain, item: &Item) -> bool {
         let borrows = !is_operator(peer.name.as_bytes());
         match item.message {
@@ -36,7 +38,8 @@ impl Server {
         of_session && of_all
     }
 
-    /// Counts one more want, and returns `true` if it is within the quota.
+    /// Counts one more request against `quota`, and returns `true` if the request is within the
+    /// limit.
     fn take(&self, quota: &Mutex<Quota>, most: u64, recount: impl FnOnce() -> u64) -> bool {
         let lock = || quota.lock().unpoisoned();
         if lock().take(most) {
@@ -45,7 +48,7 @@ impl Server {
         let now = self.context.now();
         let is_due = lock().is_due(now);
         // Recount without holding the quota lock. Recounting takes resource locks, and grants take
-        // the quota lock while holding those.
+        // the quota lock while holding a resource lock.
         let count = is_due.then(recount);
         let mut quota = lock();
         if let Some(count) = count {

@@ -22,7 +22,7 @@ impl Backoff {
         }
     }
 
-    /// Returns the pause before the next attempt, and doubles the one after it.
+    /// Returns the pause before the next attempt, and doubles the following pause.
     pub(crate) fn next_pause(&mut self) -> Duration {
         let pause = self.pause();
         self.continue_after(self.next);
@@ -45,7 +45,8 @@ impl Backoff {
     /// Returns the pause before the next attempt, shortened by up to half.
     pub(crate) fn pause(&self) -> Duration {
         let half = self.next / 2;
-        // Without system randomness, clients merely retry at the same moment, which is tolerable.
+        // If the system provides no random numbers, there is no jitter. Clients then retry at the
+        // same moment, which is tolerable.
         let random = getrandom::u32().unwrap_or(u32::MAX);
         half + half.mul_f64(f64::from(random) / f64::from(u32::MAX))
     }

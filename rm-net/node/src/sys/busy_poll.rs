@@ -13,8 +13,8 @@
 //! **Cost.** Polling draws on a [`PollBudget`], which accrues 1% of elapsed time. A poll that
 //! succeeds within the window adds a quarter of the window to the budget, and any other poll is
 //! charged in full. A thread therefore keeps polling as long as four polls in five succeed.
-//! Otherwise it polls for a small fraction of its time, 1% if all polls fail. That happens on slow
-//! networks, with many clients, and on busy CPUs.
+//! Otherwise it polls for a small fraction of its time, 1% if all polls fail. Polls tend to fail on
+//! slow networks, with many clients, and on busy CPUs.
 //!
 //! **Invariant.** This module reads no data. The runtime finds the same sockets ready afterwards,
 //! so polling changes only when a thread sleeps. Timers, other sockets and tasks woken by other
@@ -70,12 +70,12 @@ pub fn set_busy_poll(is_on: bool) {
 
 /// Records that this thread has read `count` credit messages from `socket`.
 pub(crate) fn note_messages(socket: &Arc<impl AsFd + 'static>, count: usize) {
-    // A thread that is exiting no longer polls.
+    // Ignore the error, which means that the thread is exiting and no longer polls.
     let _ = POLLER.try_with(|poller| poller.borrow_mut().note(socket, count));
 }
 
-/// Polls if that is likely to avoid a wakeup. The runtime calls this when the thread runs out of
-/// work.
+/// Busy-polls the sockets if that is likely to avoid a wakeup. The runtime calls this when the
+/// thread runs out of work.
 pub(crate) fn before_sleep() {
     // Relaxed: see `set_busy_poll`.
     if IS_ON.load(Ordering::Relaxed) {
@@ -136,7 +136,7 @@ impl Poller {
             if is_ready || spent >= WINDOW {
                 return self.budget.settle(spent);
             }
-            // A thread that was just woken may be waiting for this CPU.
+            // Yield, because a thread that was just woken may be waiting for this CPU.
             thread::yield_now();
         }
     }

@@ -3,7 +3,7 @@
 //! * [`BootClock`] measures elapsed time, including time spent suspended. Leases, deadlines and
 //!   ages depend on it. Its values are meaningless on other machines.
 //! * [`stamp_now`] is the wall clock. It affects only the ordering of requests. If it is wrong, the
-//!   node's requests merely wait longer or shorter than they should.
+//!   node's requests are merely served earlier or later than they should be.
 //!
 //! `std::time::Instant`, and therefore every runtime timer, may stop while the machine is
 //! suspended. Timers are thus used only for wakeups, and deadlines are always checked against
@@ -38,8 +38,8 @@ impl BootClock {
     /// Never blocks.
     #[must_use]
     pub fn now(self) -> Time {
-        // Read the clock before the suspended time, so that a later reading never includes fewer
-        // suspensions.
+        // Read the clock first and the total suspended time second, so that a later reading never
+        // includes fewer suspensions.
         let awake = nanos(CLOCK);
         Time::from_nanos(awake.saturating_add(suspended()))
     }
@@ -73,8 +73,9 @@ pub(crate) fn recent() -> Time {
 /// Reads a system clock, in nanoseconds.
 fn nanos(clock: ClockId) -> u64 {
     let now = clock_gettime(clock);
-    // Neither part is negative, and the kernel keeps each of these clocks below 2^63 nanoseconds.
-    // Every cached acquire under a lease gets here twice, so the arithmetic is unchecked.
+    // Neither field is negative, and the kernel keeps each of these clocks below 2^63 nanoseconds.
+    // The arithmetic is unchecked for speed, because every cached acquisition under a lease runs it
+    // twice.
     let (seconds, nanos) = (now.tv_sec as u64, now.tv_nsec as u64);
     seconds.wrapping_mul(1_000_000_000).wrapping_add(nanos)
 }
@@ -92,7 +93,7 @@ fn suspended() -> u64 {
     // suspension.
     let tick = nanos(ClockId::RealtimeCoarse);
     // Acquire pairs with the release below, so `KNOWN` is at least the value that was verified
-    // then.
+    // before that store.
     if KNOWN_AT.load(Ordering::Acquire) == tick {
         return KNOWN.load(Ordering::Relaxed);
     }
@@ -107,7 +108,8 @@ fn suspended() -> u64 {
         if seen <= known + GRAIN {
             break known;
         }
-        // The difference is a suspension, unless this thread was preempted between the two reads.
+        // The increase is due to a suspension, unless this thread was preempted between the two
+        // reads.
         if nanos(ClockId::Monotonic) - awake < GRAIN {
             // Relaxed: as above.
             break KNOWN.fetch_max(seen, Ordering::Relaxed).max(seen);

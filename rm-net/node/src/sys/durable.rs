@@ -14,7 +14,7 @@ use rustix::fs::{FlockOperation, flock};
 
 const LOG_TARGET: &str = "rm_net::durable";
 
-/// The mode of a file that only its owner can use.
+/// The permission bits for a file that only its owner can access.
 pub(crate) const PRIVATE_MODE: u32 = 0o600;
 
 /// An exclusive `flock`, held until it is dropped in the process that took it.
@@ -72,7 +72,7 @@ fn write_synced(mut file: File, bytes: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Creates or truncates a file. Only its owner can use a new one.
+/// Creates or truncates a file. A newly created file is accessible only to its owner.
 pub(crate) fn create_private(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true);
@@ -99,7 +99,7 @@ pub(crate) fn make_private(path: &Path) {
     }
 }
 
-/// Returns the name under which the next content of `path` is prepared.
+/// Returns the temporary path to which new content is written before it is renamed to `path`.
 pub(crate) fn staged(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
@@ -108,7 +108,7 @@ pub(crate) fn staged(path: &Path) -> PathBuf {
 
 /// Renames the staged file to `path` and syncs the directory.
 ///
-/// After an error, `path` has the old or the new content, and a crash may change which.
+/// After an error, `path` has either the old or the new content, and a crash may change which one.
 pub(crate) fn publish(path: &Path) -> io::Result<()> {
     fs::rename(staged(path), path)?;
     path.parent().map_or(Ok(()), sync_dir)

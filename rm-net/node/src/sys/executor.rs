@@ -310,7 +310,7 @@ fn cpus() -> usize {
     thread::available_parallelism().map_or(1, NonZero::get)
 }
 
-/// Returns how many of `wanted` threads the system allows this process to start. Fails if the
+/// Returns how many threads, up to `wanted`, the system allows this process to start. Fails if the
 /// system refuses the first or second thread. Call this before using a library that panics when it
 /// cannot start its threads.
 pub fn available(wanted: usize) -> io::Result<usize> {
@@ -328,8 +328,8 @@ pub fn available(wanted: usize) -> io::Result<usize> {
         }
         Ok(wanted)
     });
-    // Wait for the probe threads to disappear. The system briefly counts a thread after it has
-    // exited, and could refuse the next one.
+    // Wait for the trial threads to disappear. The system briefly counts a thread after it has
+    // exited, and could refuse to start the next one.
     for _ in 0..100 {
         if threads() <= before {
             break;

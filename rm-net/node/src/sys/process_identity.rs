@@ -1,4 +1,5 @@
-//! The identity of this process: its host name and the secret ticket of each incarnation.
+//! The identity of this process: its host name, and the secret ticket with which each incarnation
+//! proves its identity.
 
 use rm_core::session::Ticket;
 

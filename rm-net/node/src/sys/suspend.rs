@@ -16,8 +16,8 @@ use crate::sys::clock::read_lease_clock;
 
 /// Interval between clock comparisons.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// Largest difference that is not treated as a suspension, since the clocks are read one after the
-/// other.
+/// Largest difference between the two clocks that is not treated as a suspension. Some difference
+/// is normal, because the clocks are read one after the other.
 const TOLERANCE: Duration = Duration::from_millis(50);
 
 /// A context that must be woken after a suspension, because its timers stopped.
@@ -63,7 +63,7 @@ impl ClockPair {
 }
 
 impl SuspendWatch {
-    /// Registers a context to be woken for as long as it exists.
+    /// Registers a context to be woken after each suspension, for as long as the context exists.
     pub(crate) fn add(self: &Arc<Self>, context: Weak<dyn Suspendable>, runtime: &Handle) {
         let mut contexts = self.contexts();
         if contexts.all.len() == contexts.all.capacity() {

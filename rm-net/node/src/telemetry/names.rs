@@ -118,7 +118,7 @@ pub const LOST_TOTAL: Metric = Metric {
     help: "Holds that were lost before they were released",
 };
 
-/// The number of times that a lease was in jeopardy.
+/// The number of times that a lease was in jeopardy (about to expire without a renewal).
 pub const JEOPARDIES_TOTAL: Metric = Metric {
     name: "rm_lease_jeopardies_total",
     kind: Kind::Counter,

@@ -1,4 +1,4 @@
-//! Listening sockets, and the setup of an accepted connection up to its hello.
+//! Listening sockets, and the setup of an accepted connection before its first packet.
 //!
 //! A server accepts from all of its sockets in round-robin order, so that a flood on one socket
 //! cannot starve another. The slow part, the TLS handshake, runs in each connection's own task.
@@ -29,8 +29,8 @@ use crate::error::StartError;
 pub(crate) const LISTENERS_MAX: usize = 16;
 
 /// Maximum number of concurrent TLS handshakes. Each needs a few tens of KiB, so the total stays
-/// within a few hundred MiB. Further handshakes wait, and the wait counts against the hello
-/// timeout.
+/// within a few hundred MiB. Further handshakes wait, and the wait counts against the timeout for
+/// the `Hello` packet.
 #[cfg(feature = "tls")]
 pub(crate) const HANDSHAKES_MAX: usize = 8_192;
 
@@ -66,7 +66,7 @@ enum Listener {
 }
 
 impl Drop for Listener {
-    /// Stops listening. Closing the socket would not, while a forked child has a copy.
+    /// Stops listening. Closing the socket is not enough while a forked child has a copy of it.
     fn drop(&mut self) {
         let _ = match self {
             Self::Tcp(socket) => shutdown(socket, Shutdown::Both),
@@ -101,7 +101,7 @@ pub(crate) enum CallerAddress {
 #[derive(Debug)]
 pub(crate) struct Unopened {
     pub(crate) why: String,
-    /// The stream on which to send the reason, if the caller would understand it.
+    /// The stream on which to send the error message, if the caller would be able to read it.
     pub(crate) stream: Option<Stream>,
 }
 
@@ -251,8 +251,8 @@ async fn open_tls(
     let peeked = stream.peek(&mut first).await;
     match peeked.map_err(|error| unopened(error.to_string()))? {
         0 => return Err(unopened("the connection ended before a handshake".into())),
-        // A plaintext hello starts with a zero byte, because its length is below 2^24. No TLS
-        // record does.
+        // A plaintext `Hello` packet starts with a zero byte, because its length is below 2^24. No
+        // TLS record starts with zero.
         _ if first[0] == 0 => {
             let why = "this port speaks TLS: specify the CA that signed its certificate with --tls-ca, \
              and a client certificate with --tls-cert and --tls-key";

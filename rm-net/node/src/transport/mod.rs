@@ -16,8 +16,9 @@
 //! **Identity.** A client's [`Identity`] comes from its certificate, or from the user ID that the
 //! kernel reports for a Unix socket. All other clients are anonymous.
 //!
-//! **Bounds.** The handshake counts against the hello timeout. No memory is allocated for a
-//! handshake until its first byte arrives, and at most 8,192 handshakes run concurrently.
+//! **Bounds.** The handshake counts against the timeout for the `Hello` packet. No memory is
+//! allocated for a handshake until its first byte arrives, and at most 8,192 handshakes run
+//! concurrently.
 //!
 //! [`Identity`]: rm_core::access::Identity
 

@@ -1,15 +1,15 @@
 //! A connection over TCP, TLS or a Unix socket.
 //!
-//! Any thread may write to a stream, and one task reads from it. Both attempt the I/O first and
-//! wait only if the socket is not ready.
+//! Any thread may write to a stream, and one task reads from it. Readers and writers attempt the
+//! I/O first and wait only if the socket is not ready.
 //!
 //! **Invariant.** If input remains buffered in the stream after [`Stream::try_read_buf`], then
 //! [`Stream::readable`] completes immediately. After a successful [`Stream::try_flush`], no output
 //! remains buffered.
 //!
 //! **Fork.** A forked child shares the socket and its registration with the poller. The child can
-//! therefore neither use nor drop an inherited stream. The parent shuts the socket down before it
-//! closes it, so that the peer sees the end even while a child has a copy.
+//! therefore neither use nor drop an inherited stream. The parent shuts the socket down before
+//! closing it, so that the peer sees the end of the stream even while a child has a copy.
 
 use std::cell::Cell;
 use std::io;
@@ -60,12 +60,12 @@ impl Stream {
         Self(ProcessBound::new(StreamKind::Tls(Box::new(stream))))
     }
 
-    /// Returns `true` if the stream belongs to a process that this one was forked from.
+    /// Returns `true` if this process inherited the stream from its parent through `fork`.
     pub(crate) fn is_inherited(&self) -> bool {
         ProcessBound::is_inherited(&self.0)
     }
 
-    /// Returns the connection for I/O, which only the process that opened it may do.
+    /// Returns the connection for I/O. Fails unless this process opened the connection.
     fn usable(&self) -> io::Result<&StreamKind> {
         if self.is_inherited() {
             return Err(io::Error::other(INHERITED));
@@ -103,8 +103,8 @@ impl Stream {
         }
     }
 
-    /// Returns the authenticated identity of a dialed server, determined in the same way as a
-    /// caller's.
+    /// Returns the authenticated identity of the server on an outgoing connection. The identity is
+    /// determined in the same way as a client's.
     #[cfg(feature = "objects")]
     pub(crate) fn server_identity(&self) -> Identity {
         match &*self.0 {
@@ -146,8 +146,8 @@ impl Stream {
         }
     }
 
-    /// Reads up to `room` available bytes without blocking. With TLS, it may exceed `room` by the
-    /// rest of one record. Returns 0 at the end of the stream.
+    /// Reads up to `room` available bytes without blocking. With TLS, the read may exceed `room` by
+    /// the rest of one record. Returns 0 at the end of the stream.
     pub(crate) fn try_read_buf(&self, input: &mut BytesMut, room: usize) -> io::Result<usize> {
         match self.usable()? {
             StreamKind::Tcp(stream) => {

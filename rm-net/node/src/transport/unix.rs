@@ -49,7 +49,8 @@ impl Drop for SocketFile {
         if present.is_ok_and(|file| (file.dev(), file.ino()) == self.id) {
             let _ = fs::remove_file(self.path.resolved());
         }
-        // Closing the file would not unlock it while a forked child has a copy.
+        // Unlock explicitly, because closing the file does not unlock it while a forked child has a
+        // copy.
         let _ = flock(&self.lock, FlockOperation::Unlock);
     }
 }

@@ -1,9 +1,10 @@
 //! A borrower's sessions with its cluster, one for each member of the view.
 //!
 //! A client starts with a list of endpoints and no view. It opens a session with whichever server
-//! responds and receives the view from it. That session then becomes the session with that member.
-//! A relay has no view to send, so it becomes the sole creditor for all resources. A member's
-//! borrower has no endpoints and gets its view from the member.
+//! responds, and receives the view from that server. The initial session then becomes the regular
+//! session with that member. A relay has no view to send, so it becomes the sole creditor for all
+//! resources. The borrowing part of a cluster member has no endpoints and gets its view from that
+//! member.
 //!
 //! Views can arrive over any session. One task adopts them one at a time, and holds no lock while
 //! it visits resources and runs wakers. Packets from a newer epoch wait until their view has been
@@ -38,19 +39,19 @@ use crate::upstream::supervisor::{ATTEMPT, ClientPhase, Supervisor};
 
 const LOG_TARGET: &str = "rm_net::cluster_sessions";
 
-/// After this long without any session, the endpoints are asked for a view. All members may have
-/// been replaced by then, or a standalone server may have restarted. The pause doubles after each
-/// unsuccessful attempt.
+/// Initial pause without any session before the endpoints are asked for a view. All members may
+/// have been replaced by then, or a standalone server may have restarted. The pause doubles after
+/// each unsuccessful attempt.
 const ASK_AFTER_MIN: Duration = Duration::from_millis(50);
 /// Maximum pause between requests for a view.
 const ASK_AFTER_MAX: Duration = Duration::from_secs(2);
 
-/// Minimum timeout for sending all claims before a client closes.
+/// Minimum timeout for a closing client to send all of its claims to borrowed credit.
 const SETTLE_MIN: Duration = Duration::from_secs(5);
-/// How often to check whether all claims have been sent.
+/// How often to check whether all claims to borrowed credit have been sent.
 const SETTLED_EVERY: Duration = Duration::from_millis(20);
 
-/// How long endpoints have to report which cluster they belong to.
+/// How long to wait for endpoints to report which cluster they belong to.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A borrower's sessions and their shared state.
@@ -67,8 +68,8 @@ pub(crate) struct ClusterSessions {
     phase: watch::Sender<ClientPhase>,
     /// The connection phase of each member's session.
     sessions: Mutex<BTreeMap<RootId, ClientPhase>>,
-    /// The members with which sessions are kept. Each token is canceled when its member leaves the
-    /// view.
+    /// The members with which this borrower keeps sessions. Each token is canceled when its member
+    /// leaves the view.
     members: Mutex<BTreeMap<RootId, CancellationToken>>,
     /// For a relay, the server through which it lends.
     below: Option<Arc<Server>>,
@@ -268,7 +269,7 @@ impl ClusterSessions {
     /// [`SETTLE_MIN`], whichever is longer. Cancel safe.
     ///
     /// If a client exits without sending its claims while a server is down or has just joined, all
-    /// other clients must wait until its lease would have expired.
+    /// other clients must wait until the exited client's lease expires.
     pub(crate) async fn settle(&self) {
         if self.is_settled() || !self.context.has_session() {
             return;
@@ -277,8 +278,8 @@ impl ClusterSessions {
         let view = self.context.domain().and_then(|domain| domain.view());
         let lease = view.map_or(Duration::ZERO, |view| view.lease().length());
         let (within, started) = (SETTLE_MIN.max(lease / 2), Instant::now());
-        // Require two consecutive successes, because a new session briefly exists before any claim
-        // is queued on it.
+        // Require two consecutive successful checks, because a new session briefly exists before
+        // any claim is queued on it.
         let mut looks = 0;
         while looks < 2 && started.elapsed() < within {
             let pause = std::future::pending::<()>();
@@ -294,7 +295,8 @@ impl ClusterSessions {
     /// Keeps a client's domain alive until all claims have been sent, even if the application drops
     /// the client earlier. Call this when the view changes or a connection breaks.
     pub(crate) fn stay_until_settled(self: &Arc<Self>) {
-        // Relaxed: if the flag is already set, the task that set it is still checking.
+        // Relaxed: if the flag is already set, the task that set it is still waiting for the claims
+        // to be sent.
         if self.endpoints.is_empty() || self.stays.swap(true, Ordering::Relaxed) {
             return;
         }
@@ -306,7 +308,8 @@ impl ClusterSessions {
         });
     }
 
-    /// Waits until there has been no session for the next backoff pause. Cancel safe.
+    /// Waits until no session has been connected for the length of the next backoff pause. Cancel
+    /// safe.
     async fn lost(&self, backoff: &mut Backoff) {
         let mut phase = self.phase.subscribe();
         let is_connected = |phase: &ClientPhase| matches!(phase, ClientPhase::Connected { .. });
@@ -358,7 +361,7 @@ impl ClusterSessions {
         let Some(domain) = self.context.domain() else {
             return;
         };
-        // Later claims and wants carry the new epoch.
+        // Set the epoch first, so that later claims and requests carry the new epoch.
         self.context.node_state.set_epoch(view.epoch());
         if domain.adopt(view).is_some() {
             tracing::info!(target: LOG_TARGET, %view, "adopted");
@@ -442,7 +445,7 @@ async fn ask_for_view(
 ) -> std::io::Result<Option<Arc<View>>> {
     let dialled = transport.dial(endpoint).await;
     let stream = dialled.map_err(std::io::Error::other)?;
-    // The endpoint may be this node itself.
+    // Record the connection, because the endpoint may be this node itself.
     let _call = context.self_connections.note(&stream);
     let hello = Hello {
         version: WIRE_VERSION,

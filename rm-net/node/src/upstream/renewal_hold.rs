@@ -1,4 +1,4 @@
-//! Suspends lease renewals for a relay's debtors while one of the relay's own creditor sessions
+//! Suspends lease renewals for a relay's debtors while one of the relay's own upstream sessions
 //! cannot continue.
 
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::context::NodeContext;
 use crate::peer::Peer;
 
-/// A switch that suspends renewals for all debtors. Each creditor session has one, which is on
-/// while that session cannot continue.
+/// A switch that suspends lease renewals for all debtors. Each upstream session has its own switch,
+/// which is on while that session cannot continue.
 #[derive(Clone)]
 pub(crate) struct RenewalHold {
     context: Arc<NodeContext>,
@@ -34,7 +34,7 @@ impl RenewalHold {
         }
     }
 
-    /// Lifts this suspension. If it was the last one, pending renewals are answered.
+    /// Lifts this suspension. If no other suspension remains, pending renewals are answered.
     pub(crate) fn allow(&self) {
         let was_last = self.withholds.swap(false, Ordering::AcqRel)
             && self
@@ -54,9 +54,9 @@ impl RenewalHold {
     /// Suspends renewals and ends the sessions of all current debtors. Each session ends when its
     /// debtor confirms or its lease expires.
     ///
-    /// Later sessions are not included, and do not need to be. Any session that got a renewal
-    /// before the suspension was added to the peer table first, and the table is read after the
-    /// suspension.
+    /// Sessions that start later are not ended, because they cannot obtain a lease. Any session
+    /// that got a renewal before the suspension was already in the peer table, which is read after
+    /// the suspension.
     pub(crate) fn dismiss_debtors(&self) -> DismissedDebtors {
         self.withhold();
         let mut debtors = self.context.peers.all();

@@ -12,10 +12,10 @@
 //! the same way.
 //!
 //! **Debtors.** A relay lends what it has borrowed. If its session cannot continue or it is asked
-//! to stop, it immediately dismisses its debtors and grants no leases to new ones. While any
-//! dismissed debtor has a valid lease, the relay neither ends its session early nor opens the next
-//! one, because either would free credit that is still in use. A broken connection alone does not
-//! affect the debtors.
+//! to stop, it immediately asks its debtors to disconnect and grants no leases to new ones. While
+//! any of those debtors has a valid lease, the relay neither ends its session early nor opens the
+//! next one, because either would free credit that is still in use. A broken connection alone does
+//! not affect the debtors.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,7 +46,7 @@ mod events;
 
 const LOG_TARGET: &str = "rm_net::supervisor";
 
-/// Timeout for one connection attempt, and for the welcome that follows.
+/// Timeout for one connection attempt, and for the server's `Welcome` packet that follows.
 pub(crate) const ATTEMPT: Duration = Duration::from_secs(3);
 /// Initial pause between attempts. Each further pause is twice as long.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -58,8 +58,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_EXPIRY: Duration = Duration::from_millis(250);
 /// How often to check whether locks are still held while a session cannot continue.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A server that has been unreachable for this long is abandoned if other endpoints exist and no
-/// lock is held.
+/// How long a server may be unreachable before it is abandoned, provided that other endpoints exist
+/// and no lock is held.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(1);
 /// How long a stopping client with a broken connection waits to reconnect, if the server has not
 /// received all locally written values.
@@ -115,7 +115,8 @@ pub(crate) struct Supervisor {
     sessions: u64,
     /// The name and boot ID of the last session's creditor.
     creditor: Option<(Vec<u8>, Boot)>,
-    /// For a relay, the server that lends its credit and answers queries.
+    /// For a relay, the server that lends the borrowed credit to the relay's clients and answers
+    /// queries.
     server: Option<Arc<Server>>,
     cluster: Arc<ClusterSessions>,
     /// Lets this supervisor suspend renewals for a relay's debtors.
@@ -135,7 +136,7 @@ struct SupervisedMember {
 
 impl Supervisor {
     /// Creates a borrower's initial supervisor, which connects to whichever endpoint responds. If
-    /// that server is a member of a view, the supervisor becomes that member's supervisor.
+    /// that server is a cluster member, the supervisor connects only to that member from then on.
     pub(crate) fn first(
         cluster: &Arc<ClusterSessions>,
         endpoints: Vec<String>,
@@ -173,7 +174,7 @@ impl Supervisor {
         let stopping = self.context.stopping.clone();
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut turn = 0;
-        // The most significant refusal in the current round of endpoints.
+        // The most significant refusal in the current pass over the endpoints.
         let mut refused = None;
         while !stopping.is_cancelled() && !self.has_left() {
             let endpoint = self.endpoints[turn % self.endpoints.len()].clone();
@@ -243,7 +244,8 @@ impl Supervisor {
             let _ = seen
                 .wait_for(|now| matches!(now, Connectivity::Broken(_)))
                 .await;
-            // Only an established session can break, so the previous attempt was a success.
+            // Reset the backoff. Only an established session can break, so the previous attempt
+            // succeeded.
             backoff.reset();
             while matches!(*seen.borrow(), Connectivity::Broken(_)) {
                 tokio::time::sleep(backoff.next_pause()).await;
@@ -348,8 +350,8 @@ impl Supervisor {
             let departure = departure.unwrap_or_else(|| self.renewals.dismiss_debtors());
             tokio::select! {
                 () = departure.over() => {
-                    // No debtor holds credit from this member anymore, and other members may still
-                    // lend.
+                    // No debtor holds credit from this member anymore, so resume renewals. Other
+                    // members may still lend.
                     if self.member.is_some() {
                         self.renewals.allow();
                     }
@@ -374,8 +376,8 @@ impl Supervisor {
     }
 
     /// Ends the session when the node is asked to stop, or when the session cannot continue and no
-    /// lock is held. In both cases the debtors are dismissed first and stored in `departure`. Never
-    /// returns.
+    /// lock is held. In both cases the debtors are first asked to disconnect, and are recorded in
+    /// `departure`. Never returns.
     async fn watch(
         &self,
         peer: &Peer,
@@ -391,7 +393,7 @@ impl Supervisor {
             }
             let (connectivity, is_member) = (*seen.borrow(), left.borrow().is_some());
             if told.is_none() && !self.gives_up(connectivity, is_member) {
-                // The session continues after all, so dismissed debtors may reconnect.
+                // The session continues after all, so debtors that were disconnected may reconnect.
                 if departure.take().is_some() {
                     self.renewals.allow();
                 }
@@ -455,8 +457,8 @@ impl Supervisor {
     }
 }
 
-/// Returns the more significant of two refusals. That is the first one, unless only the second is
-/// permanent.
+/// Returns the more significant of two refusals. A permanent refusal outranks a temporary one.
+/// Otherwise the first one is returned.
 fn more_significant(
     one: Option<ConnectError>,
     other: Option<ConnectError>,
@@ -471,7 +473,7 @@ fn more_significant(
 /// ending.
 async fn recheck(seen: &mut watch::Receiver<Connectivity>, is_ending: bool) {
     if !is_ending {
-        // The sender outlives the session.
+        // This cannot fail, because the sender outlives the session.
         let _ = seen.wait_for(|now| *now != Connectivity::Connected).await;
     }
     tokio::time::sleep(POLL_INTERVAL).await;

@@ -77,7 +77,7 @@ impl NodeBuilder {
     }
 
     /// Opens the node's object store, if one is configured. A relay locks the data directory here.
-    /// Every other node has already locked it.
+    /// All other kinds of node have already locked it.
     #[cfg(feature = "objects")]
     async fn keep_objects(
         &mut self,
@@ -98,7 +98,7 @@ impl NodeBuilder {
         let opened = tokio::task::spawn_blocking(move || {
             let server = ObjectServerHandle::open(&context, transport, &dir, settings)?;
             let _ = (context.operators.data_dir).set(DataDirMonitor::new(dir.resolved()));
-            // Set this before any connection is accepted.
+            // Install the object server before any connection is accepted.
             let _ = context.objects.set(server);
             Ok(())
         });
@@ -290,8 +290,8 @@ impl NodeBuilder {
             Role::Debtor,
             &self.types,
         );
-        // The registration is unique to this process incarnation, because a relay's loans end when
-        // it exits.
+        // Use the boot ID as the registration number. The number must be unique to this process
+        // incarnation, because a relay's loans end when the relay exits.
         let config = self.creditor_config(&context, terms, context.incarnation.boot.0);
         let place = TreePosition::Relay {
             creditor: self.creditors.join(","),

@@ -13,8 +13,9 @@ use super::{ClusterMember, RegisteredLender};
 const RECALL_MAX: Duration = Duration::from_secs(1);
 
 impl ClusterMember {
-    /// Recalls all credit if no other member is a root, because clients may cache newer values and
-    /// the cluster may stay down for longer than their leases. Takes at most a quarter of `within`.
+    /// Recalls all credit if this member is the only root. Clients may have cached newer values,
+    /// which would be lost if the cluster stayed down for longer than their leases. Takes at most a
+    /// quarter of `within`.
     pub(super) async fn recall_if_last(&self, within: Duration) {
         let Some(registration) = self.registration().filter(|_| self.plan.dir.is_some()) else {
             return;
@@ -35,20 +36,21 @@ impl ClusterMember {
         }
     }
 
-    /// Ends the lender and keeps its ledgers, if the view has no other member.
+    /// If the view has no other member, stops the lender and keeps its ledgers for saving.
     pub(super) fn retire_if_last(&self) {
         let Some(registration) = self.registration() else {
             return;
         };
         let view = registration.server.view();
         if view.is_none_or(|view| view.members().len() == 1) {
-            // Release pairs with the acquire in `follow`, which would replace the ended lender.
+            // Release pairs with the acquire in `follow`, which would otherwise start a new lender.
             self.is_retired.store(true, Ordering::Release);
             self.keep_ledgers(&registration);
         }
     }
 
-    /// Ends the lender and keeps its ledgers, if it is the only root or has not had a view yet.
+    /// Stops the lender and keeps its ledgers for saving, if the lender is the only root or has not
+    /// adopted a view yet.
     pub(super) fn keep_ledgers(&self, registration: &RegisteredLender) {
         if let Some(dir) = &self.plan.dir
             && let Some(ledgers) = registration.server.save()

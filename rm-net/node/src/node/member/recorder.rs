@@ -1,10 +1,10 @@
 //! The task that keeps a member's data directory up to date with the coordinator.
 //!
-//! A member grants nothing until the task has tried to record its first view. Later views are
-//! recorded in the background, so that a slow disk never delays a failover. To compensate, a reset
-//! skips [`EPOCH_MARGIN`](rm_core::coordination::EPOCH_MARGIN) epochs. A failed write is logged and
-//! retried in full. It prevents the member from granting only while the directory has no record of
-//! any cluster, because after a restart the member would then appear to be new.
+//! A member grants nothing until the task has tried to record the member's first view. Later views
+//! are recorded in the background, so that a slow disk never delays a failover. Because the record
+//! may lag, a cluster reset skips [`EPOCH_MARGIN`](rm_core::coordination::EPOCH_MARGIN) epochs. A
+//! failed write is logged and retried in full. The failure blocks grants only while the directory
+//! has no record of any cluster, because after a restart the member would then appear to be new.
 
 use std::io;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ const LOG_TARGET: &str = "rm_net::member::recorder";
 /// How long to wait before repeating a failed write.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The progress of the task.
+/// The progress of the task that records views in the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Recording {
     /// The first view has not been written yet.
@@ -48,7 +48,7 @@ pub(super) async fn record(
             state.seen.map(|seen| (seen, state.reg))
         };
         if let Some((seen, reg)) = wanted.filter(|_| wanted != on_disk) {
-            // After an error the files may have either content, so both are written again.
+            // After an error, each file may have its old or its new content, so both are rewritten.
             let (old_view, old_reg) = on_disk.take().unzip();
             let view = Some(seen).filter(|_| old_view != Some(seen));
             let written = write(&dir, view, reg.filter(|_| old_reg != Some(reg))).await;

@@ -124,7 +124,8 @@ fn busy_socket_is_not_displaced_by_many_quiet_ones() {
 
 #[test]
 fn failed_polls_take_one_percent_of_time() {
-    // The second case is a poll that yielded the CPU to a thread that kept it.
+    // The second case simulates a poll that yields the CPU to a thread that then runs for a long
+    // time.
     for spent in [WINDOW, 30 * WINDOW] {
         let share = share_of_time(|_| spent);
         assert!((0.009..0.011).contains(&share), "{spent:?}: {share}");

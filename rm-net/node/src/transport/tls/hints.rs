@@ -1,5 +1,5 @@
-//! Hints for files that were mistakenly given as a certificate or key, including the command that
-//! converts them.
+//! Hints for when the wrong kind of file is given as a certificate or key. Where possible, a hint
+//! includes the command that converts the file.
 //!
 //! Each hint follows the file name in an error message. Hints never contain key material.
 

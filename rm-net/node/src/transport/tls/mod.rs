@@ -274,7 +274,7 @@ impl TlsConfig {
                 if is_refused {
                     tracing::error!(target: LOG_TARGET, "{text}");
                 } else {
-                    // The only warning that does not cause rejections is the one about a
+                    // The only problem that does not make peers reject this process is a
                     // world-readable key.
                     let file = loaded.open_key.as_ref().map(|key| key.display());
                     tracing::warn!(target: LOG_TARGET, file = file.map(tracing::field::display), "{text}");
@@ -480,8 +480,8 @@ impl Loaded {
     }
 }
 
-/// Wraps an error that only a bug can cause, since the built-in algorithms are compatible with each
-/// other.
+/// Wraps a rustls configuration error. Only a bug can cause one, since the built-in algorithms are
+/// compatible with each other.
 fn unusable(error: impl std::fmt::Display) -> TlsError {
     TlsError::Useless {
         file: PathBuf::new(),

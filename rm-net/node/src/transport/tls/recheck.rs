@@ -1,4 +1,5 @@
-//! Verifies the certificate of an open connection again, after a reload or when it expires.
+//! Reverifies the peer certificate of an open connection, after a configuration reload or when the
+//! certificate expires.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -46,7 +47,8 @@ impl TlsStream {
     }
 }
 
-/// Verifies the other side's chain as a handshake would. The names in it cannot have changed.
+/// Verifies the other side's certificate chain as a handshake would. The names are not checked
+/// again, because they cannot have changed.
 fn verify(chain: &[CertificateDer<'_>], side: TlsSide, loaded: &Loaded) -> Result<(), String> {
     let Some((leaf, issuers)) = chain.split_first() else {
         return Ok(());

@@ -25,8 +25,8 @@ use tokio::net::TcpStream;
 use super::diagnosis::{self, TlsSide};
 use super::{Loaded, files};
 
-/// Maximum number of bytes taken from the socket per read call. This bounds the work, since records
-/// yield less plaintext than their size, and some yield none.
+/// Maximum number of bytes taken from the socket per read call. Limiting only the plaintext would
+/// not bound the work, since records yield less plaintext than their size, and some yield none.
 const READ_BYTES: usize = 64 << 10;
 
 /// A TLS connection that has completed its handshake.
@@ -78,7 +78,8 @@ impl TlsStream {
 
     /// Waits until the stream may be readable. Cancel safe.
     pub(in crate::transport) async fn readable(&self) -> io::Result<()> {
-        // Data that arrived with the end of the handshake has already been read from the socket.
+        // Check the TLS buffer first, because data that arrived with the end of the handshake has
+        // already been read from the socket.
         let has_some = self.tls().reader().fill_buf().is_ok();
         if has_some {
             return Ok(());
@@ -128,7 +129,7 @@ impl TlsStream {
         };
         match input.len() - before {
             0 => ended,
-            // The next read reports the end of the stream again.
+            // Return the data first. If the stream has ended, the next read reports that again.
             count => Ok(count),
         }
     }

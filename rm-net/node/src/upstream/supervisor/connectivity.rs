@@ -8,11 +8,12 @@ use tokio::time::Instant;
 /// The connection state of one session with a creditor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Connectivity {
-    /// The session has a connection, or is waiting for its first welcome.
+    /// The session has a connection, or is waiting for its first `Welcome` packet.
     Connected,
     /// The session has had no connection since the given time.
     Broken(Instant),
-    /// The session broke at the given time, and is waiting for the welcome on a new connection.
+    /// The connection broke at the given time, and the session is waiting for the `Welcome` packet
+    /// on a new connection.
     Calling(Instant),
     /// The session cannot be resumed.
     Over,

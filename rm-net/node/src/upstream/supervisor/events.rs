@@ -1,4 +1,4 @@
-//! Applies the events of a creditor session to the client.
+//! Applies the events of a session with a creditor to the client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub(super) struct ClientHandler {
     pub(super) phase: watch::Sender<ClientPhase>,
     endpoint: String,
     lease: Duration,
-    /// The server's name and registration, from its welcome.
+    /// The server's name and registration number, from its `Welcome` packet.
     welcomed: Option<(Vec<u8>, u64)>,
     pub(super) outcome: SessionOutcome,
     /// The server's refusal, if any.
@@ -89,8 +89,8 @@ impl ClientHandler {
                 self.on_connected();
             }
             Extended::Further => {}
-            // The resources have already abandoned this session and would wait forever for a new
-            // one, so end it.
+            // The resources have already seen the lease expire and would wait forever for a new
+            // session, so end this one.
             Extended::TooLate => Arc::clone(&self.peer).lapse(self),
         }
     }
@@ -148,7 +148,7 @@ impl ClientHandler {
         Ok(())
     }
 
-    /// Handles the termination of the session, which loses everything borrowed through it.
+    /// Handles the termination of the session. All credit borrowed through the session is lost.
     fn on_void(&mut self, domain: &Domain, why: &TerminationReason) {
         let lost = if *why == TerminationReason::Expired {
             self.outcome = SessionOutcome::Expired;
@@ -181,7 +181,7 @@ impl ClientHandler {
     }
 
     fn on_welcome(&mut self, domain: &Domain, welcome: Welcome) -> ProtocolResult {
-        // Borrowing from this process is an error, except that a member's borrower does borrow from
+        // A node must not borrow from itself. The exception is a cluster member, which borrows from
         // its own lender.
         if welcome.boot == self.context.incarnation.boot && self.member.is_none() {
             return Err("it is this node itself, which cannot borrow from itself".into());
