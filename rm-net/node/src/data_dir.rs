@@ -60,7 +60,7 @@ pub(crate) struct Store {
     /// Whether `state` is known to be on disk and synced. If not, the last write failed at an
     /// unknown point.
     is_on_disk: bool,
-    /// Whether a server has used the directory before.
+    /// Whether an earlier server process has used the directory.
     has_past: bool,
     /// The lease length that this process is configured with.
     lease: Duration,
@@ -92,12 +92,12 @@ struct StateFile {
     lock: Option<LockIdentity>,
 }
 
-/// The constraints that earlier users of a directory place on a starting server.
+/// The constraints that a starting server inherits from the servers that used its directory before.
 #[derive(Default)]
 struct Inheritance {
     /// The highest epoch that may have been used.
     epoch: Option<u32>,
-    /// How long clients may still hold locks.
+    /// How long the clients of earlier servers may still hold locks.
     trusted: Option<Duration>,
     /// The clients that may hold locks, or `None` if they are unknown.
     borrowers: Option<BTreeSet<Incarnation>>,
@@ -124,7 +124,8 @@ impl Inheritance {
             }
         }
         if let Some(cluster) = cluster {
-            // Members renew leases until their own membership ends.
+            // Cluster members keep renewing client leases until their own membership ends, so wait
+            // for both a membership lease and a client lease.
             let lease = cluster.lease();
             let membership = LeaseTerms::new(lease).map_or(lease, |it| it.member_length());
             let trusted = (lease + membership).min(LEASE_MAX);
@@ -133,7 +134,8 @@ impl Inheritance {
         Ok(inherited)
     }
 
-    /// Accounts for a server that used epochs up to `epoch`, and whose clients are unknown.
+    /// Accounts for an earlier server whose clients are unknown. That server used epochs up to
+    /// `epoch`, and its leases may stay valid for the duration `trusted`.
     fn add_unknown(&mut self, epoch: u32, trusted: Duration) {
         self.epoch = self.epoch.max(Some(epoch));
         self.trusted = self.trusted.max(Some(trusted));
@@ -145,7 +147,8 @@ impl Store {
     /// Creates the directory if necessary, locks it, and enters a new epoch. `lease` is the
     /// server's configured lease.
     ///
-    /// Also returns the longest lease granted by an earlier process that may still be valid.
+    /// Returns the store and, if clients of an earlier process may still hold locks, the longest
+    /// lease that those clients may have.
     pub(crate) fn open(
         path: FixedPath,
         lease: Duration,
@@ -263,7 +266,8 @@ impl Store {
             self.is_on_disk &= read(&path).is_ok_and(|there| there.as_ref() == Some(&self.state));
             return Err(error);
         }
-        // If this fails, reading the file does not tell which state a crash would leave.
+        // If the replacement fails, either state may survive a crash, and reading the file cannot
+        // show which.
         self.is_on_disk = false;
         publish(&path)?;
         self.state = state;
@@ -395,7 +399,8 @@ fn check_format(path: &Path, format: u32) -> Result<(), StartError> {
     Err(damaged(path, what))
 }
 
-/// Rejects a stored lease that no server uses, because a start could wait years for it.
+/// Rejects a stored lease that is outside the allowed range. A starting server could otherwise wait
+/// for years for that lease to expire.
 fn check_lease(path: &Path, lease_ms: u64) -> Result<Duration, StartError> {
     let lease = Duration::from_millis(lease_ms);
     if (LEASE_MIN..=LEASE_MAX).contains(&lease) {

@@ -32,8 +32,8 @@ const LOG_TARGET: &str = "rm_net::store::borrowers";
 
 const LIST: &str = "borrowers";
 
-/// The file is rewritten once it has at least this many lines and at least four times as many lines
-/// as entries.
+/// The file is rewritten once it has at least this many lines, and at least four lines per current
+/// borrower.
 const LINES_MIN: usize = 1_024;
 
 /// The list of borrowers and the file that stores it.
@@ -124,7 +124,8 @@ impl BorrowerList {
         if !self.borrowers.add(incarnation) {
             return Ok(());
         }
-        // After an error the session does not begin, and the next one must be listed again.
+        // After an error the session does not begin. Forget the borrower, so that its next session
+        // tries to add it to the list again.
         self.append('+', incarnation).inspect_err(|_| {
             self.borrowers.remove(incarnation);
         })
@@ -152,7 +153,8 @@ impl BorrowerList {
         }
     }
 
-    /// Records a change. On success, the disk has either a list with that change or no list.
+    /// Appends a change to the file. On success, the disk holds either a list that includes the
+    /// change or no list at all.
     fn append(&mut self, change: char, incarnation: Incarnation) -> io::Result<()> {
         let file = match &mut self.file {
             ListFile::Open(file) => file,
@@ -168,7 +170,7 @@ impl BorrowerList {
         Ok(())
     }
 
-    /// Rewrites the file when no session depends on the result.
+    /// Rewrites the file and only logs a failure. Used when no new session depends on the write.
     fn refresh(&mut self) {
         let was_stale = matches!(self.file, ListFile::Stale);
         if let Err(error) = self.rewrite()

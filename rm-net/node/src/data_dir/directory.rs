@@ -22,8 +22,9 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// The identity of a directory's lock file.
 ///
-/// Holding the lock proves that an earlier holder has ended only if both locked the same file in
-/// the same kernel. A copy, snapshot or image can be locked while the original is in use.
+/// Holding the lock proves that an earlier holder has exited only if both processes locked the same
+/// file under the same running kernel. A copy, snapshot or image can be locked while the original
+/// is in use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LockIdentity {
     /// `None` on systems that have no boot ID.
@@ -33,12 +34,13 @@ pub(super) struct LockIdentity {
 }
 
 impl LockIdentity {
-    /// Returns `true` if `earlier` is certainly this lock.
+    /// Returns `true` if `earlier` is known to identify the same lock file during the same boot.
     pub(super) fn is_same_lock(&self, earlier: &Self) -> bool {
         self.boot_id.is_some() && self == earlier
     }
 
-    /// Returns `true` if `earlier` is certainly the lock of another directory.
+    /// Returns `true` if `earlier` is known to identify the lock file of another directory, which
+    /// means that this directory is a copy.
     ///
     /// A reboot may change device numbers, so only the inode is compared across boots.
     pub(super) fn is_copy_of(&self, earlier: &Self) -> bool {
@@ -110,7 +112,8 @@ impl LockedDir {
     }
 }
 
-/// Records the name of the server that has locked `dir`, and warns if it had another one.
+/// Records the name of the server that has locked `dir`, and warns if the directory was last used
+/// under a different name.
 ///
 /// Locks do not depend on the name, so a change is not an error. Objects do depend on it, and the
 /// object database records the name separately.
@@ -136,7 +139,8 @@ pub(crate) fn record_name(dir: &Path, name: &str) {
 fn create(dir: &Path) -> io::Result<()> {
     let missing = dir.ancestors().take_while(|it| !it.exists()).count();
     create_private_dir(dir)?;
-    // An existing directory may have been created just before the server started.
+    // Sync at least one parent, because even an existing directory may have been created just
+    // before the server started.
     for parent in dir.ancestors().skip(1).take(missing.max(1)) {
         use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
         let Err(error) = sync_dir(parent) else {

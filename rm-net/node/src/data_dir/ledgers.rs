@@ -1,14 +1,16 @@
 //! The file in which a server that stops cleanly saves its ledgers, with counters and lock values.
 //!
-//! Stale ledgers would make counters repeat numbers, so they are loaded at most once:
+//! Loading stale ledgers would make counters repeat numbers, so these measures ensure that the file
+//! is loaded at most once:
 //!
 //! * A starting server empties and removes the file before it uses the content.
-//! * The file states its epoch. A version that ignores the file still advances the epoch.
-//! * The file states the inode and creation time of the empty file `ledgers.seal`. Copying or
-//!   restoring the directory creates another seal. A file-system snapshot keeps the seal.
+//! * The file records its epoch. An older version that ignores the file still advances the epoch,
+//!   which invalidates the file.
+//! * The file records the inode and creation time of the empty file `ledgers.seal`. Copying or
+//!   restoring the directory changes these values, but a file-system snapshot preserves them.
 //!
-//! The format is one line of JSON, the length-delimited `Book` messages of `rm.proto`, and a
-//! little-endian XXH3 checksum of all that.
+//! The file consists of one line of JSON, a sequence of length-delimited `Book` messages (see
+//! `rm.proto`), and a little-endian XXH3 checksum of the preceding bytes.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -46,10 +48,10 @@ struct LedgersHeader {
     epoch: Option<u32>,
     lease_ms: u64,
     seal: SealIdentity,
-    /// Whether a resource without a ledger may be lent.
+    /// Whether clients may still hold loans of resources that have no saved ledger.
     may_be_lent: bool,
-    /// The resource types for which a resource without a ledger may have lost its value. `None`
-    /// means all types.
+    /// The resource types whose resources may have lost their values if they have no saved ledger.
+    /// `None` means all types.
     doubted_types: Option<Vec<u32>>,
 }
 
@@ -143,7 +145,7 @@ fn read_and_remove(dir: &LockedDir) -> io::Result<Option<(SavedBy, SavedLedgers)
         return Ok(None);
     };
     let seal = found(SealIdentity::of(&dir.file(SEAL)))?;
-    // Truncating also empties a backup that consists of hard links.
+    // Truncate the file first, which also empties any hard link to it in a backup.
     create_private(&path)?.sync_all()?;
     fs::remove_file(&path)?;
     found(fs::remove_file(dir.file(SEAL)))?;

@@ -1,9 +1,9 @@
 //! The files in which a cluster member records its cluster and its registration.
 //!
-//! * `cluster.json` describes the newest view that the member accepted. With it, the next process
-//!   notices a coordinator that has lost its data.
-//! * `member.json` has the member's registration and the identity of the directory's lock. A
-//!   process that holds the same lock knows that the registered process has ended.
+//! * `cluster.json` describes the newest view that the member accepted. The next process uses it to
+//!   detect that the cluster coordinator has lost its data.
+//! * `member.json` holds the member's registration and the identity of the directory's lock file. A
+//!   process that has locked the same file knows that the registered process has exited.
 //!
 //! `cluster.json` is written first. A directory that has only `member.json` is therefore from an
 //! older version, which recorded neither epoch nor lease.
@@ -42,7 +42,7 @@ struct ClusterFile {
     origin: Option<OriginValue>,
 }
 
-/// An [`Origin`] in JSON, both in the data directory and at etcd.
+/// The JSON form of an [`Origin`], which is used both in the data directory and in etcd.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct OriginValue {
     run: u64,
@@ -114,9 +114,11 @@ pub(super) fn remembered(
     }))
 }
 
-/// Removes both files, after a standalone server has recorded their epoch and lease as its own.
+/// Removes `member.json` and `cluster.json`. Called after a standalone server has copied the
+/// cluster's epoch and lease into its own state.
 ///
-/// The removal is not synced: if a file returns after a crash, the server only waits again.
+/// The removal is not synced. If a file reappears after a crash, the server merely waits for the
+/// cluster's leases again.
 pub(super) fn forget(dir: &LockedDir) -> io::Result<()> {
     found(fs::remove_file(dir.file(MEMBER)))?;
     found(fs::remove_file(dir.file(CLUSTER))).map(drop)
@@ -126,19 +128,20 @@ pub(super) fn forget(dir: &LockedDir) -> io::Result<()> {
 #[derive(Debug)]
 pub(crate) struct MemberDir {
     dir: LockedDir,
-    /// The cluster that the directory recorded when it was opened.
+    /// The cluster information that was found in the directory when it was opened.
     pub(crate) remembered: Option<Remembered>,
     /// The last epoch of a standalone server in this directory, or 0.
     pub(crate) standalone_epoch: u32,
-    /// The registration of an earlier process that held the same lock.
+    /// The registration of the previous process, if that process locked the same lock file.
     predecessor: Option<u64>,
-    /// Saved ledgers that are neither on disk nor in use by a lender.
+    /// Saved ledgers that are held only in memory and that the member is not currently using.
     ledgers: Mutex<Option<SavedLedgers>>,
 }
 
 impl Drop for MemberDir {
     fn drop(&mut self) {
-        // The start may have failed before any lender took the ledgers.
+        // Write the ledgers back, because startup may have failed before the member began to use
+        // them.
         self.save_ledgers();
     }
 }
@@ -172,7 +175,8 @@ impl MemberDir {
         let dir = LockedDir::take(path)?;
         let standalone = read(&dir.file(STATE))?;
         let remembered = remembered(&dir, lease)?;
-        // The original of a copy may have granted locks since the copy was made.
+        // If this directory is a copy, the server on the original directory may have granted locks
+        // since the copy was made.
         let lock = standalone.as_ref().and_then(|state| state.lock.as_ref());
         let is_copy = remembered.is_none() && lock.is_some_and(|it| dir.identity.is_copy_of(it));
         if is_copy || standalone.as_ref().is_some_and(|state| state.lent) {
@@ -183,7 +187,8 @@ impl MemberDir {
             is_same.then_some(file.reg)
         });
         if remembered.is_none() {
-            // The member could join, but would grant nothing until it has recorded the cluster.
+            // Check that the directory is writable. Otherwise the member would join but never grant
+            // a lock, because it must first record the cluster on disk.
             let unusable = |source| StartError::DataDir {
                 path: given,
                 source,
@@ -201,9 +206,10 @@ impl MemberDir {
         })
     }
 
-    /// Returns `true` if the process with the registration `reg` in `view` has certainly ended.
+    /// Returns `true` if the process that has the registration `reg` in `view` is known to have
+    /// exited.
     pub(crate) fn proves_death_of(&self, reg: u64, view: &SeenView) -> bool {
-        // After a reset, the same number may belong to another process.
+        // After a cluster reset, the same registration number may belong to another process.
         let is_same_cluster = matches!(
             self.remembered,
             Some(Remembered::View(seen)) if seen.matches_origin(view.origin)
@@ -211,12 +217,13 @@ impl MemberDir {
         self.predecessor == Some(reg) && is_same_cluster
     }
 
-    /// Returns the slot for saved ledgers, which [`save_ledgers`](Self::save_ledgers) writes.
+    /// Locks and returns the in-memory ledgers, which [`save_ledgers`](Self::save_ledgers) writes
+    /// to disk.
     pub(crate) fn ledgers(&self) -> MutexGuard<'_, Option<SavedLedgers>> {
         self.ledgers.lock().unpoisoned()
     }
 
-    /// Moves the ledgers from their slot to the disk. Blocks.
+    /// Moves the in-memory ledgers, if there are any, to disk. Blocks.
     pub(crate) fn save_ledgers(&self) {
         let saved = self.ledgers().take();
         match saved {

@@ -361,8 +361,8 @@ impl EtcdConnection {
         let mut grpc = Grpc::new(self.channel.clone());
         ready(&mut grpc).await?;
         let mut request = self.request(messages);
-        // With this header, a server that has no leader ends the stream instead of becoming
-        // unresponsive.
+        // With this header, an etcd server that has no leader ends the stream instead of letting it
+        // hang.
         let has_leader = AsciiMetadataValue::from_static("true");
         request.metadata_mut().insert("hasleader", has_leader);
         let path = PathAndQuery::from_static(path);
@@ -402,7 +402,7 @@ impl EtcdConnection {
         };
         let token = match answer {
             Ok(answer) => answer.token,
-            // Authentication is disabled at this etcd.
+            // Authentication is disabled on this etcd cluster.
             Err(status) if status.message().contains("not enabled") => return Ok(()),
             Err(status) if status.message().contains("authentication failed") => {
                 return Err(refused(status.message()));

@@ -1,4 +1,4 @@
-//! Compaction of the cluster's key history in etcd, which is retained for one hour.
+//! Compaction of the cluster's key history in etcd. The last hour of history is retained.
 //!
 //! Each member writes its record every second, and etcd keeps every revision until it is compacted.
 //! Without compaction, etcd fills up after a few weeks and rejects writes.

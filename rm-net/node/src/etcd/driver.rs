@@ -47,7 +47,7 @@ const REQUESTS_MAX: usize = 16;
 const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// Maximum pause between two rounds of connection attempts over all endpoints.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Minimum TTL of the etcd lease that cleans up abandoned records.
+/// Minimum TTL of the etcd lease whose expiry deletes the record of a node that has stopped.
 const CLEAN_UP_MIN: Duration = Duration::from_secs(60);
 
 /// The record with which a node registers.
@@ -174,8 +174,8 @@ pub struct EtcdHandle {
 }
 
 impl EtcdHandle {
-    /// Starts a drain. The node remains a member, but stops being the root of any resource. The
-    /// view shows when this has taken effect.
+    /// Starts a drain. The node remains a member, but hands over all resources for which it is the
+    /// root (the responsible server). The view shows when this has taken effect.
     pub async fn drain(&self) {
         self.ask(DriverRequest::Drain).await;
     }
@@ -194,8 +194,8 @@ impl EtcdHandle {
         }
     }
 
-    /// Requests a new epoch with the same members. Use this when the numbers available in the
-    /// current epoch are running out.
+    /// Requests a new epoch with the same members. Use this when the current epoch is running out
+    /// of numbers, such as fencing tokens.
     pub async fn new_epoch(&self) {
         self.ask(DriverRequest::NewEpoch).await;
     }
@@ -285,8 +285,8 @@ impl Core {
         self.publish();
     }
 
-    /// Returns `true` if this node is the first member in the view. That member performs the tasks
-    /// that only one member needs to perform.
+    /// Returns `true` if this node is the first member in the view. The first member performs
+    /// cluster-wide housekeeping, such as compacting etcd's history.
     fn is_first(&self) -> bool {
         let view = self.machine.view();
         let first = view.and_then(|view| view.members().first());
@@ -332,7 +332,8 @@ impl Core {
                 return false;
             }
             if has_new_view {
-                // Without the origin, the view equals the copy that arrives from other members.
+                // Remove the view's origin, so that the view compares equal to the copies that
+                // other members send.
                 state.view = (machine.view()).map(|view| Arc::new(view.clone().with_origin(None)));
                 state.seen = machine.seen_view();
                 let founding = state.view.iter().find(|view| view.is_founding());

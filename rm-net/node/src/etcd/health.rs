@@ -9,13 +9,14 @@ use super::generated::StatusResponse;
 use crate::address::is_loopback;
 use crate::error::etcd::CoordinatorError;
 
-/// The earliest versions that have none of the known bugs.
+/// The earliest etcd versions that have none of the known bugs.
 const FIXED: &str = "3.5.28, 3.6.9";
 /// The timeout for connecting to an endpoint and for each request to it.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// etcd's default database quota in bytes. Versions before 3.6 do not report their quota.
 const QUOTA_DEFAULT: i64 = 2 << 30;
-/// A slower response causes a warning, because a heartbeat is due every second.
+/// A response that takes longer than this causes a warning, because a heartbeat is due every
+/// second.
 const SLOW: Duration = Duration::from_millis(250);
 
 /// The health of one etcd endpoint, as reported by that endpoint.
@@ -124,7 +125,7 @@ fn of_version(text: &str) -> Vec<String> {
             "version {text} is no longer maintained: use {FIXED} or later"
         ));
     }
-    // Each release series fixed a bug in a different patch version.
+    // Each etcd release series received the fix for a given bug in a different patch version.
     let is_fixed = |ends: &[(u32, u32, u32)]| {
         let of_line = ends.iter().find(|end| (end.0, end.1) == (major, minor));
         match of_line {

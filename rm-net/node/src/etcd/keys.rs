@@ -6,7 +6,7 @@
 
 use rm_core::coordination::{Key, RecordKey};
 
-/// The mapping between a cluster's keys and etcd keys.
+/// The mapping between a cluster's logical keys and their names in etcd.
 #[derive(Clone, Debug)]
 pub(super) struct KeyLayout {
     prefix: String,

@@ -14,10 +14,10 @@ use super::CoordinatorError;
 pub struct State {
     /// The view with the highest epoch seen so far.
     pub view: Option<Arc<View>>,
-    /// The facts about `view` that a member records in its data directory.
+    /// The summary of `view` that a member records in its data directory.
     pub seen: Option<SeenView>,
-    /// The first view of the cluster, if this node saw it. A member that adopts it knows that
-    /// nothing was lent before.
+    /// The first view of the cluster, if this node saw it. A member that adopts this view knows
+    /// that no earlier member can have lent any credit.
     pub founding: Option<Arc<View>>,
     /// The time until which this node's membership is valid (exclusive), according to the
     /// [`BootClock`](crate::sys::clock::BootClock). `None` if the node is not a member.
@@ -26,8 +26,8 @@ pub struct State {
     pub good_until: Option<Time>,
     /// Whether the coordinator can be reached.
     pub connected: bool,
-    /// This node's registration. If it changes, the ledgers from the earlier registration are
-    /// invalid.
+    /// This node's registration number. If the number changes, the ledgers that the node kept under
+    /// the previous registration are invalid.
     pub reg: Option<u64>,
     /// Whether the node has left the cluster permanently.
     pub has_left: bool,

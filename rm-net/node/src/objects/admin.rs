@@ -44,10 +44,10 @@ pub const VALUE_BYTES_MAX: usize = wire::VALUE_BYTES_MAX;
 /// How long to wait for the answer of an object server.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The substring that identifies a refusal from a server without an object database.
+/// The text that identifies the error message of a server that has no object database.
 const KEEPS_NO_OBJECTS: &str = "this server keeps no objects";
 
-/// The answer of each server, or the reason why it gave none.
+/// The answer from each server, or the reason why that server did not answer.
 type Answers = BTreeMap<String, Result<Answer, CommitError>>;
 
 /// A client for the administration of object servers. It needs no lock session.
@@ -63,9 +63,9 @@ pub struct ObjectAdmin {
 pub enum ListingError {
     /// The server refused the request.
     Refused {
-        /// The refusal, classified.
+        /// The server's refusal, converted to an error.
         error: CommitError,
-        /// The server's own message.
+        /// The original error message from the server.
         text: String,
     },
     /// The server did not answer, or its answer did not match the request.
@@ -73,7 +73,7 @@ pub enum ListingError {
 }
 
 impl ListingError {
-    /// Converts a result that is not the requested list.
+    /// Converts an error or an unexpected answer into a listing error.
     fn of(answer: Result<Answer, CommitError>) -> Self {
         match answer {
             Ok(Answer::Failure(failure)) => Self::Refused {
@@ -86,8 +86,8 @@ impl ListingError {
 }
 
 impl ObjectAdmin {
-    /// Creates a client for the servers at `endpoints` and for the servers that those know.
-    /// Connections are opened on first use and run on the current tokio runtime.
+    /// Creates a client for the servers at `endpoints` and for any other object servers that they
+    /// report. Connections are opened on first use and run on the current tokio runtime.
     ///
     /// # Errors
     /// Fails outside a tokio runtime.
@@ -104,8 +104,8 @@ impl ObjectAdmin {
         Self { client }
     }
 
-    /// Starts an object transaction. Only holds that [name their issuer](Hold::issued_by) are
-    /// confirmed with a lock service.
+    /// Starts an object transaction. A lock that fences the transaction is checked with a lock
+    /// service only if its hold [specifies that service](Hold::issued_by).
     pub fn transaction(&self) -> Transaction {
         Transaction::new(Arc::clone(&self.client))
     }
@@ -117,8 +117,8 @@ impl ObjectAdmin {
 
     /// Asks `coordinator` to abort transaction `id` unless it is already decided.
     ///
-    /// The outcome is reported as the result of the transaction itself. The request can be lost or
-    /// overtake the transaction, so repeat it until that result arrives.
+    /// The outcome is reported to the caller that awaits the transaction. This request can be lost
+    /// or arrive before the transaction, so repeat the request until the transaction completes.
     pub async fn withdraw(&self, coordinator: &str, id: TransactionId) {
         let query = Question::Withdraw(wire::id_out(id));
         let _ = self.client.ask_one(coordinator, query).await;
@@ -139,7 +139,7 @@ impl ObjectAdmin {
         self.client.ask_one(node, query).await.map(drop)
     }
 
-    /// Returns the sorted names of the servers that the first reachable endpoint knows.
+    /// Returns the sorted names of the servers that are known to the first reachable endpoint.
     ///
     /// # Errors
     /// Fails if no endpoint can be reached.
@@ -149,15 +149,16 @@ impl ObjectAdmin {
         Ok(self.client.ask_all(query).await?.into_keys().collect())
     }
 
-    /// Returns the sorted names of all object servers that the endpoints know, directly or through
-    /// other servers. Servers that do not answer are included.
+    /// Returns the sorted names of all object servers that can be discovered from the endpoints,
+    /// directly or through other servers. Servers that do not answer are included.
     ///
     /// # Errors
     /// Fails if no endpoint can be reached.
     pub async fn discover_servers(&self) -> Result<Vec<String>, CommitError> {
         let mut known = 0;
         loop {
-            // Each new connection may name further servers.
+            // Repeat until no new server appears, because each new connection may reveal further
+            // servers.
             let query = Question::Pending(pb::Pending {});
             let answers = self.client.ask_all(query).await?;
             if std::mem::replace(&mut known, answers.len()) < answers.len() {
@@ -173,14 +174,15 @@ impl ObjectAdmin {
 
 /// Creates a hold whose token may come from a lock service that the client does not know.
 ///
-/// Such a hold is not refused merely because the lock service has no record of it.
+/// A transaction under such a hold is not refused merely because the client's lock service has no
+/// record of the token.
 #[must_use]
 pub fn hold_of_unknown_origin(type_id: TypeId, name: &[u8], token: u64) -> Hold {
     Hold::new(type_id, name, token).of_unknown_origin()
 }
 
-/// Confirms each hold with its [issuer](Hold::issued_by). Waits until `until`, but at least for one
-/// second.
+/// Checks with each hold's [issuer](Hold::issued_by) that the lock is still held. Waits until the
+/// deadline `until`, but for at least one second.
 ///
 /// # Errors
 /// Returns [`CommitError::Fenced`] if a lock is lost, and another error if it cannot be checked.

@@ -25,12 +25,12 @@ use crate::transport::Transport;
 
 const LOG_TARGET: &str = "rm_net::objects::client";
 
-/// How long to wait for a server's welcome before trying another server.
+/// How long to wait for a server's `Welcome` message before trying another server.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long to wait for an object server's introduction after its welcome.
+/// How long to wait for an object server's `Introduction` message after its `Welcome` message.
 ///
-/// This must expire before the first ping is sent. An older server treats a ping as a protocol
-/// violation, and the client could then not identify it as an older server.
+/// This timeout must expire before the first ping is sent. An older server would treat the ping as
+/// a protocol violation, and the client could then not report that the server is too old.
 const INTRODUCTION: Duration = Duration::from_secs(2);
 
 /// The object servers that a client knows, and its connections to them.
@@ -39,7 +39,7 @@ pub(crate) struct ObjectClient {
     transport: Transport,
     endpoints: Vec<String>,
     pub(super) executor: Executor,
-    /// The client's part of each transaction ID.
+    /// The random number that identifies this client in each of its transaction IDs.
     number: u64,
     /// The timestamp of the most recent transaction ID.
     stamp: AtomicU64,
@@ -50,7 +50,7 @@ pub(crate) struct ObjectClient {
 struct KnownServers {
     links: HashMap<String, Arc<ObjectServerLink>>,
     addresses: BTreeMap<String, String>,
-    /// One mutex per server name. Only its holder connects to that server.
+    /// One mutex per server name. A task must hold the mutex to connect to that server.
     turns: HashMap<String, Arc<tokio::sync::Mutex<()>>>,
 }
 
@@ -60,7 +60,8 @@ pub(super) struct ObjectServerLink {
     pub(super) node: String,
     /// The identity of the server's database.
     pub(super) server: ServerId,
-    /// Whether the server asks for the confirmation of a fenced transaction.
+    /// Whether the server asks the client to confirm that its locks are still held before
+    /// committing a fenced transaction.
     pub(super) confirms: bool,
     send_queue: SendQueue,
     next: AtomicU64,
@@ -79,11 +80,12 @@ struct OpenRequests {
 #[derive(Debug)]
 struct OpenRequest {
     answer: oneshot::Sender<Answer>,
-    /// Held until the answer arrives, even if the caller has stopped waiting for it.
+    /// The request's share of the connection's capacity. It is held until the answer arrives, even
+    /// if the caller has stopped waiting.
     _slot: Option<OwnedSemaphorePermit>,
 }
 
-/// A request for which the connection has capacity, and which has not been sent.
+/// An unsent request for which capacity has been reserved on the connection.
 #[derive(Debug)]
 pub(super) struct ReservedRequest {
     question: Question,
@@ -106,7 +108,8 @@ impl ObjectServerLink {
     pub(super) async fn reserve(&self, mut query: Question) -> Option<ReservedRequest> {
         let weight = RequestWeight::of(&query);
         if weight.lane == RequestLane::Control {
-            // Each withdrawal or confirmation belongs to a transaction, which bounds their number.
+            // Withdrawals and confirmations need no permit. Each belongs to a transaction, so the
+            // limit on transactions also bounds their number.
             let slot = None;
             return Some(ReservedRequest {
                 question: query,
@@ -129,8 +132,8 @@ impl ObjectServerLink {
     pub(super) async fn send(&self, request: ReservedRequest) -> Option<Answer> {
         let bytes = request.question.encoded_len();
         if !frame::fits(bytes) {
-            // The server would close the connection, and all other requests would lose their
-            // answers.
+            // Fail locally, because an oversized frame would make the server close the connection,
+            // and all other requests would lose their answers.
             let text =
                 format!("the request has {bytes} bytes: at most {FRAME_BYTES_MAX} are allowed");
             return Some(Answer::Failure(wire::failure(
@@ -151,7 +154,8 @@ impl ObjectServerLink {
         };
         lock(&self.waiting.askers).as_mut()?.insert(number, open);
         let query = Some(request.question);
-        // The lanes are much smaller than the send queue, so this fails only without a connection.
+        // Flow control admits far fewer requests than the send queue can hold, so this fails only
+        // if the connection has ended.
         if !self.send_queue.say(Said::Request(pb::Request {
             number,
             question: query,

@@ -1,8 +1,8 @@
 //! A connection between a client and an object server, or between two object servers.
 //!
-//! It starts with the same hello and welcome as a lock client's connection, so the same access
-//! rules and certificates apply. It has no session and no lease. Messages that are lost with a
-//! connection are resent over the next one.
+//! The connection starts with the same `Hello` and `Welcome` handshake as a lock client's
+//! connection, so the same access rules and certificates apply. It has no session and no lease.
+//! Messages that are lost when a connection breaks are resent over the next connection.
 
 use std::io;
 use std::sync::Arc;
@@ -27,7 +27,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of bytes per read.
 const READ_BYTES: usize = 64 << 10;
 
-/// A connection that has completed the handshake, and the bytes received after the welcome.
+/// A connection that has completed the handshake, with any bytes that were received after the
+/// `Welcome` message.
 pub(crate) struct WelcomedConnection {
     pub(crate) stream: Stream,
     pub(crate) input: BytesMut,
@@ -149,8 +150,8 @@ impl FrameReader {
     }
 }
 
-/// Writes the send queue while `read` handles the incoming frames, until either ends. Returns the
-/// reason, and closes the connection.
+/// Writes the queued items to the socket while `read` handles incoming frames. When either side
+/// stops, closes the connection and returns the reason.
 pub(crate) async fn converse<F: Future<Output = Result<(), String>>>(
     opened: WelcomedConnection,
     inlet: Inlet,

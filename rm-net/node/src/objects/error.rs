@@ -26,7 +26,7 @@ pub enum CommitError {
     /// A lock that fences the transaction is no longer held.
     #[error("{text}")]
     Fenced {
-        /// A later token or clock value of the lock, or 0 if none is known.
+        /// A newer fencing token or fencing counter value of the lock, or 0 if none is known.
         mark: u64,
         /// A human-readable description.
         text: String,

@@ -13,10 +13,11 @@ use crate::Client;
 
 /// Pause before a hold is checked again after the lock service gave no clear answer.
 const RECHECK_PAUSE: Duration = Duration::from_millis(100);
-/// Minimum time for a check, so that a transaction with a very short timeout can commit.
+/// Minimum time allowed for checking the locks, so that even a transaction with a very short
+/// timeout can commit.
 const CHECK_MIN: Duration = Duration::from_secs(1);
 
-/// Identifies one hold of a lock by the lock's type, its name and the fencing token.
+/// One acquisition of a lock, identified by the lock's type, the lock's name and the fencing token.
 ///
 /// Any process can use these three values to [fence](super::Transaction::under_hold) a transaction.
 #[derive(Clone, Debug)]
@@ -42,14 +43,15 @@ impl Hold {
         }
     }
 
-    /// Returns the hold of `guard`.
+    /// Creates a hold that identifies the lock acquisition that `guard` represents.
     #[must_use]
     pub fn of(guard: &impl Fenced) -> Self {
         let (type_id, name, token) = guard.fencing();
         Self::new(type_id, name.as_bytes(), token)
     }
 
-    /// Confirms the hold through `client` instead of the transaction's client.
+    /// Makes the transaction check this hold with the lock service of `client`, instead of the lock
+    /// service of the transaction's own client.
     ///
     /// Use this if the locks and the objects are on unrelated servers.
     #[must_use]
@@ -81,21 +83,23 @@ impl Hold {
         self.token
     }
 
-    /// Returns `true` if object servers keep a high-water mark for the lock.
+    /// Returns `true` if object servers record the highest fencing token (the high-water mark) for
+    /// this lock.
     ///
     /// A single mark per lock is correct only if the lock has one writer at a time. The writers of
     /// two byte ranges, for example, are both valid although one has the lower token.
     pub(super) fn has_mark(&self) -> bool {
         #[cfg(feature = "dlm")]
         if self.type_id == rm_dlm::DlmType::ID {
-            // A reader in CR mode remains valid alongside a later writer in PW mode, so its token
-            // is not compared.
+            // A concurrent-read (CR) holder remains valid alongside a later protected-write (PW)
+            // holder, so a reader's token is not compared with the high-water mark.
             return rm_txn::is_writer(self.token);
         }
         self.type_id == rm_rwlock::RwLockType::ID
     }
 
-    /// Returns `false` for a token of epoch 0, which the application must have chosen itself.
+    /// Returns `true` if the hold must be checked with a lock service. The exception is a token of
+    /// unknown origin with epoch 0, which the application must have chosen itself.
     pub(super) const fn needs_check(&self) -> bool {
         !self.is_origin_unknown || self.token >> 32 != 0
     }
@@ -139,7 +143,8 @@ impl Hold {
     }
 }
 
-/// Confirms all `holds` concurrently. `client` is asked about those that name no issuer.
+/// Checks concurrently that all `holds` are still valid. A hold that specifies no issuer is checked
+/// through `client`.
 pub(crate) async fn confirm_all(
     client: Option<&Client>,
     holds: Vec<Hold>,

@@ -14,9 +14,11 @@ use super::wire::pb::request::Question;
 use super::wire::pb::response::Answer;
 use crate::Client;
 
-/// Follows [`MARK`] in a key that contains a type ID. Keys without it belong to the RW lock.
+/// The tag that follows [`MARK`] in a key that contains a type ID. A key without this tag belongs
+/// to a read-write lock.
 const TYPED: &[u8] = b"\xff\0t";
-/// Highest token that an object server accepts. Epochs take thousands of years to reach it.
+/// Highest fencing token that an object server accepts. Real tokens would take thousands of years
+/// to reach this value.
 #[cfg(feature = "objects")]
 pub(crate) const TOKEN_MAX: u64 = i64::MAX.cast_unsigned();
 
@@ -28,11 +30,11 @@ pub struct Mark {
     pub type_id: TypeId,
     /// The name of the lock.
     pub name: Vec<u8>,
-    /// The token. The server refuses transactions with a lower one.
+    /// The highest token seen. The server refuses transactions that have a lower token.
     pub token: u64,
 }
 
-/// Returns the key under which the mark of a lock is stored.
+/// Returns the key under which the high-water mark of a lock is stored.
 pub(super) fn key_of(type_id: TypeId, name: &[u8]) -> Result<Key, CommitError> {
     let mut key = MARK.to_vec();
     if type_id != RwLockType::ID || name.starts_with(TYPED) {
@@ -46,7 +48,7 @@ pub(super) fn key_of(type_id: TypeId, name: &[u8]) -> Result<Key, CommitError> {
     })
 }
 
-/// Returns the type and name of the lock if `key` is the key of a mark.
+/// Returns the type and name of the lock if `key` is the key of a high-water mark.
 pub(crate) fn lock_of(key: &[u8]) -> Option<(TypeId, &[u8])> {
     let rest = key.strip_prefix(MARK)?;
     let typed = rest.strip_prefix(TYPED).and_then(<[u8]>::split_first_chunk);
@@ -60,7 +62,7 @@ impl Client {
     /// inspect.
     ///
     /// # Errors
-    /// Fails if the server cannot be reached, or if the caller lacks the right `inspect`.
+    /// Fails if the server cannot be reached, or if the caller lacks the `inspect` right.
     pub async fn marks(&self, node: &str) -> Result<Vec<Mark>, CommitError> {
         let (objects, node) = (self.object_client(), node.to_owned());
         let listing = async move {
@@ -95,11 +97,12 @@ impl Client {
 
     /// Deletes a lock's high-water mark at the object server `node`, which logs `reason`.
     ///
-    /// Use this if a mark is above the tokens of the rightful holders, for example after the lock
-    /// service was replaced.
+    /// Use this if the high-water mark exceeds the tokens of the lock's legitimate holders, for
+    /// example after the lock service was replaced.
     ///
     /// # Errors
-    /// Fails like a transaction. The caller needs the right `operate`, and `write` for the lock.
+    /// Fails in the same cases as a transaction. The caller needs the `operate` right, and the
+    /// `write` right for the lock.
     pub async fn reset_mark(
         &self,
         node: &str,
@@ -115,11 +118,12 @@ impl Client {
     /// Raises the high-water marks of `holds` at the object servers `nodes`, without changing any
     /// object.
     ///
-    /// Afterwards those servers refuse all earlier holders, including those whose transactions are
-    /// not confirmed by the lock service, such as clients of an earlier version.
+    /// Afterward, those servers refuse transactions from all earlier holders. This includes
+    /// transactions that are not checked with the lock service, such as those from older client
+    /// versions.
     ///
     /// # Errors
-    /// Fails like a transaction under `holds`.
+    /// Fails in the same cases as a transaction that is fenced by `holds`.
     pub async fn raise_marks(
         &self,
         holds: impl IntoIterator<Item = Hold>,

@@ -1,9 +1,9 @@
 //! Operations, which are named units of work on a set of entities, for use in control planes.
 //!
-//! An operation locks either all of its entities or none. A conflicting operation is refused
-//! immediately, and the error names the running operation. An optional *journal* at an object
-//! server shows each operation's phase, and blocks the entities of an operation that did not
-//! finish.
+//! An *entity* is a named lock, such as `vol/v0`. An operation locks either all of its entities or
+//! none. A conflicting operation is refused immediately, and the error names the running operation.
+//! An optional *journal* at an object server shows each operation's phase, and blocks the entities
+//! of an operation that did not finish.
 
 mod begin;
 mod entry;
@@ -39,10 +39,12 @@ const LOG_TARGET: &str = "rm_net::objects::operation";
 /// Operation names and phase names are truncated to this many bytes.
 const NAME_BYTES_MAX: usize = 80;
 
-/// How long a retracted operation keeps its entities while it tries to restore the journal.
+/// How long a retracted operation keeps its entities locked while it tries to undo its journal
+/// writes.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long the attempts continue in the background after that.
+/// How long the attempts to undo the journal writes continue in the background after the entities
+/// are released.
 const BACKGROUND_RESTORE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// The ID of an operation.
@@ -50,8 +52,8 @@ pub type OperationId = TransactionId;
 
 /// An operation that has begun.
 ///
-/// Dropping it releases its entities and leaves its journal entries, as a crash does. In a forked
-/// child the operation is over, and dropping it has no effect on the parent.
+/// Dropping it releases its entities but leaves its journal entries in place, as a crash would. In
+/// a forked child, the operation counts as ended, and dropping it has no effect on the parent.
 #[derive(Debug)]
 #[must_use = "dropping it ends the operation"]
 pub struct Operation {
@@ -60,7 +62,7 @@ pub struct Operation {
     /// `None` if the operation writes no journal entry.
     record: Option<OperationRecord>,
     locks: ProcessBound<Arc<Mutex<Option<OperationLocks>>>>,
-    /// Becomes `false` when the operation is over.
+    /// Becomes `false` when the operation ends.
     is_open: ProcessBound<watch::Receiver<bool>>,
     deadline: Option<Instant>,
 }
@@ -133,8 +135,8 @@ impl Operation {
         self.client.executor().process().confine(over).await;
     }
 
-    /// Returns each entity with its fencing token, or nothing once the operation is over.
-    /// [`Transaction::under_operation`] uses the tokens.
+    /// Returns each entity with its fencing token, or an empty list if the operation has ended.
+    /// [`Transaction::under_operation`] uses these tokens.
     ///
     /// [`Transaction::under_operation`]: super::Transaction::under_operation
     #[must_use]
@@ -178,7 +180,7 @@ impl Operation {
                 return;
             };
             let mut locks = locks.lock().unpoisoned();
-            // The holder is notified before another client can get a lock.
+            // Notify the operation's owner before the locks are released to other clients.
             is_open.send_replace(false);
             *locks = None;
         });
@@ -233,9 +235,10 @@ impl Operation {
 
     /// Ends an operation that has done no work, as if it had never begun.
     ///
-    /// Unlike [`finish`](Self::finish), this puts back the entries that the operation replaced
-    /// with [`after`](OperationRequest::after), and it works even if the operation is over. Once
-    /// the future has been polled, the retraction continues if the future is dropped.
+    /// Unlike [`finish`](Self::finish), this restores any journal entries that the operation
+    /// replaced through [`after`](OperationRequest::after), and it works even if the operation has
+    /// already ended. After its first poll, the future can be dropped without interrupting the
+    /// retraction.
     ///
     /// # Errors
     /// Fails if the journal cannot be written within 10 seconds. The entities are released anyway,

@@ -29,8 +29,8 @@ pub fn decode(input: &mut BytesMut) -> Result<Option<Said>, String> {
     Ok(None)
 }
 
-/// Computes a message's weight and validates it as a server does. Returns its canonical form if it
-/// is valid.
+/// Computes a message's flow-control weight and validates the message as a server would. Returns
+/// the canonical form of the message if it is valid.
 #[must_use]
 pub fn validate(said: Said) -> Option<Said> {
     match said {

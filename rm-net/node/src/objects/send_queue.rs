@@ -4,8 +4,9 @@
 //! Waking a task is slower than writing to the socket. A sender therefore writes as much as the
 //! socket accepts, and the connection's task writes the rest.
 //!
-//! **Bounds.** An item that holds a slot of a request lane is always accepted, so no answer is lost
-//! while the connection lasts. All other items share a limit in bytes.
+//! **Bounds.** An item whose request has already reserved capacity through flow control carries
+//! that permit (its *slot*) and is always accepted, so no answer is lost while the connection
+//! lasts. All other items share a limit in bytes.
 
 use std::fmt::Debug;
 use std::io;
@@ -21,8 +22,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::wire::{Said, frame};
 use crate::transport::Stream;
 
-/// Maximum memory of the queued items that hold no slot. Between servers, this is more than a
-/// million small messages. A server sends a message again if it did not fit.
+/// Maximum memory for queued items that carry no flow-control permit. This is enough for more than
+/// a million small messages between servers. If a message does not fit, the server resends it
+/// later.
 pub(crate) const SEND_QUEUE_MAX: usize = 512 << 20;
 /// Queued items are batched into one write until it reaches this many bytes.
 const WRITE_BYTES: usize = 256 << 10;
@@ -38,8 +40,8 @@ pub(crate) type Reservation = Box<dyn Debug + Send + Sync>;
 #[derive(Debug)]
 pub(crate) struct SendItem {
     pub(crate) said: Said,
-    /// The item's share of the queue. It is freed before the other side can receive the item, so a
-    /// client that has received an answer can rely on the capacity of its request being free.
+    /// The permit for the capacity that this item uses. The permit is released before the peer can
+    /// receive the item, so a client that has received an answer can reuse the request's capacity.
     pub(crate) slot: Option<OwnedSemaphorePermit>,
     /// Memory that is freed after the item has been written.
     pub(crate) reserved: Vec<Reservation>,
@@ -67,12 +69,12 @@ pub(crate) struct SendQueue {
     // Declared first, so that it is dropped before `wake_on_drop` wakes the task to check for
     // closure.
     queue: mpsc::UnboundedSender<SendItem>,
-    /// The free bytes for items that hold no slot.
+    /// The remaining capacity, in bytes, for items that carry no flow-control permit.
     capacity: Arc<Semaphore>,
     wake_on_drop: Arc<WakeOnDrop>,
 }
 
-/// Wakes the task of a connection when it is dropped.
+/// A guard that wakes the connection's task when the guard is dropped.
 #[derive(Debug)]
 struct WakeOnDrop(Arc<Writer>);
 
@@ -116,7 +118,7 @@ enum SendProgress {
     Over,
 }
 
-/// Creates a send queue in which items without a slot may occupy `max` bytes.
+/// Creates a send queue in which items without a flow-control permit may occupy up to `max` bytes.
 pub(crate) fn send_queue(max: usize) -> (SendQueue, Inlet) {
     let (sender, queue) = mpsc::unbounded_channel();
     let writer = Arc::<Writer>::default();
@@ -343,7 +345,8 @@ mod tests {
         })
     }
 
-    /// Creates a send queue and a socket pair. Sent items arrive at the last element of the tuple.
+    /// Creates a send queue and a socket pair. The last element of the returned tuple is the socket
+    /// that receives the sent items.
     fn connected(max: usize) -> (SendQueue, Inlet, Arc<Stream>, UnixStream) {
         let (near, far) = UnixStream::pair().expect("a pair");
         let (send_queue, inlet) = send_queue(max);

@@ -17,11 +17,11 @@ use super::wire::pb::response::Answer;
 use super::wire::{self, pb};
 use super::{Object, Seen};
 
-/// Maximum number of repeated read rounds. If the objects keep changing, they are then read under
-/// locks.
+/// Maximum number of times that a round of reads is repeated. If the objects are still changing
+/// after that, they are read under locks.
 const READ_ATTEMPTS_MAX: usize = 3;
 
-/// One round of reads, by the identity of each server.
+/// The results of one round of reads, indexed by server identity.
 type Rounds = BTreeMap<ServerId, ReadRound>;
 
 /// A consistent read of several objects at a single point in time.

@@ -23,7 +23,7 @@ use crate::Client;
 
 mod commit;
 
-/// The default time that a transaction has to lock its objects.
+/// The default time limit for a transaction to lock its objects.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum timeout of a transaction.
 const TIMEOUT_MAX: Duration = Duration::from_secs(10 * 60);
@@ -69,7 +69,7 @@ pub struct Transaction {
     is_impatient: bool,
     /// The holds that fence the transaction, each with the key of its high-water mark.
     locks: Vec<(Key, Hold)>,
-    /// The client whose lock service confirms the holds. A snapshot has none.
+    /// The client through which the fencing locks are checked. `None` for a snapshot.
     lock_client: Option<Client>,
     /// The error to report if a lock's name is not valid as the key of a high-water mark.
     bad_lock: Option<CommitError>,
@@ -79,8 +79,8 @@ pub struct Transaction {
     label: Arc<str>,
 }
 
-// A transaction only shares its clients, whose locks ignore poisoning. Released programs may rely
-// on these traits, which the field `lock_client` would otherwise remove.
+// A transaction's only shared state is in its clients, whose mutexes ignore poisoning. The
+// `lock_client` field would remove these auto traits, and existing programs may rely on them.
 impl UnwindSafe for Transaction {}
 impl RefUnwindSafe for Transaction {}
 
@@ -118,7 +118,7 @@ impl Transaction {
         }
     }
 
-    /// Sets the client whose lock service confirms the holds.
+    /// Sets the client through which the transaction checks that its fencing locks are still held.
     pub(crate) fn confirmed_by(mut self, client: &Client) -> Self {
         self.lock_client = Some(client.clone());
         self
@@ -151,7 +151,8 @@ impl Transaction {
         self.step(object, Operation::Delete)
     }
 
-    /// Adds `amount` to the object atomically. This is a durable counter.
+    /// Atomically adds `amount` to the object's value, so that the object acts as a durable
+    /// counter.
     ///
     /// The value is a decimal `i64`, and an absent object counts as 0. Concurrent additions wait
     /// for each other, so they need no retry loop. The transaction fails with
@@ -174,7 +175,7 @@ impl Transaction {
     /// ```
     ///
     /// # Errors
-    /// Fails like an awaited transaction.
+    /// Fails in the same cases as awaiting the transaction.
     pub async fn commit_with_sums(self) -> Result<(Committed, BTreeMap<Object, i64>), CommitError> {
         let id = self.id;
         match self.run().await? {
@@ -185,13 +186,13 @@ impl Transaction {
                 };
                 Ok((committed, sums.into_iter().filter_map(sum).collect()))
             }
-            // The transaction had only conditions, and they held.
+            // The transaction had only conditions and no writes, and all conditions were met.
             TransactionEnd::Read(_) => Ok((Committed { id, version: 0 }, BTreeMap::new())),
         }
     }
 
-    /// Includes `node` in the transaction, so that its high-water marks are raised although no
-    /// object changes there.
+    /// Includes the server `node` in the transaction, so that the high-water marks at that server
+    /// are raised even if none of its objects change.
     pub(super) fn fence_at(mut self, node: &str) -> Self {
         self.steps.entry(node.into()).or_default();
         self
@@ -207,11 +208,13 @@ impl Transaction {
         self.step(object, Operation::Read)
     }
 
-    /// Commits only if `guard` still holds its lock after all objects are locked.
+    /// Makes the transaction commit only if `guard` still holds its lock after all objects are
+    /// locked.
     ///
-    /// A later holder of the lock therefore never sees this transaction take effect. Keep the guard
-    /// until the transaction has completed. The guard may be of any lock type, and must come from
-    /// the lock service that this client uses; otherwise see [`Hold::issued_by`].
+    /// The transaction therefore never takes effect while a later holder has the lock. Keep the
+    /// guard until the transaction has completed. The guard may be of any lock type. It must come
+    /// from the lock service that this client uses; for a guard from another service, see
+    /// [`Hold::issued_by`].
     pub fn under_guard(self, guard: &impl Fenced) -> Self {
         self.under_hold(Hold::of(guard))
     }
@@ -225,7 +228,8 @@ impl Transaction {
         self
     }
 
-    /// Commits only if the RW lock `name` has had no other holder since it issued `token`.
+    /// Makes the transaction commit only if the read-write lock `name` has had no other holder
+    /// since `token` was issued.
     ///
     /// `token` is the value of [`Guard::fence`](rm_rwlock::Guard::fence). The transaction fails if
     /// the client's lock service knows of a later holder, or if an object server has seen a higher
@@ -235,7 +239,8 @@ impl Transaction {
         self.under_hold(Hold::new(RwLockType::ID, name, token).of_unknown_origin())
     }
 
-    /// Commits only while `operation` holds its entities, like [`under_guard`](Self::under_guard).
+    /// Makes the transaction commit only while `operation` holds its entities, like
+    /// [`under_guard`](Self::under_guard).
     pub fn under_operation(self, operation: &NamedOperation) -> Self {
         let tokens = operation.tokens();
         let is_over = tokens.is_empty();

@@ -28,13 +28,14 @@ pub(crate) mod frame;
 pub(crate) use self::generated as pb;
 pub(crate) use self::generated::said::Body as Said;
 
-/// Maximum size of a frame in bytes. It fits all parts of the largest transaction.
+/// Maximum size of a frame in bytes. This is large enough for the largest allowed transaction.
 pub(crate) const FRAME_BYTES_MAX: usize = 36 << 20;
 /// Maximum size of a value in bytes.
 pub(crate) const VALUE_BYTES_MAX: usize = 256 << 10;
-/// Maximum number of steps in one part.
+/// Maximum number of steps in one part of a transaction. A part holds the steps for one object
+/// server.
 pub(crate) const STEPS_MAX: usize = 1_024;
-/// Maximum size of one part in bytes.
+/// Maximum size in bytes of one object server's part of a transaction.
 pub(crate) const PART_BYTES_MAX: usize = 512 << 10;
 /// Maximum total size in bytes of the values in one read at one object server.
 pub(crate) const READ_BYTES_MAX: usize = 32 << 20;

@@ -59,7 +59,7 @@ impl ObjectAdmin {
 }
 
 impl OpenBackup {
-    /// Ends the pause. Success confirms that commits were paused until now.
+    /// Resumes commits at the server. Success confirms that commits stayed paused until this call.
     ///
     /// # Errors
     /// See [`MaintenanceError`].
@@ -75,8 +75,8 @@ impl OpenBackup {
         self.step(Kind::Cancel, 0).await.map(drop)
     }
 
-    /// Fetches a chunk. Chunks are numbered from 1, and `number` must name the next chunk or the
-    /// previous one.
+    /// Fetches a chunk. Chunks are numbered from 1. `number` must identify either the next chunk or
+    /// the chunk that was fetched last.
     ///
     /// # Errors
     /// See [`MaintenanceError`].

@@ -1,4 +1,4 @@
-//! Requests about the object database of a running server.
+//! Maintenance requests for the object database of a running server.
 
 use bytes::Bytes;
 
@@ -18,9 +18,9 @@ pub struct DatabaseStatus {
     pub database: Bytes,
     /// The number of objects.
     pub objects: u64,
-    /// The first keys, without those that the caller may not inspect.
+    /// The first few object keys, excluding keys that the caller may not inspect.
     pub keys: Vec<Bytes>,
-    /// The reason why the objects are suspended, if they are.
+    /// The reason why the server has suspended access to its objects, or `None` if it has not.
     pub suspended: Option<String>,
 }
 
@@ -62,8 +62,8 @@ impl ObjectAdmin {
         })
     }
 
-    /// Makes `node` accept its current database and log `reason`. Returns `true` if its objects
-    /// were suspended.
+    /// Makes the server `node` accept its current database as valid, even if the database is
+    /// outdated. The server logs `reason`. Returns `true` if access to the objects was suspended.
     ///
     /// # Errors
     /// See [`MaintenanceError`].
@@ -80,8 +80,8 @@ impl ObjectAdmin {
         }
     }
 
-    /// Makes `node` delete its records of the server `removed` and log `reason`. Returns `true` if
-    /// `node` knew that server.
+    /// Makes the server `node` delete its records of the server `removed`, and log `reason`.
+    /// Returns `true` if there were any such records.
     ///
     /// # Errors
     /// See [`MaintenanceError`].

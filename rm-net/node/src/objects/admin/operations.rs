@@ -19,7 +19,7 @@ use crate::objects::{BadObject, CommitError};
 /// The contents of the journals at all known servers.
 #[derive(Debug, Default)]
 pub struct JournalListing {
-    /// The slots by server and entity.
+    /// The journal slots, indexed by server name and then by entity.
     slots: BTreeMap<String, BTreeMap<Vec<u8>, JournalSlot>>,
     /// The servers whose journal could not be read completely, by name.
     pub errors: BTreeMap<String, ListingError>,
@@ -36,7 +36,8 @@ pub struct JournalItem<'a> {
     pub id: OperationId,
     /// The contents of the entry.
     pub entry: &'a JournalEntry,
-    /// The milliseconds since the operation began, including the offset between the two clocks.
+    /// The time since the operation began, in milliseconds. It includes any skew between the clock
+    /// of the operation's client and the local clock.
     pub age_ms: u64,
 }
 
@@ -76,8 +77,9 @@ pub struct OperationEntries {
 }
 
 impl OperationEntries {
-    /// Locates the entries of operation `id` in the journal at `node`. `locks` are the operation's
-    /// entities with their fencing tokens. Only exclusive entities have entries.
+    /// Locates the entries of operation `id` in the journal at `node`. `locks` lists the
+    /// operation's entities with their fencing tokens. Only entities that are held exclusively have
+    /// entries.
     ///
     /// # Errors
     /// Fails if `node` and an entity do not form a valid object name.
@@ -150,8 +152,8 @@ impl ObjectAdmin {
             .await
     }
 
-    /// Removes the entries of operation `id` that `listing` shows, with `reason` in the label of
-    /// the object transactions. Returns the number of entities that had an entry.
+    /// Removes the entries of operation `id` that appear in `listing`. The object transactions that
+    /// remove them carry `reason` in their label. Returns the number of entities that had an entry.
     ///
     /// # Errors
     /// Fails if a journal cannot be updated. Entries that were removed before then stay removed.
@@ -173,7 +175,7 @@ impl ObjectAdmin {
     }
 }
 
-/// An operation that holds its entities and has not written the journal yet.
+/// An operation that has locked its entities but has not yet written to the journal.
 ///
 /// This splits [`OperationRequest::begin`] in two, so that a caller can cancel the wait for the
 /// locks and still await the outcome of the journal write.
@@ -195,7 +197,8 @@ impl LockedOperation {
         self.0.id()
     }
 
-    /// Writes the first journal entries. If the future is dropped, the operation is retracted.
+    /// Writes the operation's first journal entries. If the future is dropped, the operation is
+    /// rolled back as if it had never begun.
     ///
     /// # Errors
     /// See [`BeginError`].

@@ -56,8 +56,8 @@ impl ObjectAdmin {
         let outcome = self.client.outcome(id, None).await?;
         let mut entries = entries.iter().map(|(_, entry)| entry);
         let prepared = entries.find(|entry| entry.state == PendingState::Prepared);
-        // A server that has the coordinator's name but a different database cannot know that the
-        // transaction was aborted.
+        // If the transaction coordinator's database was replaced, the server that now has its name
+        // cannot know whether the transaction was aborted.
         if let Some(entry) = prepared.filter(|_| outcome == TransactionOutcome::NotDone)
             && !self.reaches_coordinator(entry).await
         {
@@ -91,7 +91,8 @@ impl ObjectClient {
         if outcome != TransactionOutcome::NotDone {
             return Ok(outcome);
         }
-        // A server that has no record may simply not be the coordinator.
+        // The server may lack a record only because it is not the transaction coordinator, so query
+        // the other servers too.
         let others = self
             .ask_all(query)
             .await
@@ -113,7 +114,8 @@ fn outcome_of(answers: &Answers) -> TransactionOutcome {
             Ok(Answer::Committed(version)) => return TransactionOutcome::Committed(*version),
             Ok(Answer::Failure(failure)) => match failure.code() {
                 Code::Running => is_running = true,
-                // If the server knows which other server has the outcome, it names that server.
+                // The failure names the server that knows the outcome, if the responding server can
+                // identify it.
                 Code::Forgotten if failure.node.is_empty() => drop(silent.insert(node.clone())),
                 Code::Forgotten => drop(silent.insert(failure.node.clone())),
                 Code::Nothing => {}

@@ -46,15 +46,15 @@ pub struct PendingTransaction {
     pub behind: Option<TransactionId>,
     /// The label that the client gave the transaction.
     pub label: String,
-    /// The time since the transaction began, including the offset between the clocks of client
-    /// and server.
+    /// The time since the transaction began. It includes any skew between the client's clock and
+    /// the server's clock.
     pub age: Duration,
 }
 
 /// The state of a transaction at one server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PendingState {
-    /// The coordinator is collecting locks.
+    /// The transaction coordinator is acquiring the locks on the objects.
     #[default]
     Collecting,
     /// The coordinator has committed, and some participants have not applied their changes.
@@ -67,7 +67,7 @@ pub enum PendingState {
     Applying,
 }
 
-/// An operator's decision about a transaction that cannot end by itself.
+/// An operator's decision about a stuck transaction.
 #[derive(Clone, Debug)]
 pub enum SettleAction {
     /// Makes a prepared participant apply its changes, with the commit's version if that is known.

@@ -1,8 +1,9 @@
-//! The start of an operation: its locks, the check of the journal, and its first entries.
+//! The start of an operation, which acquires the locks, checks the journal and writes the first
+//! journal entries.
 //!
-//! The first write runs in a task of its own and is never cancelled, so its outcome is known even
-//! if the caller stops waiting. The task's result is a guard that retracts the operation unless
-//! the caller receives it.
+//! The first journal write runs in its own task and is never canceled, so its outcome is known even
+//! if the caller stops waiting. The task returns a guard, which retracts the operation if the
+//! caller never receives the result.
 
 use std::future::IntoFuture;
 use std::pin::Pin;
@@ -77,8 +78,8 @@ impl OperationRequest {
         self.exclusive(entity)
     }
 
-    /// Adds an entity that the operation shares with others that also name it with `beside`, such
-    /// as `cluster`.
+    /// Adds an entity that the operation holds in shared mode, such as `cluster`. Other operations
+    /// may hold the same entity in shared mode at the same time.
     pub fn shared(mut self, entity: impl AsRef<[u8]>) -> Self {
         self.entities.push(Named::read(entity));
         self
@@ -111,10 +112,10 @@ impl OperationRequest {
         self
     }
 
-    /// Begins although the operation `id` did not finish.
+    /// Allows the new operation to begin even though the earlier operation `id` did not finish.
     ///
-    /// On exclusive entities, the new operation's entry replaces the old one. On shared entities,
-    /// the old entry stays.
+    /// For an entity that the new operation holds exclusively, its journal entry replaces the old
+    /// one. For a shared entity, the old entry stays.
     pub fn after(mut self, id: OperationId) -> Self {
         self.after.push(id);
         self
@@ -137,7 +138,7 @@ impl OperationRequest {
 
     /// Locks the entities and checks the journal, without writing anything. Cancel safe.
     pub(crate) async fn prepare(mut self) -> Result<PreparedOperation, BeginError> {
-        // The strongest mode of each name sorts first.
+        // If an entity is listed more than once, keep its strongest mode, which sorts first.
         self.entities.sort_unstable();
         self.entities
             .dedup_by(|next, first| next.name() == first.name());
@@ -178,7 +179,8 @@ impl OperationRequest {
         ))
     }
 
-    /// Validates the entities, and returns the slots of the exclusive and of the shared ones.
+    /// Validates the entities, and returns the journal slots of the exclusive entities and those of
+    /// the shared entities.
     fn slots(&self) -> Result<(Vec<JournalSlot>, Vec<JournalSlot>), BeginError> {
         let invalid = |text: String| BeginError::Invalid { text };
         if self.entities.is_empty() {
@@ -199,14 +201,16 @@ impl OperationRequest {
             };
             match entity.mode() {
                 LockMode::Write => exclusive.push(slot.map_err(invalid)?),
-                // An entity that has no valid key cannot have an entry.
+                // Skip a shared entity whose name does not form a valid journal key, because it
+                // cannot have an entry.
                 LockMode::Read | LockMode::Upgradable => shared.extend(slot),
             }
         }
         Ok((exclusive, shared))
     }
 
-    /// Fails if a slot has the entry of an operation that the caller has not acknowledged.
+    /// Fails if a slot holds the entry of an unfinished operation that the caller has not passed to
+    /// `after`.
     fn check_unfinished(&self, slots: &[JournalSlot]) -> Result<(), BeginError> {
         for slot in slots {
             if let Some((id, entry)) = slot.entries().find(|(id, _)| !self.after.contains(id)) {
@@ -247,7 +251,7 @@ impl IntoFuture for OperationRequest {
     }
 }
 
-/// An operation that holds its entities and has not written the journal yet.
+/// An operation that has locked its entities but has not yet written to the journal.
 #[derive(Debug)]
 pub(crate) struct PreparedOperation(Operation);
 
@@ -302,7 +306,7 @@ async fn write_first(
     }
 }
 
-/// A guard that retracts an operation whose caller no longer waits for it.
+/// A guard that retracts the operation if the caller has stopped waiting for it to begin.
 struct UnclaimedOperation(Option<(Operation, PendingBegin)>);
 
 impl UnclaimedOperation {
@@ -321,7 +325,8 @@ impl Drop for UnclaimedOperation {
         {
             let executor = operation.client.executor().clone();
             executor.spawn(async move {
-                // A failure is logged, and no caller is left to report it to.
+                // Ignore the error. It has already been logged, and there is no caller to return it
+                // to.
                 let _ = operation.restore_journal().await;
                 drop(pending);
             });
@@ -340,7 +345,8 @@ impl PendingBegins {
         ProcessBound::new(Arc::clone(&self.0).read_owned().await)
     }
 
-    /// Waits until each of the calls has either returned its operation or restored the journal.
+    /// Waits until each pending `begin` call has either returned its operation or undone its
+    /// journal writes.
     pub(crate) async fn settle(&self, client: &Client) {
         if self.0.try_write().is_err() {
             let settled = client

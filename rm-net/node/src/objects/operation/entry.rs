@@ -23,7 +23,8 @@ pub struct JournalEntry {
     pub since_ms: u64,
 }
 
-/// Number of fields in a stored entry. An object with further fields belongs to a user.
+/// Number of fields in a stored entry. A JSON object with more fields is user data, not a journal
+/// entry.
 const FIELDS: usize = 5;
 
 impl JournalEntry {
@@ -38,7 +39,7 @@ impl JournalEntry {
         }
     }
 
-    /// Returns this entry with another phase.
+    /// Returns a copy of this entry with the given phase.
     pub(crate) fn in_phase(&self, phase: &str) -> Self {
         Self {
             phase: cut(phase, NAME_BYTES_MAX).into(),
@@ -52,7 +53,7 @@ impl JournalEntry {
         serde_json::from_slice(value).ok()
     }
 
-    /// Like [`read`](Self::read), but accepts only values that an operation can have written.
+    /// Like [`read`](Self::read), but accepts only values in the exact form that operations write.
     pub(super) fn recognize(value: &[u8]) -> Option<(OperationId, Self)> {
         let entry = Self::read(value)?;
         let fields: serde_json::Map<_, _> = serde_json::from_slice(value).ok()?;
@@ -64,7 +65,8 @@ impl JournalEntry {
         serde_json::to_vec(self).expect("all fields are strings or numbers")
     }
 
-    /// Returns the time since the start. The result includes the offset between the two clocks.
+    /// Returns the time since the operation began. The result includes any skew between the clock
+    /// of the operation's client and the local clock.
     pub(crate) fn age_ms(&self) -> u64 {
         let now_ms = crate::sys::clock::stamp_now().as_nanos() / 1_000_000;
         now_ms.saturating_sub(self.since_ms)

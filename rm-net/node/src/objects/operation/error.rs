@@ -15,7 +15,8 @@ pub enum BeginError {
     Busy {
         /// The entity.
         entity: String,
-        /// A description of the holder: its name, operation, client and phase, as far as known.
+        /// A description of the holder, with whichever of its name, operation, client and phase are
+        /// known.
         by: String,
     },
     /// An earlier operation on an entity did not finish. Inspect the state that it left behind,
@@ -35,8 +36,8 @@ pub enum BeginError {
         /// The last phase that the earlier operation reported.
         phase: String,
     },
-    /// An entity cannot be locked at present, although no client is known to use it. This happens
-    /// for up to one lease after a server has failed or restarted.
+    /// An entity cannot be locked at the moment, although no client is known to hold it. This can
+    /// last for up to one lease period after a server has failed or restarted.
     #[error("{entity} is not available yet: {why}")]
     Unavailable {
         /// The entity.
@@ -52,8 +53,9 @@ pub enum BeginError {
         /// The reason.
         why: AcquireError,
     },
-    /// The journal cannot be used. After [`CommitError::Unknown`], it may hold an entry for the
-    /// operation, because its server stopped answering during the first write.
+    /// The journal cannot be used. If the error is [`CommitError::Unknown`], the journal's server
+    /// stopped responding during the first write, so the journal may hold an entry for the
+    /// operation.
     #[error("the journal: {0}")]
     Journal(#[from] CommitError),
     /// The operation has no entity, too many, or one with an invalid name.

@@ -1,8 +1,8 @@
 //! Reads and conditional updates of the journal at one object server.
 //!
-//! Journal writes are not confirmed with the lock service, so a finished operation can remove its
-//! entries during a failover. A late write cannot harm a successor: it compares versions and
-//! high-water marks, and it never replaces the entry of a later operation.
+//! Journal writes are not checked with the lock service, so a finished operation can remove its
+//! entries during a failover. A delayed write cannot harm a later operation, because each write
+//! checks object versions and high-water marks, and never replaces a later operation's entry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use crate::objects::{CommitError, ObjectClient, Snapshot, Transaction, Transacti
 
 const LOG_TARGET: &str = "rm_net::objects::operation::journal";
 
-/// Maximum number of entities in one read or transaction. An entity takes up to five steps.
+/// Maximum number of entities in one read or transaction. Each entity needs up to five transaction
+/// steps.
 pub(super) const BATCH_MAX: usize = 128;
 
 /// Maximum number of attempts at an update that conflicts with concurrent changes.
@@ -82,8 +83,9 @@ impl OperationJournal {
         Ok(permitted)
     }
 
-    /// Reads `slots` and applies the writes that `change` returns for each. The writes of an
-    /// entity in `tokens` are fenced. Each batch of [`BATCH_MAX`] slots is atomic.
+    /// Reads `slots`, and applies the writes that `change` returns for each slot. If `tokens` has a
+    /// token for an entity, that token fences the entity's writes. Each batch of [`BATCH_MAX`]
+    /// slots is updated atomically.
     pub(crate) async fn update(
         &self,
         slots: &[JournalSlot],
@@ -143,9 +145,9 @@ impl OperationJournal {
     /// Replaces the entries of the operation `id` with those in `former`, which is sorted by
     /// entity.
     ///
-    /// `in_doubt` is a write of that operation whose outcome is unknown. The call succeeds only
-    /// once that write can no longer commit. No lock is needed, because only objects that still
-    /// hold the operation's own entry change.
+    /// `in_doubt` identifies a journal write by that operation whose outcome is unknown. The call
+    /// succeeds only once that write can no longer commit. No lock is needed, because the call
+    /// changes only objects that still hold the operation's own entry.
     pub(super) async fn restore(
         &self,
         former: &[JournalSlot],

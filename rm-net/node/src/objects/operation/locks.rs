@@ -9,11 +9,12 @@ use rm_rwlock::all::AllGuards;
 
 /// The guards of an operation.
 ///
-/// A task that awaited [`AllGuards::lost`] itself would keep the guards alive. The future is stored
-/// here instead, so dropping this value releases the locks immediately.
+/// A task that awaited [`AllGuards::lost`] directly would keep the guards alive. That future is
+/// stored here instead, so dropping this value releases the locks immediately.
 pub(super) struct OperationLocks {
     guards: Arc<AllGuards>,
-    /// Holds the only other reference to the guards.
+    /// The future that completes when a lock is lost. It holds the only other reference to
+    /// `guards`.
     loss: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 

@@ -16,13 +16,14 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
 /// Longest pause between two attempts.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// An operation's part of a journal.
+/// The state with which one operation writes and removes its journal entries.
 #[derive(Clone, Debug)]
 pub(super) struct OperationRecord {
     pub(super) journal: OperationJournal,
     pub(super) id: OperationId,
     pub(super) entry: JournalEntry,
-    /// The slots of the exclusive entities before the operation began, sorted by entity.
+    /// The state of the exclusive entities' journal slots before the operation began, sorted by
+    /// entity.
     pub(super) former: Vec<JournalSlot>,
     /// The transaction of the first write, if its outcome is unknown.
     pub(super) in_doubt: Option<TransactionId>,

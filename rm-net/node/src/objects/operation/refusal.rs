@@ -1,7 +1,7 @@
 //! Builds the error that explains why an operation was refused.
 //!
-//! The lock service reports which client holds an entity. The journal only adds that holder's
-//! phase, because an entry can also be left over from an operation that has ended.
+//! The lock service reports which client holds an entity. The journal is used only to add that
+//! holder's phase, because a journal entry may be left over from an operation that has ended.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use super::{BeginError, JournalEntry};
 use crate::Client;
 use crate::context::BEFORE_RESTART;
 
-/// Maximum time that each query for details adds to a refusal.
+/// Timeout for each query that fetches details about why an operation was refused.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The context in which an entity was refused.
+/// The information needed to explain why an entity could not be locked.
 pub(super) struct RefusedEntity<'a> {
     pub(super) client: &'a Client,
     pub(super) entity: &'a Named,
@@ -88,7 +88,8 @@ impl RefusedEntity<'_> {
         let slot = slots?.ok()?.pop()?;
         let mut entries = slot.entries().map(|(_, entry)| entry);
         let entry = entries.find(|entry| match blocker.mode.is_empty() {
-            // The holder has not described its hold, so only its client's name is known.
+            // The holder has not reported the details of its lock, so match the entry by client
+            // name.
             true => blocker.node == entry.node,
             false => blocker.label.contains(&entry.id),
         });

@@ -1,8 +1,8 @@
 //! The two objects that store the journal entry of one entity.
 //!
-//! Every release reads and writes the *primary* key, `op/ENTITY`, but a user's object can have that
-//! key too. The *reserve* key is the primary key followed by [`RESERVE_SUFFIX`], so the same access
-//! rules apply to both.
+//! Every version of this library reads and writes the *primary* key, `op/ENTITY`, but a user's
+//! object may have that key too. The *reserve* key is a fallback. It is the primary key followed by
+//! [`RESERVE_SUFFIX`], so the same access rules apply to both keys.
 //!
 //! | Primary | Reserve | Location of the entity's entry |
 //! |---|---|---|
@@ -12,8 +12,8 @@
 //! | nothing | entry | the reserve, because the user's object was deleted |
 //! | nothing | copy | none, because an older release has removed the entry from the primary |
 //!
-//! This module only decides what to write. Every [`CellWrite`] names the version that it replaces,
-//! so an object that a user writes concurrently is not lost either.
+//! This module only decides what to write. Every [`CellWrite`] is conditional on the version that
+//! it replaces, so an object that a user writes concurrently is never overwritten.
 
 use rm_txn::Version;
 
@@ -26,7 +26,8 @@ pub(crate) const JOURNAL_PREFIX: &[u8] = b"op/";
 /// Suffix that turns a primary key into its reserve key.
 pub(super) const RESERVE_SUFFIX: &[u8] = b"\0entry";
 
-/// Prefix of a copy's value. It hides the copy from older releases that do not use reserve keys.
+/// Prefix of the value that holds a backup copy of an entry. The prefix hides the copy from older
+/// releases, which do not use reserve keys.
 const COPY_PREFIX: &[u8] = b"copy ";
 
 /// The journal objects of one entity, as they were read.
@@ -111,8 +112,9 @@ impl JournalSlot {
         });
     }
 
-    /// Returns the entity's entries. There are two only if an older release, which does not use
-    /// reserve keys, has written the primary while the reserve held an entry.
+    /// Returns the entity's entries. There is normally at most one. There are two if an older
+    /// release, which ignores reserve keys, wrote to the primary key while the reserve key held an
+    /// entry.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (OperationId, &JournalEntry)> {
         self.cells().filter_map(|cell| match &cell.content {
             CellContent::Entry(id, entry) => Some((*id, entry)),
@@ -146,8 +148,8 @@ impl JournalSlot {
         Ok(writes)
     }
 
-    /// Returns the writes that remove the entry of the operation `id`, and put back whatever entry
-    /// the slot held in the state `former`.
+    /// Returns the writes that remove the entry of the operation `id`. If `former`, an earlier
+    /// state of this slot, held an entry, the writes restore that entry.
     pub(super) fn remove(&self, id: OperationId, former: Option<&Self>) -> Vec<CellWrite> {
         let mut former = former.into_iter().flat_map(Self::cells);
         let undo = |cell: &JournalCell| {

@@ -5,8 +5,9 @@
 //! and each server confirms that it was still paused, so all snapshots show the same moment. The
 //! client then fetches one chunk at a time.
 //!
-//! A server never depends on the client: a pause ends after [`PAUSE_MAX`], and a backup is
-//! abandoned after [`IDLE_MAX`] without a request, or before it fills the write-ahead log.
+//! A server never waits indefinitely for the client. A pause ends after [`PAUSE_MAX`]. A backup is
+//! abandoned after [`IDLE_MAX`] without a request, or when the write-ahead log nears its size
+//! limit.
 
 use std::collections::HashMap;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
@@ -39,7 +40,7 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(250);
 /// Maximum number of backups and summaries in progress.
 const READERS_MAX: usize = 8;
-/// Maximum number of requests that wait for one backup.
+/// Maximum number of queued requests per backup.
 const QUEUED_MAX: usize = 4;
 /// Maximum number of keys in a summary.
 const KEYS_MAX: u32 = 100;
@@ -55,7 +56,7 @@ impl DatabaseReaders {
         self.0.lock().unpoisoned()
     }
 
-    /// Passes a request to its backup.
+    /// Forwards a request to the thread that serves the backup.
     pub(super) fn forward(&self, step: pb::BackupStep, reply: Responder) {
         use mpsc::TrySendError::{Disconnected, Full};
         let backup = self.all().get(&step.token).cloned();
@@ -99,7 +100,7 @@ pub(super) struct DatabaseReader {
     who: Identity,
     token: u64,
     steps: Receiver<QueuedStep>,
-    /// The request that is answered next.
+    /// The responder for the request that will be answered next.
     reply: Option<Responder>,
 }
 
@@ -130,7 +131,8 @@ impl DatabaseReader {
             steps,
             reply: Some(reply),
         };
-        // If no thread starts, dropping the reader answers the request.
+        // If the thread cannot be spawned, the reader is dropped, which answers the request with an
+        // error.
         let _ = thread::Builder::new()
             .name("rm-backup".into())
             .spawn(move || {
@@ -197,8 +199,8 @@ impl DatabaseReader {
         self.send_chunk(&mut sent, Bytes::new(), Some(objects))
     }
 
-    /// Sends the chunk after `sent` when the client asks for it. A client that has missed an
-    /// answer asks for `sent` again.
+    /// Sends the chunk that follows `sent` when the client requests it. If the client has missed an
+    /// answer and requests `sent` again, resends that chunk.
     fn send_chunk(
         &mut self,
         sent: &mut pb::BackupChunk,

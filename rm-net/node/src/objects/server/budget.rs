@@ -1,4 +1,4 @@
-//! Server-wide limits on the connections and the memory of callers.
+//! Server-wide limits on the connections and memory that callers may use.
 //!
 //! As with lock sessions, one identity may use at most half of each limit.
 
@@ -18,13 +18,13 @@ const MIB: usize = (1 << 20) / UNIT_BYTES;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum SharedPool {
     Connections,
-    /// Large frames that are still arriving.
+    /// Memory for large frames that are still arriving.
     Frames,
-    /// Requests that have not been answered.
+    /// Memory for requests that have not been answered.
     Requests,
-    /// Large answers that have not been written.
+    /// Memory for large answers that have not been written to the socket.
     Answers,
-    /// The values that pending transactions may read.
+    /// Memory for the values that pending transactions may read.
     ReadSteps,
 }
 

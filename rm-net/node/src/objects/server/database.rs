@@ -5,20 +5,20 @@
 //! disk error is saved, and `commit` reports it. Until then, the [`Storage`] methods continue with
 //! default values, and their results are discarded.
 //!
-//! SQLite appends a commit to its write-ahead log and then syncs the log. If that fails, this
-//! process keeps seeing the old state, but the next start may recover the commit. The next
-//! successful write overwrites the failed one, and until then its outcome is unknown ([`InDoubt`]).
+//! SQLite appends a commit to its write-ahead log and then syncs the log. If the sync fails, this
+//! process keeps seeing the old state, but the commit may be recovered at the next start. The
+//! outcome of the failed commit is unknown ([`InDoubt`]) until a successful write overwrites it.
 //!
 //! | Table | Contents |
 //! |---|---|
-//! | `meta` | format, identity, incarnation, highest version, and the horizon below which outcomes were discarded |
+//! | `meta` | format, identity, incarnation, highest version, and the horizon (the timestamp up to which outcomes were discarded) |
 //! | `objects` | key, version and value; a lock's high-water mark stores its token as the version |
-//! | `parts` | parts of transactions that other servers coordinate, until all attempts up to theirs have ended |
-//! | `commits` | committed transactions of this server that a participant has not acknowledged yet |
+//! | `parts` | this server's parts of transactions that other servers coordinate; a part is kept until its attempt and all earlier attempts have ended |
+//! | `commits` | transactions that this server has committed and that a participant has not acknowledged yet |
 //! | `outcomes` | the last million committed transactions |
-//! | `over` | for each coordinator, the attempt below which all attempts have ended |
+//! | `over` | for each transaction coordinator, the attempt number below which all attempts have ended |
 //! | `places` | the last known addresses of other object servers |
-//! | `owners` | the database that belongs to each other server name |
+//! | `owners` | the identity of each other server's database, by server name |
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -72,7 +72,8 @@ const SCHEMA: &str = "
 /// The version that is stored for a refused transaction. No committed transaction has this version.
 const REFUSED: Version = 0;
 
-/// The first of the values for the `state` column of the `parts` table.
+/// The value of the `state` column in the `parts` table for a prepared part. The next two constants
+/// are the other states.
 const PREPARED: i64 = 0;
 const DONE: i64 = 1;
 /// The state of a part whose changes an application participant has not applied yet.
@@ -101,10 +102,11 @@ pub(crate) struct Log {
     participants: Participants,
     /// Jobs for application participants, to be started once the current write is on disk.
     jobs: Vec<Job>,
-    /// The transactions that this write commits.
+    /// The transactions that the current write commits.
     decided: Vec<TransactionId>,
     in_doubt: InDoubt,
-    /// The lock on the directory, unless the node holds it. Released after the database is closed.
+    /// The lock on the data directory, or `None` if the node holds that lock. It is released after
+    /// the database is closed.
     pub(super) dir_lock: Option<LockedDir>,
 }
 
@@ -185,8 +187,9 @@ impl Log {
     }
 
     fn load(&mut self, has_log: bool) -> rusqlite::Result<()> {
-        // After a failed sync, recovery may have read a commit that exists only in the page cache,
-        // and syncing the log again would not write it. A checkpoint copies it and syncs the copy.
+        // After a failed sync, SQLite's recovery may have read a commit that exists only in the
+        // page cache. Syncing the log again would not write that commit to disk, but a checkpoint
+        // copies it into the database file and syncs that file.
         let checkpoint = "PRAGMA wal_checkpoint(FULL)";
         match self.database.query_row(checkpoint, [], |_| Ok(())) {
             Err(error) if !is_out_of_space(&error) => return Err(error),
@@ -221,7 +224,8 @@ impl Log {
 
     fn write_next_run(&mut self) -> rusqlite::Result<()> {
         if !self.database.is_autocommit() {
-            // The rollback of a failed write failed as well.
+            // An SQLite transaction is still open because an earlier rollback failed, so retry the
+            // rollback.
             self.database.execute_batch("ROLLBACK")?;
         }
         let was_repaired = self.repair_files()?;
@@ -239,7 +243,8 @@ impl Log {
         Ok(())
     }
 
-    /// Returns the transactions whose commit failed but may be found by the next start.
+    /// Returns the transactions whose commit reported an error but may still be recovered from disk
+    /// at the next start.
     pub(crate) const fn in_doubt(&self) -> &InDoubt {
         &self.in_doubt
     }
@@ -276,7 +281,7 @@ impl Log {
         self.database.execute(sql, [name]).map(drop)
     }
 
-    /// Runs `f` as one synced write, between two batches.
+    /// Runs `f` as one atomic, synced write. Must be called between batches.
     fn atomically(
         &mut self,
         f: impl FnOnce(&mut Self) -> rusqlite::Result<()>,
@@ -363,8 +368,9 @@ impl Log {
 
     /// Commits and syncs the current write.
     ///
-    /// After an error, reads show none of the write, but it may have reached the disk: see
-    /// [`in_doubt`](Self::in_doubt). A successful [`next_run`](Self::next_run) discards it.
+    /// After an error, reads show none of the write's changes, but the write may have reached the
+    /// disk (see [`in_doubt`](Self::in_doubt)). A successful [`next_run`](Self::next_run) discards
+    /// the failed write.
     pub(crate) fn commit(&mut self) -> rusqlite::Result<()> {
         let is_writing = std::mem::take(&mut self.is_writing);
         let decided = std::mem::take(&mut self.decided);
@@ -376,7 +382,7 @@ impl Log {
             self.jobs.clear();
         }
         if result.is_err() && !self.database.is_autocommit() {
-            // If the rollback fails too, the next write repeats it.
+            // If the rollback fails too, the next write retries the rollback.
             let _ = self.database.execute_batch("ROLLBACK");
         }
         result
@@ -451,10 +457,11 @@ impl Log {
     }
 }
 
-/// Returns `true` if the call that just failed found no space for a write.
+/// Returns `true` if `error`, which must come from the most recent call, means that a write ran out
+/// of disk space.
 ///
-/// The commit record is written last, so it is incomplete in that case. A sync that finds no space
-/// has a different error code.
+/// In that case nothing was committed, because SQLite writes the commit record last. A sync that
+/// runs out of space has a different error code.
 fn is_out_of_space(error: &rusqlite::Error) -> bool {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded};
     let cause = io::Error::last_os_error().kind();

@@ -48,14 +48,14 @@ const RECOVERY_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) enum ObjectEvent {
     Input(Input),
     Asked(ObjectQuery, Responder),
-    /// The object servers that a transaction was waiting for are now connected, or an error
-    /// explains why they are not.
+    /// The result of connecting to the object servers that a transaction is waiting for.
     Reached(TransactionId, Result<(), String>),
     /// The address of another object server has changed.
     Place(ServerId, ObjectServerAddress),
     /// A connection to or from another object server has been established.
     PeerConnected,
-    /// Queue capacity that is freed when the driver has handled all earlier events.
+    /// A permit for queue capacity. The driver releases the permit after it has handled all earlier
+    /// events.
     Release(tokio::sync::OwnedSemaphorePermit),
     /// An event about the database as a whole.
     Maintenance(maintenance::MaintenanceEvent),
@@ -111,7 +111,7 @@ enum TxnTimer {
     Expire(TransactionId),
     /// The timeout of a read.
     Unread(u64),
-    /// The timeout for a client to confirm this attempt.
+    /// The timeout for the client to confirm that it still holds the locks that fence this attempt.
     Unconfirmed(TransactionId, Attempt),
 }
 
@@ -128,14 +128,15 @@ pub(super) struct ObjectDriver {
     next_read: u64,
     alarms: BinaryHeap<Reverse<(Instant, TxnTimer)>>,
     effects: Vec<Effect>,
-    /// Responses that are held back until the current batch is on disk, like effects.
+    /// Responses that are held back until the current batch is on disk, as `effects` are.
     answers: Vec<(Responder, pb::response::Answer)>,
     /// The parts whose changes application participants are currently applying.
     applying: HashSet<PartId>,
     /// Set while the disk cannot be written.
     broken: Option<Broken>,
     maintenance: maintenance::MaintenanceState,
-    /// The key from which the tickets of confirmations are derived.
+    /// The random hash key that is used to derive tickets. A client must present its ticket to
+    /// confirm a transaction.
     tickets: RandomState,
     future_ids: future_ids::FutureIds,
 }
@@ -218,7 +219,7 @@ impl ObjectDriver {
             ObjectEvent::Place(server, place) => self.log.note_place(server, &place),
             ObjectEvent::PeerConnected => self.hurry(),
             ObjectEvent::Release(capacity) => drop(capacity),
-            // The loop and `screen` have handled these.
+            // The main loop and `screen` have already handled these events.
             ObjectEvent::Stop(_) | ObjectEvent::Maintenance(_) => {}
         }
     }
@@ -294,8 +295,8 @@ impl ObjectDriver {
                 ..wire::failure(pb::failure::Code::Forgotten, text)
             });
         }
-        // Check this first. If this server was a participant, that record takes precedence over its
-        // records as a coordinator.
+        // Check this first. If this server was a participant in the transaction, the participant
+        // record takes precedence over any coordinator record.
         if let Some(version) = self.log.participated(id) {
             return Answer::Committed(version);
         }
@@ -304,7 +305,8 @@ impl ObjectDriver {
                 self.log.refuse(id);
                 failure(pb::failure::Code::Nothing, &refusal.to_string())
             }
-            // Sums are values, which only the transaction's own client may see.
+            // Omit the results of `add` steps. They are object values, which only the client that
+            // submitted the transaction may see.
             CommitState::Ended(Outcome::Committed(version, _)) => Answer::Committed(version),
             CommitState::Ended(outcome) => self.outcome_out(outcome),
             CommitState::Running => running(),
@@ -467,7 +469,8 @@ impl ObjectDriver {
                     let said = wire::message_out((handle.id, to), &message);
                     spoken.extend(handle.queue_for_peer(to, said));
                 }
-                // A later input of the same batch may have decided the transaction.
+                // Skip the confirmation request if a later input in the same batch has already
+                // decided the transaction.
                 Effect::AskClient {
                     transaction,
                     attempt,
@@ -551,15 +554,15 @@ impl ObjectDriver {
 
 /// The connections on which a batch has queued messages. Dropping this value flushes them.
 ///
-/// The driver thread writes the first few connections itself, because that is faster than waking
-/// their tasks. Any further connections are written by their own tasks, concurrently with the next
+/// The driver thread writes to the first few connections itself, because that is faster than waking
+/// their tasks. Any further connections are flushed by their own tasks, concurrently with the next
 /// disk write.
 #[derive(Default)]
 struct PendingFlush {
     few: Vec<SendQueue>,
 }
 
-/// Maximum number of connections that the driver thread writes itself after a batch.
+/// Maximum number of connections that the driver thread flushes itself after a batch.
 const FEW: usize = 2;
 
 impl Extend<SendQueue> for PendingFlush {

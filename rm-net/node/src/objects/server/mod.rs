@@ -4,7 +4,7 @@
 //! layer         role                                                    module
 //! connections   tasks that authorize requests and deliver inputs        requests, peers
 //! driver        one thread that runs the `rm-txn` machine in batches    driver
-//! log           the database, with one synced write per batch           log
+//! database      the SQLite file, with one synced write per batch        database
 //! ```
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -79,7 +79,8 @@ pub(crate) struct ObjectServerSettings {
     pub(crate) must_lock: bool,
 }
 
-/// The state of an object server that its connections share, and their interface to the driver.
+/// The object server state that all connections share. Connections also use it to send events to
+/// the driver.
 #[derive(Debug)]
 pub(crate) struct ObjectServerHandle {
     id: ServerId,
@@ -143,7 +144,7 @@ impl ObjectService for ObjectServerHandle {
     }
 }
 
-/// Converts an error of the database in `dir` into the reason why the node does not start.
+/// Converts an error from the database in `dir` into a startup error.
 fn start_error(dir: &FixedPath, error: rusqlite::Error) -> StartError {
     use rusqlite::ErrorCode::{DatabaseCorrupt, NotADatabase};
     let path = dir.resolved().join(database::FILE);
@@ -159,7 +160,7 @@ fn start_error(dir: &FixedPath, error: rusqlite::Error) -> StartError {
     }
 }
 
-/// Opens the database, unless it belongs to another server name.
+/// Opens the database. Fails if the database belongs to a server with a different name.
 fn open_log(
     dir: &FixedPath,
     name: &str,
@@ -254,7 +255,8 @@ impl ObjectServerHandle {
         self.stop().await;
     }
 
-    /// Publishes the generation of the database, and why its objects are suspended.
+    /// Publishes the generation of the database and, if access to its objects is suspended, the
+    /// reason.
     fn set_suspension(&self, generation: u64, message: Option<String>) {
         if let Some(context) = self.context.upgrade() {
             context.operators.set_objects(message.is_some());
@@ -272,7 +274,8 @@ impl ObjectServerHandle {
     fn tell(&self, event: ObjectEvent) {
         use pb::maintenance::Request;
         let ObjectEvent::Asked(ObjectQuery::Maintenance(request, who), reply) = event else {
-            // After the thread has ended, the connection ends soon too.
+            // Ignore a send error. If the driver thread has ended, the connection will soon end
+            // too.
             return drop(self.events.send(event));
         };
         let Some(server) = reply.caller.server.upgrade() else {
@@ -294,7 +297,8 @@ impl ObjectServerHandle {
         self.participants.start(job, &self.executor, events);
     }
 
-    /// Learns the addresses of the cluster's members. Returns `false` if there is no view.
+    /// Records the addresses of the cluster's members. Returns `false` if the node has no cluster
+    /// view.
     fn learn_members(&self) -> bool {
         let domain = self.context.upgrade().and_then(|context| context.domain());
         let Some(view) = domain.and_then(|domain| domain.view()) else {

@@ -78,8 +78,9 @@ impl DatabaseOwners {
 
     /// Records a peer's introduction. Returns the record to save, if it has changed.
     ///
-    /// A peer of an earlier version sends no generation and cannot be accepted, so its new
-    /// database is only reported.
+    /// A peer that runs an older version sends no generation, and an operator cannot make it accept
+    /// a database. If such a peer has a new database, this server logs a warning and records the
+    /// database.
     pub(super) fn on_introduction(
         &self,
         node: &str,
@@ -141,7 +142,7 @@ impl DatabaseOwners {
 }
 
 impl ObjectServerHandle {
-    /// Exchanges introductions with the peers that this database has no record of.
+    /// Exchanges introductions with the known peers that this server's database has no record of.
     pub(super) async fn meet_peers(self: Arc<Self>, is_member: bool) {
         while is_member && !self.learn_members() {
             if self.ended.is_cancelled() {

@@ -121,7 +121,7 @@ impl PeerAddresses {
         is_open.then_some(*server)
     }
 
-    /// Records that the rules of either side forbid a connection to `node`.
+    /// Records that the access rules of either server forbid a connection to `node`.
     pub(super) fn note_refusal(&self, node: String, why: String) {
         let mut table = self.table();
         table.present.remove(&node);
@@ -160,15 +160,15 @@ impl PeerAddresses {
         if let Some(former) = former.filter(|former| known.is_some() && *former != place.node) {
             return Err(same_identity(&former, &place.node));
         }
-        // Prefer the newest connection, because the existing entry may be an attempt that never
-        // connects.
+        // Prefer the newest connection, because the existing entry may belong to a connection
+        // attempt that will never succeed.
         table.send_queues.insert(server, send_queue.clone());
         // The server may have had a different name before.
         table.present.retain(|_, other| *other != server);
         table.present.insert(place.node.clone(), server);
         let mut news = Vec::new();
         self.arrived.notify_waiters();
-        // The server that had this name before is gone, so stop dialing its address.
+        // The server that previously had this name is gone, so stop dialing its address.
         for (former, known) in &mut table.seen {
             if *former != server && known.node == place.node && !known.address.is_empty() {
                 known.address.clear();

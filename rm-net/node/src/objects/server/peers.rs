@@ -27,7 +27,8 @@ const LOG_TARGET: &str = "rm_net::objects::home::peers";
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum length of a server's name or address.
 const TEXT_BYTES_MAX: usize = 1_024;
-/// Queue capacity is returned in batches of this weight, which saves an event for each message.
+/// Queue capacity is released once this many units have accumulated, which avoids sending the
+/// driver one release event per message.
 const RELEASE_UNITS: u32 = 1_024;
 
 /// The receiving side of a connection to another object server.
@@ -37,7 +38,8 @@ pub(super) struct PeerLink<'a> {
     introduced: Option<ServerId>,
     /// The connection's share of the driver's queue.
     queue: Arc<Semaphore>,
-    /// Capacity that queued events hold, and that the driver has not been asked to return yet.
+    /// The capacity used by queued events for which no release event has been sent to the driver
+    /// yet.
     unreleased: Option<OwnedSemaphorePermit>,
 }
 
@@ -101,7 +103,8 @@ impl<'a> PeerLink<'a> {
         Ok(())
     }
 
-    /// Returns capacity after the driver has handled the events that are already queued.
+    /// Arranges for `permit` to be released after the driver has handled the events that are
+    /// already queued.
     fn release_later(&mut self, mut permit: OwnedSemaphorePermit) {
         if let Some(earlier) = self.unreleased.take() {
             permit.merge(earlier);
@@ -115,7 +118,8 @@ impl<'a> PeerLink<'a> {
 }
 
 impl ObjectServerHandle {
-    /// Completes when `check` fails, now or after a change of the rules, and returns the reason.
+    /// Runs `check` now and after each change of the access rules. Completes when the check fails,
+    /// and returns the reason.
     pub(super) async fn until_revoked(
         &self,
         who: &Identity,
@@ -133,8 +137,9 @@ impl ObjectServerHandle {
         }
     }
 
-    /// Checks whether a dialed server is a member. If the rules admit anonymous members, the
-    /// server needs no rule of its own, since it could have connected without a certificate.
+    /// Checks that a server that this node has dialed has the `member` right. If the rules admit
+    /// anonymous members, the dialed server needs no rule of its own, since it could have connected
+    /// without a certificate.
     fn check_dialed(&self, who: &Identity) -> Result<(), Forbidden> {
         let check = |who| self.check(who, Action::Member, Target::Node);
         match check(who) {
@@ -143,8 +148,8 @@ impl ObjectServerHandle {
         }
     }
 
-    /// Dials an object server and exchanges messages until the connection ends. `is_expected`
-    /// receives the server's identity, and ends the connection by returning `false`.
+    /// Dials an object server and exchanges messages until the connection ends. `is_expected` is
+    /// called with the server's identity, and the connection is closed if it returns `false`.
     pub(super) async fn call(
         self: &Arc<Self>,
         address: &str,

@@ -1,11 +1,12 @@
 //! Serves one accepted connection: admits and authorizes each request, and passes it to the driver.
 //!
-//! **Bounds.** Every event that a connection sends to the driver holds capacity of that connection,
-//! and large frames, requests and answers also count against the [server's budget](super::budget).
+//! **Bounds.** Every event that a connection sends to the driver uses part of that connection's
+//! capacity. Large frames, requests and answers also count against the [server's
+//! budget](super::budget).
 //!
-//! **Order.** The connection never stops reading because transactions are waiting, since the
-//! withdrawals and confirmations that end them arrive on the same connection. A transaction that
-//! does not fit is refused, and a request that waits for memory for its answer waits in a task.
+//! **Order.** Waiting transactions never stop the connection from reading, because the withdrawals
+//! and confirmations that end them arrive on the same connection. A transaction that exceeds the
+//! capacity is refused. A request that needs memory for its answer waits in a separate task.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -56,18 +57,19 @@ struct RequestReader<'a> {
     server: &'a Arc<ObjectServerHandle>,
     caller: Arc<ObjectCaller>,
     lanes: RequestLanes,
-    /// The client number of the connection's first transaction.
+    /// This connection's claim to the client number in the ID of its first transaction.
     claim: Option<ClientClaim>,
     peer: PeerLink<'a>,
     /// Set once the caller has introduced itself as an object server.
     is_peer: &'a AtomicBool,
     was_refused_as_peer: bool,
-    /// The generation of the rules before the current request was checked.
+    /// The generation of the access rules just before the current request was checked. It is used
+    /// to detect a concurrent change of the rules.
     generation: u64,
 }
 
 impl ObjectServerHandle {
-    /// Serves a connection whose hello was admitted, until it ends.
+    /// Serves a connection whose `Hello` message was accepted, until the connection ends.
     pub(super) async fn serve_connection(
         self: Arc<Self>,
         pending: PendingConnection,
@@ -158,8 +160,9 @@ impl RequestReader<'_> {
         }
     }
 
-    /// Reads the next frame. A large frame of a client first waits for memory, which is returned
-    /// with the frame. Other servers do not wait, so that clients cannot delay a commit.
+    /// Reads the next frame. For a large frame from a client, first waits to reserve memory, and
+    /// returns the reservation with the frame. Frames from other servers skip this wait, so that
+    /// clients cannot delay a commit.
     async fn next_frame(
         &self,
         reader: &mut FrameReader,
@@ -202,8 +205,8 @@ impl RequestReader<'_> {
         Ok(())
     }
 
-    /// Refuses a request that holds no lane capacity, using a slot of the control lane for the
-    /// response.
+    /// Refuses a request for which no capacity was reserved. The response uses the capacity that is
+    /// set aside for control requests.
     async fn refuse(&self, number: u64, (code, text): Denial) {
         let slot = acquire(self.lanes.of(RequestLane::Control), 1).await;
         Responder::new(&self.caller, number, slot).fail(code, text);
@@ -278,7 +281,8 @@ impl RequestReader<'_> {
                 server.check_owner(who, id, Action::Operate)?;
                 (ObjectQuery::Withdraw(id), RequestPurpose::Withdraw(id))
             }
-            // The driver checks the ticket, which only the transaction's owner has received.
+            // No check is needed here. The driver checks the confirmation's ticket, which was sent
+            // only to the transaction's owner.
             WireQuery::Confirm(confirmation) => {
                 let id = wire::some_id(confirmation.id).map_err(invalid)?;
                 (
@@ -324,7 +328,7 @@ impl RequestReader<'_> {
             let text = format!("a server name has {} bytes: check the name", node.len());
             return Err((Code::Invalid, text));
         }
-        // Rules are checked for each step, so a part without steps has passed no check.
+        // Access rules are checked per step, so a part without steps needs a separate check.
         let may_use_objects = || server.check_any_object(who).map_err(not_allowed);
         if run.parts.values().any(|part| part.steps.is_empty()) {
             may_use_objects()?;
@@ -342,8 +346,8 @@ impl RequestReader<'_> {
             let text = format!("transaction {} belongs to another caller", run.id);
             (Code::NotAllowed, text)
         })?;
-        // If the rules changed after the first check, their enforcement may have missed this
-        // transaction, so check it again.
+        // If the access rules changed after the first check, the scan that enforces the new rules
+        // may have missed this transaction, so check it again.
         if server.rules.generation() != self.generation {
             let checked = server.check_pending(&entry.transaction);
             checked.map_err(|why| (Code::NotAllowed, why))?;
@@ -354,13 +358,14 @@ impl RequestReader<'_> {
         Ok(entry)
     }
 
-    /// Passes a request to the driver once memory is reserved for an answer of `units`.
+    /// Passes a request to the driver once `units` of memory have been reserved for the answer.
     fn submit(&self, query: ObjectQuery, units: u32, mut reply: Responder) {
         if units == 0 {
             return self.server.tell(ObjectEvent::Asked(query, reply));
         }
         let (server, caller) = (Arc::clone(self.server), Arc::clone(&self.caller));
-        // A transaction cannot be evaluated twice, so it reserves its largest answer in advance.
+        // A transaction cannot be evaluated twice, so reserve memory for its largest possible
+        // answer in advance.
         if let RequestPurpose::Run(entry) = &reply.purpose {
             let transaction = Arc::clone(&entry.transaction);
             self.server.executor.spawn(async move {

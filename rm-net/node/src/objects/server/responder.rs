@@ -1,4 +1,5 @@
-//! Answers a request: applies the current rules to the answer, and accounts for its memory.
+//! Sends the answer to a request, after applying the current access rules and charging the answer's
+//! memory to the server's budget.
 
 use std::sync::{Arc, Weak};
 
@@ -25,7 +26,8 @@ pub(super) struct ObjectCaller {
     pub(super) identity: Identity,
     pub(super) account: Arc<IdentityAccount>,
     pub(super) send_queue: SendQueue,
-    /// The connection's capacity for the largest possible answers to its queries.
+    /// Limits the memory for answers on this connection. Each query reserves the size of its
+    /// largest possible answer.
     pub(super) answers: Arc<Semaphore>,
 }
 
@@ -34,16 +36,16 @@ pub(super) struct ObjectCaller {
 pub(super) struct Responder {
     pub(super) caller: Arc<ObjectCaller>,
     number: u64,
-    /// The request's share of its lane.
+    /// The permit for the connection capacity that this request uses.
     slot: OwnedSemaphorePermit,
     /// Memory that stays reserved until the answer is written.
     pub(super) reserved: Vec<Reservation>,
-    /// Memory that a repeated query has waited for.
+    /// Memory that was reserved for the answer before the query was evaluated again.
     answer_charge: Option<PoolCharge>,
     pub(super) purpose: RequestPurpose,
 }
 
-/// The kinds of request whose answers need different handling.
+/// The kind of a request, which determines how its answer is handled.
 #[derive(Debug)]
 pub(super) enum RequestPurpose {
     Run(OwnerEntry),
@@ -91,7 +93,8 @@ impl Responder {
         self.send(failure(code, text));
     }
 
-    /// Queues the answer, and returns the send queue, which the caller must write or wake.
+    /// Queues the answer and returns the send queue. The caller must then call `write` or `wake` on
+    /// the queue.
     pub(super) fn put(mut self, answer: Answer) -> SendQueue {
         let send_queue = self.caller.send_queue.clone();
         let Some(server) = self.caller.server.upgrade() else {
@@ -161,7 +164,8 @@ impl Responder {
         Some(answer)
     }
 
-    /// Charges the answer to a query to the server's budget. Returns `false` if it does not fit.
+    /// Charges the memory for a query's answer to the server's budget. Returns `false` if the
+    /// budget is exhausted.
     fn charge_answer(&mut self, bytes: usize) -> bool {
         let waited_for = self.answer_charge.take();
         let is_covered = bytes <= self.slot.num_permits() * UNIT_BYTES;
@@ -179,7 +183,7 @@ impl Responder {
         true
     }
 
-    /// Evaluates the query again once the server has memory for an answer of `units`.
+    /// Evaluates the query again once `units` of memory have been reserved for the answer.
     fn repeat_with_memory(mut self, server: Arc<ObjectServerHandle>, units: u32) {
         server.executor.clone().spawn(async move {
             let caller = Arc::clone(&self.caller);
@@ -201,7 +205,8 @@ impl Responder {
         }
     }
 
-    /// Updates the table of owners. A prepared transaction stays pending after its answer.
+    /// Updates the table of transaction owners for this answer. A prepared transaction stays in the
+    /// table, because it is still waiting for a confirmation.
     fn track_transaction(&mut self, server: &ObjectServerHandle, answer: &Answer) {
         let purpose = std::mem::replace(&mut self.purpose, RequestPurpose::Other);
         let ended = match (purpose, answer) {

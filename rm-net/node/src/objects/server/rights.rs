@@ -8,8 +8,9 @@
 //! | find | `inspect`; keys that the caller may not inspect or read are omitted |
 //! | pending | `inspect`; keys that the caller may not inspect are omitted |
 //!
-//! A transaction without a known [owner](super::submitters) counts as the caller's own if the
-//! caller may use any object, since a restarted client must be able to ask for its outcome.
+//! If a transaction has no known [owner](super::submitters), any caller with access to at least one
+//! object is treated as the owner. A restarted client must be able to query the outcome of its
+//! transaction.
 
 use std::time::Duration;
 
@@ -76,8 +77,8 @@ impl ObjectServerHandle {
         rules.check_any_of_type(who, Action::Read, OBJECT_TYPE)
     }
 
-    /// Checks a request that can end or refuse a transaction. Callers that do not own the
-    /// transaction need the right `privilege`.
+    /// Authorizes a request that can abort a transaction or prevent it from committing. A caller
+    /// that does not own the transaction needs the right given by `privilege`.
     pub(super) fn check_owner(
         &self,
         who: &Identity,
@@ -126,8 +127,8 @@ impl ObjectServerHandle {
         self.callers.rules_changed.send_replace(());
     }
 
-    /// Checks `action` on the object with this key. For the key of a high-water mark, checks the
-    /// mark's lock instead.
+    /// Checks whether `who` may perform `action` on the object with this key. If the key belongs to
+    /// a high-water mark, checks the action on the corresponding lock instead.
     fn check_key(
         &self,
         who: &Identity,
@@ -138,7 +139,8 @@ impl ObjectServerHandle {
             Some((type_id, lock)) => (type_id, lock.to_vec()),
             None => (OBJECT_TYPE, [node.as_bytes(), b":", key].concat()),
         };
-        // Rules match prefixes, and no prefix is longer than a name.
+        // Truncating is safe, because rules match name prefixes and no prefix exceeds the maximum
+        // name length.
         name.truncate(rm_txn::KEY_BYTES_MAX);
         match ResourceKey::new(&name) {
             Ok(name) => self.check(who, action, Target::Resource(type_id, &name)),
@@ -168,14 +170,16 @@ impl ObjectServerHandle {
             let check = |action| self.check_key(who, action, (&self.node, &seen.key));
             let may_read = match check(Action::Read) {
                 Ok(()) => true,
-                // Operators list journal entries with `inspect` alone, unless a rule denies `read`.
+                // The `inspect` right is enough to list journal entries, unless a rule explicitly
+                // denies `read`.
                 Err(why) => why.deny.is_none() && is_journal_entry(seen),
             };
             may_read && check(Action::Inspect).is_ok()
         });
     }
 
-    /// Removes the keys that `who` may not inspect, and the labels of their transactions.
+    /// Removes the keys that `who` may not inspect, and clears the label of each transaction that
+    /// had such a key.
     pub(super) fn filter_pending(&self, who: &Identity, pending: &mut pb::PendingList) {
         if !self.has_rules_for(who) {
             return;

@@ -16,10 +16,10 @@ use crate::objects::marks;
 use crate::objects::wire::{self, pb};
 use crate::sys::clock::stamp_now;
 
-/// Upper bound on a transaction's timeout. Records of concurrent transactions must be kept for as
-/// long as it waits.
+/// Upper bound on a transaction's timeout. The bound is needed because the records of concurrent
+/// transactions must be kept for as long as the transaction waits.
 const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_secs(10 * 60);
-/// The default time that a transaction has to lock its objects.
+/// The default time limit for a transaction to lock its objects.
 pub(super) const WITHIN: Duration = Duration::from_secs(5);
 
 impl ObjectServerHandle {
@@ -31,7 +31,8 @@ impl ObjectServerHandle {
                 false => Action::Read,
             };
             let (type_id, name) = match (marks::lock_of(step.key.as_bytes()), &step.operation) {
-                // A caller that may take the lock may also claim to hold it.
+                // A caller that is allowed to acquire the lock is also allowed to fence a
+                // transaction with it.
                 (Some((type_id, lock)), Operation::Fence(_)) => (type_id, lock.to_vec()),
                 (Some((type_id, lock)), Operation::Delete) => {
                     let allowed = self.check(who, Action::Operate, Target::Node);
@@ -123,7 +124,8 @@ impl ObjectServerHandle {
     }
 }
 
-/// Refuses impossible tokens, and logs each request to reset a mark.
+/// Rejects fencing tokens that no server can have issued, and logs each request to reset a
+/// high-water mark.
 fn check_marks(who: &Identity, part: &Part) -> Result<(), String> {
     for step in &part.steps {
         match (marks::lock_of(step.key.as_bytes()), &step.operation) {

@@ -1,9 +1,9 @@
-//! The identities that own pending transactions.
+//! Tracks which caller identity owns each pending transaction.
 //!
 //! A transaction ID is not secret, because a refusal names the transaction that blocks an object.
 //! The server therefore records the identity that submitted each pending transaction. It also
-//! records the identity that first used each client number (the second half of an ID), which
-//! protects IDs that the client has not sent yet.
+//! records the identity that first used each client number (the second half of an ID), so that
+//! other callers cannot interfere with IDs that the client has not sent yet.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -28,8 +28,8 @@ type SubmissionKey = (TransactionId, u64);
 #[derive(Debug, Default)]
 struct OwnerTable {
     pending: BTreeMap<SubmissionKey, Arc<OwnedTransaction>>,
-    /// Prepared transactions that wait for their client's confirmation. Each task removes its
-    /// transaction at the deadline.
+    /// The timer tasks of prepared transactions that are waiting for their client's confirmation.
+    /// Each task removes its transaction from the table at the deadline.
     unconfirmed: BTreeMap<SubmissionKey, AbortHandle>,
     next_serial: u64,
     /// The owner of each client number, and how many of the owner's connections use the number.
@@ -120,7 +120,8 @@ impl TransactionOwners {
         self.table().pending.values().cloned().collect()
     }
 
-    /// Removes the submissions that waited for a confirmation of a transaction that has ended.
+    /// Removes any submissions of the ended transaction `id` that were still waiting for a
+    /// confirmation.
     pub(super) fn on_ended(&self, id: TransactionId) {
         let mut table = self.table();
         let mut timers = Vec::new();
@@ -128,7 +129,8 @@ impl TransactionOwners {
             table.pending.remove(&key);
             timers.extend(table.unconfirmed.remove(&key));
         }
-        // Each timer owns an entry, which takes the lock when it is dropped.
+        // Unlock the table first. Each timer task owns an `OwnerEntry`, which locks the table when
+        // it is dropped.
         drop(table);
         timers.iter().for_each(AbortHandle::abort);
     }

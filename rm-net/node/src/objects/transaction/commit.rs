@@ -19,8 +19,8 @@ use crate::objects::wire::pb::request::Question;
 use crate::objects::wire::pb::response::Answer;
 use crate::objects::wire::{self, pb};
 
-/// Additional time to wait for the coordinator, which responds when the transaction's timeout
-/// expires.
+/// Extra time to wait after the transaction's timeout, because the transaction coordinator may not
+/// respond until that timeout has expired.
 const GRACE: Duration = Duration::from_secs(2);
 /// Pause before the next attempt to reach the coordinator.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -50,7 +50,7 @@ pub(super) async fn commit(transaction: Transaction) -> Result<TransactionEnd, C
 /// `Ok` with the final result, or `Err` with an error after which the attempt should be retried.
 type TryResult = Result<Result<TransactionEnd, CommitError>, CommitError>;
 
-/// The state of the requests that the client has sent.
+/// The client's state while it submits one transaction, possibly over several connections.
 struct CommitProgress<'a> {
     transaction: &'a Transaction,
     node: Arc<str>,
@@ -115,14 +115,16 @@ impl CommitProgress<'_> {
         }
     }
 
-    /// Sends a request. If it `commits`, the outcome is in doubt until the answer arrives.
+    /// Sends a request. If `commits` is `true`, the request can commit the transaction, so the
+    /// outcome is unknown until the answer arrives.
     async fn ask(
         &mut self,
         link: &ObjectServerLink,
         query: Question,
         commits: bool,
     ) -> Result<Answer, CommitError> {
-        // A request that still waits for capacity has not been sent, and cannot commit.
+        // A request that is still waiting for capacity has not been sent, so it cannot commit the
+        // transaction.
         let request = timeout_at(self.until, link.reserve(query)).await;
         let request = request.ok().flatten().ok_or_else(|| self.no_answer())?;
         let was_in_doubt = self.may_commit;
@@ -170,9 +172,10 @@ impl CommitProgress<'_> {
         self.unless_committed(link, error).await
     }
 
-    /// Reports `error`, unless a lookup shows that an earlier request has committed.
+    /// Reports `error`, unless an outcome lookup shows that an earlier request has committed the
+    /// transaction.
     ///
-    /// The lookup also prevents a later commit.
+    /// The lookup also prevents the transaction from committing later.
     async fn unless_committed(&self, link: &ObjectServerLink, error: CommitError) -> TryResult {
         if !self.may_commit || !self.writes() {
             return Ok(Err(error));
@@ -182,7 +185,7 @@ impl CommitProgress<'_> {
         }
         let id = self.transaction.id;
         let mut steps = self.transaction.steps.values().flatten();
-        // A lookup does not return sums.
+        // An outcome lookup does not return the results of `add` steps.
         let adds = steps.any(|step| matches!(step.operation, Operation::Add(_)));
         match link.ask(Question::Outcome(wire::id_out(id))).await {
             Some(Answer::Committed(version)) if !adds => {

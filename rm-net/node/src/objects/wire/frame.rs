@@ -1,7 +1,8 @@
 //! Framing of the object protocol.
 //!
-//! A frame is checked in this order: its announced length, the lengths of its [`lists`], and only
-//! then its encoding. [`weight`] estimates the memory that a decoded frame occupies.
+//! The decoder first checks the length in a frame's header, then the lengths of the [`lists`] in
+//! the frame, and only then decodes the contents. [`weight`] estimates the memory that a decoded
+//! frame occupies.
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use prost::Message as _;
@@ -26,12 +27,12 @@ pub(crate) const KEYS_MAX: usize = 262_144;
 )]
 pub(crate) enum ObjectFrame {
     Said(Said),
-    /// A request with a list over its limit. Only its number was decoded.
+    /// A request that contains a list with too many entries. Only the request number was decoded.
     Oversized {
         number: u64,
         why: String,
     },
-    /// A ping, or a packet of a later version.
+    /// A ping, or a packet of an unknown kind from a later version.
     Empty,
 }
 
@@ -97,7 +98,8 @@ fn decode(packet: &[u8]) -> Result<ObjectFrame, BadFrame> {
     }
 }
 
-/// The part of [`pb::Packet`] that leads to a request's number. Decoding it allocates nothing.
+/// A subset of [`pb::Packet`] with only the fields needed to read a request's number. Decoding it
+/// allocates nothing.
 #[derive(prost::Message)]
 struct PacketOutline {
     #[prost(message, optional, tag = "35")]

@@ -10,7 +10,7 @@ use rusqlite::types::{ToSqlOutput, ValueRef};
 
 use super::{DatabaseFiles, part_of};
 
-/// A chunk ends with the row that takes it beyond this size.
+/// A chunk is complete once it has reached this many bytes. Rows are never split.
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// Consecutive rows of one table. Backup files store this message, so its fields never change.
@@ -25,7 +25,7 @@ pub(super) struct TableRows {
     pub(super) cells: Vec<TableCell>,
 }
 
-/// One value. At most one field is set, and none for `NULL`.
+/// One column value. At most one field is set. If no field is set, the value is `NULL`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct TableCell {
     #[prost(sint64, optional, tag = "1")]
@@ -100,8 +100,8 @@ impl DatabaseSnapshot {
         keys.query_map([limit], |row| row.get(0))?.collect()
     }
 
-    /// Passes all rows to `emit`, in chunks. `authorize` sees the key of each value in a chunk
-    /// before `emit` sees the chunk.
+    /// Passes all rows to `emit`, in chunks. Before a chunk is emitted, `authorize` is called with
+    /// the key of each object in that chunk.
     pub(crate) fn dump<E: From<rusqlite::Error>>(
         &self,
         authorize: impl Fn(&[u8]) -> Result<(), E>,
@@ -140,7 +140,7 @@ impl DatabaseSnapshot {
     }
 }
 
-/// Returns the keys of the objects that a row discloses, including uncommitted changes.
+/// Returns the keys of the objects whose data a row contains, including uncommitted changes.
 fn keys_in(table: &str, row: &rusqlite::Row<'_>) -> rusqlite::Result<Vec<Vec<u8>>> {
     let blob = |column: &str| row.get::<_, Option<Vec<u8>>>(column);
     Ok(match table {

@@ -1,12 +1,13 @@
 //! The files of the database: their permissions, their identity, and the write-ahead log.
 //!
 //! SQLite keeps writing to a file that was deleted or replaced, and those writes are lost in a
-//! crash. Each commit therefore checks that the paths still name the open files. A lost log is
-//! repaired by copying it into the database file through the open descriptor.
+//! crash. Each commit therefore checks that the paths still refer to the open files. If the log was
+//! deleted, its contents are copied into the database file through the descriptor that is still
+//! open.
 //!
-//! A copy of the database file without its log looks like an intact, older database. To recognize
-//! one, each checkpoint copies a *needs-log marker* into the database file, and then deletes the
-//! marker in the log only. The marker is visible only if the log is missing.
+//! A copy of the database file without its log looks like an intact, older database. To detect such
+//! a copy, each checkpoint writes a *needs-log marker* into the database file, and then records the
+//! marker's deletion only in the log. The marker is therefore visible only if the log is missing.
 //!
 //! Never open these files with `std::fs` while SQLite has them open: closing any descriptor
 //! releases all of the process's `fcntl` locks on the file.
@@ -35,12 +36,13 @@ pub(super) const FILES: [&str; 3] = [FILE, "objects.db-wal", "objects.db-shm"];
 pub(super) const NEEDS_LOG: &str = "needs_log";
 /// The log is checkpointed whenever it has grown by this many bytes, and then shrinks to this size.
 const CHECKPOINT_BYTES: u64 = 4 << 20;
-/// Writes are refused while a reader keeps the log above this size and above that of the database.
+/// Writes are refused while the write-ahead log is larger than both this limit and the database
+/// file. Only a long-running reader lets the log grow that large.
 const LOG_BYTES_MAX: u64 = 1 << 30;
 /// How long to wait for a lock that another process holds on the database.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A reason why the open files cannot take further writes.
+/// A reason why the open database files can no longer be written.
 #[derive(Debug, Error)]
 pub(crate) enum FileFault {
     #[error("the file {} is gone or was replaced", .0.display())]
@@ -67,7 +69,7 @@ pub(crate) struct LogSize {
     pub(crate) limit: u64,
 }
 
-/// The state of the files that the writer shares with backups and health checks.
+/// The state of the database files, which the writer shares with backups and health checks.
 #[derive(Debug)]
 pub(crate) struct DatabaseFiles {
     dir: PathBuf,
@@ -110,7 +112,7 @@ impl DatabaseFiles {
         self.path(FILES[1]).exists()
     }
 
-    /// Opens the connection that writes, and records which files it uses.
+    /// Opens the read-write connection, and records the device and inode of each file that it uses.
     pub(super) fn connect(&self) -> rusqlite::Result<Connection> {
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let database = Connection::open_with_flags(self.dir.join(FILE), flags)?;
@@ -170,7 +172,7 @@ impl DatabaseFiles {
         Ok(LogSize { bytes, limit })
     }
 
-    /// Returns why the database cannot be written now.
+    /// Returns the reason why the database cannot be written, or `None` if it can.
     pub(crate) fn fault(&self) -> Option<String> {
         let fault = self.check().err().map(|fault| fault.to_string());
         fault.or_else(|| lock(&self.last_error).clone())
@@ -191,7 +193,7 @@ impl DatabaseFiles {
 pub(super) struct Checkpoints {
     /// The size of the log at the last checkpoint, or less if the log has shrunk since.
     log_bytes: u64,
-    /// Whether the needs-log marker could not be deleted.
+    /// Whether the needs-log marker is still in the database because deleting it failed.
     is_marked: bool,
 }
 
@@ -207,7 +209,8 @@ impl Log {
         Err(failure(SQLITE_CORRUPT, text))
     }
 
-    /// Checkpoints if the log, which has `bytes` now, has grown enough since the last checkpoint.
+    /// Runs a checkpoint if the log has grown enough since the last one. `bytes` is the current
+    /// size of the log.
     pub(super) fn checkpoint_if_due(&mut self, bytes: u64) {
         let last = &mut self.checkpoints.log_bytes;
         if bytes <= CHECKPOINT_BYTES {
@@ -235,8 +238,8 @@ impl Log {
         }
     }
 
-    /// Keeps the log on disk when the database is closed, if the marker would otherwise become
-    /// visible.
+    /// Prepares for closing the database. If the needs-log marker cannot be deleted, keeps the log
+    /// on disk, because the marker would otherwise make the database look incomplete.
     pub(super) fn prepare_to_close(&mut self) {
         self.delete_marker();
         if self.checkpoints.is_marked {
@@ -264,7 +267,8 @@ impl Log {
             return Err(fault.into());
         }
         if matches!(fault, FileFault::Log(_)) {
-            // Reads fail on this empty placeholder until a later call succeeds in connecting.
+            // Close the old connection by replacing it with an empty in-memory database. Reads fail
+            // until a new connection is opened.
             self.database = Connection::open_in_memory()?;
             for name in &FILES[1..] {
                 let removed = found(fs::remove_file(self.files.path(name)));

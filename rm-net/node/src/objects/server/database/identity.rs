@@ -1,14 +1,14 @@
 //! The identity of the database, and the checks that a server has opened the right database.
 //!
-//! A database records the name of its server. Two kinds of witnesses remember which database a
-//! name had, as an [`OwnerRecord`]: the other object servers, and the file `objects.json` in the
-//! data directory. A database that contradicts a witness is *suspended* until an operator accepts
-//! it. Accepting or restoring a database begins a new *generation*, which overrules all witnesses
-//! of earlier generations.
+//! A database records the name of its server. Two kinds of *witness* keep an [`OwnerRecord`] of
+//! which database belongs to that name: the other object servers, and the file `objects.json` in
+//! the data directory. A database that contradicts a witness is *suspended* until an operator
+//! accepts it. Accepting or restoring a database begins a new *generation*, which overrides all
+//! witness records from earlier generations.
 //!
-//! Whenever a database may have missed transactions, its versions skip ahead to the current time
-//! in microseconds. No earlier database can have reached that number, because versions rise by
-//! one for each transaction.
+//! Whenever a database may have missed transactions, its version counter skips ahead to the current
+//! time in microseconds. No earlier database can have reached that number, because the counter
+//! increases by only one per transaction.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -26,18 +26,21 @@ use crate::sys::durable::{publish, stage_private};
 
 const LOG_TARGET: &str = "rm_net::objects::home::log::identity";
 
-/// The file that records which database a data directory had.
+/// The file that records which database belongs in the data directory.
 const WITNESS: &str = "objects.json";
-/// How far versions skip if the clock is behind them.
+/// How far the version counter skips ahead if it already exceeds the current time in microseconds.
 const VERSIONS_SKIPPED: Version = 1_000_000_000;
-/// The entry of `meta` with the versions that were skipped because the database is a copy.
+/// The name of the `meta` entry that lists the version ranges that were skipped because the
+/// database is a copy.
 const SKIPPED: &str = "skipped";
 /// Maximum number of ranges in [`SKIPPED`]. Each copy adds one, and the oldest is dropped.
 const SKIPPED_RANGES_MAX: usize = 16;
-/// How far a client's clock may be ahead while its lost transactions are still reported as unknown.
+/// The clock skew that is allowed for when deciding whether a transaction may predate this
+/// database. The outcome of such a transaction is reported as unknown.
 const CLOCK_MARGIN: Duration = Duration::from_secs(10);
 
-/// The database that a witness last knew under a server name.
+/// A record of which database last belonged to a server name. Other servers and the data directory
+/// keep such records to detect a replaced or outdated database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OwnerRecord {
     pub(crate) server: ServerId,
@@ -68,14 +71,16 @@ pub(crate) struct ServerName<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Lineage {
     generation: u64,
-    /// Transactions with an earlier timestamp may have been committed by another database.
+    /// Transactions with a timestamp before this one may have been committed by a previous database
+    /// of this server.
     complete_since: u64,
     /// The record that this process last wrote to [`WITNESS`].
     witnessed: Option<OwnerRecord>,
 }
 
 impl Log {
-    /// Reads the identity, or stores the one that the database was opened with.
+    /// Loads the database's identity. If none is stored, stores the identity that was passed to
+    /// `open`.
     pub(super) fn load_identity(&mut self, is_new: bool) -> rusqlite::Result<()> {
         self.lineage.generation = self.meta_number("generation")?;
         self.lineage.complete_since = self.meta_number("complete_since")?;
@@ -87,7 +92,8 @@ impl Log {
             log.set_meta("format", super::FORMAT)?;
             log.set_meta("home", log.id.0.to_be_bytes())?;
             if is_new {
-                // Only queries use this bound, so a client with a slow clock can still commit.
+                // Only outcome queries use this lower bound on timestamps, so a client with a slow
+                // clock can still commit.
                 return log.set_complete_since(Duration::ZERO);
             }
             // A database that has data but no identity was prepared for a restore.
@@ -96,7 +102,8 @@ impl Log {
         })
     }
 
-    /// Returns the server name that the database records, if the server may not replace it.
+    /// Returns the name of the server that owns the database, if that is another server. Returns
+    /// `None` if `server` owns the database or may take it over through a rename.
     pub(crate) fn other_owner(&self, server: ServerName<'_>) -> rusqlite::Result<Option<String>> {
         let Some(owner) = self.meta::<String>("node")? else {
             return Ok(None);
@@ -143,8 +150,8 @@ impl Log {
         Ok(())
     }
 
-    /// Returns text that differs between the database file and its copies. An inode number alone
-    /// is reused as soon as the original is deleted.
+    /// Returns a string that distinguishes the database file from its copies. The inode number
+    /// alone is not enough, because it can be reused as soon as the original is deleted.
     fn file_identity(&self) -> String {
         let Ok(file) = fs::metadata(self.files.dir().join(FILE)) else {
             return String::new();
@@ -154,8 +161,8 @@ impl Log {
         format!("{} {}", file.ino(), created.unwrap_or_default().as_nanos())
     }
 
-    /// Returns a description of the conflict if the database contradicts the record `known` from
-    /// `witness`.
+    /// Returns a description of the conflict if the database contradicts the record `known`.
+    /// `witness` names the server or directory that supplied the record.
     pub(crate) fn contradiction(
         &self,
         known: OwnerRecord,
@@ -177,7 +184,8 @@ impl Log {
         Ok(Some(format!("{witness} remembers {found}")))
     }
 
-    /// Returns the versions that only an original of this database can have reached.
+    /// Returns the version ranges that this database skipped because it is a copy. Only the
+    /// original database can have used these versions.
     fn skipped(&self) -> rusqlite::Result<Vec<Range<Version>>> {
         let text = self.meta::<String>(SKIPPED)?;
         let ranges = text.and_then(|text| serde_json::from_str(&text).ok());
@@ -186,9 +194,9 @@ impl Log {
 
     /// Records in the current write that this database acknowledges a commit with `version`.
     ///
-    /// The coordinator will record that version as a witness, so the version must not contradict
-    /// the database. Without this record it would, if an operator has settled the part or the
-    /// database was moved while the part was prepared.
+    /// The transaction coordinator will record that this database has reached `version`, so the
+    /// database must agree. Without this update, the two would conflict if an operator had settled
+    /// the part, or if the database had been moved while the part was prepared.
     pub(crate) fn note_acknowledged(&mut self, version: Version) {
         let sql = "INSERT OR REPLACE INTO meta VALUES (?, ?)";
         if version > self.note(self.meta_number("version")) {
@@ -216,7 +224,7 @@ impl Log {
         reason.map_or(Ok(()), |reason| self.suspend(&reason, known.generation))
     }
 
-    /// Records that the database contradicts a witness of that generation.
+    /// Marks the database as suspended because it contradicts a record from the given `generation`.
     pub(crate) fn suspend(&self, reason: &str, generation: u64) -> rusqlite::Result<()> {
         let highest = generation.max(self.meta_number("contradicted")?);
         self.set_meta("contradicted", out(highest))?;
@@ -250,7 +258,8 @@ impl Log {
         self.skip_ahead().map(drop)
     }
 
-    /// Skips the versions and outcomes that a lost state may have had. Returns those versions.
+    /// Advances the version counter and the outcome horizon past any values that a lost, newer
+    /// state of the database may have used. Returns the skipped versions.
     fn skip_ahead(&mut self) -> rusqlite::Result<Range<Version>> {
         let (last, clock) = (self.meta_number("version")?, micros_since_2020());
         let next = match clock > last {
@@ -297,8 +306,8 @@ impl Log {
         })
     }
 
-    /// Updates [`WITNESS`] between two batches. A suspended database leaves the file unchanged, so
-    /// that the right database is recognized when it is put back.
+    /// Updates [`WITNESS`]. Must be called between batches. While the database is suspended, the
+    /// file is left unchanged, so that the correct database is recognized when it is put back.
     pub(crate) fn write_witness(&mut self) {
         let (Ok(None), Ok(record)) = (self.suspension(), self.owner_record()) else {
             return;
@@ -331,7 +340,7 @@ impl Log {
 
     /// Returns the database that each other server is known to have.
     pub(crate) fn owners(&self) -> rusqlite::Result<BTreeMap<String, OwnerRecord>> {
-        // Earlier versions have recorded their peers in `places` only.
+        // Older versions recorded their peers only in the `places` table.
         let sql = "SELECT node, home, generation, version FROM owners UNION ALL
                    SELECT node, home, 0, 0 FROM places
                    WHERE address != '' AND node NOT IN (SELECT node FROM owners)";

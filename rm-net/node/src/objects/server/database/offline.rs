@@ -4,9 +4,9 @@
 //! The restored database gets a new identity, so that other servers do not mistake it for the lost
 //! database.
 //!
-//! A backup has the state that all of its servers had on disk at one moment, as after a power
-//! failure. A prepared part is therefore committed exactly if its coordinator's copy has the
-//! commit record, which a coordinator keeps until every participant has applied its part.
+//! A backup holds the state that all of its servers had on disk at one moment, as after a power
+//! failure. A transaction coordinator keeps a commit record until every participant has applied its
+//! part. A prepared part is therefore committed if and only if the backup has that record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::{MetadataExt as _, lchown};
@@ -30,7 +30,7 @@ use crate::sys::durable::{create_private, create_private_dir, found, sync_dir};
 
 /// The subdirectory in which a restore builds the database.
 const STAGING: &str = "restoring";
-/// Maximum number of lost changes whose keys are reported.
+/// Maximum number of keys to report for objects whose changes are lost in a restore.
 const LOST_KEYS_MAX: usize = 100;
 
 /// The reason why a data directory was not changed.
@@ -66,8 +66,8 @@ pub struct RestoreReport {
     pub peers: Vec<String>,
     /// The directory to which the previous database was moved.
     pub replaced: Option<PathBuf>,
-    /// The number of objects that differed in the previous database, and the first few of their
-    /// keys.
+    /// The number of objects that differ between the previous database and the restored one, and
+    /// the first few of their keys.
     pub lost: Option<(u64, Vec<Vec<u8>>)>,
 }
 
@@ -76,7 +76,7 @@ pub struct RestoreReport {
 pub struct Restore {
     name: String,
     staging: PathBuf,
-    /// The coordinators whose records are in the backup.
+    /// The transaction coordinators whose records are in the backup.
     coordinators: BTreeSet<ServerId>,
     commits: BTreeMap<(ServerId, Attempt), Version>,
     database: Option<Connection>,
@@ -109,12 +109,13 @@ impl Restore {
         restore.check_name().map(|()| restore)
     }
 
-    /// Declares that the backup has all records of the database `server`.
+    /// Declares that the backup contains all records of the database with the identity `server`.
     pub fn add_coordinator(&mut self, server: ServerId) {
         self.coordinators.insert(server);
     }
 
-    /// Adds a chunk from the server `name`, whose database was `server`.
+    /// Adds a chunk of the backup. The chunk comes from the server `name`, and `server` is the
+    /// identity of that server's database.
     ///
     /// # Errors
     /// Fails if the chunk is damaged or cannot be inserted.
@@ -190,7 +191,8 @@ impl Restore {
                 let path = self.staging.join(FILE);
                 let is_new = !path.exists();
                 if is_new {
-                    // Opening creates the current tables. The identity is deleted below.
+                    // Opening the database creates the tables of the current schema. The
+                    // placeholder identity is deleted below.
                     Log::open(&self.staging, ServerId(0), Participants::default())?;
                 }
                 let database = Connection::open(path)?;
@@ -210,8 +212,8 @@ impl Restore {
     /// Fails if the contents are not this server's object database, or cannot be written.
     pub fn finish(mut self) -> Result<RestoreReport, OfflineError> {
         self.remove_identity()?;
-        // With this participant, a committed part stays pending until the server has passed it to
-        // its real participants.
+        // This placeholder participant keeps each committed part pending, so that the server passes
+        // the part to the real application participants when it starts.
         let mut participants = Participants::default();
         participants.add(b"", Arc::new(DeferredParticipant));
         let mut log = Log::open(&self.staging, fresh_id()?, participants)?;
@@ -251,7 +253,8 @@ impl Restore {
             return Err(OfflineError::Refused(text));
         }
         database.execute("DELETE FROM meta WHERE name IN ('home', ?)", [NEEDS_LOG])?;
-        // The participants of these commits wait for the previous identity.
+        // Delete the commit records too. Their participants expect the previous database identity,
+        // so the restored database cannot complete these commits.
         database.execute_batch("DELETE FROM commits; COMMIT")?;
         self.database = None;
         Ok(())
@@ -299,8 +302,8 @@ impl Restore {
 
     /// Moves the previous database to a new subdirectory, and returns the subdirectory's path.
     ///
-    /// Two files cannot be moved atomically, so the log is copied first. The database file then
-    /// has its log on both sides of the rename.
+    /// Two files cannot be moved atomically, so the log is copied first. The database file is then
+    /// accompanied by its log both before and after the rename.
     fn set_aside(&self) -> io::Result<Option<PathBuf>> {
         if !FILES.iter().any(|name| self.dir.file(name).exists()) {
             return Ok(None);
@@ -341,7 +344,8 @@ impl Restore {
         sync_dir(self.dir.path())
     }
 
-    /// Opens the previous database for reading. Creates no log, which would hide a missing one.
+    /// Opens the previous database for reading. Avoids creating a write-ahead log, because a new
+    /// log would hide the fact that the original log is missing.
     fn previous(&self) -> rusqlite::Result<Connection> {
         let (path, flags) = (self.dir.file(FILE), OpenFlags::SQLITE_OPEN_READ_ONLY);
         if path.is_symlink() || self.dir.file(FILES[1]).exists() {
@@ -377,7 +381,7 @@ impl Drop for Restore {
     }
 }
 
-/// A participant for all keys whose jobs are never run.
+/// A placeholder participant that covers all keys. Its jobs are queued but never run.
 struct DeferredParticipant;
 
 impl Participant for DeferredParticipant {
@@ -390,7 +394,7 @@ impl Participant for DeferredParticipant {
     }
 }
 
-/// Assigns the database in `dir` from the server `from` to the server `to`.
+/// Changes the server name that is recorded in the database in `dir` from `from` to `to`.
 ///
 /// # Errors
 /// Fails if the directory is in use, has no database, or belongs to another server.

@@ -1,5 +1,5 @@
-//! The table of recent transaction outcomes, and the horizon below which outcomes have been
-//! discarded.
+//! The table of recent transaction outcomes, and the *horizon*, which is the timestamp up to which
+//! outcomes have been discarded.
 
 use prost::Message as _;
 use rm_core::timestamp::STAMP_AHEAD_MAX;
@@ -21,7 +21,7 @@ impl Log {
     pub(super) fn load_outcomes(&mut self) -> rusqlite::Result<()> {
         self.horizon = self.meta::<i64>("horizon")?.unwrap_or(0).cast_unsigned();
         self.repair_horizon()?;
-        // Earlier versions list columns by name in their queries, so they ignore this column.
+        // Older versions list columns by name in their queries, so they ignore the added column.
         if !self.database.column_exists(None, "outcomes", "sums")? {
             self.database
                 .execute_batch("ALTER TABLE outcomes ADD COLUMN sums BLOB")?;
@@ -32,13 +32,15 @@ impl Log {
         Ok(())
     }
 
-    /// Undoes the effect of transaction IDs from the far future, which earlier versions accepted in
-    /// lookups. They could move the horizon so far ahead that every transaction was refused.
+    /// Resets the horizon if it lies far in the future. Older versions accepted lookups of
+    /// transaction IDs with far-future timestamps, which could advance the horizon until every
+    /// transaction was refused.
     fn repair_horizon(&mut self) -> rusqlite::Result<()> {
         let now = stamp_now().as_nanos();
         let ahead = u64::try_from(STAMP_AHEAD_MAX.as_nanos()).unwrap_or(u64::MAX);
         let latest = now.saturating_add(ahead);
-        // A clock that was set back must not lower a valid horizon. `run` is the latest start.
+        // A clock that was set back must not lower a valid horizon. `run` holds the time of the
+        // most recent start, which reveals such a clock.
         let started = self.meta::<i64>("run")?.unwrap_or(0).cast_unsigned();
         let started = super::TO_2020 + std::time::Duration::from_millis(started);
         if self.horizon <= latest || started.as_nanos() > u128::from(now) {
@@ -55,7 +57,8 @@ impl Log {
     }
 
     pub(super) fn find_outcome(&self, id: TransactionId) -> Known {
-        // A participant may have answered a lookup with a refusal before it applied its part.
+        // Take the row with the highest version. A participant may have recorded a refusal in
+        // response to a lookup, and applied its part of the transaction later.
         let sql = "SELECT version, sums FROM outcomes WHERE stamp = ? AND client = ? ORDER BY version DESC";
         let found = self.one(sql, [out(id.stamp), out(id.client)], |row| {
             let sums: Option<Vec<u8>> = row.get(1)?;

@@ -75,7 +75,8 @@ impl Storage for Log {
         let part = part.unwrap_or_default();
         self.change(&part, version);
         if id.coordinator != self.id {
-            // The record of the part is dropped soon, but operators may ask much later.
+            // Record the outcome separately, because the part's record is deleted soon and
+            // operators may query the outcome much later.
             self.record_outcome(id.transaction, version, &[]);
         }
         let (coordinator, stamp, client) = part_key(id);
@@ -169,8 +170,8 @@ impl Storage for Log {
 }
 
 impl Log {
-    /// Returns `true` if the values that the current batch has loaded have reached the limit, so
-    /// the batch should end.
+    /// Returns `true` if the current batch has loaded the maximum amount of object data and should
+    /// end.
     pub(crate) fn is_batch_full(&self) -> bool {
         self.loaded.get() >= wire::READ_BYTES_MAX
     }

@@ -1,4 +1,4 @@
-//! The exchange in which a client confirms a fenced transaction.
+//! The exchange in which a client confirms that it still holds the locks that fence a transaction.
 
 use std::hash::BuildHasher as _;
 use std::time::Duration;
@@ -9,13 +9,14 @@ use super::{ObjectDriver, TxnTimer};
 use crate::objects::server::Responder;
 use crate::objects::wire::{self, pb};
 
-/// Maximum time for which objects stay locked while their client is asked to confirm.
+/// Maximum time that a transaction's objects stay locked while the server waits for the client's
+/// confirmation.
 ///
-/// It is shorter than the time that a read waits, so a suspended client fails no read.
+/// This is shorter than the timeout of a read, so a stalled client cannot cause reads to fail.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
 
 impl ObjectDriver {
-    /// Starts waiting for a confirmation, and returns the answer that asks for it.
+    /// Starts the confirmation timer, and returns the answer that asks the client to confirm.
     pub(super) fn ask_client(
         &mut self,
         id: TransactionId,

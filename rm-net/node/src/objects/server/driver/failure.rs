@@ -11,7 +11,7 @@ use crate::objects::wire::{self, pb};
 
 const LOG_TARGET: &str = "rm_net::objects::home::driver::failure";
 
-/// Maximum number of requests that wait for one transaction whose outcome is unknown.
+/// Maximum number of requests that may wait for the same transaction while its outcome is unknown.
 const WAITING_MAX: usize = 8;
 
 impl ObjectDriver {
@@ -31,7 +31,8 @@ impl ObjectDriver {
             ObjectEvent::Asked(query @ ObjectQuery::Maintenance(..), reply) => {
                 self.on_query(query, reply);
             }
-            // The attempt ended with the failure. The repeated request gets the outcome.
+            // The disk failure ended the attempt. The client learns the outcome when it resubmits
+            // the transaction.
             ObjectEvent::Asked(ObjectQuery::Confirm(_), reply) => {
                 reply.fail(pb::failure::Code::Nothing, why)
             }
@@ -45,7 +46,8 @@ impl ObjectDriver {
                 let why = why.into();
                 self.refuse_lock(from, message, Refusal::Unavailable { why });
             }
-            // Participants keep objects locked until they learn how a transaction ended.
+            // Keep answering participants where possible, because they keep objects locked until
+            // they learn how a transaction ended.
             ObjectEvent::Input(Input::Message { from, message })
                 if is_readable && self.log.in_doubt().may_answer(&message.say) =>
             {
@@ -128,7 +130,8 @@ impl ObjectDriver {
         let Some(why) = self.broken.as_ref().map(|broken| broken.why.clone()) else {
             return;
         };
-        // Write first, because this write determines the outcome of the failed one.
+        // Write to the disk before answering any client, because a successful write settles the
+        // outcome of the failed write.
         let begun = self.log.next_run();
         let clients = self.clients.iter_mut();
         let clients = clients.map(|(id, replies)| (*id, std::mem::take(replies)));
@@ -163,7 +166,7 @@ impl ObjectDriver {
             Err(error) => Some(error),
         };
         if let Some(error) = failed {
-            // Send no messages while the replies to them could not be stored.
+            // Send no messages while the disk is failing, because the replies could not be stored.
             self.effects.clear();
             self.broken = Some(Broken {
                 why: self.cannot_write(&error),

@@ -1,24 +1,27 @@
 //! Limits the number of remembered transactions whose IDs are ahead of the server's clock.
 //!
-//! A server discards the outcomes with the lowest timestamps, and afterwards refuses all lower
-//! timestamps. If its tables held only future timestamps, it would refuse every client with a
-//! correct clock.
+//! When its outcome tables are full, a server discards the outcomes with the lowest timestamps and
+//! then refuses all transactions up to those timestamps. If the tables held only future timestamps,
+//! the server would refuse every client with a correct clock.
 
 use std::collections::BTreeSet;
 
 use rm_txn::TransactionId;
 
-/// Maximum number of future IDs. The smallest table of outcomes is four times as large.
+/// Maximum number of IDs with future timestamps. The smallest outcome table holds four times as
+/// many entries.
 const FUTURE_IDS_MAX: usize = 65_536;
 /// The clock skew that is tolerated, in nanoseconds.
 const TOLERANCE_NANOS: u64 = 100_000_000;
 
-/// The admitted IDs that are still in the future.
+/// The admitted transaction IDs whose timestamps are still in the future.
 #[derive(Debug, Default)]
 pub(super) struct FutureIds(BTreeSet<TransactionId>);
 
 impl FutureIds {
-    /// Returns `true` if the server may remember `id` at the time `now`.
+    /// Returns `true` if the server may accept `id` at the time `now`. An ID with a future
+    /// timestamp is accepted only while the limit on such IDs has not been reached, or if it was
+    /// accepted before.
     pub(super) fn admit(&mut self, id: TransactionId, now: u64) -> bool {
         let present = now.saturating_add(TOLERANCE_NANOS);
         while self.0.first().is_some_and(|first| first.stamp <= present) {

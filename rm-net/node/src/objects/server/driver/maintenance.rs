@@ -21,8 +21,8 @@ use crate::objects::wire::{self, pb};
 
 const LOG_TARGET: &str = "rm_net::objects::home::driver::maintenance";
 
-/// How often the versions of this server and its peers are saved. The saved versions serve as
-/// witnesses that detect an outdated database.
+/// How often the latest versions of this server's database and its peers' databases are saved. The
+/// saved versions are later used to detect an outdated database.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An event about the database as a whole.
@@ -30,14 +30,14 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 pub(in crate::objects::server) enum MaintenanceEvent {
     /// A second has passed.
     Tick,
-    /// The peers have responded to the first connection attempt, or have timed out.
+    /// All peers have responded to the initial connection attempt, or the attempt has timed out.
     PeersMet,
     /// A peer has introduced itself.
     Introduced {
         node: String,
         server: ServerId,
         generation: Option<u64>,
-        /// The database that the peer knows under this server's name.
+        /// The peer's record of which database this server should have.
         expected: Option<OwnerRecord>,
     },
 }
@@ -46,16 +46,18 @@ pub(in crate::objects::server) enum MaintenanceEvent {
 #[derive(Default)]
 pub(super) struct MaintenanceState {
     queued: Vec<(pb::Maintenance, Identity, Responder)>,
-    /// Requests that wait for [`MaintenanceEvent::PeersMet`]. The capacity of their connections
-    /// bounds them.
+    /// Requests that are held back until [`MaintenanceEvent::PeersMet`] arrives. Their number is
+    /// bounded by the flow control of their connections.
     held: Vec<ObjectEvent>,
     held_since: Option<Instant>,
     has_met_peers: bool,
-    /// Transactions that are refused, unless the disk shows after this batch that they committed.
+    /// Transactions to refuse after this batch, unless the database shows that they have already
+    /// committed.
     refused: Vec<(TransactionId, Responder)>,
     /// The message for clients while the objects are suspended.
     suspension: Option<String>,
-    /// The reason for a suspension and the generation of its witness, until they are on disk.
+    /// A suspension that has not been written to disk yet: its reason, and the generation of the
+    /// record that the database contradicts.
     unsaved: Option<(String, u64)>,
     is_tick_due: bool,
     saved_at: Option<Instant>,
@@ -69,7 +71,7 @@ impl MaintenanceState {
 }
 
 impl ObjectDriver {
-    /// Suspends the objects, or ends the suspension if `reason` is `None`.
+    /// Suspends access to the objects, or ends the suspension if `reason` is `None`.
     pub(in crate::objects::server) fn set_suspension(&mut self, reason: Option<&str>) {
         let Some(handle) = self.handle.upgrade() else {
             return;
@@ -121,7 +123,7 @@ impl ObjectDriver {
         None
     }
 
-    /// Records the version that a message proves its sender to have on disk.
+    /// Records the database version that the sender of `message` must have on disk.
     fn witness(&mut self, from: ServerId, message: &Message) {
         let is_writable = self.broken.is_none();
         let version = match message.say {
@@ -144,7 +146,8 @@ impl ObjectDriver {
             ObjectEvent::Asked(ObjectQuery::Run(run), reply)
                 if !self.server.is_running(run.id) && !self.awaiting.contains_key(&run.id) =>
             {
-                // The withdrawal keeps a delayed duplicate from committing after an acceptance.
+                // Withdraw the transaction, so that a delayed duplicate cannot commit after an
+                // operator has accepted the database.
                 self.input(Input::Withdraw(run.id));
                 self.maintenance.refused.push((run.id, reply));
             }
@@ -154,8 +157,9 @@ impl ObjectDriver {
             ) => {
                 reply.fail(Code::Unavailable, why);
             }
-            // An outdated database would tell participants to abort what it has forgotten. They
-            // repeat their messages until they get an answer.
+            // Drop messages from peers. A server with an outdated database would make participants
+            // abort transactions that it has forgotten. Participants resend their messages until
+            // they get an answer.
             ObjectEvent::Input(Input::Message { from, message }) => {
                 if matches!(message.say, Say::Lock { .. }) {
                     self.refuse_lock(from, message, Refusal::Unavailable { why: why.into() });
@@ -209,7 +213,7 @@ impl ObjectDriver {
         }
     }
 
-    /// Does the deferred work, between two batches.
+    /// Performs the deferred maintenance work. Called between batches.
     pub(super) fn maintain(&mut self) {
         for (id, reply) in std::mem::take(&mut self.maintenance.refused) {
             let why = self.maintenance.suspension.clone().unwrap_or_default();
@@ -250,8 +254,8 @@ impl ObjectDriver {
         let pending = self.server.pending().map(|view| view.transaction);
         let oldest = pending.chain(self.awaiting.keys().copied());
         let oldest = oldest.map(|id| id.stamp).min();
-        // `Relaxed` is enough. The first value is only reported, and the second only limits the
-        // rate of ticks.
+        // `Relaxed` is enough. `oldest_stamp` is used only for reporting, and `is_tick_queued` only
+        // limits the rate of ticks.
         handle
             .oldest_stamp
             .store(oldest.unwrap_or(u64::MAX), Ordering::Relaxed);
@@ -276,8 +280,8 @@ impl ObjectDriver {
         }
     }
 
-    /// Begins a new generation, so that the database replaces the one that witnesses remember.
-    /// Returns `true` if the objects were suspended.
+    /// Accepts the current database by beginning a new generation, which overrides all records of
+    /// the previous database. Returns `true` if access to the objects was suspended.
     fn accept(&mut self, who: &Identity, reason: &str) -> Result<bool, (Code, String)> {
         self.check_writable()?;
         let accepted = self.log.accept();
@@ -286,7 +290,8 @@ impl ObjectDriver {
         let was_suspended = self.maintenance.suspension.is_some();
         self.maintenance.unsaved = None;
         self.set_suspension(None);
-        // The state machine reads the new version, and the peers learn the new generation.
+        // Go through recovery, so that the state machine reloads the version counter and the peers
+        // learn the new generation.
         self.broken = Some(Broken {
             why: "an operator has accepted the server's object database: try again".into(),
             until: Instant::now(),

@@ -96,8 +96,8 @@ impl Awaiting {
     }
 }
 
-/// Returns the age of a transaction in nanoseconds, including the offset between the client's clock
-/// and this server's.
+/// Returns the age of a transaction in nanoseconds, including any skew between the client's clock
+/// and this server's clock.
 fn age(id: TransactionId) -> u64 {
     stamp_now().as_nanos().saturating_sub(id.stamp)
 }

@@ -1,4 +1,4 @@
-//! The limit of each list in `proto/objects.proto`, as a table for
+//! The maximum length of each list in `proto/objects.proto`, as a table for
 //! [`list_scan`](rm_wire::list_scan).
 
 use rm_wire::list_scan::Field;
@@ -51,8 +51,8 @@ const MESSAGE: &[Field] = &[
     Field::new("Message.locked", 6, 1, LOCKED),
 ];
 const LOCK: &[Field] = &[Field::new("Lock.part", 1, 1, PEER_PART)];
-/// Deliberately generous: if a later version sends a larger part, the participant refuses that
-/// transaction and keeps the connection.
+/// The limit for a part from another server, which is deliberately high. If a later version sends
+/// an oversized part, the participant refuses only that transaction and keeps the connection open.
 const PEER_PART: &[Field] = &[Field::new("Part.steps", 1, SERVERS_MAX * STEPS_MAX, &[])];
 const LOCKED: &[Field] = &[Field::new("Locked.seen", 2, STEPS_MAX, &[])];
 

@@ -1,9 +1,9 @@
 //! Flow control: the memory that a request occupies, and the capacity of a connection.
 //!
-//! Requests travel in three lanes with separate capacities, so that waiting transactions never
-//! block a read, and neither blocks the request that ends a transaction. A request occupies its
-//! lane until it is answered. Clients compute the same weights as servers, and wait before they
-//! send a request that does not fit.
+//! Requests are divided into three classes, called *lanes*, with separate capacities. Waiting
+//! transactions therefore never block a read, and neither kind blocks a request that ends a
+//! transaction. A request uses capacity until it is answered. Clients compute the same memory
+//! estimates (*weights*) as servers, and wait for capacity before sending.
 
 use std::sync::Arc;
 
@@ -13,11 +13,12 @@ use tokio::sync::Semaphore;
 use crate::objects::wire::pb::request::Question;
 use crate::objects::wire::{READ_BYTES_MAX, VALUE_BYTES_MAX, pb};
 
-/// The unit of all weights and capacities.
+/// The size in bytes of the unit in which request weights and connection capacities are measured.
 pub(crate) const UNIT_BYTES: usize = 1 << 10;
-/// The capacity of a connection for transactions, for queries, and for their answers: 64 MiB each.
+/// A connection's capacity in units, equal to 64 MiB. Transactions, queries and answers to queries
+/// each have this much capacity.
 pub(crate) const CAPACITY: u32 = 65_536;
-/// Maximum number of unanswered requests in the control lane.
+/// Maximum number of unanswered control requests, such as withdrawals and confirmations.
 const CONTROL_MAX: u32 = 256;
 /// The memory that a step or key occupies in addition to its encoded bytes.
 const ELEMENT_BYTES: usize = 256;
@@ -61,9 +62,9 @@ impl RequestLanes {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestWeight {
     pub(crate) lane: RequestLane,
-    /// The request itself, and an answer of similar size.
+    /// The memory for the request itself and for an answer of similar size.
     pub(crate) request: u32,
-    /// The largest possible answer, if the request returns stored data. Otherwise 0.
+    /// The memory for the largest possible answer, or 0 if the request returns no stored data.
     pub(crate) answer: u32,
 }
 
@@ -98,7 +99,7 @@ impl RequestWeight {
     }
 }
 
-/// Returns the weight of a message between servers.
+/// Returns the estimated memory, in units, that a message between servers occupies.
 pub(crate) fn of_message(message: &pb::Message) -> u32 {
     let elements = match &message.say {
         Some(pb::message::Say::Lock(lock)) => lock.part.as_ref().map_or(0, |part| part.steps.len()),
@@ -108,7 +109,8 @@ pub(crate) fn of_message(message: &pb::Message) -> u32 {
     units(message.encoded_len() + (1 + elements) * ELEMENT_BYTES)
 }
 
-/// Converts bytes to units. The result is capped, so that anything fits into an idle connection.
+/// Converts bytes to units. The result is capped at a connection's capacity, so that any request
+/// fits on an idle connection.
 pub(crate) fn units(bytes: usize) -> u32 {
     u32::try_from(bytes.div_ceil(UNIT_BYTES)).map_or(CAPACITY, |units| units.min(CAPACITY))
 }
