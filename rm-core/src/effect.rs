@@ -1,4 +1,4 @@
-//! Effects, which are the ordered actions that an owner asks its caller to perform.
+//! Effects: the actions that an owner asks its caller to perform, in order.
 //!
 //! The caller passes its own list of effects with each input and applies the effects before the
 //! next input to that owner. Messages to the same peer must be sent in list order.
@@ -87,8 +87,8 @@ pub struct Counts {
     borrowers: Vec<Borrower>,
 }
 
-/// A debtor that has the credit that a denied request needed. The owner knows only the session, so
-/// the runtime adds the debtor's name.
+/// A debtor whose loan blocked a denied request. The owner knows only the debtor's session, so the
+/// runtime adds the debtor's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Borrower {
     /// The index of the denial in the list of effects.

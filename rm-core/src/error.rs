@@ -25,7 +25,8 @@ pub enum Denied {
         /// The number of older requests waiting at this node.
         ahead: u32,
     },
-    /// Two converting holders are waiting for each other, and this conversion is the younger one.
+    /// Two holders are converting their holds and waiting for each other. This conversion is the
+    /// younger of the two.
     #[error("another holder is also converting, and each waits for the other")]
     WouldDeadlock {
         /// The blockers, as far as they are known.
@@ -91,7 +92,7 @@ pub enum LostReason {
 }
 
 impl LostReason {
-    /// The reasons that have counters, ordered by discriminant.
+    /// The reasons that are counted in metrics, ordered by discriminant.
     ///
     /// [`Inherited`](Self::Inherited) is not among them, because the parent keeps its hold.
     pub const ALL: [Self; 6] = [
@@ -131,7 +132,7 @@ pub enum PeerMisbehaved {
     /// A credit could not be decoded.
     #[error("sent bytes that encode no credit of the resource's type")]
     MalformedCredit,
-    /// The steps of a recall are not sorted, or there are too many.
+    /// A recall has too many steps, or its steps are not sorted by request order.
     #[error("sent a recall with unsorted steps or too many steps")]
     MalformedRecall,
     /// The peer returned more credit than it had borrowed.
@@ -142,8 +143,8 @@ pub enum PeerMisbehaved {
         "sent a value that is larger than this node allows: give all nodes the same value_bytes_max"
     )]
     ValueTooLarge,
-    /// A peer that is not the creditor sent a creditor's message, or the creditor sent a debtor's
-    /// message.
+    /// A message was sent in the wrong direction: a debtor sent a message that only a creditor may
+    /// send, or vice versa.
     #[error("sent a message that only the other side of a loan may send")]
     WrongDirection,
     /// Credit arrived in a different compatibility class than the rest of the resource's credit.

@@ -82,7 +82,8 @@ pub enum Event<T: ResourceType> {
         /// The message.
         message: Message<T::Credit, T::Level>,
     },
-    /// The frozen deadline of an orphaned loan has passed.
+    /// The deadline of an orphaned loan, which has lost its creditor and can no longer be renewed,
+    /// has passed.
     OrphanLost {
         /// The reason why its holds are lost.
         why: LostReason,
@@ -99,7 +100,7 @@ pub enum Event<T: ResourceType> {
         /// The hold.
         token: Token,
     },
-    /// The root's membership is valid again.
+    /// The root's cluster membership is valid again.
     Resume,
     /// Return the cached credit that no local request is waiting for.
     ReturnSpare,
@@ -110,7 +111,7 @@ pub enum Event<T: ResourceType> {
         /// Human-readable reason for the forced release.
         reason: Arc<str>,
     },
-    /// The new view has a different root, or epochs were skipped.
+    /// The resource has a different root in the new cluster view, or this node skipped some epochs.
     RootMoved,
     /// The node stops.
     ShutDown,
@@ -123,15 +124,15 @@ pub enum Event<T: ResourceType> {
         /// The new hold.
         new: Token,
     },
-    /// The root's membership is not known to be valid.
+    /// The root can no longer be sure that its cluster membership is valid.
     Suspend,
-    /// The next view has the same root.
+    /// The resource has the same root in the next cluster view.
     View {
         /// The epoch of the view.
         epoch: u32,
     },
-    /// A holder of the entire capital writes the value. The event has no effect if the hold may not
-    /// write.
+    /// A holder of the entire capital writes the value attached to the resource. The event has no
+    /// effect if the holder is not allowed to write.
     WriteValue {
         /// The hold.
         token: Token,

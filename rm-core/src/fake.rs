@@ -41,16 +41,16 @@ impl FakeClock {
 
 /// A host for one domain, with a clock and a single queue of outgoing messages for all peers.
 ///
-/// In a model, both use the model checker's primitives ([`crate::sync`]). Loom skips interleavings
-/// of steps that share no tracked state, so it would explore only one timing for an update of an
-/// untracked clock.
+/// Under the model checker, the clock and the queue use its primitives ([`crate::sync`]). Loom does
+/// not reorder steps that share no tracked state, so with an untracked clock it would try each
+/// clock update at only one point in the schedule.
 #[derive(Debug, Default)]
 pub struct FakeHost {
     /// The clock for leases and timestamps.
     pub clock: FakeClock,
     said: Mutex<VecDeque<(PeerId, Item)>>,
     discards: bool,
-    /// A plain atomic, because no model reads it.
+    /// Counts dropped domains. A plain atomic suffices because no loom model reads it.
     ends: AtomicUsize,
 }
 
@@ -131,7 +131,8 @@ pub struct FakeNetwork<N> {
 #[derive(Debug, Default)]
 struct Mail<N> {
     sessions: u64,
-    /// Maps each peer ID to the destination node and to that node's ID for the sender.
+    /// Maps each peer ID to the destination node and to the ID under which that node knows the
+    /// sender.
     addresses: BTreeMap<PeerId, (N, PeerId)>,
     parties: BTreeMap<PeerId, Incarnation>,
     /// The messages in flight. Empty queues are removed.
@@ -152,8 +153,8 @@ pub struct MailCounts {
 }
 
 impl<N: Copy> FakeNetwork<N> {
-    /// Opens a session. Returns the debtor's ID for the creditor and the creditor's ID for the
-    /// debtor.
+    /// Opens a session. Returns the ID under which the debtor knows the creditor, and the ID under
+    /// which the creditor knows the debtor.
     pub fn connect(&self, debtor: N, creditor: N) -> (PeerId, PeerId) {
         let mut mail = self.mail.lock();
         mail.sessions += 1;
@@ -184,7 +185,7 @@ impl<N: Copy> FakeNetwork<N> {
         self.mail.lock().addresses.get(&peer).copied()
     }
 
-    /// Returns the peers that have messages in flight to them, ordered by ID.
+    /// Returns the peers that have undelivered messages, ordered by ID.
     pub fn busy(&self) -> Vec<PeerId> {
         self.mail.lock().in_flight.keys().copied().collect()
     }

@@ -25,7 +25,7 @@ pub const ROOM_MAX: u64 = 1 << 24;
 pub struct FenceClock {
     now: u64,
     limit: u64,
-    /// The remaining token range at which a debtor requests a higher limit.
+    /// A debtor requests a higher limit when its remaining token range falls to this size.
     low: u64,
     /// Whether a request for a higher limit is outstanding.
     asked: bool,
@@ -95,8 +95,8 @@ impl FenceClock {
         self.asked
     }
 
-    /// Returns the first clock value at which a hold that advances the clock needs a decision by
-    /// the owner, minus one spare token.
+    /// Returns the clock value at which the owner must step in before more tokens are issued,
+    /// because the token range is low or exhausted. Leaves a margin of one spare token.
     pub(crate) const fn quiet_end(&self) -> u64 {
         // One token may be skipped if it is unknown whether that token was used.
         let room = self.limit.saturating_sub(3);

@@ -56,8 +56,8 @@ pub struct Stamp(pub u64);
     reason = "the order of classes is part of the protocol"
 )]
 pub enum Class {
-    /// A holder's request for more credit. Conversions go first, because new requests wait for the
-    /// credit that the holder already has. The opposite order would deadlock.
+    /// A holder's request for more credit. Conversions go first because new requests may be waiting
+    /// for credit that the holder already has, so serving new requests first would deadlock.
     Convert,
     /// A request that holds nothing yet.
     New,
@@ -143,7 +143,8 @@ pub struct LoanId {
     pub counter: u32,
 }
 
-/// The version of a want. Each want sent during a request's lifetime has a new version.
+/// The version of a want (a debtor's message asking for credit). Each want sent on behalf of a
+/// request has a new version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version(pub u64);
 
@@ -241,7 +242,8 @@ impl BadName {
 
 /// A human-readable description of a request.
 ///
-/// Only the label [`READ_ONLY_LABEL`](crate::value::READ_ONLY_LABEL) affects a decision.
+/// The description is informational, except that the label
+/// [`READ_ONLY_LABEL`](crate::value::READ_ONLY_LABEL) affects how the request is handled.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Note {
@@ -260,7 +262,8 @@ pub struct Note {
 struct NoteExtras {
     /// The request's distributed tracing context.
     trace: Option<TraceContext>,
-    /// The start order of the request's lock transaction.
+    /// The position of the request's lock transaction in the global order, assigned when it
+    /// started.
     transaction: Option<Order>,
 }
 
@@ -311,7 +314,8 @@ impl Note {
         })
     }
 
-    /// Marks the request as part of the lock transaction whose start order is `transaction`.
+    /// Marks the request as part of a lock transaction. `transaction` is the position in the global
+    /// order that the transaction was assigned when it started.
     #[must_use]
     pub fn part_of(mut self: Arc<Self>, transaction: Order) -> Arc<Self> {
         let trace = self.trace();
@@ -319,8 +323,8 @@ impl Note {
         self
     }
 
-    /// Returns the start order of the request's lock transaction, if any. A larger order means a
-    /// younger transaction.
+    /// Returns the position of the request's lock transaction in the global order, if the request
+    /// has one. A larger value means a younger transaction.
     #[must_use]
     pub fn transaction(&self) -> Option<Order> {
         self.rare.as_ref()?.transaction

@@ -157,14 +157,14 @@ pub struct Entry {
     /// For a holder, the number of guards that share the hold. This is 0 if the number is unknown
     /// or the entry is not a holder.
     pub guards: u32,
-    /// The debtor of the answering node that reported this entry. Empty if that debtor is `node`
-    /// itself.
+    /// The debtor through which the answering node learned of this entry. Empty if that debtor is
+    /// `node` itself.
     pub via: String,
     /// For a waiting request, up to [`EDGES_MAX`] older requests that it waits behind. Omits those
     /// that other entries already imply.
     pub behind: Vec<Order>,
-    /// For a holder or a debtor, up to [`EDGES_MAX`] requests for which it was asked to yield,
-    /// oldest first.
+    /// For a holder or a debtor, up to [`EDGES_MAX`] requests on whose behalf it was asked to give
+    /// up credit, oldest first.
     pub wanted_by: Vec<Order>,
     /// For a disconnected debtor, the time until its lease expires and its credit is reclaimed.
     pub lease_left: Option<Duration>,
@@ -244,8 +244,8 @@ pub struct HotResource {
     pub grants: u64,
     /// The number of recalls sent since the resource entered the sketch.
     pub recalls: u64,
-    /// An upper bound on earlier grants and recalls, inherited from the resource that this one
-    /// replaced in the sketch.
+    /// An upper bound on the grants and recalls before the resource entered the sketch. It is the
+    /// count of the entry that this resource replaced.
     pub uncertain: u64,
 }
 
@@ -275,8 +275,8 @@ pub struct LongWait {
     pub age: Duration,
     /// The request's position in the global order.
     pub order: Order,
-    /// The start order of the request's lock transaction, if any. A larger order means a younger
-    /// transaction.
+    /// The position of the request's lock transaction in the global order, if the request has one.
+    /// A larger value means a younger transaction.
     pub transaction: Option<Order>,
 }
 
@@ -381,7 +381,8 @@ pub struct MembersView {
     pub good_for: Option<Duration>,
     /// The state of the node's connection to the cluster coordinator.
     pub coordinator: CoordinatorView,
-    /// How long credit unknown to this node may still be in use. Zero if there is no such credit.
+    /// How much longer loans that this node does not know about may remain in use. Zero if there
+    /// can be no such loans.
     pub grace: Duration,
     /// For a relay, the comma-separated addresses of its creditor. Empty for other nodes.
     pub creditor: String,

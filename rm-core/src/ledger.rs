@@ -3,10 +3,11 @@
 //! When a view assigns a resource to another root, the previous root exports its ledger
 //! ([`Owner::ledger`]) and the new root starts from it ([`Owner::activate`]). A ledger contains no
 //! sessions and no times. The component that manages leases adds the remaining validity of each
-//! loan, and assigns a [pseudo peer](Inherited::peer) to each debtor that has not connected yet.
+//! loan, and assigns a [pseudo peer](Inherited::peer) (a placeholder ID) to each debtor that has
+//! not connected yet.
 //!
-//! **Invariant.** The loans of a [consistent](Opening::is_sound) opening are disjoint parts of the
-//! capital, and all remaining credit is free.
+//! **Invariant.** In a [consistent](Opening::is_sound) starting state, the loans are disjoint parts
+//! of the capital, and all remaining credit is free.
 //!
 //! [`Owner::activate`]: crate::owner::Owner::activate
 //! [`Owner::ledger`]: crate::owner::Owner::ledger
@@ -24,7 +25,7 @@ pub const LEDGER_WAITING_MAX: usize = 64;
 #[doc(hidden)]
 pub use self::LEDGER_WAITING_MAX as BOOK_WAITING_MAX;
 
-/// The ledger of a resource at the moment when its root gave it up.
+/// The state of a resource at the moment when its root handed it over.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_structs,
@@ -37,7 +38,7 @@ pub struct Ledger<C> {
     pub fence: u64,
     /// The ID of the last loan that the root opened.
     pub last_loan: LoanId,
-    /// The value, if there is one.
+    /// The value attached to the resource, if any.
     pub value: Option<Arc<Value>>,
     /// The current compatibility class of the resource, if the root knew it.
     pub colour: Option<CompatibilityClass>,
@@ -111,21 +112,21 @@ pub use self::LoanHolder as Lessee;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "constructed by the caller")]
 pub struct Opening<C> {
-    /// The loans. Each lasts until it is claimed or until
-    /// [`on_debtor_down`](crate::owner::Owner::on_debtor_down) is called for its pseudo peer. All
-    /// other credit is free.
+    /// The inherited loans. Each lasts until its debtor claims it or until
+    /// [`on_debtor_down`](crate::owner::Owner::on_debtor_down) is called for the placeholder peer
+    /// that represents the debtor. All other credit is free.
     pub loans: Vec<Inherited<C>>,
     /// The highest fencing token of the previous roots, if known. Tokens of the new root's epoch
     /// are higher in any case.
     pub fence: u64,
     /// The ID of the previous roots' last loan, if known.
     pub last_loan: LoanId,
-    /// The value, if there is one and it is known.
+    /// The value attached to the resource, if it has one and the value is known.
     pub value: Option<Arc<Value>>,
     /// The current compatibility class of the resource, if known.
     pub colour: Option<CompatibilityClass>,
-    /// The requests that were waiting at the previous root. Newer requests wait behind each of them
-    /// until its node sends a message, for at most one second.
+    /// The requests that were waiting at the previous root. Each keeps its place ahead of newer
+    /// requests until the requesting node sends a message, but for at most one second.
     pub waiting: Vec<Order>,
 }
 
@@ -147,8 +148,8 @@ pub struct Inherited<C> {
 }
 
 impl<C: Credit> Opening<C> {
-    /// Creates an opening without loans, for a resource that is new or that was entirely free at
-    /// its previous root.
+    /// Creates a starting state without loans, for a resource that is new or that was entirely free
+    /// at its previous root.
     #[must_use]
     pub fn free() -> Self {
         Self {
@@ -161,8 +162,9 @@ impl<C: Credit> Opening<C> {
         }
     }
 
-    /// Creates an opening for a lost ledger, in which the entire capital may be lent. `peer`
-    /// represents the unknown debtors until the longest of their leases has expired.
+    /// Creates the starting state to use when the ledger is lost. It assumes that the entire
+    /// capital is on loan to `peer`, which represents the unknown debtors until all their leases
+    /// have expired.
     #[must_use]
     pub fn unknown(peer: PeerId, capital: C) -> Self {
         let id = LoanId::default();
@@ -179,8 +181,8 @@ impl<C: Credit> Opening<C> {
         }
     }
 
-    /// Creates an opening from a previous root's ledger. `peer` returns a pseudo peer ID for each
-    /// loan.
+    /// Creates a starting state from a previous root's ledger. `peer` returns a placeholder peer ID
+    /// for each loan.
     #[must_use]
     pub fn from_ledger(ledger: Ledger<C>, mut peer: impl FnMut(&LedgerLoan<C>) -> PeerId) -> Self {
         let loan = |loan: LedgerLoan<C>| Inherited {
@@ -200,9 +202,9 @@ impl<C: Credit> Opening<C> {
         }
     }
 
-    /// Returns `true` if an owner can start from this opening. The loans must be non-empty,
-    /// disjoint parts of `capital` with distinct peer IDs, and the list of waiting requests must be
-    /// within its limit.
+    /// Returns `true` if an owner can start from this state. The loans must be non-empty, disjoint
+    /// parts of `capital` with distinct peer IDs, and the list of waiting requests must be within
+    /// its limit.
     ///
     /// A ledger comes from another node, so check it before use and treat it as lost if the check
     /// fails.

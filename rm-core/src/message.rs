@@ -1,10 +1,11 @@
 //! The messages exchanged between the owners of one resource, as plain data.
 //!
-//! The protocol has two registers and two deltas. The registers are [`Message::Want`], which a
-//! debtor sets at its creditor, and the recall register, which a creditor sets at its debtor. The
-//! deltas are [`Message::Grant`] and [`Message::Return`]. A session delivers messages in order and
-//! exactly once. Registers hold absolute levels, so resending one is harmless and a late one is
-//! simply evaluated against the current state.
+//! The protocol has two *registers*, in which each message overwrites the previous one, and two
+//! *deltas*, which transfer credit. The registers are [`Message::Want`], which a debtor sets at its
+//! creditor, and the recall register, which a creditor sets at its debtor. The deltas are
+//! [`Message::Grant`] and [`Message::Return`]. A session delivers messages in order and exactly
+//! once. Registers hold absolute amounts, so resending one is harmless and a late one is simply
+//! evaluated against the current state.
 //!
 //! Messages are generic over the credit type and the level type. On the wire both are
 //! [`Opaque`](crate::credit::Opaque), and [`Message::try_map`] converts between the two forms.
@@ -40,10 +41,10 @@ pub enum Message<C, L = C> {
         /// The loan to which the limit applies.
         loan: LoanId,
     },
-    /// Debtor to creditor: the recall step of a `try` request is blocked by a holder or an older
-    /// waiting request.
+    /// Debtor to creditor: credit recalled for a `try` request cannot be returned, because of a
+    /// holder or an older waiting request.
     Busy {
-        /// The request to which the step belongs.
+        /// The request for which the credit was recalled.
         order: Order,
         /// The blockers of the request.
         blockers: Blockers,
@@ -52,11 +53,11 @@ pub enum Message<C, L = C> {
     Claim(Claim<C>),
     /// Root to debtor: confirms a claim.
     Claimed(Claimed),
-    /// Creditor to debtor: denies a want.
+    /// Creditor to debtor: denies a want (a request for credit).
     Deny {
-        /// The request to which the want belongs.
+        /// The request on whose behalf the want was sent.
         order: Order,
-        /// The version of the want.
+        /// The version of the denied want.
         version: Version,
         /// The reason.
         why: Refusal,
@@ -72,12 +73,13 @@ pub enum Message<C, L = C> {
         /// The upper limit of the debtor's fencing tokens.
         limit: u64,
     },
-    /// Creditor to debtor: replaces the recall register. An empty list of steps cancels the recall.
+    /// Creditor to debtor: recalls credit, replacing any earlier recall. An empty list of steps
+    /// cancels the recall.
     Recall {
         /// The loan that is recalled.
         loan: LoanId,
-        /// The steps, each of which gives a request and the amount to which the loan must shrink
-        /// for it.
+        /// The steps of the recall. Each names a request and the amount to which the loan must
+        /// shrink to satisfy that request.
         steps: Steps<C>,
     },
     /// Debtor to creditor: returns credit.
@@ -88,7 +90,7 @@ pub enum Message<C, L = C> {
         delta: C,
         /// The highest fencing token that the debtor has seen.
         fence: u64,
-        /// The value, if the creditor does not know it yet.
+        /// The value attached to the resource, if the creditor does not know it yet.
         value: Option<Arc<Value>>,
         /// The compatibility class of the returned credit, if it has one.
         colour: Option<CompatibilityClass>,
@@ -111,12 +113,12 @@ pub enum Message<C, L = C> {
         /// The consequence for the debtor.
         why: Unclaimed,
     },
-    /// Debtor to creditor: withdraws a want.
+    /// Debtor to creditor: withdraws a want (a request for credit).
     Unwant {
-        /// The request to which the want belongs.
+        /// The request on whose behalf the want was sent.
         order: Order,
     },
-    /// Debtor to creditor: asks to increase the loan so that it covers a level.
+    /// Debtor to creditor: asks to increase the loan so that it covers the requested amount.
     Want(Want<L>),
 }
 
@@ -132,8 +134,8 @@ pub struct Want<L> {
     pub order: Order,
     /// The version of the want.
     pub version: Version,
-    /// The total level that the loan must cover. It is not a difference, so it stays correct if a
-    /// return is in flight at the same time.
+    /// The total amount that the loan must cover. Because it is a total and not an increment, it
+    /// stays correct even if returned credit is still in flight.
     pub level: L,
     /// Whether to fail instead of waiting for holders or older requests.
     pub try_only: bool,
@@ -152,19 +154,19 @@ pub struct Want<L> {
 pub struct Grant<C> {
     /// The loan to which the credit is added.
     pub loan: LoanId,
-    /// The request whose want this grant serves.
+    /// The request for which the credit is granted.
     pub order: Order,
-    /// The version of the want that this grant completes. A newer version remains pending.
+    /// The version of the debtor's want that this grant satisfies. A newer version remains pending.
     pub version: Version,
     /// The credit that is granted.
     pub delta: C,
-    /// The new contents of the recall register.
+    /// The recall that now applies to the loan, which replaces any earlier recall.
     pub steps: Steps<C>,
     /// The highest fencing token that the creditor has seen.
     pub fence: u64,
     /// The upper limit of the debtor's fencing tokens.
     pub limit: u64,
-    /// The value, if there is one.
+    /// The value attached to the resource, if any.
     pub value: Option<Arc<Value>>,
     /// The compatibility class of `delta`, if it has one.
     pub colour: Option<CompatibilityClass>,
@@ -172,8 +174,8 @@ pub struct Grant<C> {
 
 /// A debtor's request that the root of a new view take over a loan from the previous root.
 ///
-/// A claim is authoritative for that debtor and replaces whatever a ledger records about it. After
-/// the claim, the debtor sends its wants again.
+/// The claim overrides whatever the ledger records about that debtor. After the claim, the debtor
+/// resends its pending requests for credit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_structs,
@@ -190,7 +192,7 @@ pub struct Claim<C> {
     pub amount: C,
     /// The highest fencing token that the debtor has seen.
     pub fence: u64,
-    /// The value as the debtor knows it.
+    /// The value attached to the resource, as known to the debtor.
     pub value: Option<Arc<Value>>,
     /// The compatibility class of `amount`, if it has one.
     pub colour: Option<CompatibilityClass>,
@@ -213,7 +215,7 @@ pub struct Claimed {
     pub fence: u64,
     /// The upper limit of the debtor's fencing tokens.
     pub limit: u64,
-    /// The value as the root knows it.
+    /// The value attached to the resource, as known to the root.
     pub value: Option<Arc<Value>>,
 }
 
@@ -228,12 +230,12 @@ pub enum Unclaimed {
     Refused,
 }
 
-/// The recall register, which is a list of steps sorted by order. Each step recalls at least as
-/// much as the previous one.
+/// The contents of a recall: one step per request, sorted by request order. Each step recalls at
+/// least as much credit as the previous one.
 pub type Steps<C> = SmallVec<[Step<C>; 1]>;
 
-/// One step of a recall, which requires the loan to shrink to `keep` for the request with the given
-/// order.
+/// One step of a recall. It asks the debtor to shrink its loan to `keep` on behalf of the request
+/// `order`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_structs,
@@ -269,8 +271,9 @@ pub struct Blocker {
     pub kind: BlockerKind,
     /// The blocker's human-readable description.
     pub note: Option<Arc<Note>>,
-    /// The current value at a holder that may write it, for callers that read the value while it is
-    /// held. Limited to [`BLOCKER_VALUE_MAX`] bytes.
+    /// If the blocker is a holder that may write the resource's value, its current copy of the
+    /// value. This lets callers read the value while the resource is held. Limited to
+    /// [`BLOCKER_VALUE_MAX`] bytes.
     pub value: Option<Arc<Value>>,
 }
 
@@ -289,7 +292,7 @@ pub enum BlockerKind {
     Rule,
 }
 
-/// The reason why a creditor refuses a want.
+/// The reason why a creditor refuses a debtor's request for credit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Refusal {
@@ -370,7 +373,7 @@ impl<C, L> Message<C, L> {
         }
     }
 
-    /// Converts the message's credit with `f` and its level with `level`.
+    /// Converts the credit in the message with `f`, and the requested amount with `level`.
     ///
     /// # Errors
     ///

@@ -2,9 +2,10 @@
 //! keeps after a recall.
 //!
 //! Extra credit is taken from what remains free after all waiting requests have been considered, so
-//! it never includes credit that a waiting request could use. It is only ever added to a grant, so
-//! it cannot move back and forth without requests. A policy affects only the cost of requests,
-//! never whether or in which order they are served. Each node may therefore use a different policy.
+//! it never includes credit that a waiting request could use. Extra credit is only ever added to a
+//! requested grant, so it cannot bounce between nodes on its own. A policy affects only the cost of
+//! requests, never whether or in which order they are served. Each node may therefore use a
+//! different policy.
 //!
 //! An owner uses the first of these policies that is set:
 //!
@@ -23,11 +24,11 @@ use core::num::NonZeroU32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Policy {
-    /// Learns from recalls which resources are shared. The only debtor of a resource gets all its
-    /// credit. Debtors that take turns get and keep `1/n` of the spare credit, as with
-    /// [`Slice`](Self::Slice). If a debtor's cached credit is repeatedly recalled without having
-    /// been reused, the debtor returns it on release instead of waiting for a recall, until caching
-    /// becomes worthwhile again.
+    /// Learns from recalls which resources are shared. If a resource has only one debtor, that
+    /// debtor gets all of the credit. Debtors that take turns get and keep `1/n` of the spare
+    /// credit, as with [`Slice`](Self::Slice). If a debtor's cached credit is repeatedly recalled
+    /// without having been reused, the debtor returns it on release instead of waiting for a
+    /// recall, until caching becomes worthwhile again.
     Adaptive(NonZeroU32),
     /// Grants exactly the requested credit. A debtor returns only what is recalled.
     Exact,

@@ -79,9 +79,9 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// Whether lent credit is returned or consumed. Defaults to [`Lending::Loaned`].
     const LENDING: Lending = Lending::Loaned;
 
-    /// Whether the [value](crate::value) is the purpose of the resource, as it is for a counter.
+    /// Whether the resource exists mainly to store its [value](crate::value), as a counter does.
     ///
-    /// If so, nodes use extra memory to keep the value from becoming possibly stale:
+    /// If so, nodes use extra memory to avoid having to mark the value as possibly stale:
     ///
     /// * A node that returns its credit remembers the value, in case the return is lost in a change
     ///   of root.
@@ -113,9 +113,9 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         capital.clone()
     }
 
-    /// Returns `true` if so little consumable credit is `left` of this epoch's [opening
-    /// credit](Self::opening) that the root should enter the next epoch. The default is `true` only
-    /// if no credit is left.
+    /// Returns `true` if the root should enter the next epoch because its consumable credit is
+    /// running out. `left` is the unused part of this epoch's [opening credit](Self::opening). By
+    /// default, returns `true` only if no credit is left.
     ///
     /// Regardless of the result, the root enters the next epoch if a request is waiting for more
     /// credit than is left.
@@ -137,16 +137,17 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// Returns the part of the capital that a holder needs in order to write the resource's
     /// [value](crate::value). The default is the entire capital.
     ///
-    /// A holder of any of this part can read the value, and a holder of all of it can write the
-    /// value. Override this method if writers can coexist with readers that ignore the value, as in
-    /// a six-mode lock. Return the part that makes writers conflict with the readers that do use
-    /// the value. The part must consist of whole components, as for [`coloured`](Self::coloured).
+    /// Reading the value requires holding some of the returned credit, and writing it requires
+    /// holding all of that credit. Override this method if writers can coexist with readers that
+    /// ignore the value, as in a six-mode lock. Return the part that makes writers conflict with
+    /// the readers that do use the value. The part must consist of whole components of the capital,
+    /// as for [`coloured`](Self::coloured).
     fn written_with(capital: &Self::Credit) -> Self::Credit {
         capital.clone()
     }
 
-    /// Returns `true` if a hold of `held` advances the fencing counter. By default, a hold does so
-    /// if it conflicts with another hold of the same credit.
+    /// Returns `true` if acquiring the credit `held` advances the fencing counter. By default, it
+    /// does if two holds of that same credit would conflict.
     ///
     /// Returning `true` unnecessarily only wastes a token. Wrongly returning `false` lets two
     /// conflicting holders share a token. This method is not called for
@@ -164,8 +165,8 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         !loan.is_empty()
     }
 
-    /// Returns the level at which any number of holders on one node can share a single hold, such
-    /// as a read lock. The default is `None`.
+    /// Returns the request level, such as that of a read lock, at which any number of holders on
+    /// one node can share a single hold. The default is `None`.
     ///
     /// Requests for this level that [opt in](crate::runtime::Ask::fast_path) take a lock-free fast
     /// path while the credit is cached and no request is waiting. Holds of this level must not
@@ -193,8 +194,9 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// modes that conflict with each other but not with themselves, when neither mode is stronger
     /// than the other. [`InClass`](crate::credit::InClass) is a level type for such modes.
     ///
-    /// The returned part must consist of whole components. The portion of any credit that is
-    /// subject to classes is [`restrict`](Credit::restrict)`(credit, coloured)`.
+    /// The returned part must consist of whole components of the capital: each component is either
+    /// included entirely or left out. The portion of any credit that is subject to classes is
+    /// [`restrict`](Credit::restrict)`(credit, coloured)`.
     fn coloured(capital: &Self::Credit) -> Self::Credit {
         let _ = capital;
         Self::Credit::empty()
@@ -202,8 +204,8 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
 
     /// Returns the compatibility class that a request needs, or `None` if any class is acceptable.
     ///
-    /// The class does not take part in the ordering of levels. The laws of [`Level`] apply to the
-    /// rest of the level, and the methods of that trait must preserve the class of `self`.
+    /// The class is ignored when levels are compared. The laws of [`Level`] apply to the rest of
+    /// the level, and the methods of that trait must preserve the class of `self`.
     fn colour_of(ask: &Self::Level) -> Option<CompatibilityClass> {
         let _ = ask;
         None
@@ -228,8 +230,8 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         Access::Exclusive
     }
 
-    /// Returns the human-readable name of the mode that requests `ask`, such as `read`. The default
-    /// is the name of the type.
+    /// Returns the human-readable name of the mode, such as `read`, that corresponds to the level
+    /// `ask`. The default is the name of the type.
     fn mode_name(ask: &Self::Level, capital: &Self::Credit) -> &'static str {
         let _ = (ask, capital);
         Self::NAME

@@ -71,8 +71,9 @@ pub fn thread_number() -> usize {
     OWN.with(|own| *own)
 }
 
-/// A mutex that ignores poisoning. A panic under one of these locks indicates a broken invariant,
-/// which the panic itself reports. Other threads continue with the protected state as it is.
+/// A mutex that ignores poisoning. A panic while the mutex is held indicates a broken invariant,
+/// and the panic message already reports that. Other threads continue with the protected state as
+/// it is.
 #[derive(Debug, Default)]
 pub struct Mutex<T>(Inner<T>);
 

@@ -6,10 +6,10 @@
 //!
 //! If another node's clock is ahead, local timestamps run ahead of the local clock by the same
 //! offset, called the *lead*. Timestamps still advance at the rate of the local clock, so the
-//! difference between two timestamps reflects the elapsed time. Priorities are measured by that
-//! difference. Waiting times are not, because a new lead makes earlier requests look older than
-//! they are. The lead shrinks slowly, so it disappears once the clock that caused it has been
-//! corrected.
+//! difference between two timestamps reflects the elapsed time. Request priorities are measured by
+//! that difference. Waiting times are not, because an increase in the lead makes earlier requests
+//! look older than they are. The lead shrinks slowly, so it disappears once the clock that caused
+//! it has been corrected.
 
 use core::time::Duration;
 
@@ -19,7 +19,8 @@ use crate::time::{Time, saturating_nanos};
 /// The default limit on how far a new peer's timestamp may be ahead of the local clock.
 pub const STAMP_AHEAD_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// The lead shrinks by `1/SHRINK` of the elapsed time, which is about one second per minute.
+/// The lead (the offset by which timestamps run ahead of the local clock) shrinks by `1/SHRINK` of
+/// the elapsed time, which is about one second per minute.
 const SHRINK: u64 = 64;
 
 /// The tolerance for out-of-order clock readings from different threads, in nanoseconds. A larger
@@ -31,7 +32,7 @@ const DISORDER: u64 = 1_000_000_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HybridClock {
     highest: Stamp,
-    /// The lead at the last clock reading, in nanoseconds.
+    /// How far timestamps were ahead of the local clock at the last reading, in nanoseconds.
     lead: u64,
     /// The last clock reading.
     clock: u64,
@@ -48,7 +49,8 @@ impl HybridClock {
         self.highest
     }
 
-    /// Returns `now` plus the lead, which is the basis of new timestamps.
+    /// Returns the time on which new timestamps are based: `now` plus the current lead over the
+    /// local clock.
     fn read(&mut self, now: Time) -> Time {
         let now = now.as_nanos();
         let is_set_back = now.saturating_add(DISORDER) < self.clock;

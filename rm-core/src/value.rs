@@ -20,16 +20,16 @@ use thiserror::Error;
 
 use crate::error::LostReason;
 
-/// The highest limit on the size of a value that a node may configure, in bytes.
+/// The largest value size limit that a node can be configured with, in bytes.
 pub const VALUE_BYTES_MAX: usize = 64 * 1024;
 
-/// The label of a request that only reads the value of a type that
-/// [protects it](crate::resource::ResourceType::PROTECTS_VALUE).
+/// The label that marks a request as only reading the resource's value. It applies to resource
+/// types that set [`PROTECTS_VALUE`](crate::resource::ResourceType::PROTECTS_VALUE).
 ///
-/// The request waits like any other. A creditor that could grant it denies it as busy instead, and
-/// includes the value in the denial's blocker. The reader borrows nothing, so its failure cannot
-/// make the value possibly stale. The request is granted normally if its own node has the credit or
-/// if the creditor is an older version.
+/// The request waits like any other. When a creditor could grant the request, it instead denies it
+/// as busy and includes the value in the denial's blocker. The reader borrows nothing, so a crash
+/// of the reader cannot make the value possibly stale. The request is granted normally if its own
+/// node has the credit or if the creditor runs an older version.
 pub const READ_ONLY_LABEL: &str = "read-only";
 
 /// The value of a resource, with its version and state.
@@ -55,7 +55,7 @@ pub enum ValueState {
     /// The value is the most recently written one.
     Sure,
     /// The value is possibly stale. A node that may have written a later value has failed, or the
-    /// root has no information from before its start.
+    /// root does not know what was written before it started.
     Doubtful,
 }
 

@@ -31,7 +31,7 @@ pub const WEIGHT_MAX: u32 = 16;
 /// Maximum length of a member's address, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 255;
 
-/// The ID of one registration of a member, in its role as a creditor.
+/// The ID of a cluster member as a creditor, which is specific to one registration of that member.
 ///
 /// A node that registers again starts with new ledgers and has a different ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -113,7 +113,7 @@ pub struct View {
     members: Vec<Member>,
 }
 
-/// The identity of the view that began an unbroken sequence of views.
+/// The identity of the first view in an unbroken sequence of views.
 ///
 /// The origin tells a cluster apart from one that was founded under the same name after the
 /// coordinator lost its data. Only the coordinator stores it; it is not sent to clients.
@@ -124,7 +124,8 @@ pub struct Origin {
     pub run: u64,
     /// The epoch of the first view.
     pub epoch: u32,
-    /// The longest lease of the clusters that the first view replaced, or zero if it replaced none.
+    /// The longest lease duration of any earlier cluster that the first view replaced, or zero if
+    /// there was none.
     pub former_lease: Duration,
 }
 
@@ -228,7 +229,8 @@ impl View {
         self
     }
 
-    /// Returns the view's origin. Views that older versions wrote have none.
+    /// Returns the view's origin, or `None` if the view was written by an older version of the
+    /// software.
     #[must_use]
     pub const fn origin(&self) -> Option<Origin> {
         self.origin

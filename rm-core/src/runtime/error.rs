@@ -72,8 +72,8 @@ pub enum AcquireError {
         /// A description of the mismatch and how to fix it.
         why: String,
     },
-    /// The creditor refused without giving a reason: a limit is reached, the request exceeds the
-    /// capital, or the creditor is too old to know the resource type.
+    /// The creditor refused the request without giving a reason. Either a limit was reached, the
+    /// request exceeds the capital, or the creditor's version is too old to know the resource type.
     #[error(
         "refused by the server: a limit was reached, the request exceeds the resource's \
          capacity, or the server is too old for this type of lock"
@@ -179,10 +179,11 @@ pub struct Holder {
     /// The resource's value on the holder's node. Present only if the holder may write the value
     /// and the resource type lets others read it concurrently.
     pub value: Option<Arc<Value>>,
-    /// For a member of a transaction cycle, the resource on which it blocks another member, such as
-    /// `rw-lock accounts/7`. Otherwise empty.
+    /// If the blocker is part of a deadlock between transactions, the resource on which it blocks
+    /// another transaction, such as `rw-lock accounts/7`. Otherwise empty.
     pub at: String,
-    /// For a member of a transaction cycle, the resource that it is waiting for. Otherwise empty.
+    /// If the blocker is part of a deadlock between transactions, the resource that it is waiting
+    /// for. Otherwise empty.
     pub waits_for: String,
 }
 
@@ -198,7 +199,8 @@ impl Holder {
             trace: note.trace(),
             node: note.node,
             label: note.label,
-            // The note gives the mode that the member is requesting, not the mode that it holds.
+            // Leave the mode empty: `note` has the mode that this transaction is requesting, not
+            // the mode that it holds.
             mode: String::new(),
             kind,
             value: None,
@@ -282,7 +284,8 @@ fn deadlock(holders: &[Holder]) -> String {
     }
 }
 
-/// Describes one member of a cycle: the resource that it blocks and the resource that it waits for.
+/// Describes one transaction in a deadlock: the resource on which it blocks another transaction,
+/// and the resource that it waits for.
 fn describe_cycle_member(holder: &Holder) -> String {
     let Holder {
         node,

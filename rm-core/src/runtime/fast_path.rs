@@ -8,8 +8,8 @@
 //!
 //! A thread that locks the mutex first *closes* the fast path and learns which holders are using
 //! it. No caller can enter while the mutex is held, so the owner's ledger is exact (see `fast_path`
-//! in [`resource`](super::resource)). Callers never wait on the fast path. Its remaining holders
-//! get a hold in the ledger when it closes, and a caller that finds it closed falls back to the
+//! in [`resource`](super::resource)). Callers never wait on the fast path. When it closes, any
+//! remaining holders are recorded as a hold in the ledger, and later callers fall back to the
 //! mutex.
 //!
 //! **Invariants.**
@@ -33,7 +33,7 @@
 //! ([`EndedSessions`](super::routing::lease_deadline::EndedSessions)). A process that was suspended
 //! in the meantime thus detects the expiry before it gets a guard. The check uses the deadline that
 //! was known when the fast path was opened. A caller that arrives after that deadline falls back to
-//! the mutex and reopens the fast path with the current one.
+//! the mutex and reopens the fast path with the current deadline.
 //!
 //! **Fork.** Without a lease, the fast path stores its process number in place of a deadline. The
 //! comparison that skips the clock read therefore also rejects a forked child.
@@ -63,7 +63,8 @@ use crate::time::Time;
 const CLOSED: u64 = 1;
 /// Set while an exclusive holder is using the fast path.
 const INSIDE_EXCLUSIVE: u64 = 1 << 1;
-/// Set if shared holders enter through the shards. Used only in the main word.
+/// Set if shared holders are counted in the per-thread shards instead of the main atomic word. Used
+/// only in the main word.
 const SHARDED: u64 = 1 << 2;
 /// Set if an exclusive holder may enter when there are no other holders.
 const SOLE: u64 = 1 << 3;
@@ -74,21 +75,22 @@ const COUNT: u64 = FULL | (FULL - ONE);
 /// The holder count at which no more shared holders are admitted, even under the mutex. It is half
 /// of the counter's range.
 const FULL: u64 = 1 << 31;
-/// The holder count at which `share` refuses too. The remaining range is headroom for threads that
-/// have incremented the count and are about to undo that.
+/// The holder count at which even `share` refuses to add a holder. The remaining range is headroom
+/// for threads that have incremented the count and are about to undo the increment.
 const SHARERS_MAX: u64 = FULL + FULL / 2;
-/// The increment of the entry count, which counts entries since the fast path was opened.
+/// The increment of the entry count, which is the number of times that the fast path was entered
+/// since it was opened.
 const ENTRY: u64 = 1 << 32;
-/// The entry count at which contention is re-evaluated. Callers that reach it fall back to the
-/// mutex, so the count never exceeds it by much.
+/// The entry count at which contention is re-evaluated. Once it is reached, callers fall back to
+/// the mutex, so the count never grows much further.
 const DUE: u64 = if IS_MODELLED { ENTRY << 2 } else { ENTRY << 16 };
 /// Mask for the entry count, including entries beyond `DUE`.
 const ENTRIES: u64 = !(ENTRY - 1);
-/// Mask for the bits that are set once the entry count has reached `DUE`, which sends the next
-/// caller to the mutex.
+/// Mask for the bits that are set once the entry count has reached `DUE`. Any of these bits makes
+/// the next caller fall back to the mutex.
 const OVERDUE: u64 = !(DUE - 1);
 
-/// The number of consecutive entries per check of whether the task should yield.
+/// One in this many fast-path acquisitions checks whether the task should yield.
 pub(super) const STRETCH: u64 = 16;
 
 /// The bits that prevent a shared holder from entering.
@@ -96,7 +98,8 @@ const BARS: u64 = CLOSED | INSIDE_EXCLUSIVE | SHARDED | FULL | OVERDUE;
 /// The bits that prevent an exclusive holder from entering.
 const BARS_EXCLUSIVE: u64 = BARS | COUNT;
 
-/// The largest deadline that can be stored. Larger values are process numbers.
+/// The largest deadline that can be stored. Larger values identify the process instead, and are
+/// used when there is no lease.
 pub(super) const DEADLINE_MAX: u64 = Process::NUMBER_MIN - 1;
 
 /// Maximum number of shards per fast path.
@@ -107,12 +110,13 @@ const SHARDS_MAX: usize = if IS_MODELLED { 2 } else { 16 };
 #[repr(u8)]
 pub(super) enum Pass {
     Exclusive,
-    /// A shared holder that entered through the word with this index. Index 0 is the main word.
+    /// A shared holder, with the index of the atomic word in which it is counted. Index 0 is the
+    /// main word.
     Shared(u8),
 }
 
-/// The kind of lock-free fast path that may grant a request. The resource type defines the level
-/// that each kind grants.
+/// The kind of lock-free fast path that may grant a request. The resource type defines how much
+/// credit each kind grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(
     clippy::exhaustive_enums,
@@ -168,9 +172,10 @@ pub(super) struct FastPathTerms {
 pub(super) struct Inside {
     pub(super) alone: bool,
     pub(super) shared: bool,
-    /// Whether any word's holder count has reached `FULL`, so that no more holders may be admitted.
+    /// Whether the holder count in any of the atomic words has reached `FULL`, so that no more
+    /// holders may be admitted.
     pub(super) is_full: bool,
-    /// The number of entries since the fast path was opened.
+    /// The number of times that the fast path was entered since it was opened.
     pub(super) entries: u64,
     /// The fencing clock, as advanced by exclusive holders.
     pub(super) clock: u64,
@@ -185,7 +190,8 @@ pub(super) struct FastPathState {
     clock: AtomicU64,
     clock_end: AtomicU64,
     session: AtomicU64,
-    /// The deadline in nanoseconds on the lease clock, or the process number if there is no lease.
+    /// The lease deadline in nanoseconds on the lease clock. If there is no lease, this is instead
+    /// a number that identifies the process, which is used to detect a fork.
     until: AtomicU64,
     shards: OnceLock<Box<[CachePadded<AtomicU64>]>>,
 }
@@ -203,12 +209,12 @@ impl FastPathState {
         }
     }
 
-    /// Returns `true` if the fast path is open and the next caller is the one in every [`STRETCH`]
-    /// that must first check whether to yield.
+    /// Returns `true` if the fast path is open and the next caller must first check whether to
+    /// yield. One in every [`STRETCH`] callers makes this check.
     #[inline(always)]
     pub(super) fn is_yield_check_due(&self) -> bool {
-        // Relaxed: this is only a hint. While sharded, the main word's entry count does not
-        // advance, so every caller checks.
+        // Relaxed: this is only a hint. While the fast path is sharded, the main word's entry count
+        // does not advance, so every caller checks whether to yield.
         self.word.load(Ordering::Relaxed) & (CLOSED | ((STRETCH - 1) * ENTRY)) == 0
     }
 
@@ -288,8 +294,8 @@ impl FastPathState {
                 || lease.is_inherited())
     }
 
-    /// Leaves the fast path. Returns `true` if the owner must be notified because the fast path is
-    /// closed and no holder remains in this word.
+    /// Leaves the fast path. Returns `true` if the owner must be notified, which is the case if the
+    /// fast path is closed and the caller was the last holder counted in its atomic word.
     #[inline]
     #[must_use]
     pub(super) fn leave(&self, pass: Pass) -> bool {
@@ -508,10 +514,11 @@ const fn refused(is_last: bool) -> FastPathRefusal {
     }
 }
 
-/// Opens a word and adds `plus` to it, preserving the count of remaining holders.
+/// Clears the closed flag of an atomic word and adds `plus` to the word, preserving the count of
+/// remaining holders.
 fn open_word(word: &AtomicU64, plus: u64) {
-    // Relaxed: the bits that only the mutex holder changes are as it left them, and the other bits
-    // are not subtracted here.
+    // Relaxed: the flag bits change only under the mutex, which this thread holds. The holder count
+    // may change concurrently, but it is not subtracted here.
     let seen = word.load(Ordering::Relaxed);
     debug_assert!(seen & CLOSED != 0 && seen & INSIDE_EXCLUSIVE == 0);
     let minus = seen & (CLOSED | SHARDED | SOLE | ENTRIES);
@@ -526,7 +533,8 @@ fn open_word(word: &AtomicU64, plus: u64) {
 pub(super) struct Contention {
     /// The last time that the entry count was found to have reached `DUE`.
     due_at: Time,
-    /// The number, starting at 1, of the thread that found it. 0 if that has never happened.
+    /// The number of the thread that last saw the entry count reach `DUE`, starting at 1. Zero if
+    /// the count has never reached `DUE`.
     thread: u32,
     is_hot: bool,
 }
@@ -537,8 +545,8 @@ impl Contention {
     /// The fast path stops being contended if it does not reach `DUE` entries for this long.
     const COOL_AFTER_NANOS: u64 = 1_000_000_000;
 
-    /// Updates the estimate when a request opens the fast path at `now`. The previous opening was
-    /// at `opened_at` and was followed by `entries` entries.
+    /// Updates the contention estimate when a request opens the fast path at `now`. The fast path
+    /// was last opened at `opened_at` and has been entered `entries` times since.
     pub(super) fn on_opening(&mut self, entries: u64, opened_at: Time, now: Time) {
         let nanos_since = |then: Time| now.since(then).as_nanos() as u64;
         if entries >= DUE / ENTRY {

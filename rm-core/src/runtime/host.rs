@@ -44,11 +44,12 @@ pub trait Host: Send + Sync + 'static {
         true
     }
 
-    /// Called when this node has claimed all its loans of the creditor's resources in the view
-    /// `epoch`, and every claim has been answered.
+    /// Called when this node has claimed every loan for which `creditor` is the root in the view
+    /// `epoch`, and all of those claims have been answered.
     ///
-    /// The host should notify the creditor, after the messages that are already queued. The
-    /// creditor then need not wait for the leases of debtors that might have further claims.
+    /// The host should queue a notification to the creditor behind the messages that are already
+    /// queued. The creditor then no longer has to wait for leases to expire in case more claims
+    /// arrive.
     fn on_claims_said(&self, creditor: PeerId, epoch: u32) {
         let _ = (creditor, epoch);
     }
@@ -66,8 +67,8 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
-    /// Returns how much of a resource the access rules allow a debtor to have. Called before a want
-    /// or claim is recorded.
+    /// Returns how much of a resource the access rules allow a debtor to have. Called before the
+    /// debtor's request or claim is recorded.
     fn allowance(&self, debtor: PeerId, type_id: TypeId, key: &ResourceKey) -> Allowance {
         let _ = (debtor, type_id, key);
         Allowance::Everything

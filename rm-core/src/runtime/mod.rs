@@ -1,14 +1,14 @@
 //! The runtime: a thread-safe async layer over the state machines, shared by all resource types.
 //!
 //! ```text
-//! Domain         one node's resources of all registered types
-//!  Table         the resources of one type, sharded by name
-//!   Resource     one owner behind a mutex, with its waiters and holders
-//!    Acquire     the future for one request
-//!    Held        the hold that a granted request produces
-//! Host           the clocks and send queues that the node provides to the domain
-//! LeaseDeadline  the time until which borrowed credit is valid
-//! WindUp         the future for a graceful shutdown
+//! Domain            one node's resources of all registered types
+//!  Table            the resources of one type, sharded by name
+//!   Resource        one owner behind a mutex, with its waiters and holders
+//!    Acquire        the future for one request
+//!    Held           the hold that a granted request produces
+//! Host              the clocks and send queues that the node provides to the domain
+//! LeaseDeadline     the time until which borrowed credit is valid
+//! GracefulShutdown  the future for a graceful shutdown
 //! ```
 //!
 //! **Processing an input.** The runtime locks the resource and lets the owner decide. While still

@@ -7,8 +7,8 @@ use crate::id::{PeerId, TypeId};
 use crate::owner::Settings;
 use crate::policy::Policy;
 
-/// A placeholder debtor. After a restart, it holds all credit that the previous process incarnation
-/// may have lent.
+/// A placeholder debtor. After a restart, all credit that the previous process may have lent is
+/// recorded as lent to this debtor.
 pub const UNKNOWN: PeerId = PeerId(u64::MAX);
 
 /// The settings of a domain.
@@ -17,10 +17,10 @@ pub const UNKNOWN: PeerId = PeerId(u64::MAX);
 pub struct DomainSettings {
     /// The node's human-readable name.
     pub name: String,
-    /// The settings for the domain's owners.
+    /// The settings for the state machine (`Owner`) that manages each resource.
     pub owner: Settings,
-    /// The maximum time by which a priority can backdate a request. A request can be overtaken only
-    /// by requests made within this time after it. Defaults to 1 s.
+    /// The maximum time by which a priority can backdate a request. A later request can overtake an
+    /// earlier one only if it is made within this time. Defaults to 1 s.
     pub priority_max: Duration,
     /// Per-type policies that override the type's own choice for all of its resources. Empty by
     /// default.

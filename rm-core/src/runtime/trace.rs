@@ -46,8 +46,8 @@ pub trait Source: Send + Sync + 'static {
     /// Returns the context of the current span, if there is one.
     fn current(&self) -> Option<TraceContext>;
 
-    /// Called when `span` waited for a holder in the trace `to`. Implement this to link the two, if
-    /// your tracing system supports links.
+    /// Called when the request traced by `span` had to wait for a holder with the trace context
+    /// `to`. Implement this to link the two spans, if your tracing system supports links.
     fn link(&self, span: &Span, to: TraceContext) {
         let _ = (span, to);
     }

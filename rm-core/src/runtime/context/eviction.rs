@@ -9,7 +9,7 @@ use crate::owner::CompactOwner;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// Maximum number of times that cache hits can halve a resource's age.
+/// Maximum number of times that cache hits can halve a resource's effective age for eviction.
 pub(super) const REUSES_MAX: u8 = 3;
 
 /// Limits on the credit that a debtor caches.
@@ -30,7 +30,7 @@ pub(in crate::runtime) struct CacheBudget {
 pub(in crate::runtime) struct Age {
     /// The last time that a sweep found the resource in use.
     used_at: Tick,
-    /// The number of sweeps that found a cache hit since the preceding visit.
+    /// The number of sweeps that found the resource had served a cache hit since the sweep before.
     reuses: u8,
 }
 
@@ -88,16 +88,16 @@ pub(in crate::runtime) enum EvictionVerdict<C> {
 /// The state of one sweep.
 pub(in crate::runtime) struct Round {
     pub(in crate::runtime) now: Tick,
-    /// Whether this node is a root and therefore has borrowed nothing.
+    /// Whether this node is a root and therefore has no borrowed credit.
     pub(in crate::runtime) is_root: bool,
     /// The cache limits. `None` at a root, which has no creditor to return credit to.
     pub(in crate::runtime) budget: Option<CacheBudget>,
     /// The number of resources that must still return their credit to bring the cache within its
     /// limits.
     pub(in crate::runtime) excess: u64,
-    /// Whether resources may be evicted. After an eviction, only the state common to all resources
-    /// remains. At a member's lender, that can lose information while loans may still exist for
-    /// which the lender has no ledger.
+    /// Whether resources may be evicted. An evicted resource keeps no state of its own. On a
+    /// cluster member, eviction can therefore lose information as long as there may be loans that
+    /// the member has no ledger for.
     pub(in crate::runtime) may_evict: bool,
     /// Whether any credit was used or transferred since the last sweep.
     pub(in crate::runtime) is_busy: bool,
@@ -129,8 +129,8 @@ impl Age {
         };
         let unused = round.now.since(self.used_at);
         let duration = Duration::from_nanos(u64::from(unused) << Tick::SHIFT);
-        // Consumable credit cannot be reused once it is returned, which leaves a gap. It is
-        // therefore returned only when the cache is over its limit.
+        // Returned consumable credit cannot be reused, so it leaves a gap in the sequence. Such
+        // credit is therefore returned only when the cache is over its limit.
         if T::LENDING == Lending::Loaned && budget.idle_time.is_some_and(|limit| duration >= limit)
         {
             EvictionVerdict::Return

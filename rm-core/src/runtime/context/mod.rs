@@ -48,8 +48,8 @@ use crate::timestamp::HybridClock;
 
 use super::settings::Role;
 
-/// Maximum number of unlabeled notes to cache. This exceeds the total number of modes of all
-/// existing types.
+/// Maximum number of cached descriptions (`Note`s) for requests without a label. One is needed per
+/// mode, and all existing types together have fewer modes than this.
 const PLAIN_NOTES_MAX: usize = 32;
 
 /// The context that all resources of a domain share.
@@ -71,9 +71,9 @@ pub(super) struct DomainContext {
     pub(super) batch: usize,
     pub(super) role: Mutex<Role>,
     pub(super) routes: Mutex<Routes>,
-    /// For a member's lender, the record of which resources it is the root of.
+    /// On a cluster member, the record of which resources this node is the root of.
     pub(super) term: Mutex<Option<Arc<History>>>,
-    /// For a lender, the time until which it may lend, in nanoseconds.
+    /// On a cluster member, the time until which this node may lend, in nanoseconds.
     pub(super) good_until: AtomicU64,
     /// Whether any request has had to wait because `good_until` had passed.
     pub(super) has_suspended: AtomicBool,
@@ -84,9 +84,9 @@ pub(super) struct DomainContext {
     pub(super) shut_down_types: ShutDownTypes,
     /// The number of messages received for unknown resource types.
     pub(super) unknown: AtomicU64,
-    /// Counters for the decisions and losses of the domain's owners.
+    /// Counters for policy decisions and lost holds across all resources of the domain.
     pub(super) tally: DomainCounters,
-    /// The shared notes for unlabeled requests, one per mode.
+    /// The descriptions shared by requests without a label, one per mode.
     pub(super) plain_notes: Mutex<SmallVec<[Arc<Note>; 4]>>,
     /// The resources with the most credit transfers.
     pub(super) hot_keys: HotKeys,
@@ -94,16 +94,17 @@ pub(super) struct DomainContext {
     pub(super) reasons: Reasons,
     /// Debtors that are unresponsive and may not be receiving this node's messages.
     pub(super) unresponsive: UnresponsiveDebtors,
-    /// The per-type capitals that debtors have announced.
+    /// The capital (total credit) that each debtor has announced for each resource type.
     pub(super) announced_capitals: AnnouncedCapitals,
     /// Requests that are due to send a deadlock probe.
     pub(super) probes: Arc<DueProbes>,
-    /// This node's record of deadlock probes.
+    /// The state that this node uses to number, deduplicate and rate-limit deadlock probes.
     pub(super) schedule: Mutex<ProbeSchedule>,
 }
 
 /// The set of unresponsive debtors, which may not be receiving this node's messages. A resource is
-/// notified if such a debtor is waiting for it or sends a request for it.
+/// told that a debtor is unresponsive only if that debtor is waiting for the resource or requests
+/// it.
 #[derive(Debug, Default)]
 pub(super) struct UnresponsiveDebtors {
     peers: Mutex<BTreeSet<PeerId>>,
@@ -160,8 +161,8 @@ impl DomainContext {
         }
     }
 
-    /// Returns the note for a request that has a mode but no label. All such requests with the same
-    /// mode share one note.
+    /// Returns the description (`Note`) for a request that has a mode but no label. All such
+    /// requests with the same mode share one instance.
     pub(super) fn plain_note(&self, mode: &str) -> Arc<Note> {
         if IS_MODELLED {
             return Note::new(mode, "", &self.name);
@@ -177,9 +178,9 @@ impl DomainContext {
         note
     }
 
-    /// Rejects a message for a resource that cannot exist on this node. Denies a want, refuses a
-    /// claim, and returns a grant, because no ledger here would record it. Returns `true` if a
-    /// reply was sent.
+    /// Rejects a message for a resource that cannot exist on this node. Requests for credit and
+    /// claims are refused. Granted credit is sent back, because no ledger here would record it.
+    /// Returns `true` if a reply was sent.
     pub(super) fn turn_away(&self, from: PeerId, item: Item, blockers: Blockers) -> bool {
         let message = match item.message {
             Message::Want(want) => Message::Deny {
@@ -212,7 +213,8 @@ impl DomainContext {
         true
     }
 
-    /// Rejects a want or claim for credit that the access rules forbid the debtor to have.
+    /// Rejects a debtor's request or claim for credit that the access rules do not allow it to
+    /// have.
     pub(super) fn forbid(&self, from: PeerId, item: Item, why: &Forbidden) {
         let message = match item.message {
             Message::Want(want) => Message::Deny {
@@ -237,7 +239,8 @@ impl DomainContext {
         self.host.flush(from);
     }
 
-    /// Returns a recent time, or the exact current time if an observer measures durations from it.
+    /// Returns an approximate current time. If an observer is measuring durations, returns the
+    /// exact time instead.
     pub(super) fn recent(&self) -> Time {
         match self.observer {
             None => self.host.recent(),
@@ -250,8 +253,8 @@ impl DomainContext {
         self.tally.count_recall();
     }
 
-    /// Adds the debtors that block each denied request to its blockers. They are listed as holders,
-    /// ahead of older waiters.
+    /// For each denied request, adds the debtors that have the needed credit to the list of
+    /// blockers. They are listed as holders, ahead of older waiters.
     pub(super) fn report_borrowers<T: ResourceType>(&self, fx: &mut Effects<T>) {
         for Borrower { denial, peer } in fx.take_borrowers().into_iter().rev() {
             let holder = Blocker {
@@ -267,7 +270,8 @@ impl DomainContext {
         }
     }
 
-    /// Counts the decisions, losses and credit transfers of one resource's owner.
+    /// Updates the counters with the policy decisions, lost holds and credit transfers of one
+    /// resource.
     pub(super) fn count<T: ResourceType>(&self, key: &ResourceKey, fx: &mut Effects<T>) {
         let moved = self.tally.count(fx);
         self.hot_keys.count::<T>(key, moved);
@@ -302,7 +306,8 @@ impl DomainContext {
         self.term.lock().clone()
     }
 
-    /// Returns `true` if no cluster membership limits how long this node may lend.
+    /// Returns `true` if this node may lend indefinitely, because it does not depend on a cluster
+    /// membership that can expire.
     pub(super) fn lends_forever(&self) -> bool {
         // Acquire pairs with the release in `set_good_until`.
         self.good_until.load(Ordering::Acquire) == u64::MAX

@@ -148,8 +148,8 @@ pub(in crate::runtime) trait Draining: Send + Sync {
     fn stop(&self);
 }
 
-/// A domain's graceful shutdowns in progress. Each stays listed until all its resources have been
-/// notified and it has ended.
+/// A domain's graceful shutdowns in progress. A shutdown stays listed until it has notified all its
+/// resources and has ended.
 #[derive(Default)]
 pub(in crate::runtime) struct Drains(Mutex<Vec<Arc<dyn Draining>>>);
 

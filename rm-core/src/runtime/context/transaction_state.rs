@@ -78,8 +78,8 @@ struct ProbeTimer {
 }
 
 impl DeadlockSearch {
-    /// Starts the search for a request that begins to wait. Returns the search and whether the
-    /// node's timer must be rearmed.
+    /// Starts deadlock detection for a request that has just begun to wait. Returns the search
+    /// state and whether the node's timer must be rearmed.
     pub(in crate::runtime) fn begin(
         of: &Arc<TransactionState>,
         (type_id, key): (TypeId, &ResourceKey),

@@ -1,10 +1,10 @@
-//! Enforcement of access rules on debtors. The rules are checked for each want and claim, and again
-//! whenever they change.
+//! Enforcement of access rules on debtors. The rules are checked for each want (request for credit)
+//! and each claim, and again whenever the rules change.
 //!
-//! **Invariant.** Credit that the current rules forbid never stays granted for long. A rule change
-//! is followed by a change of the generation number and then by a visit to every resource. If a
-//! want that was checked against the old rules reaches its resource before that visit, the visit
-//! finds it. If the want arrives later, it sees the new generation and is checked again.
+//! **Invariant.** Credit that the current rules forbid never stays granted for long. After a rule
+//! change, the generation number changes and then every resource is visited. If a request that was
+//! checked against the old rules reaches its resource before that visit, the visit finds the
+//! request. If the request arrives later, the new generation number causes it to be checked again.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -70,8 +70,8 @@ impl<T: ResourceType> AnyPermit for Table<T> {
 }
 
 impl<T: ResourceType> Table<T> {
-    /// Checks a want or claim against the access rules. Returns the access that the debtor is
-    /// allowed, or the reason that the message is forbidden. Records nothing.
+    /// Checks a debtor's request or claim against the access rules. Returns the access that the
+    /// debtor is allowed, or the reason why the message is forbidden. Records nothing.
     pub(in crate::runtime) fn allowed(
         &self,
         from: PeerId,

@@ -49,8 +49,8 @@ impl Domain {
         self.context().announced_capitals.add(debtor, types);
     }
 
-    /// Returns `true` if `item` is a want or claim from a debtor that assumes a different capital
-    /// than this node.
+    /// Returns `true` if `item` is a request or claim from a debtor that disagrees with this node
+    /// about the resource's capital.
     pub(super) fn has_capital_mismatch(
         &self,
         from: PeerId,
@@ -63,8 +63,8 @@ impl Domain {
         let told = &self.context().announced_capitals;
         let differs = match &item.capital {
             Some(said) => **said != table.capital_of(&item.key),
-            // If the debtor announces capitals at all, it is assuming the type's default capital
-            // here.
+            // The message names no capital. For a debtor that announces its capitals, this means
+            // that it assumes the type's default capital.
             None => table.has_own_capital(&item.key) && told.has(from),
         };
         differs || told.has_other(from, item.type_id)

@@ -1,5 +1,5 @@
-//! Cooperative scheduling. A task whose requests always succeed immediately yields periodically,
-//! and no task may block its thread.
+//! Cooperative scheduling. A task yields periodically even if its requests always succeed
+//! immediately, and no task may block its thread.
 //!
 //! A request served from the cache never waits. A loop that repeatedly takes a lock would therefore
 //! starve all other tasks on its thread, including the timer of any enclosing timeout. To prevent
@@ -33,8 +33,8 @@ impl<T: ResourceType> Resource<T> {
     #[doc(hidden)]
     #[inline(always)]
     pub fn poll_pass(&self, cx: &mut Context<'_>) -> Poll<()> {
-        // Loom models have no async runtime, and each access to the fast-path word enlarges their
-        // state space.
+        // Skip the check in loom models. They have no async runtime, and each access to the fast
+        // path's atomic word enlarges their state space.
         if !IS_MODELLED && self.fast_path().is_yield_check_due() {
             return self.poll_proceed(cx);
         }

@@ -4,7 +4,7 @@
 //! [`follow`] decides how to route a probe. This file provides it with the node's state.
 //!
 //! **Locking.** Each query locks one resource, only for the duration of that query. No lock is held
-//! when a probe is sent or the denial of a victim begins.
+//! while sending a probe or when starting to deny the request of a deadlock victim.
 
 use std::sync::Arc;
 
@@ -66,8 +66,9 @@ impl Domain {
         let context = self.context();
         let now = context.host.now();
         let creditors = context.routes().peers();
-        // A creditor has already charged its probes to their senders. Dropping some here would hit
-        // all of those senders alike.
+        // Do not rate-limit probes from a creditor, which has already counted them against each
+        // original sender's limit. Dropping some here would penalize all of those senders
+        // indiscriminately.
         let is_charged = from.is_some_and(|peer| creditors.contains(&peer));
         if !is_charged && !context.schedule.lock().may_examine(now, from) {
             return;

@@ -29,7 +29,8 @@ impl Domain {
         self.context().batch
     }
 
-    /// Sets the root assignment that applies to resources created from now on.
+    /// Sets the record of which resources this node is the root of. It applies to resources created
+    /// from now on.
     pub(crate) fn set_term(&self, term: &History) {
         self.store_term(Arc::new(term.clone()));
     }
@@ -59,7 +60,7 @@ impl Domain {
     }
 
     /// Removes all resources that now belong to another root and returns their current ledgers.
-    /// Resources that were not yet open are dropped.
+    /// Resources that were still recovering have no ledger and are simply dropped.
     pub(crate) fn give_up(
         &self,
         is_mine: &IsMine<'_>,
@@ -71,9 +72,9 @@ impl Domain {
         ledgers
     }
 
-    /// Opens one resource from a ledger, assigning the loans to the pseudo debtors in `peers`. If
-    /// the ledger is unreadable, records the entire capital as lent to `unknown` and returns
-    /// `false`.
+    /// Opens one resource from a ledger, assigning its loans to the placeholder debtor IDs in
+    /// `peers`. If the ledger is unreadable, records the entire capital as lent to `unknown` and
+    /// returns `false`.
     pub(crate) fn open(
         &self,
         (type_id, key): (TypeId, &ResourceKey),
@@ -102,8 +103,8 @@ impl Domain {
         self.table(type_id).is_some()
     }
 
-    /// Opens the recovering resources of one shard, using what is known about resources without a
-    /// ledger. Returns the number of resources visited.
+    /// Opens the resources of one shard that are still recovering. No ledger arrived for them, so
+    /// `term` determines their initial state. Returns the number of resources visited.
     pub(crate) fn open_recovering(
         &self,
         now: Time,
@@ -131,8 +132,8 @@ impl<T: ResourceType> LenderTable for Table<T> {
                     Some(resource)
                 });
                 let gone = gone.collect();
-                // A ledger has its own possibly-stale flag, which must not spread to the resources
-                // that stay in the shard.
+                // Restore the shard's flag. Each exported ledger records whether its own value may
+                // be stale, and that must not affect the resources that stay in the shard.
                 shard.numbers.is_doubtful = is_doubtful;
                 gone
             };
@@ -220,7 +221,7 @@ impl<T: ResourceType> Table<T> {
 
 impl<T: ResourceType> Resource<T> {
     /// Shuts down the resource's owner so that it makes no further decisions. If the resource was
-    /// open, returns its ledger and whether the loans were collapsed.
+    /// open, returns its ledger and whether the ledger's loans were merged into one.
     fn close_loan(&self, holder: &LoanHolders<'_>) -> Option<(Ledger<Opaque>, bool)> {
         let mut ledger = None;
         self.lend(|owner, _, fx| {
@@ -256,7 +257,8 @@ impl<T: ResourceType> Resource<T> {
     }
 
     fn resume(&self) {
-        // Any input makes the owner check whether it may lend again.
+        // A no-op is enough, because every call to `lend` makes the owner check whether it may lend
+        // again.
         self.lend(|_, _, _| {});
     }
 }
@@ -264,8 +266,9 @@ impl<T: ResourceType> Resource<T> {
 /// Upper bound on the encoded size of a loan, excluding its credit.
 const LOAN_BYTES: usize = 64;
 
-/// Merges a ledger's loans into a single loan with an unknown holder if they are too numerous or do
-/// not fit in one part of a report. Returns the ledger and whether the loans were merged.
+/// Merges a ledger's loans into a single loan with an unknown holder if they are too numerous or
+/// too large for one part of a handover report. Returns the ledger and whether the loans were
+/// merged.
 fn collapse<C: Credit>(mut ledger: Ledger<C>) -> (Ledger<C>, bool) {
     let bytes = |loan: &LedgerLoan<C>| Opaque::of(&loan.credit).0.len() + LOAN_BYTES;
     let is_small = || ledger.loans.iter().map(bytes).sum::<usize>() <= PART_BYTES;

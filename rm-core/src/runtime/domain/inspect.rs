@@ -24,7 +24,8 @@ use crate::time::Time;
 use crate::wait_histogram::Waits;
 
 impl Domain {
-    /// Returns the state of a hold at this node, and the debtors that must be asked as well.
+    /// Returns the state of a hold as known to this node, and the debtors that must also be queried
+    /// about it.
     #[doc(hidden)]
     #[must_use]
     pub fn check_hold(&self, query: &HoldQuery) -> (HoldState, Vec<PeerId>) {
@@ -72,8 +73,8 @@ impl Domain {
         table.map_or_else(Vec::new, |table| table.debtors(key))
     }
 
-    /// Returns the domain-wide counts of decisions, losses, claims and recalls, without visiting
-    /// any resource.
+    /// Returns the domain-wide counts of policy decisions, lost holds, claims and recalls, without
+    /// visiting any resource.
     #[doc(hidden)]
     #[must_use]
     pub fn sums(&self) -> Totals {
@@ -99,8 +100,8 @@ impl Domain {
         totals
     }
 
-    /// Returns the per-resource counts summed for each type, together with the type's name.
-    /// Domain-wide counts, such as losses, appear only in [`totals`](Self::totals).
+    /// Returns the name of each resource type with the totals over its resources. Domain-wide
+    /// counts, such as lost holds, appear only in [`totals`](Self::totals).
     ///
     /// Like `totals`, this visits every resource, so it is intended for occasional diagnostics and
     /// metrics.
@@ -202,7 +203,8 @@ impl<T: ResourceType> AnyInspect for Table<T> {
             }
             last = Some(key);
         }
-        // The last entry only signals that another page follows. That page starts with it.
+        // The last entry is not shown on this page and only signals that another page follows. The
+        // next page starts with that entry.
         if let ([.., before, _], Some(last)) = (&found[..], last) {
             walk.put_back(last);
             self.walks.keep(walk, before.key.clone());
@@ -218,8 +220,8 @@ impl<T: ResourceType> AnyInspect for Table<T> {
 
     fn check_hold(&self, key: &ResourceKey, token: u64) -> (HoldState, Vec<PeerId>) {
         let Some(resource) = self.find(key) else {
-            // The clock of evicted resources is not compared: the token may come from another
-            // service.
+            // Do not compare the token with the fencing clock that evicted resources left behind,
+            // because the token may come from another service.
             return (HoldState::NotHeld, Vec::new());
         };
         resource.expire_holds();
@@ -306,7 +308,8 @@ impl<T: ResourceType> Table<T> {
 
 /// Returns a summary of a resource, or `None` if it is idle.
 fn summary<T: ResourceType>(place: &ShardEntry<T>) -> Option<Summary> {
-    // A compact ledger is never empty, because it would have been evicted.
+    // Only live resources need the check. A compact ledger is never empty, because an empty one
+    // would have been evicted.
     if let ShardEntry::Live(resource, _) = place
         && resource.is_awake()
         && resource.with_owner(Owner::is_idle)
@@ -378,8 +381,8 @@ fn view<T: ResourceType>(
     }
 }
 
-/// Builds the entry for a waiting request. A debtor's request may originate from a downstream node,
-/// which the request's note identifies.
+/// Builds the entry for a waiting request. A debtor may have forwarded the request for a downstream
+/// node, in which case the request's description names that node.
 fn waiting_entry<T: ResourceType>(
     resource: &Resource<T>,
     waiting: &WaitingView<'_, T::Level>,

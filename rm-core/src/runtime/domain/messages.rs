@@ -12,9 +12,9 @@ use crate::time::Time;
 impl Domain {
     /// Delivers a message from a directly connected peer.
     ///
-    /// If the resource type is not registered on this node, a want or claim is refused and a grant
-    /// is returned. Any other message is dropped and counted. This is not an error, because other
-    /// nodes may have more types.
+    /// If the resource type is not registered on this node, requests for credit and claims are
+    /// refused, and granted credit is sent back. Any other message is dropped and counted. This is
+    /// not an error, because other nodes may have more types.
     ///
     /// # Errors
     ///
@@ -63,7 +63,8 @@ impl Domain {
         }
     }
 
-    /// Refuses a want or claim without processing it, because the debtor has exceeded a limit.
+    /// Refuses a debtor's request or claim without processing it, because the debtor has exceeded a
+    /// limit.
     #[doc(hidden)]
     pub fn refuse(&self, debtor: PeerId, item: Item) {
         self.context().turn_away(debtor, item, Blockers::new());

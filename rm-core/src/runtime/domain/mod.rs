@@ -79,8 +79,8 @@ pub struct Domain(Reference);
 /// A reference to a domain.
 #[derive(Clone)]
 enum Reference {
-    /// A reference that keeps the domain in use. This `Arc`'s reference count is the only use
-    /// count, because every request clones it.
+    /// A reference that keeps the domain in use. Every request clones this `Arc`, so its reference
+    /// count doubles as the use count.
     User(Arc<User>),
     /// A reference held by one of the node's own tasks. It does not keep the domain in use.
     Task(Arc<Tables>),
@@ -99,7 +99,7 @@ pub struct WeakDomain {
     user: Weak<User>,
 }
 
-/// The tables of a domain.
+/// The per-type resource tables of a domain, and the state that they share.
 struct Tables {
     tables: BTreeMap<TypeId, Arc<dyn AnyTable>>,
     context: Arc<DomainContext>,
@@ -113,7 +113,8 @@ impl Drop for User {
     fn drop(&mut self) {
         let types = &self.types;
         if types.context.is_inherited() {
-            // The tables own every resource and the host, so none of them is ever dropped.
+            // In a forked child, leak the tables. They own every resource and the host, so none of
+            // those is ever dropped.
             core::mem::forget(Arc::clone(types));
             return;
         }
@@ -336,9 +337,9 @@ impl Domain {
         self.each(|table| table.doubt_values());
     }
 
-    /// Returns values to the creditor, with their credit, if the creditor would otherwise have to
-    /// mark them as possibly stale. Call this before disconnecting. At most 16 MiB of values are
-    /// returned, and the rest become possibly stale.
+    /// Sends resource values back to the creditor, along with the credit, if the creditor would
+    /// otherwise have to mark those values as possibly stale. Call this before disconnecting. At
+    /// most 16 MiB of values are sent, and the rest are considered possibly stale.
     #[doc(hidden)]
     pub fn return_values(&self) {
         self.each(|table| table.return_values());

@@ -10,8 +10,8 @@
 //! never waits for all other resources to be connected.
 //!
 //! **Completion.** Once all claims have been answered, the creditor is notified
-//! ([`Host::on_claims_said`](crate::runtime::Host::on_claims_said)). It may then lend out credit
-//! that it had assumed to be on loan, so the notification must not be sent early. The queue
+//! ([`Host::on_claims_said`](crate::runtime::Host::on_claims_said)). The creditor may then lend out
+//! credit that it had assumed to be on loan, so the notification must not be sent early. The queue
 //! therefore counts the scans that are still adding resources to it: one when the session starts,
 //! and one for each view that is being adopted. The notification waits for the answers because a
 //! claim must be repeated if it was made under an older view than the creditor's.
@@ -74,16 +74,16 @@ impl Domain {
     }
 
     /// Reports that a session with a cluster member is established and its lease has been
-    /// acknowledged. Resources whose root is that member send their claims and wants over this
-    /// session.
+    /// acknowledged. Resources that have this member as their root send their claims and requests
+    /// over this session.
     #[doc(hidden)]
     pub fn on_root_up(&self, root: RootId, peer: PeerId, lease: Arc<LeaseDeadline>) {
         let link = {
             let mut routes = self.context().routes();
             routes.add(root, peer, lease, &self.context().ended)
         };
-        // Rearm the timer for the new lease. The session's orphans will not expire before the lease
-        // does.
+        // Rearm the timer for the new lease. Loans that this session leaves orphaned cannot expire
+        // before the lease does.
         self.context().host.rearm();
         self.tell(NodeEvent::CreditorUp(&link));
         self.connect_all(&link);
@@ -106,7 +106,7 @@ impl Domain {
     }
 
     /// Adopts a cluster view, so that each resource is borrowed from its root in that view. A loan
-    /// from any other root becomes an orphan and is claimed.
+    /// from any other root becomes an orphaned loan, which the new root is asked to take over.
     ///
     /// Returns `None` and changes nothing unless the view is newer than the current one. Otherwise
     /// returns the sessions with peers that are no longer members. No credit depends on those
@@ -125,8 +125,8 @@ impl Domain {
         Some(left)
     }
 
-    /// Returns `true` if some creditor has yet to receive this node's claims and the notification
-    /// that they are complete.
+    /// Returns `true` if this node has not finished sending its claims to some creditor, including
+    /// the final notification that all claims are complete.
     #[doc(hidden)]
     #[must_use]
     pub fn is_claiming(&self) -> bool {
@@ -140,7 +140,8 @@ impl Domain {
     /// [`begin_listing`](crate::runtime::routing::connect_queue::ConnectQueue::begin_listing) and
     /// then queued all resources.
     pub(super) fn connect_all(&self, link: &Arc<CreditorLink>) {
-        // A view adopted after this point starts its own scan before any resource uses that view.
+        // If a view is adopted after this point, the adoption starts its own scan of the resources
+        // before any of them uses that view.
         let epoch = self.context().routes().epoch();
         link.connects.end_listing(epoch);
         if link.connects.begin() {

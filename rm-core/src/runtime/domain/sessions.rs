@@ -11,15 +11,15 @@ use crate::runtime::routing::routes::CreditorLink;
 use crate::runtime::settings::Role;
 
 impl Domain {
-    /// Counts a debtor's wants that are waiting at this node. Visits only the resources that the
-    /// debtor is waiting for.
+    /// Counts the requests from `debtor` that are waiting at this node. Visits only the resources
+    /// that the debtor is waiting for.
     #[doc(hidden)]
     #[must_use]
     pub fn wants_of(&self, debtor: PeerId) -> u64 {
         self.count_wants(Some(debtor))
     }
 
-    /// Counts the wants of all debtors that are waiting at this node. Visits every resource.
+    /// Counts the requests from all debtors that are waiting at this node. Visits every resource.
     #[doc(hidden)]
     #[must_use]
     pub fn wants(&self) -> u64 {
@@ -75,8 +75,8 @@ impl Domain {
             return None;
         }
         let mut routes = self.context().routes();
-        // Use the earliest deadline, because the creditor of each piece of credit is not known
-        // here.
+        // Use the earliest lease deadline, because this code does not know which creditor lent
+        // which credit.
         let deadline = routes
             .lease_deadlines()
             .filter_map(|lease| lease.deadline())
@@ -95,12 +95,12 @@ impl Domain {
     /// Reports that the session with the creditor has ended. All credit borrowed over it is lost.
     ///
     /// Loans to debtors came from that credit, so they are removed from the ledgers too. The
-    /// debtors do not know this yet, and their sessions must also be ended. Until every one has
-    /// ended ([`on_debtor_down`](Self::on_debtor_down)), the node must neither send the creditor a
-    /// disconnect message nor open a new session with it. Either would let the creditor immediately
-    /// lend out credit that one of these debtors still considers valid. The debtors' leases end no
-    /// later than this node's ([`valid_for`](Self::valid_for)), so if this node's lease has
-    /// expired, so have theirs.
+    /// debtors do not know this yet, and their sessions must also be ended. Until all those
+    /// sessions have ended ([`on_debtor_down`](Self::on_debtor_down)), the node must neither send
+    /// the creditor a disconnect message nor open a new session with it. Either would let the
+    /// creditor immediately lend out credit that one of these debtors still considers valid. The
+    /// debtors' leases end no later than this node's ([`valid_for`](Self::valid_for)), so if this
+    /// node's lease has expired, so have theirs.
     #[doc(hidden)]
     pub fn on_creditor_down(&self, peer: PeerId, why: LostReason) {
         let former = self.context().routes().remove(peer);

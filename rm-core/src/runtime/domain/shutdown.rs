@@ -32,7 +32,7 @@ use crate::runtime::unwind::shielded;
 use crate::sync::Mutex;
 use crate::time::Time;
 
-/// Number of resources with messages or other effects after which a batch ends.
+/// A shutdown batch ends once this many resources have produced messages or other effects.
 const TURN: usize = 1 << 14;
 /// The delay between two batches. A peer acknowledges the messages it has received within this
 /// time.
@@ -153,7 +153,8 @@ impl DrainProgress {
     fn turn(&self, now: Time, domain: &Domain, drain: &Arc<Self>) {
         let mut told = 0;
         while told < TURN {
-            // Do not keep the lock, because the resources call back into this object.
+            // Do not hold the lock across the call below, because the resources call back into this
+            // object.
             let Some((type_id, shard)) = self.state.lock().shards.pop_front() else {
                 break;
             };
@@ -199,8 +200,8 @@ impl DrainProgress {
         }
     }
 
-    /// Unregisters the shutdown from the domain if it has no work left. Only the future then refers
-    /// to it.
+    /// Unregisters the shutdown from the domain if it has no work left. After that, only the
+    /// shutdown's future refers to this object.
     fn leave(&self) {
         let mut state = self.state.lock();
         if !state.is_told || state.end.is_none() {

@@ -311,7 +311,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
     fn abandon(&mut self) {
         if let (Some(resource), Some(waiting)) = (&self.resource, self.waiting.take()) {
             if resource.is_inherited() {
-                // Closing the span would take the subscriber's locks.
+                // In a forked child, leak the state. Dropping it would close its tracing span,
+                // which takes the subscriber's locks.
                 core::mem::forget(waiting);
                 return;
             }
@@ -333,7 +334,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
 struct Resolution {
     outcome: Result<(HoldKey, u64), Denied>,
     waited: Duration,
-    /// The last holder to release the credit, if it belongs to a distributed trace.
+    /// The last holder that released the credit, if that holder belongs to a distributed trace.
     released_by: Option<Arc<Note>>,
     watched: Option<RequestTelemetry>,
 }
@@ -383,12 +384,12 @@ pub struct Held<T: ResourceType, R: Deref<Target = Resource<T>>> {
     pub(in crate::runtime) resource: R,
     pub(in crate::runtime) fence: u64,
     pub(in crate::runtime) claim: HoldKey,
-    /// The sequence number of the last notice that this guard reported. This is a plain atomic, not
-    /// one that loom models, because it is shared only among users of one hold and nothing depends
-    /// on which of them is notified first.
+    /// The sequence number of the last waiter notification that this guard reported. Loom does not
+    /// need to model this atomic, because it is shared only among users of one hold and nothing
+    /// depends on which of them is notified first.
     pub(in crate::runtime) told: AtomicU32,
-    /// Whether the hold outlives this value because the node keeps it or it was merged into another
-    /// hold.
+    /// Whether dropping this value must not release the hold, because the hold was handed over to
+    /// the node or merged into another hold.
     pub(super) is_transferred: bool,
 }
 
@@ -509,9 +510,9 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         self.resource.value(self.claim)
     }
 
-    /// Returns this node's copy of the resource's value, for a hold that permits concurrent
-    /// writers. The value is *possibly stale* if another node may have written it since. This sends
-    /// no message.
+    /// Returns this node's copy of the resource's value. Use this if the hold permits concurrent
+    /// writers. The value is *possibly stale* if another node may have written a newer one. This
+    /// sends no message.
     ///
     /// # Errors
     ///

@@ -1,9 +1,10 @@
 //! Operations that change an existing hold: converting, reducing, splitting, merging, and handing
 //! it over to the node.
 //!
-//! **Atomicity.** A converting hold keeps its credit until it gets the rest, so no other request
-//! can be granted in between. Conversions take precedence over new requests. If two conversions
-//! wait for each other, the younger one fails immediately and keeps its original hold.
+//! **Atomicity.** During a conversion, a hold keeps its current credit until the additional credit
+//! arrives, so no other request can be granted in between. Conversions take precedence over new
+//! requests. If two conversions wait for each other, the younger one fails immediately and keeps
+//! its original hold.
 //!
 //! **Cancellation.** Dropping a [`Convert`] withdraws the conversion and restores the original
 //! hold. Credit that was granted but not yet observed is released. If the future owns the hold, it
@@ -47,8 +48,9 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         self.resource.with_owner(|owner| owner.level_held(&credit))
     }
 
-    /// Converts the hold to the level `to`, which may be higher, lower or neither. The hold keeps
-    /// its current credit until it gets the rest. Nothing happens until the first poll.
+    /// Converts the hold to the level `to`, which may be higher than, lower than or incomparable
+    /// with the current level. The hold keeps its current credit until the additional credit
+    /// arrives. Nothing happens until the first poll.
     ///
     /// # Cancel safety
     ///
@@ -125,7 +127,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     {
         if self.resource.is_inherited() {
             let mut part = Self::new(self.resource.clone(), self.claim, self.fence);
-            // Only one of the two values may leave the fast path.
+            // Mark the new part as transferred, so that only one of the two guards releases the
+            // fast-path hold when dropped.
             part.is_transferred = true;
             return part;
         }
@@ -307,7 +310,8 @@ where
         {
             let held = held.borrow_mut();
             if held.resource.is_inherited() {
-                // Closing the span would take the subscriber's locks.
+                // In a forked child, leak the state. Dropping it would close its tracing span,
+                // which takes the subscriber's locks.
                 core::mem::forget(self.watched.take());
             } else if let Some(fence) = held.resource.withdraw(*token, from) {
                 held.fence = fence;

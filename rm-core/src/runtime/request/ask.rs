@@ -27,7 +27,7 @@ pub struct Ask<L> {
 pub struct Options {
     /// A human-readable label for the request.
     pub label: Option<String>,
-    /// How far the request is backdated, up to the domain's limit. It goes ahead of requests that
+    /// How far the request is backdated, up to the domain's limit. The request overtakes those that
     /// were made at most this long before it. No other option affects the queue order.
     pub priority: Duration,
     /// The request's group. Members of a group on the same node share one hold and do not wait for
@@ -139,8 +139,8 @@ pub enum WaitMode {
 }
 
 impl WaitMode {
-    /// Returns the deadline of a request made at `now`. A `try` has none here, because the owner
-    /// applies its own limit.
+    /// Returns the deadline of a request made at `now`. Returns `None` for a `try` request too,
+    /// because the owner applies its own time limit to those.
     pub(in crate::runtime) const fn deadline(self, now: Time) -> Option<Time> {
         match self {
             Self::AtMost(duration) => Some(now.after(duration)),

@@ -1,8 +1,7 @@
 //! The blocking API, which parks a thread until its future is ready.
 //!
-//! Each thread has one parker. Wakeups are recorded in the parker's flag instead of the token of
-//! [`thread::park`], because other code that parks the thread can consume the token but not the
-//! flag.
+//! Each thread has one parker. Wakeups are recorded in the parker's own flag, because other code
+//! that parks the thread could consume the token of [`thread::park`].
 
 use core::future::Future;
 use core::pin::pin;

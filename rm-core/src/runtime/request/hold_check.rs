@@ -1,13 +1,14 @@
 //! Determines whether the hold that received a fencing token is still live.
 //!
 //! The root's ledger cannot determine this, because successive holders in one process share one
-//! loan. The query therefore follows the loans from the root to the node that issued the token.
+//! loan. The query therefore follows the chain of loans from the root to the node that issued the
+//! token.
 
 use std::sync::Arc;
 
 use crate::id::{ResourceKey, TypeId};
 
-/// A guard that can fence writes to other systems.
+/// A guard with a fencing token, which other systems can use to reject stale writes.
 pub trait Fenced {
     /// Returns the resource type's ID, the resource's name and the guard's fencing token.
     fn fencing(&self) -> (TypeId, &ResourceKey, u64);
@@ -45,7 +46,8 @@ pub struct HoldQuery {
 pub enum HoldState {
     /// No hold has the token, and no later hold is known.
     NotHeld,
-    /// No hold has the token, and this later token or clock value exists.
+    /// No hold has the token, and a later token or fencing clock value exists. Contains that later
+    /// value.
     Superseded(u64),
     /// A node that may have the hold did not answer.
     Unknown,
@@ -54,7 +56,8 @@ pub enum HoldState {
 }
 
 impl HoldState {
-    /// Returns the state of `token` at a node with this fencing clock and these held tokens.
+    /// Returns the state of `token` at a node, given the node's fencing `clock` and the tokens of
+    /// its current holds.
     pub fn of(token: u64, clock: u64, held: impl IntoIterator<Item = u64>) -> Self {
         // An exclusive hold moves the clock past its own token.
         let by_clock = if clock > token.saturating_add(token % 2) {

@@ -103,17 +103,19 @@ macro_rules! option_methods {
 
         /// Sets the request's distributed trace context. By default, the context comes from the
         /// process-wide [source](rm_core::runtime::trace::set_source). Requests that wait for the
-        /// guard receive this context, and the guard receives theirs through `wanted`.
+        /// resulting guard receive this context, and the guard receives their contexts through
+        /// `wanted`.
         ///
         /// The guard gets its own hold, so this has the same cost as a [`label`](Self::label).
         pub fn trace(self, trace: $crate::trace::TraceContext) -> Self {
             self.with_options(|options| options.trace = Some(trace))
         }
 
-        /// Moves the request ahead of requests that were made up to `priority` before it.
+        /// Moves this request ahead of requests that were made earlier by at most the duration
+        /// `priority`.
         ///
         /// The node caps the priority, at 1 s by default. No other option affects the queue order,
-        /// so a request can be overtaken only by requests made within that time after it.
+        /// so a later request can overtake this one only if it is made within that cap.
         pub fn priority(self, priority: ::core::time::Duration) -> Self {
             self.with_options(|options| options.priority = priority)
         }

@@ -1,4 +1,4 @@
-//! The description of a waiting request that the blocking holder receives.
+//! The description of a waiting request, as reported to the holder that blocks it.
 
 use core::fmt;
 use core::time::Duration;

@@ -1,17 +1,19 @@
 //! A resource's cell: the ledger behind its mutex, in either full (awake) or compact form.
 //!
-//! A resource cannot be freed while handles point to it. When idle, it keeps its name and fast
-//! path, and replaces the rest, which is most of its memory, with a [compact
-//! ledger](crate::runtime::resource::compact).
+//! A resource cannot be freed while handles point to it. An idle resource instead keeps only its
+//! name and fast path. The rest of its state, which takes most of the memory, is replaced with a
+//! [compact ledger](crate::runtime::resource::compact).
 //!
-//! The same applies to a lock that a single caller has fetched from the creditor and still holds.
-//! It is compacted as soon as the caller gets its guard. Releasing that hold does not expand the
-//! ledger, and neither does the reclaimer when it frees a resource that has no handles.
+//! A lock is also compacted if a single caller has fetched it from the creditor and still holds it.
+//! This happens as soon as the caller gets its guard. Releasing that hold does not expand the
+//! ledger. Neither does the reclaimer (the periodic sweep) when it frees a resource that has no
+//! handles.
 //!
-//! **Invariants.** A compact cell has no caller other than that holder, no deadline and no graceful
-//! shutdown, and its fast path is closed. It therefore loses only what compaction discards, and
-//! every event must lock the resource. The release and the reclaimer operate on the compact form.
-//! Locking the cell for any other purpose expands the ledger.
+//! **Invariants.** A compact cell has at most one caller, which is that holder. It has no deadline
+//! and no graceful shutdown, and its fast path is closed. Nothing is therefore lost beyond the
+//! state that compaction deliberately discards, and every event must lock the resource. The release
+//! and the reclaimer operate on the compact form. Locking the cell for any other purpose expands
+//! the ledger.
 //!
 //! **Cost.** Expanding rebuilds the owner from the compact form, once after each idle period.
 
@@ -117,8 +119,8 @@ impl<T: ResourceType> Resource<T> {
         inner
     }
 
-    /// Compacts the ledger if it is inactive and has not been used since the reclaimer's last
-    /// visit. Returns the previous state, which the caller must drop without holding a lock.
+    /// Compacts the ledger if it is inactive and has not been used since the last eviction sweep.
+    /// Returns the previous state, which the caller must drop without holding a lock.
     pub(in crate::runtime) fn compact_in_cell(&self) -> Option<Box<ResourceState<T>>> {
         let mut inner = self.lock();
         // Relaxed: the flag is only set while the mutex is held.
@@ -127,8 +129,9 @@ impl<T: ResourceType> Resource<T> {
         self.replace(inner, compact)
     }
 
-    /// Unlocks the resource after a caller has received its guard. If no other caller has used the
-    /// ledger, it is compacted, because the caller may be holding a large number of locks.
+    /// Unlocks the resource after a caller has received its guard. If this is the resource's only
+    /// caller so far, the ledger is compacted to save memory, because the caller may be holding a
+    /// large number of locks.
     pub(super) fn unlock_granted(&self, inner: LockedLedger<'_, T>) {
         let is_first = (inner.asked_acquires, inner.cached_acquires) == (1, 0);
         let compact = is_first.then(|| inner.compacted()).flatten();
@@ -138,8 +141,8 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Installs the compact ledger and unlocks the resource. Returns the previous state, with the
-    /// counts that the compact form does not keep.
+    /// Replaces the ledger with its compact form and unlocks the resource. Returns the previous
+    /// state, which contains the request counters that the compact form does not keep.
     fn replace(
         &self,
         mut inner: LockedLedger<'_, T>,
@@ -231,8 +234,8 @@ impl<T: ResourceType> Resource<T> {
         None
     }
 
-    /// Returns `true` if the debtor has the given relation to the resource. This neither expands
-    /// the ledger nor counts as a use.
+    /// Returns `true` if the debtor is related to the resource as `concern` specifies (known to it,
+    /// or waiting for it). This neither expands the ledger nor counts as a use.
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         visits::count(1);
         match (&*self.inner.lock(), concern) {
@@ -271,16 +274,19 @@ impl<T: ResourceType> ResourceState<T> {
             passing,
             link,
             next_link,
-            // No claim is open when there is nothing to claim.
+            // Ignored: a resource that can be compacted has no loan to claim, so no claim is
+            // pending.
             open_claim: _,
             seen,
-            // At most the stale deadline of a request that has already been served.
+            // Ignored: any timer that is still armed belongs to a request that has already been
+            // served.
             armed: _,
             fx,
             age,
             drains,
             kept,
-            // These counts are added to the totals for all resources.
+            // These counters are not kept here, because they are added to the totals for all
+            // resources.
             cached_acquires: _,
             visited_at: _,
             asked_acquires,

@@ -23,14 +23,14 @@ use crate::runtime::stats::totals::Totals;
 pub(in crate::runtime) struct CompactLedger<T: ResourceType> {
     pub(in crate::runtime) owner: CompactOwner<T::Credit>,
     pub(in crate::runtime) age: Age,
-    /// Whether this ledger counts one cache miss, namely the request for the cell's hold, even
-    /// after its release. Always `false` in a shard, whose totals take over the count when the
-    /// resource is freed.
+    /// Whether the statistics include one cache miss for this ledger: the request that acquired the
+    /// hold it was compacted with. This stays `true` after the release. It is always `false` once
+    /// the resource is freed, because the count then moves to the shard's totals.
     pub(super) has_asked: bool,
 }
 
 impl<T: ResourceType> CompactLedger<T> {
-    /// Creates a compact ledger with no counted request.
+    /// Creates a compact ledger with no recorded cache miss.
     pub(in crate::runtime) const fn new(owner: CompactOwner<T::Credit>, age: Age) -> Self {
         Self {
             owner,
@@ -50,7 +50,8 @@ impl<T: ResourceType> CompactLedger<T> {
         Owner::restore(settings, capital, context.epoch(), &self.owner).with_policy(policy)
     }
 
-    /// Returns `true` if the debtor has the given relation to the resource.
+    /// Returns `true` if the debtor is related to the resource as `concern` specifies (known to it,
+    /// or waiting for it).
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         match concern {
             Concern::Known => self.owner.lends_to(debtor),

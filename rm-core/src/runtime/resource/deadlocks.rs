@@ -16,8 +16,9 @@ use crate::runtime::context::transaction_state::{DeadlockSearch, TransactionStat
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
-    /// Returns the definite blockers of the request that a probe has reached. `from` is the peer
-    /// that sent the probe, or `None` for a local probe.
+    /// Returns the blockers of the request that a deadlock probe has reached, including only those
+    /// that are certain to block it. `from` is the peer that sent the probe, or `None` for a local
+    /// probe.
     pub(in crate::runtime) fn find_blockers(
         &self,
         from: Option<PeerId>,
@@ -57,8 +58,8 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Looks up the older request with the `Order` `request`, if it blocks the request that the
-    /// probe has reached.
+    /// Looks up the older request identified by `request`, if it blocks the request that the
+    /// deadlock probe has reached.
     pub(in crate::runtime) fn older(
         &self,
         probe: &Probe,

@@ -1,17 +1,18 @@
 //! A per-shard index from debtors to resources. It makes the cost of a session event proportional
 //! to that session's resources instead of all resources.
 //!
-//! The index records two relations. A debtor is *known* to a resource if it has or wants credit
-//! there, and it *waits* if it has a pending want there. The end of a session affects the first set
-//! of resources. An unresponsive session affects only the second.
+//! The index records two relations. A debtor is *known* to a resource if it has borrowed or
+//! requested credit there, and it *waits* if it has a pending request there. The end of a session
+//! affects all resources to which the debtor is known. An unresponsive session affects only those
+//! for which the debtor waits.
 //!
 //! **Invariants.** Entries are added under the shard's lock. A debtor is recorded as known before
-//! the resource receives its message, and as waiting before its session's next event is processed.
-//! The index therefore never lacks a valid entry. It may contain stale entries, because a debtor
-//! that returns credit stays listed until its list is full. The entries are then checked against
-//! the resources, and the capacity doubles if more than half are valid. Each entry thus costs at
-//! most a few resource accesses, and a list's capacity never exceeds a small multiple of the
-//! shard's peak resource count.
+//! the resource receives the debtor's message, and as waiting before the next event of its session
+//! is processed. The index therefore never lacks a valid entry. It may contain stale entries,
+//! because a resource stays in a debtor's list after the credit is returned. When the list is full,
+//! its entries are checked against the resources, and its capacity doubles if more than half are
+//! valid. Each entry thus costs at most a few resource accesses, and a list's capacity never
+//! exceeds a small multiple of the shard's peak resource count.
 //!
 //! **Cost.** Each resource access is a CPU cache miss. A long list therefore grows without the full
 //! check if a sample of its entries is valid and it has no more entries than the shard has
@@ -23,15 +24,15 @@ use smallvec::SmallVec;
 
 use crate::id::PeerId;
 
-/// The number of entries in a sample.
+/// The number of entries that are sampled to estimate whether a debtor's list is still valid.
 const SAMPLE: usize = 8;
 
 /// The relation of a debtor to a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::runtime) enum Concern {
-    /// The debtor has, wants or has claimed credit of the resource.
+    /// The debtor has borrowed, requested or claimed some of the resource's credit.
     Known,
-    /// The debtor is waiting for credit of the resource.
+    /// The debtor is waiting for the resource's credit.
     Waits,
 }
 

@@ -5,10 +5,11 @@
 //! that they were given. Every fast-path guard can therefore find its hold's token there until it
 //! leaves.
 //!
-//! **Opening.** The fast path opens in two cases. A request that finds it closed while the owner
-//! has nothing to decide opens it and enters immediately. An input reopens it if it was open before
-//! and there is still nothing to decide. If the fast-path holders have lost their hold, it stays
-//! closed until the last one has left, so that no new caller shares the lost hold.
+//! **Opening.** The fast path opens in two cases. First, a request that finds it closed opens it
+//! and enters immediately, provided that the owner has no pending decisions. Second, it is reopened
+//! after an input if it was open before and there are still no pending decisions. If the fast-path
+//! holders have lost their hold, the fast path stays closed until the last one has left, so that no
+//! new caller shares the lost hold.
 
 use std::sync::Arc;
 
@@ -46,10 +47,10 @@ pub(super) struct FastPathHolders {
     opened_at: Time,
     /// The ledger's hold for the fast-path holders, if there is one.
     recorded: Option<Recorded>,
-    /// Whether there were too many holders to admit more when the fast path was closed.
+    /// Whether the holder count had reached its limit when the fast path was closed.
     is_full: bool,
     contention: Contention,
-    /// The entry count at the last closing.
+    /// The number of times that the fast path had been entered when it was last closed.
     entries: u32,
 }
 
@@ -171,7 +172,8 @@ impl<T: ResourceType> Resource<T> {
         inner
     }
 
-    /// Unlocks the resource, and reopens the fast path if it was open and may still be.
+    /// Unlocks the resource, and reopens the fast path if it was open before and is still allowed
+    /// to be open.
     pub(in crate::runtime) fn unlock(&self, mut inner: LockedLedger<'_, T>) {
         if core::mem::take(&mut inner.passing.was_open) {
             inner.reopen(self, None);
@@ -216,7 +218,8 @@ impl<T: ResourceType> ResourceState<T> {
         }
     }
 
-    /// Records in the ledger the state that was found when the fast path was closed.
+    /// Updates the ledger with the holders and fencing tokens that were found when the fast path
+    /// was closed.
     fn on_closed(&mut self, inside: Inside, capital: &T::Credit) {
         let passing = &mut self.passing;
         passing.is_open = false;
@@ -228,7 +231,7 @@ impl<T: ResourceType> ResourceState<T> {
             Inside { shared: true, .. } => Some(FastPath::Shared),
             Inside { .. } => None,
         };
-        // First, return to the cache the credit of holders that have left.
+        // First, if all fast-path holders have left, put their credit back in the cache.
         if path.is_none()
             && let Some(Recorded { token, .. }) = passing.recorded.take()
         {
@@ -263,8 +266,8 @@ impl<T: ResourceType> ResourceState<T> {
         self.passing.recorded = Some(Recorded { token, path });
     }
 
-    /// Opens the fast path if the owner has nothing to decide. If `entrant` is given, opens it only
-    /// if the entrant can enter.
+    /// Opens the fast path if the owner has no pending decisions. If `entrant` is given, the fast
+    /// path is opened only if a holder of that kind can enter.
     fn reopen(&mut self, resource: &Resource<T>, entrant: Option<FastPath>) -> Option<(Pass, u64)> {
         let sole = self.may_open(resource)?;
         if entrant == Some(FastPath::Sole) && !sole {
@@ -279,7 +282,7 @@ impl<T: ResourceType> ResourceState<T> {
         };
         let opening = FastPathTerms {
             sole,
-            // An exclusive holder checks only the main word.
+            // Do not shard for an exclusive holder, which checks only the main atomic word.
             sharded: self.passing.contention.is_hot() && entrant != Some(FastPath::Sole),
             clock: self.owner.fence().now(),
             clock_end: self.owner.fast_path_fence_bound(),

@@ -4,9 +4,9 @@
 //! **Lost holds.** Like every input, these operations first check whether the lease has expired. A
 //! lost hold stays lost and is never modified.
 //!
-//! **Kept credit.** Credit that the node keeps has no caller. It stays held until it is given back
-//! or the lease is lost. Kept holds are merged whenever that needs no new fencing token, so their
-//! number stays small regardless of how much is kept.
+//! **Kept credit.** Credit that was handed over to the node has no caller. It stays held until it
+//! is given back or the lease is lost. Kept holds are merged whenever merging requires no new
+//! fencing token, so their number stays small regardless of how much is kept.
 
 use core::task::{Poll, Waker};
 use core::time::Duration;
@@ -33,8 +33,8 @@ impl<T: ResourceType> Resource<T> {
         held.map_or_else(|_| T::Credit::empty(), |(credit, _)| credit)
     }
 
-    /// Returns the token of a hold, which has its own slot from now on. Returns `None` if the hold
-    /// is shared.
+    /// Gives a hold its own slot if it has none yet, and returns the slot's token. Returns `None`
+    /// if the hold is shared.
     pub(in crate::runtime) fn own(&self, claim: HoldKey) -> Option<Token> {
         if self.is_inherited() {
             return None;

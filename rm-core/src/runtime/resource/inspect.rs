@@ -1,5 +1,5 @@
-//! Read-only access to a resource for the simulator. These methods are not inputs, so they never
-//! trigger an expiry.
+//! Read-only access to a resource for the simulator. These methods do not go through input
+//! processing, so they never cause a lease to expire.
 
 use super::{HoldKey, Resource};
 use crate::resource::ResourceType;

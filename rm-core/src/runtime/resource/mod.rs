@@ -90,10 +90,10 @@ pub struct Resource<T: ResourceType> {
     /// The lock-free fast path.
     fast_path: FastPathState,
     inner: Mutex<ResourceCell<T>>,
-    /// Whether the resource has been used since the reclaimer's last visit.
+    /// Whether the resource has been used since the last eviction sweep visited it.
     used: AtomicBool,
-    /// Whether the capital differs from the type's default, which is that of the resource `any`. If
-    /// so, it is included in wants and claims.
+    /// Whether the capital differs from the type's default, which is the capital of the resource
+    /// named `any`. If so, the capital is included in requests and claims sent to the creditor.
     has_own_capital: bool,
     own: Weak<Self>,
 }
@@ -105,10 +105,10 @@ pub(super) struct ResourceState<T: ResourceType> {
     /// The session over which the owner borrowed its credit. Its lease limits the use of that
     /// credit. `None` at a root.
     link: Option<Arc<CreditorLink>>,
-    /// The session over which an orphan was claimed. It replaces `link` once the claim is
-    /// confirmed.
+    /// The session over which an orphaned loan was claimed from its new root. It replaces `link`
+    /// once the claim is confirmed.
     next_link: Option<Arc<CreditorLink>>,
-    /// The unanswered claim on that session, if any.
+    /// The unanswered claim on the session `next_link`, if any.
     open_claim: Option<Box<OpenClaim>>,
     /// The epoch of the view that the resource currently uses.
     seen: u32,
@@ -116,7 +116,7 @@ pub(super) struct ResourceState<T: ResourceType> {
     armed: Option<TimerKey>,
     /// The owner's pending effects. Empty between inputs.
     fx: Effects<T>,
-    /// The age that the reclaimer tracks for eviction.
+    /// The resource's age, which determines when it is evicted.
     age: Age,
     /// The graceful shutdowns that are waiting for this resource.
     drains: Vec<Arc<dyn Draining>>,
@@ -124,7 +124,7 @@ pub(super) struct ResourceState<T: ResourceType> {
     kept: SmallVec<[Token; 1]>,
     /// The number of local requests served from the cache.
     cached_acquires: u64,
-    /// The value of `cached_acquires` at the reclaimer's last visit.
+    /// The value of `cached_acquires` when the last eviction sweep visited this resource.
     visited_at: u64,
     /// The number of local requests that missed the cache.
     asked_acquires: u64,
@@ -178,7 +178,8 @@ impl<T: ResourceType> Resource<T> {
         self.context.is_inherited()
     }
 
-    /// Releases a hold into the cache, if that affects no other request. Returns `true` on success.
+    /// Releases a hold and keeps its credit cached, provided that no other request is affected.
+    /// Returns `true` on success.
     ///
     /// This does not read the clock. Credit with an expired lease can safely stay in the cache,
     /// because every acquisition checks the lease.

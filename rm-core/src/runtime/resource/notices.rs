@@ -1,4 +1,4 @@
-//! Notifications to holders about waiters, and to the node about credit that leaves it.
+//! Notifications that tell holders about waiters, and tell the node when credit leaves its cache.
 
 use core::sync::atomic::{AtomicU32, Ordering};
 use core::task::{Poll, Waker};
@@ -32,7 +32,8 @@ impl<T: ResourceType> Resource<T> {
         let notice = inner.slots.notice(token, told.load(Ordering::Relaxed));
         let news = notice.and_then(|(number, by, since)| {
             told.store(number, Ordering::Relaxed);
-            // The waiter may have left without another one arriving.
+            // Check that a request is still waiting, because the notified waiter may have given up
+            // since.
             let is_wanted = inner.owner.hold(token).is_some_and(Hold::is_wanted);
             is_wanted.then(|| self.waiter(by, since))
         });

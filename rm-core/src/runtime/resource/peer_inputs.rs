@@ -18,7 +18,8 @@ use crate::runtime::trace;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
-    /// Handles a message from a peer. Returns `true` if it is a want that has to wait.
+    /// Handles a message from a peer. Returns `true` if the message is a request for credit that
+    /// has to wait.
     pub(in crate::runtime) fn on_message(
         &self,
         arrival: Option<Time>,
@@ -57,8 +58,8 @@ impl<T: ResourceType> Resource<T> {
             Message::Want(want) => Some(want.order),
             _ => None,
         };
-        // The debtors' time to answer a `try` starts at the recall, so the arrival time cannot be
-        // used.
+        // Do not use the packet's arrival time for a `try` request. The time that debtors have to
+        // answer it must start when the recall is sent.
         let is_try = matches!(&decoded, Message::Want(want) if want.try_only);
         let arrival = arrival.filter(|_| !is_try);
         let is_unresponsive = asked.is_some() && self.context.unresponsive.has(from);
@@ -70,13 +71,14 @@ impl<T: ResourceType> Resource<T> {
         transition.released_by = released_by;
         let (inner, now) = (&mut *transition.inner, transition.now);
         if asked.is_some() {
-            // The resource was not notified of the debtor's responsiveness while the debtor was not
-            // waiting here.
+            // Update the debtor's responsiveness now. A resource is notified of changes only while
+            // the debtor is waiting for it.
             inner.set_unresponsive(now, from, is_unresponsive);
         }
         let result = inner.owner.on_message(now, origin, decoded, &mut inner.fx);
         if is_unresponsive {
-            // Repeat this, because the owner may not have known the debtor before this message.
+            // Mark the debtor as unresponsive again, because the owner may not have known the
+            // debtor before this message.
             inner.set_unresponsive(now, from, is_unresponsive);
         }
         let waits = asked.is_some_and(|order| !is_answered(&inner.fx, order));
@@ -135,7 +137,7 @@ impl<T: ResourceType> ResourceState<T> {
     }
 }
 
-/// Returns `true` if the effects grant or deny the want with the `Order` `asked`.
+/// Returns `true` if the effects grant or deny the debtor's request that `asked` identifies.
 fn is_answered<T: ResourceType>(fx: &Effects<T>, asked: Order) -> bool {
     fx.as_slice().iter().any(|effect| match effect {
         Effect::Send { message, .. } => match message {

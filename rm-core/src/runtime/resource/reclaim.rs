@@ -1,4 +1,4 @@
-//! The reclaimer's visit to one resource.
+//! The work that the reclaimer (the periodic eviction sweep) does on one resource.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use crate::runtime::routing::routes::CreditorLink;
 use crate::sync::Ordering;
 
 impl<T: ResourceType> Resource<T> {
-    /// Restores the state of a resource that was compact. Its borrowed credit is valid for as long
-    /// as the lease of `link` is.
+    /// Restores the state of a resource that was compact. Its borrowed credit stays valid until the
+    /// lease of `link` ends.
     pub(in crate::runtime) fn go_on(&self, link: Option<Arc<CreditorLink>>, age: Age, seen: u32) {
         let mut inner = self.wake();
         inner.link = link;

@@ -160,7 +160,7 @@ impl<T: ResourceType> Resource<T> {
             None => Some(self.context.recent()),
             Some(link) => Some(self.context.host.now()).filter(|&now| link.lease.is_good(now)),
         };
-        // Relaxed: a hint for the reclaimer.
+        // Relaxed: the flag is only a hint for the eviction sweep.
         self.used.store(true, Ordering::Relaxed);
         (inner, now)
     }
@@ -261,6 +261,7 @@ pub(in crate::runtime) enum Started {
 pub(in crate::runtime) struct Decided {
     /// The fencing token, or the reason for the denial.
     pub(in crate::runtime) outcome: Result<u64, Denied>,
-    /// The last holder to release the granted credit, if it belongs to a distributed trace.
+    /// The last holder that released the granted credit, if that holder belongs to a distributed
+    /// trace.
     pub(in crate::runtime) released_by: Option<Arc<Note>>,
 }

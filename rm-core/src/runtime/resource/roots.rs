@@ -1,10 +1,10 @@
 //! A resource's connection to its root, as sessions start and end and as views move the resource
 //! between roots.
 //!
-//! **Which lease applies.** The lease of `link` limits the use of borrowed credit. While the loan
-//! is an orphan, `link` keeps its last deadline without renewals, and `next_link` is the session
-//! over which the loan was claimed. Once the claim is confirmed or the orphan is lost, `next_link`
-//! replaces `link`.
+//! **Which lease applies.** The lease of `link` limits the use of borrowed credit. A loan is an
+//! *orphan* from the time its root changes until the new root confirms it. Meanwhile, `link` keeps
+//! its last deadline without renewals, and `next_link` is the session over which the loan was
+//! claimed. Once the claim is confirmed or the orphan is lost, `next_link` replaces `link`.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Queues the resource for connection over a new creditor session, if it is not connected.
     pub(super) fn enqueue(&self, link: &CreditorLink) {
-        // A compact cell already has a link.
+        // A compacted resource is already connected to a session.
         if !self.is_awake() {
             return;
         }
@@ -53,9 +53,10 @@ impl<T: ResourceType> Resource<T> {
 
     /// Ends the holds and wakes their watchers if the resource's lease has ended.
     pub(super) fn check_lease(&self) {
-        // A compact cell has no watchers, and finds out on its next use.
+        // A compacted resource has no watchers to wake, and detects the end of its lease when it is
+        // next used.
         if self.is_awake() {
-            // Every input checks the lease first.
+            // An empty input is enough, because every input checks the lease first.
             self.input_unused(|_, _| {});
         }
     }
@@ -90,8 +91,8 @@ impl<T: ResourceType> Resource<T> {
             inner.seen = view.epoch();
             let former = inner.next_link.as_ref().or(inner.link.as_ref());
             let former = former.map(|link| link.root);
-            // An unclaimed orphan still refers to its previous root, which may have become the root
-            // again.
+            // An orphaned loan that has not been claimed yet still refers to its previous root,
+            // which may have become the root again.
             let is_its = former.is_some() && former == root && !inner.is_cut_off();
             if adoption.is_next && is_its {
                 inner.owner.on_view(view.epoch());
@@ -111,7 +112,8 @@ impl<T: ResourceType> Resource<T> {
         });
     }
 
-    /// Applies an input to the owner of a lender's resource.
+    /// Calls `f` with the resource's owner and applies the resulting effects. Used on the lending
+    /// side, at a root.
     pub(in crate::runtime) fn lend(&self, f: impl FnOnce(&mut Owner<T>, Time, &mut Effects<T>)) {
         self.input(|inner, now| f(&mut inner.owner, now, &mut inner.fx));
     }
@@ -164,8 +166,8 @@ impl<T: ResourceType> ResourceState<T> {
         let routes = resource.context.routes();
         let link = routes.find(T::ID, &resource.key);
         let link = link.filter(|link| over.is_none_or(|peer| peer == link.peer));
-        // If the resource has not seen the current view yet, adopting the view will find the
-        // session.
+        // If the resource has not seen the current view yet, do not connect it now. It is connected
+        // when the view is applied to it.
         let is_late = self.seen != routes.epoch();
         let link = link.filter(|_| !is_late).cloned();
         drop(routes);
@@ -202,7 +204,7 @@ impl<T: ResourceType> ResourceState<T> {
         }
     }
 
-    /// Gives up the borrowed credit because its lease has ended.
+    /// Gives up the borrowed credit because the lease that covered it has ended.
     pub(super) fn lose_lease(&mut self, now: Time, why: LostReason) {
         if !self.owner.is_orphan() {
             return self.lose_creditor(now, why);

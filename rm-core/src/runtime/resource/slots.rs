@@ -40,7 +40,7 @@ struct SlotExtras {
     /// with the time at which this node learned of it.
     notices: u32,
     notice: Option<(Conflict, Time)>,
-    /// The last holder to release the credit that was then granted to this caller.
+    /// The holder whose release freed the credit that was granted to this caller.
     released_by: Option<Arc<Note>>,
     /// The lock transaction that the caller belongs to.
     member: Option<TransactionRef>,
@@ -129,9 +129,9 @@ impl Slots {
         }
     }
 
-    /// Returns the token of the only caller, if it is the most recent caller and has a hold that
-    /// was never watched or shared. Slots created by [`after`](Self::after) with its generation
-    /// issue the same token again.
+    /// Returns the token of the resource's only caller, provided that it is the most recent caller
+    /// and its hold was never watched or shared. Passing the token's generation to
+    /// [`after`](Self::after) creates slots that issue the same token again.
     pub(super) fn sole_holder(&self) -> Option<Token> {
         let token = Token {
             index: 0,
@@ -156,7 +156,8 @@ impl Slots {
         self.generation
     }
 
-    /// Returns `true` if there are any holders, waiters, watchers or departure counts.
+    /// Returns `true` if there are any holders, waiters or watchers, or if credit leaving the node
+    /// is being tracked.
     pub(super) fn are_used(&self) -> bool {
         !self.slab.is_empty() || self.departures.is_some() || !self.spent.is_empty()
     }
@@ -224,8 +225,8 @@ impl Slots {
         wake
     }
 
-    /// Returns the sequence number, contents and arrival time of the latest notice, unless its
-    /// number equals `told`.
+    /// Returns the sequence number, contents and arrival time of the latest notification about a
+    /// waiter. Returns `None` if its number equals `told`, meaning that it was already reported.
     pub(super) fn notice(&self, token: Token, told: u32) -> Option<(u32, &Conflict, Time)> {
         let audience = self.slot(token)?.audience.as_deref()?;
         let news = audience.notice.as_ref();
@@ -233,7 +234,7 @@ impl Slots {
             .map(|(by, since)| (audience.notices, by, *since))
     }
 
-    /// Records the last holder to release the credit that is granted to this caller.
+    /// Records the holder whose release freed the credit that is granted to this caller.
     pub(super) fn note_released_by(&mut self, token: Token, who: Arc<Note>) {
         if let Some(slot) = self.slot_mut(token) {
             slot.audience.get_or_insert_default().released_by = Some(who);
@@ -357,7 +358,7 @@ impl Slots {
         }
     }
 
-    /// Stores the deadlock search of a waiting request.
+    /// Stores the deadlock detection state of a waiting request.
     pub(in crate::runtime) fn search(&mut self, token: Token, search: Arc<DeadlockSearch>) {
         if let Some(member) = self.slot_mut(token).and_then(Slot::member_mut) {
             member.search = Some(search);

@@ -28,15 +28,15 @@ use crate::session::packet::{CAPITAL_BYTES_MAX, Item};
 use crate::sync::Ordering;
 use crate::time::Time;
 
-/// The precision with which an input needs the time.
+/// How precise the current time must be for processing an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClockPrecision {
-    /// The current time, because a duration is measured from it.
+    /// The exact current time, needed when a duration is measured from it.
     Exact,
     /// Any recent time, provided that no lease depends on it.
     Recent,
-    /// The arrival time of the input's packet. It is used only at a root, where no lease depends on
-    /// it, and may be earlier than the time of the previous input.
+    /// The arrival time of the packet that carried the input, which may be earlier than the time of
+    /// the previous input. Used only at a root, where no lease depends on the time.
     Arrival(Time),
 }
 
@@ -45,8 +45,8 @@ pub(super) struct Transition<'a, T: ResourceType> {
     pub(super) inner: LockedLedger<'a, T>,
     pub(super) now: Time,
     pub(super) after: Deferred,
-    /// The holder that releases the credit transferred in this transition, if it belongs to a
-    /// distributed trace.
+    /// The holder whose release frees the credit that this transition transfers. Set only if that
+    /// holder belongs to a distributed trace.
     pub(super) released_by: Option<Arc<Note>>,
     /// Whether a caller that had to wait receives its grant in this transition.
     pub(super) is_granted: bool,
@@ -93,7 +93,7 @@ impl<T: ResourceType> Resource<T> {
     /// record when they occurred.
     pub(super) fn enter(&self, clock: ClockPrecision) -> Transition<'_, T> {
         let transition = self.enter_unused(clock);
-        // Relaxed: a hint for the reclaimer.
+        // Relaxed: the flag is only a hint for the eviction sweep.
         self.used.store(true, Ordering::Relaxed);
         transition
     }
@@ -269,8 +269,8 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Returns the capital to include in a want or claim. Returns `None` for the type's default
-    /// capital, which the creditor already knows.
+    /// Returns the capital to include in a request or claim sent to the creditor. Returns `None`
+    /// for the type's default capital, which the creditor already knows.
     fn capital_to_announce(&self, message: &Message<Opaque>) -> Option<Box<Opaque>> {
         let asks = matches!(message, Message::Want(_) | Message::Claim(_));
         let capital = (self.has_own_capital && asks).then(|| Opaque::of(&self.capital));

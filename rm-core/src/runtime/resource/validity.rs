@@ -11,8 +11,8 @@ impl<T: ResourceType> Resource<T> {
     /// Returns how long this node's holds on the resource stay valid if no lease is renewed, or
     /// `None` if no lease limits them.
     ///
-    /// This is for code that supervises guards that it cannot borrow. It says nothing about a hold
-    /// that is already lost.
+    /// This is for code that supervises guards but has no reference to them. The result does not
+    /// apply to a hold that is already lost.
     #[doc(hidden)]
     #[must_use]
     pub fn lease_valid_for(&self) -> Option<Duration> {

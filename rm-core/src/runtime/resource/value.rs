@@ -11,7 +11,7 @@ use crate::resource::ResourceType;
 use crate::value::{Value, WriteError};
 
 impl<T: ResourceType> Resource<T> {
-    /// Returns the value for a holder that can rely on it.
+    /// Returns the resource's value for a holder that excludes writers.
     pub(in crate::runtime) fn value(
         &self,
         claim: HoldKey,
@@ -81,8 +81,9 @@ impl<T: ResourceType> Resource<T> {
         written
     }
 
-    /// Returns the size of the value in bytes, if it can be returned to the creditor and would
-    /// otherwise become possibly stale when this node leaves.
+    /// Returns the size in bytes of a value that still has to be sent back to the creditor, because
+    /// it would otherwise become possibly stale when this node leaves. Returns `None` if there is
+    /// no such value or it cannot be sent back.
     pub(in crate::runtime) fn unreturned_bytes(&self) -> Option<usize> {
         self.with_owner(Owner::unreturned_bytes)
     }

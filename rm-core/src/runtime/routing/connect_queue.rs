@@ -84,8 +84,9 @@ impl<R> ConnectQueue<R> {
     /// Ends the job if all resources are connected and either all claims are answered or the
     /// session has ended (`is_over`).
     ///
-    /// Returns `None` if work remains. Otherwise the inner value is the epoch of the view for which
-    /// all claims are complete, if that has not been reported yet.
+    /// Returns `None` if work remains. Otherwise returns `Some(Some(epoch))` if the claims for the
+    /// view `epoch` are complete and the creditor has not been told yet, or `Some(None)` if there
+    /// is nothing to report.
     pub(in crate::runtime) fn finish(&self, is_over: bool) -> Option<Option<u32>> {
         let mut list = self.list.lock();
         // Acquire pairs with the release when the last claim is answered.

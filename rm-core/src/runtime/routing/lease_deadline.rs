@@ -28,26 +28,27 @@ pub struct LeaseDeadline {
 struct Dependents {
     /// The record to update when the lease ends, and this session's number in that record.
     told: Option<(Arc<EndedSessions>, u64)>,
-    /// The leases that end together with this one, because their loans were claimed over its
-    /// session.
+    /// Other leases that end together with this one, because their loans were claimed over this
+    /// lease's session.
     along: Vec<Weak<LeaseDeadline>>,
     /// The latest deferred extension. Extensions are deferred while some of the lease's loans are
     /// being moved to another root.
     held: Option<Time>,
 }
 
-/// A record of which creditor sessions have ended, for callers that cannot access their lease. A
-/// caller on the [fast path](crate::runtime::fast_path) holds no lock, so it must not read state
-/// that a new session may replace.
+/// A record of which creditor sessions have ended, for callers that cannot access the session's
+/// lease. A caller on the [fast path](crate::runtime::fast_path) holds no lock, so it must not read
+/// state that a new session may replace.
 ///
-/// A domain numbers its sessions with [`SessionNumbers`] and maps them to [`LANES`] words. Each
-/// word holds the highest number among its sessions that have ended. If there are more live
+/// A domain numbers its sessions with [`SessionNumbers`] and maps them to [`LANES`] atomic words.
+/// Each word holds the highest number of any ended session that maps to it. If there are more live
 /// sessions than words, an earlier session that shares a word may wrongly appear to have ended. The
 /// caller then falls back to the mutex, where the lease is checked exactly.
 #[derive(Debug)]
 pub(in crate::runtime) struct EndedSessions([AtomicU64; LANES]);
 
-/// The number of words, which exceeds the usual number of concurrent creditor sessions.
+/// The number of atomic words in `EndedSessions`. It exceeds the usual number of concurrent
+/// creditor sessions.
 const LANES: usize = if crate::sync::IS_MODELLED { 2 } else { 128 };
 
 impl EndedSessions {
@@ -56,13 +57,14 @@ impl EndedSessions {
     }
 
     pub(in crate::runtime) fn has_ended(&self, session: u64) -> bool {
-        // Relaxed: this word is raised before the lease is marked as ended, so a thread that has
+        // Relaxed: this atomic is updated before the lease is marked as ended, so a thread that has
         // seen the ended lease cannot read an older value here.
         self.lane(session).load(Ordering::Relaxed) >= session
     }
 
     fn end(&self, session: u64) {
-        // Relaxed: the subsequent update of the lease's word releases this write.
+        // Relaxed: the subsequent update of the lease's deadline has release ordering and publishes
+        // this write.
         self.lane(session).fetch_max(session, Ordering::Relaxed);
     }
 
@@ -79,8 +81,8 @@ impl EndedSessions {
 pub(super) struct SessionNumbers(Vec<(u64, Weak<LeaseDeadline>)>);
 
 impl SessionNumbers {
-    /// Returns the number for a new session, which is never 0. If possible, the number selects a
-    /// word that no live session uses.
+    /// Returns the number for a new session, which is never 0. If possible, the number maps to a
+    /// word of `EndedSessions` that no live session uses.
     pub(in crate::runtime) fn next(&mut self, lease: &Arc<LeaseDeadline>) -> u64 {
         let is_over = |last: &Weak<LeaseDeadline>| {
             last.upgrade().is_none_or(|last| last.why_over().is_some())
@@ -91,7 +93,7 @@ impl SessionNumbers {
                 self.0.push((self.0.len() as u64, Weak::new()));
                 return self.0.len() - 1;
             }
-            // Share the word whose session has the lowest number.
+            // All words are in use, so share one with the session that has the lowest number.
             let oldest = (0..LANES).min_by_key(|&lane| self.0[lane].0);
             oldest.unwrap_or_default()
         });
@@ -119,8 +121,8 @@ impl LeaseDeadline {
         self.dependents.lock().told = Some((ended, session));
     }
 
-    /// Makes the lease `other` end when this one does, because its loans were claimed over this
-    /// session.
+    /// Makes the lease `other` end when this one does, because the loans under `other` were claimed
+    /// over this lease's session.
     pub(super) fn take_along(&self, other: &Arc<Self>) {
         let mut dependents = self.dependents.lock();
         if self.why_over().is_some() {
@@ -180,8 +182,8 @@ impl LeaseDeadline {
         // Hold the lock throughout, so that a concurrent registration finds the lease already
         // ended.
         let dependents = self.dependents.lock();
-        // Do this first. A thread that sees the lease as ended must not find a fast path that still
-        // accepts it.
+        // Record the end of the session first, so that a thread that sees the lease as ended cannot
+        // find a fast path that still treats the lease as valid.
         if let Some((ended, session)) = &dependents.told {
             ended.end(*session);
         }
@@ -205,8 +207,8 @@ impl LeaseDeadline {
         }
     }
 
-    /// Atomically replaces the word with the result of `next`, unless that is `None`. Returns the
-    /// resulting value.
+    /// Atomically replaces the stored deadline with the result of `next`, unless `next` returns
+    /// `None`. Returns the value that is stored afterward.
     fn update(&self, next: impl Fn(u64) -> Option<u64>) -> u64 {
         // Acquire pairs with the release below, so a thread that sees the extended deadline also
         // sees the session as live.

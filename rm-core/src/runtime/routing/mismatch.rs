@@ -56,7 +56,7 @@ impl AnnouncedCapitals {
     }
 }
 
-/// Returns the key of the resource whose capital represents its whole type in the hello message.
+/// Returns the resource key that is used to compute a type's default capital for the hello message.
 pub(in crate::runtime) fn any_resource() -> ResourceKey {
     ResourceKey::new(b"any").expect("a three-byte name is valid")
 }

@@ -14,7 +14,7 @@ pub(in crate::runtime) enum NodeEvent<'a> {
     Adopted(&'a Adoption),
     /// The session with a creditor has ended.
     CreditorDown(PeerId, LostReason),
-    /// The next creditor is different from the previous one.
+    /// The next session will be with a different creditor than the previous one.
     CreditorReplaced,
     /// A session with a creditor was established.
     CreditorUp(&'a Arc<CreditorLink>),
@@ -24,7 +24,7 @@ pub(in crate::runtime) enum NodeEvent<'a> {
     DebtorSilent(PeerId),
     /// The root has entered the given epoch.
     Epoch(u32),
-    /// The lease of a session or of an orphan has ended.
+    /// The lease of a session or of an orphaned loan has ended.
     LeaseEnded,
     /// The node is shutting down.
     ShutDown,

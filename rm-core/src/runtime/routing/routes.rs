@@ -17,8 +17,9 @@
 //!
 //! # Expiry
 //!
-//! The domain's timer watches the deadline of every link. An orphan has no session that could
-//! report its expiry, and the task of a session may be waiting for the network at that moment.
+//! The domain's timer watches the lease deadline of every link. It must, because an orphan has no
+//! session that could report its expiry, and a session's task may be blocked on the network when
+//! the lease expires.
 
 use std::sync::{Arc, Weak};
 
@@ -31,7 +32,8 @@ use crate::sync::{Mutex, Ordering};
 use crate::time::Time;
 use crate::view::{RootId, View};
 
-/// The size that each claim is charged in addition to its value, in bytes.
+/// The number of bytes that each claim counts toward the size limit, in addition to the size of its
+/// value.
 const CLAIM_WEIGHT: u64 = 1 << 10;
 
 /// The type-erased interface through which a creditor session accesses a resource.
@@ -43,7 +45,8 @@ pub(in crate::runtime) trait Connect: Send + Sync {
     fn holds_over(&self, peer: PeerId) -> u64;
 }
 
-/// A creditor session as seen by resources. Orphans also use a link to carry their lease.
+/// A session with a creditor, as seen by resources. An orphaned loan also gets a link, which
+/// carries its lease.
 #[derive(Debug)]
 pub(in crate::runtime) struct CreditorLink {
     pub(in crate::runtime) peer: PeerId,
@@ -77,7 +80,7 @@ impl OpenClaim {
 
 impl Drop for OpenClaim {
     fn drop(&mut self) {
-        // Release: see `finish`.
+        // Release pairs with the acquire load in `ConnectQueue::finish`.
         let claims = &self.link.connects.claims;
         claims.fetch_sub(self.weight, Ordering::Release);
     }
@@ -88,7 +91,8 @@ impl Drop for OpenClaim {
 pub(in crate::runtime) struct HeldResource(Mutex<Option<Weak<dyn Connect>>>);
 
 impl HeldResource {
-    /// Returns `true` if the resource still has such a hold.
+    /// Returns `true` if the cached resource still has a hold on credit from the session with
+    /// `peer`.
     pub(in crate::runtime) fn is_still_held(&self, peer: PeerId) -> bool {
         let resource = self.0.lock().as_ref().and_then(Weak::upgrade);
         resource.is_some_and(|resource| resource.holds_over(peer) > 0)
@@ -112,9 +116,10 @@ pub(in crate::runtime) struct Routes {
     links: SmallVec<[Arc<CreditorLink>; 1]>,
     /// Links whose root has left the view. They are kept until all resources have been notified.
     leaving: Vec<Arc<CreditorLink>>,
-    /// The links of orphans, keyed by their previous session and their new root.
+    /// The links of orphaned loans, keyed by the loans' previous session and new root.
     orphans: Vec<(u64, RootId, Arc<CreditorLink>)>,
-    /// The links whose end has not been reported to the resources.
+    /// The links that are watched for lease expiry. A link stays here until the resources are told
+    /// that it has ended.
     watched: Vec<Weak<CreditorLink>>,
     numbers: SessionNumbers,
     /// Whether resources are currently being notified of a new view.
@@ -125,8 +130,8 @@ pub(in crate::runtime) struct Routes {
 #[derive(Debug)]
 pub(in crate::runtime) struct Adoption {
     pub(in crate::runtime) view: Arc<View>,
-    /// Whether this view directly follows the previous one. If so, an unchanged root cannot have
-    /// changed in between.
+    /// Whether this view directly follows the previous one. If so, a resource with the same root in
+    /// both views cannot have had another root in between.
     pub(in crate::runtime) is_next: bool,
 }
 
@@ -135,8 +140,8 @@ impl Routes {
         self.view.as_ref()
     }
 
-    /// Returns the epoch of the current view, or 0 without a view. The roots of new resources are
-    /// known to be current as of this epoch.
+    /// Returns the epoch of the current view, or 0 without a view. A newly created resource is
+    /// routed according to this epoch.
     pub(in crate::runtime) fn epoch(&self) -> u32 {
         self.view.as_ref().map_or(0, |view| view.epoch())
     }
@@ -167,8 +172,8 @@ impl Routes {
         self.links.clone()
     }
 
-    /// Returns `true` if an orphan must still be claimed from a root with which there is no session
-    /// yet.
+    /// Returns `true` if an orphaned loan must still be claimed from a root that this node has no
+    /// session with yet.
     pub(in crate::runtime) fn lacks_root(&self) -> bool {
         let mut orphans = self.orphans.iter();
         orphans.any(|(_, to, orphan)| {
@@ -298,7 +303,8 @@ impl Routes {
         self.is_adopting = true;
         let is_next = former != 0 && view.epoch() == former + 1;
         self.view = Some(Arc::clone(view));
-        // Orphans from an earlier view whose root is unchanged may still be in use.
+        // Remove only the unused links, because orphaned loans from an earlier view may still be in
+        // use if their root has not changed.
         self.remove_unused_orphans();
         let links = core::mem::take(&mut self.links);
         let (links, leaving): (Vec<_>, Vec<_>) =
@@ -309,7 +315,8 @@ impl Routes {
         Some(Adoption { view, is_next })
     }
 
-    /// Returns the link for an orphan that was borrowed over `former` and is moving to `root`.
+    /// Returns the link for an orphaned loan that was borrowed over the session `former` and is
+    /// moving to `root`.
     pub(in crate::runtime) fn orphan(
         &mut self,
         former: &CreditorLink,

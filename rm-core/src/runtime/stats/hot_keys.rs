@@ -49,7 +49,8 @@ pub(in crate::runtime) struct HotKeys(Mutex<Sketch>);
 struct Sketch {
     /// Slot indices, keyed by resource hash.
     index: HashTable<usize>,
-    /// The total count of each slot, including transfers inherited from previous resources.
+    /// The total count of each slot, including the transfers of resources that occupied the slot
+    /// earlier.
     weights: Vec<u64>,
     resources: Vec<CountedResource>,
     /// A lower bound on all weights.

@@ -104,7 +104,8 @@ impl Losses {
     }
 }
 
-/// Cumulative counters for the decisions and losses of a domain's owners.
+/// Cumulative counters for policy decisions, lost holds and messages across all resources of a
+/// domain.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct DomainCounters {
     decided: [AtomicU64; Decision::ALL.len()],
@@ -161,8 +162,8 @@ impl DomainCounters {
         moved
     }
 
-    /// Counts a want that was granted on arrival. `has_extra` is whether the policy added extra
-    /// credit.
+    /// Counts a debtor's request that was granted on arrival. `has_extra` indicates whether the
+    /// policy added extra credit.
     pub(in crate::runtime) fn count_grant(&self, has_extra: bool) {
         add(&self.grants, 1);
         add(

@@ -50,8 +50,9 @@ pub(in crate::runtime) trait AnyTable:
     fn type_name(&self) -> &'static str;
     /// Returns this node's capital for a resource.
     fn capital_of(&self, key: &ResourceKey) -> Opaque;
-    /// Returns `true` if a resource's capital differs from that of the resource `any`, so that a
-    /// debtor with the same configuration would include it in its requests.
+    /// Returns `true` if a resource's capital differs from the type's default (the capital of the
+    /// resource named `any`). A debtor with the same configuration then includes the capital in its
+    /// requests.
     fn has_own_capital(&self, key: &ResourceKey) -> bool;
     /// Returns a resource's capital in human-readable form.
     fn describe_capital(&self, key: &ResourceKey) -> String;
@@ -165,7 +166,8 @@ pub(in crate::runtime) trait AnyWaits {
     fn deny_in_cycle(&self, key: &ResourceKey, request: Order, cycle: &Arc<Cycle>) -> bool;
 }
 
-/// A function that maps a session or pseudo debtor to its loan holder.
+/// A function that maps a peer ID, of either a session or a placeholder debtor, to the loan holder
+/// to record in a ledger.
 pub(crate) type LoanHolders<'a> = RefCell<&'a mut dyn FnMut(PeerId) -> LoanHolder>;
 
 /// A ledger that was removed from a domain.
@@ -180,7 +182,7 @@ pub(crate) struct GivenUp {
 /// A predicate that returns `true` if a resource stays at this member.
 pub(crate) type IsMine<'a> = dyn Fn(TypeId, &ResourceKey) -> bool + 'a;
 
-/// The type-erased table operations for a cluster member's lender.
+/// The type-erased table operations that a cluster member uses for failover.
 pub(in crate::runtime) trait LenderTable {
     fn give_up(&self, is_mine: &IsMine<'_>, holder: &LoanHolders<'_>, ledgers: &mut Vec<GivenUp>);
     /// Opens a resource from a ledger. If the ledger is unreadable, records the entire capital as

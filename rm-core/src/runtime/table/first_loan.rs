@@ -21,8 +21,8 @@ use crate::sync::Ordering;
 use crate::time::Time;
 
 impl<T: ResourceType> Table<T> {
-    /// Grants a want for a resource that does not exist yet, if nothing blocks it. Returns `true`
-    /// on success. Otherwise nothing is changed.
+    /// Grants a debtor's request for a resource that does not exist yet, if nothing blocks the
+    /// request. Returns `true` on success. Otherwise nothing is changed.
     pub(super) fn lend_first(
         &self,
         now: Option<Time>,
@@ -72,8 +72,8 @@ impl<T: ResourceType> Table<T> {
         true
     }
 
-    /// Returns the loan that a new owner would grant for the want, if this node currently lends to
-    /// that debtor.
+    /// Returns the loan that a newly created resource would grant for the request in `item`.
+    /// Returns `None` if this node is not currently lending to that debtor.
     fn first_loan(
         &self,
         now: Time,
@@ -98,7 +98,7 @@ impl<T: ResourceType> Table<T> {
             level: want.level.read_level::<T::Credit, T::Level>().ok()?,
             try_only: want.try_only,
             deadline: want.deadline,
-            // Notes are displayed only for waiting requests.
+            // The description is not needed, because it is displayed only for waiting requests.
             note: None,
         };
         let mut owner = self.new_owner(&item.key, numbers, || now);

@@ -62,7 +62,8 @@ impl<T: ResourceType> AnyTable for Table<T> {
                     resource.enforce();
                 }
                 if is_made.get() && asks {
-                    // Most resources are requested once and then stay with that debtor.
+                    // Compact the new resource right away, because most resources are requested
+                    // once and then stay with that debtor.
                     self.compact_again(self.shard(&item.key), SmallVec::from([resource]));
                 }
             }
@@ -222,7 +223,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
 }
 
 impl<T: ResourceType> Table<T> {
-    /// Expands the compact resources of a shard whose root may have changed in the new view.
+    /// Expands those compact resources in a shard that may have a different root in the new view.
     fn wake_moved(&self, shard: &mut Shard<T>, adoption: &Adoption) {
         let seen = core::mem::replace(&mut shard.seen, adoption.view.epoch());
         let moved = |place: &ShardEntry<T>| {
@@ -242,8 +243,8 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// Removes the compact resources of a shard that borrowed over a session that has ended. The
-    /// caller must drop them after unlocking the shard.
+    /// Removes a shard's compact resources whose credit was borrowed over the ended session with
+    /// `peer`. The caller must drop them after unlocking the shard.
     fn take_borrowed(&self, shard: &mut Shard<T>, peer: PeerId) -> Vec<ShardEntry<T>> {
         // These resources have no holders to notify.
         let lost = shard.take_compact(|compact| compact.ledger.owner.creditor() == Some(peer));

@@ -57,9 +57,9 @@ use crate::time::Time;
 /// rare.
 const SHARDS: usize = if IS_MODELLED { 1 } else { u64::BITS as usize };
 
-/// Maximum total size of the values that are returned in one call, because more might not fit in
-/// the session's send window. Each value is charged `RETURNED_VALUE_WEIGHT` in addition to its
-/// length.
+/// Maximum total size of the resource values that one call sends back to the creditor. More might
+/// not fit in the session's send window. Each value counts as its length plus
+/// `RETURNED_VALUE_WEIGHT`.
 const RETURNED_VALUE_BYTES_MAX: usize = 16 << 20;
 const RETURNED_VALUE_WEIGHT: usize = 256;
 
@@ -122,8 +122,8 @@ impl<T: ResourceType> Table<T> {
         self.resource_within(key, most, &[], || true).ok()
     }
 
-    /// Like `resource`, but ignores the limit, because existing loans must be recorded. `debtors`
-    /// are about to get loans of the resource.
+    /// Like `resource`, but ignores the resource limit, because existing loans must be recorded.
+    /// `debtors` lists the debtors whose loans are about to be recorded.
     pub(super) fn resource_ignoring_limit(
         &self,
         key: &ResourceKey,
@@ -132,8 +132,9 @@ impl<T: ResourceType> Table<T> {
         self.resource_within(key, u64::MAX, debtors, || true).ok()
     }
 
-    /// Returns the resource `key`. Creates it if it is missing, `may_create` returns `true` and
-    /// there are fewer than `most` resources. Records `debtors` as known to the resource.
+    /// Returns the resource `key`. A missing resource is created if `may_create` returns `true` and
+    /// there are fewer than `most` resources. Also adds the resource to the debtor index for each
+    /// of `debtors`.
     fn resource_within(
         &self,
         key: &ResourceKey,
@@ -170,9 +171,9 @@ impl<T: ResourceType> Table<T> {
         Ok(resource)
     }
 
-    /// Creates a resource from the shard's high-water marks alone. Also returns the pseudo debtor,
-    /// if any, that represents unknown holders of its entire capital. The caller must hold the
-    /// shard's lock.
+    /// Creates a resource using only the shard's high-water marks. If its entire capital is assumed
+    /// to be lent to unknown holders, also returns the placeholder debtor that represents them. The
+    /// caller must hold the shard's lock.
     fn fresh(
         &self,
         key: &ResourceKey,
@@ -216,8 +217,8 @@ impl<T: ResourceType> Table<T> {
             is_doubtful,
         } = numbers;
         let Role::Root { epoch, grace } = self.context.role() else {
-            // A debtor's fencing counter was returned with its last credit and arrives again with
-            // the next grant.
+            // Start the fencing counter at 0. A debtor sends its counter back with its last credit
+            // and receives it again with the next grant.
             let mut owner = Owner::debtor(settings, capital, 0, LoanId::default());
             owner.lend_above(loan);
             if !is_doubtful {
@@ -238,8 +239,8 @@ impl<T: ResourceType> Table<T> {
         };
         let now = now();
         match term.root_status(now, T::ID, key) {
-            // A new root owner is already in the state that recovering and then opening as free
-            // would produce.
+            // Nothing to do. Recovering and then opening with all credit free would give the state
+            // that a new root owner already has.
             RootStatus::Active(MissingLedger::Free) if loan.epoch <= epoch => {}
             RootStatus::Active(absent) => {
                 owner.gather(epoch);
@@ -334,9 +335,9 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// Removes the debtor `peer` from all resources in one shard that know it. The resources are
-    /// notified without the shard's lock. Other resources stay compact and are not marked as used.
-    /// Returns the number of resources affected.
+    /// Removes the debtor `peer` from all resources in one shard that refer to it. Those resources
+    /// are notified without holding the shard's lock. Other resources stay compact and are not
+    /// marked as used. Returns the number of resources affected.
     fn forget_debtor(&self, shard: &Mutex<Shard<T>>, peer: PeerId) -> usize {
         let names = shard.lock().forget(peer);
         let mut count = 0;
@@ -448,7 +449,7 @@ impl<T: ResourceType> Table<T> {
     }
 
     /// Returns `true` if this node is responsible for lending the resource, as far as it knows. A
-    /// member's lender is responsible only for the resources that the view assigns to it. A message
+    /// cluster member is responsible only for the resources that the view assigns to it. A message
     /// about any other resource was misrouted during a view change and will be resent to the
     /// correct root.
     fn is_mine(&self, key: &ResourceKey) -> bool {
@@ -456,9 +457,9 @@ impl<T: ResourceType> Table<T> {
         term.is_none_or(|term| term.is_mine(T::ID, key))
     }
 
-    /// Returns `true` if the message creates a missing resource. Only a debtor's want or claim
-    /// does, or a creditor's grant, which must not be lost. Any other message about a missing
-    /// resource is stale and can be ignored.
+    /// Returns `true` if the message should cause a missing resource to be created. This is the
+    /// case for a debtor's request or claim, and for a creditor's grant, which must not be lost.
+    /// Any other message about a missing resource is stale and can be ignored.
     fn creates_resource(&self, item: &Item) -> bool {
         match item.message {
             Message::Want(_) => self.is_mine(&item.key),

@@ -8,8 +8,8 @@
 //! resource created during a listing may be missing from it. Requesting the same page again
 //! triggers a new scan.
 //!
-//! **Limits.** The cache holds at most [`CURSORS_MAX`] listings of [`PAGES_AHEAD`] pages each, for
-//! at most [`GOOD_FOR`].
+//! **Limits.** The cache holds at most [`CURSORS_MAX`] listings of [`PAGES_AHEAD`] pages each. A
+//! listing expires after [`GOOD_FOR`].
 
 use core::time::Duration;
 
@@ -114,7 +114,8 @@ pub(in crate::runtime) struct NameScan<'a> {
     after: Option<&'a ResourceKey>,
     most: usize,
     names: Vec<ResourceKey>,
-    /// The cutoff. Names from this one on cannot be among the first.
+    /// The cutoff. Names that sort at or after it are skipped, because enough earlier names have
+    /// been found.
     last: Option<ResourceKey>,
 }
 

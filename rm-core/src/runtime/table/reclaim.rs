@@ -64,10 +64,10 @@ const RETURNS_PER_INSERT: u64 = 2;
 /// from all shards fit in a session's send window.
 const VISITS_AT_SWEEP: usize = 256;
 
-/// Live resources count as few while they are at most `1 / LIVE_FEW` of all resources.
+/// Live resources are considered few if they make up at most `1 / LIVE_FEW` of all resources.
 const LIVE_FEW: u64 = 16;
 
-/// Maximum number of buckets that the hand advances per visit while skipping empty ones.
+/// Maximum number of empty buckets that the reclaimer's clock hand skips per visit.
 const STEPS_PER_VISIT: usize = 8;
 
 impl<T: ResourceType> Table<T> {
@@ -172,7 +172,8 @@ impl<T: ResourceType> Table<T> {
         creditors.iter().all(|&peer| host.has_room(peer))
     }
 
-    /// Advances the hand over `visits` resources of a shard.
+    /// Advances the clock hand over `visits` resources of a shard, and evicts, compacts or returns
+    /// the credit of each as needed.
     fn reclaim(&self, shard: &Mutex<Shard<T>>, visits: usize, round: &mut Round) {
         let mut returning = Vec::new();
         // These are dropped after the lock is released.
@@ -180,8 +181,8 @@ impl<T: ResourceType> Table<T> {
         let creditors;
         {
             let mut shard = shard.lock();
-            // Read this under the shard's lock, so that every compact resource has borrowed either
-            // over one of these sessions or over one that has ended.
+            // Read the sessions under the shard's lock. The credit of every compact resource was
+            // then borrowed either over one of these sessions or over one that has ended.
             creditors = self.context.routes().peers();
             let seen = shard.seen;
             let mut crowd: SmallVec<[(u32, usize); VISITS_OVER_BUDGET]> = SmallVec::new();
@@ -229,8 +230,9 @@ impl<T: ResourceType> Table<T> {
     }
 
     /// Queues the messages that return credit. No request is waiting for them, so they do not get
-    /// their own packet. They are sent with the next packet, usually the new resource's want, or by
-    /// the next sweep. A return that carries a written value is sent immediately.
+    /// their own packet. They are sent with the next packet, which is usually the request for the
+    /// newly inserted resource, or by the next sweep. A return that carries a written value is sent
+    /// immediately.
     fn return_unused(&self, returning: Vec<Arc<Resource<T>>>, shard: &Mutex<Shard<T>>) {
         if returning.is_empty() {
             return;
@@ -261,13 +263,13 @@ impl<T: ResourceType> Table<T> {
     ) -> EvictionVerdict<T::Credit> {
         let resource = match place {
             ShardEntry::Live(resource, _) => resource,
-            // At a root, a compact resource has a debtor and no creditor, so reading it would be a
-            // pointless cache miss.
+            // At a root, a compact resource has a debtor and no creditor, so it always stays.
+            // Inspecting it would only cost a CPU cache miss.
             ShardEntry::Compact(..) if round.is_root => return EvictionVerdict::Stay,
             ShardEntry::Compact(compact, _) => {
                 let former = compact.ledger.owner.creditor();
                 return if former.is_some_and(|peer| !creditors.contains(&peer)) {
-                    // Its credit was lost when that session ended.
+                    // The resource's credit was lost when the session with its creditor ended.
                     EvictionVerdict::Evict
                 } else {
                     compact.ledger.verdict(round)
@@ -386,8 +388,8 @@ fn compact_in_cell<T: ResourceType>(place: &ShardEntry<T>) -> Option<Box<Resourc
     }
 }
 
-/// Replaces a shard entry with its compact form. Returns the previous entry, which still has all
-/// its counts.
+/// Replaces a shard entry with its compact form. Returns the previous entry, which still has the
+/// resource's statistics.
 fn compact_in_shard<T: ResourceType>(
     place: &mut ShardEntry<T>,
     owner: CompactOwner<T::Credit>,
@@ -398,8 +400,8 @@ fn compact_in_shard<T: ResourceType>(
     core::mem::replace(place, compact)
 }
 
-/// Returns the cumulative counters of a resource that is being evicted or compacted, without the
-/// counts of its current state.
+/// Returns the cumulative counters of a resource that is being evicted or compacted. Gauges, such
+/// as the current number of holds, are set to zero.
 fn counted<T: ResourceType>(place: &ShardEntry<T>) -> Totals {
     Totals {
         resources: 0,

@@ -77,8 +77,8 @@ impl<T: ResourceType> ShardEntry<T> {
         }
     }
 
-    /// Returns `true` if the debtor has the given relation to the resource. This neither expands
-    /// the ledger nor counts as a use.
+    /// Returns `true` if the debtor is related to the resource as `concern` specifies (known to it,
+    /// or waiting for it). This neither expands the ledger nor counts as a use.
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         match self {
             Self::Live(resource, _) => resource.concerns(debtor, concern),
@@ -97,16 +97,17 @@ impl<T: ResourceType> ShardEntry<T> {
 /// The highest counter values of all evicted resources, which must survive their eviction.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::runtime) struct HighWaterMarks {
-    /// The fencing clock. A debtor does not keep it, because the clock is returned with the last
-    /// credit and arrives again with the next grant.
+    /// The fencing clock. A debtor does not keep this value, because it sends the clock back with
+    /// its last credit and receives it again with the next grant.
     pub(in crate::runtime) fence: u64,
     /// The ID of the last loan that was opened.
     pub(in crate::runtime) loan: LoanId,
-    /// At a root, whether a value may have been written and lost, either by a debtor of an evicted
-    /// resource or in a previous process incarnation. The shard does not record which resource was
+    /// At a root, whether a written value may have been lost, either by a debtor of an evicted
+    /// resource or by a previous process incarnation. The shard does not record which resource was
     /// affected, so the values of all its new resources are possibly stale.
     ///
-    /// At a debtor, whether a receipt was evicted. New resources then start without one.
+    /// At a debtor, whether an evicted resource had a *receipt*, which is a record of the value
+    /// last sent back to the creditor. New resources then start without a receipt.
     pub(in crate::runtime) is_doubtful: bool,
 }
 
@@ -139,7 +140,7 @@ pub(in crate::runtime) struct Shard<T: ResourceType> {
     places: HashTable<ShardEntry<T>>,
     /// The index from debtors to their resources.
     debtors: DebtorIndex,
-    /// The bucket that the reclaimer visited last.
+    /// The position of the reclaimer's clock hand, which is the bucket that it visited last.
     hand: usize,
     /// The epoch of the view that the compact resources use.
     pub(in crate::runtime) seen: u32,
@@ -184,7 +185,8 @@ impl<T: ResourceType> Shard<T> {
         Some(found.ok()?.remove().0)
     }
 
-    /// Records that these debtors are about to become known to a resource.
+    /// Records in the debtor index that these debtors are about to borrow or request the resource
+    /// `key`.
     pub(in crate::runtime) fn note_known(&mut self, key: &ResourceKey, debtors: &[PeerId]) {
         for &debtor in debtors {
             self.note(debtor, Concern::Known, key);
@@ -198,16 +200,16 @@ impl<T: ResourceType> Shard<T> {
         let places = &self.places;
         self.debtors
             .note(debtor, concern, name, places.len(), |other| {
-                // A pseudo debtor's entries are added by several threads and may not all be valid
-                // yet. Keep them until the pseudo debtor is removed.
+                // Keep a placeholder debtor's entries until that debtor is removed. Several threads
+                // add them, so some may not be valid yet.
                 other == name
                     || is_pseudo_debtor(debtor)
                     || named(places, other).any(|place| place.concerns(debtor, concern))
             });
     }
 
-    /// Removes a debtor from the index. Returns name hashes that cover all resources that know it,
-    /// for use with [`named`](Self::named).
+    /// Removes a debtor from the index. Returns the name hashes of all resources that may refer to
+    /// the debtor, for use with [`named`](Self::named).
     pub(in crate::runtime) fn forget(&mut self, debtor: PeerId) -> SmallVec<[NameHash; 5]> {
         self.debtors.remove(debtor)
     }
@@ -249,7 +251,8 @@ impl<T: ResourceType> Shard<T> {
         known.len()
     }
 
-    /// Advances the hand to the next occupied bucket. Returns `None` after `steps` empty buckets.
+    /// Advances the reclaimer's clock hand to the next occupied bucket. Returns `None` after
+    /// `steps` empty buckets.
     pub(in crate::runtime) fn next(&mut self, steps: usize) -> Option<&mut ShardEntry<T>> {
         let buckets = self.places.num_buckets();
         for _ in 0..steps.min(buckets) {
@@ -265,7 +268,8 @@ impl<T: ResourceType> Shard<T> {
         self.at(self.hand)
     }
 
-    /// Returns the hand's position, which is valid for [`at`](Self::at) until the next insertion.
+    /// Returns the position of the reclaimer's clock hand, which is valid for [`at`](Self::at)
+    /// until the next insertion.
     pub(in crate::runtime) const fn hand(&self) -> usize {
         self.hand
     }
