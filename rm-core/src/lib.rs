@@ -65,7 +65,7 @@
 //! | **credit** | [join], [subtract], [compare] and [encode] amounts, and detect [conflicts] | [`Credit`] | you, or use [`Units`] or [`Bits`] |
 //!
 //! To add a resource type, implement [`ResourceType`] and choose its [`Credit`]. The framework
-//! derives queueing, caching and recalls from the credit's arithmetic.
+//! derives queuing, caching and recalls from the credit's arithmetic.
 //! `docs/tutorial/resource-type.md` walks through an example.
 //!
 //! # Barrier pins

@@ -11,7 +11,7 @@ use crate::policy::Policy;
 /// A kind of resource, such as a read-write lock or a semaphore.
 ///
 /// A new resource type implements this trait and chooses a [`Credit`] type. The framework derives
-/// conflicts, queueing, recalls and caching from the credit's arithmetic, using the same code for
+/// conflicts, queuing, recalls and caching from the credit's arithmetic, using the same code for
 /// every type.
 ///
 /// Only the two associated types, [`ID`](Self::ID), [`NAME`](Self::NAME) and

@@ -131,15 +131,12 @@ fn read(bytes: &[u8]) -> Result<(Shares, &[u8]), Malformed> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Level {
     shares: Shares,
-    colour: Option<CompatibilityClass>,
+    class: Option<CompatibilityClass>,
 }
 
 impl Level {
     pub(crate) const fn new(shares: Shares, class: Option<CompatibilityClass>) -> Self {
-        Self {
-            shares,
-            colour: class,
-        }
+        Self { shares, class }
     }
 
     const fn with(self, shares: Shares) -> Self {
@@ -183,7 +180,7 @@ impl credit::Level<Shares> for Level {
     /// Encodes the shares, followed by the compatibility class if there is one.
     fn write(&self, out: &mut Vec<u8>) {
         self.shares.encode(out);
-        out.extend(self.colour.map(|class| class.0));
+        out.extend(self.class.map(|class| class.0));
     }
 
     fn read(bytes: &[u8]) -> Result<Self, Malformed> {
@@ -193,10 +190,7 @@ impl credit::Level<Shares> for Level {
             [class] => Some(CompatibilityClass(class)),
             _ => return Err(Malformed),
         };
-        Ok(Self {
-            shares,
-            colour: class,
-        })
+        Ok(Self { shares, class })
     }
 }
 
@@ -275,7 +269,7 @@ impl ResourceType for DlmType {
     }
 
     fn colour_of(ask: &Level) -> Option<CompatibilityClass> {
-        ask.colour
+        ask.class
     }
 
     fn in_colour(level: Level, class: CompatibilityClass) -> Level {
@@ -286,7 +280,7 @@ impl ResourceType for DlmType {
     fn access(ask: &Level, capital: &Shares) -> Access {
         let Shares { a, b } = ask.shares;
         let is_all = a >= capital.a || b >= capital.b;
-        let is_protected = ask.colour == Some(PROTECTED_READ);
+        let is_protected = ask.class == Some(PROTECTED_READ);
         if !is_all && (b == 0 || is_protected) {
             Access::Share
         } else {
@@ -302,7 +296,7 @@ impl ResourceType for DlmType {
             Mode::Ex
         } else if b >= capital.b {
             Mode::Pw
-        } else if b > 0 && ask.colour == Mode::Cw.compatibility_class() {
+        } else if b > 0 && ask.class == Mode::Cw.compatibility_class() {
             Mode::Cw
         } else if b > 0 {
             Mode::Pr

@@ -184,10 +184,10 @@ mod tests {
     fn includes_agrees_with_compatibility() {
         for one in Mode::ALL {
             for other in Mode::ALL {
-                let mut beside = Mode::ALL
+                let mut compatible = Mode::ALL
                     .into_iter()
                     .filter(|it| one.is_compatible_with(*it));
-                let is_weaker = beside.all(|it| other.is_compatible_with(it));
+                let is_weaker = compatible.all(|it| other.is_compatible_with(it));
                 assert_eq!(one.includes(other), is_weaker, "{one} and {other}");
             }
         }

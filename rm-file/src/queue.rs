@@ -31,7 +31,7 @@ impl Head {
 
     /// Blocks like `wait`, but calls `on_behind` before waiting behind another waiter.
     pub(crate) fn wait_with_callback(of: &Path, on_behind: impl Fn()) -> Self {
-        let path = beside(of);
+        let path = queue_path(of);
         let file = loop {
             let Some(file) = stand(&path, &on_behind) else {
                 break None;
@@ -59,7 +59,7 @@ impl Drop for Head {
 
 /// Returns `true` if the file `of` has waiters, so that a new request must queue behind them.
 pub(crate) fn has_waiters(of: &Path) -> bool {
-    let path = beside(of);
+    let path = queue_path(of);
     let Ok(file) = File::open(&path) else {
         return false;
     };
@@ -101,7 +101,7 @@ fn stand(path: &Path, on_behind: impl Fn()) -> Option<LockableFile> {
     Some(file)
 }
 
-fn beside(path: &Path) -> PathBuf {
+fn queue_path(path: &Path) -> PathBuf {
     let mut name = OsString::from(path);
     name.push(".wait");
     name.into()

@@ -31,7 +31,7 @@ pub(crate) struct Options {
 }
 
 /// Arguments for the optimized build, which exercises more concurrency.
-const OPTIMISED: [&str; 14] = [
+const OPTIMIZED: [&str; 14] = [
     "--profile",
     "explore",
     // Dependencies dominate the build time but not the run time.
@@ -101,7 +101,7 @@ pub(crate) fn run(
     options: &Options,
     report: &mut Report,
 ) -> Result<(), String> {
-    run_built(workspace, &OPTIMISED, options, report)
+    run_built(workspace, &OPTIMIZED, options, report)
 }
 
 fn run_built(

@@ -37,14 +37,7 @@ const TESTS: [(&str, &[&str]); 4] = [
     (
         "rm-rwlock",
         &[
-            "--lib",
-            "--",
-            "--skip",
-            "credit",
-            "--skip",
-            "fencing",
-            "--skip",
-            "leaked",
+            "--lib", "--", "--skip", "credit", "--skip", "fencing", "--skip", "leaked",
         ],
     ),
     // Making the fast path hot takes many thousands of acquires, which is too slow in Miri.

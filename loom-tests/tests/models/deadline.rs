@@ -52,9 +52,9 @@ fn a_deadline_races_the_grant() {
 }
 
 #[test]
-fn a_deadline_wakes_who_waits_for_a_holder_that_stays() {
+fn deadline_wakes_blocked_waiter() {
     check(
-        "deadline::a_deadline_wakes_who_waits_for_a_holder_that_stays",
+        "deadline::deadline_wakes_blocked_waiter",
         Bound::Full,
         || {
             let node = RwNode::root();

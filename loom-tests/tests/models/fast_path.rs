@@ -69,9 +69,9 @@ fn write(fast_path: &FastPathState, witness: &FastPathWitness) {
 }
 
 #[test]
-fn a_gate_closes_opens_and_closes_against_a_reader_who_comes_twice() {
+fn closing_and_reopening_races_repeated_reader() {
     check(
-        "fast_path::a_gate_closes_opens_and_closes_against_a_reader_who_comes_twice",
+        "fast_path::closing_and_reopening_races_repeated_reader",
         Bound::Full,
         || {
             let (fast_path, witness) = open();
@@ -96,9 +96,9 @@ fn a_gate_closes_opens_and_closes_against_a_reader_who_comes_twice() {
 }
 
 #[test]
-fn two_writers_and_a_reader_meet_in_the_gate() {
+fn two_writers_and_reader_race_on_fast_path() {
     check(
-        "fast_path::two_writers_and_a_reader_meet_in_the_gate",
+        "fast_path::two_writers_and_reader_race_on_fast_path",
         Bound::Given,
         || {
             let (fast_path, witness) = open();
@@ -123,9 +123,9 @@ fn two_writers_and_a_reader_meet_in_the_gate() {
 }
 
 #[test]
-fn the_last_reader_out_wakes_the_writer() {
+fn last_reader_to_release_wakes_writer() {
     check(
-        "fast_path::the_last_reader_out_wakes_the_writer",
+        "fast_path::last_reader_to_release_wakes_writer",
         Bound::Given,
         || {
             let (fast_path, witness) = open();
@@ -149,9 +149,9 @@ fn the_last_reader_out_wakes_the_writer() {
 }
 
 #[test]
-fn a_reader_who_turns_back_at_the_gate_wakes_the_writer_too() {
+fn reader_that_backs_off_wakes_writer() {
     check(
-        "fast_path::a_reader_who_turns_back_at_the_gate_wakes_the_writer_too",
+        "fast_path::reader_that_backs_off_wakes_writer",
         Bound::Full,
         || {
             let (fast_path, witness) = open();
@@ -174,9 +174,9 @@ fn a_reader_who_turns_back_at_the_gate_wakes_the_writer_too() {
 }
 
 #[test]
-fn a_cancelled_writer_opens_the_gate_again() {
+fn canceled_writer_reopens_fast_path() {
     check(
-        "fast_path::a_cancelled_writer_opens_the_gate_again",
+        "fast_path::canceled_writer_reopens_fast_path",
         Bound::Full,
         || {
             let (fast_path, witness) = open();
@@ -237,9 +237,9 @@ fn a_writer_excludes_readers_of_two_words() {
 }
 
 #[test]
-fn a_reader_leaves_by_its_own_word_from_another_thread() {
+fn reader_releases_its_own_word_from_another_thread() {
     check(
-        "fast_path::a_reader_leaves_by_its_own_word_from_another_thread",
+        "fast_path::reader_releases_its_own_word_from_another_thread",
         Bound::Full,
         || {
             let (fast_path, witness) = sharded();
@@ -264,9 +264,9 @@ fn a_reader_leaves_by_its_own_word_from_another_thread() {
 }
 
 #[test]
-fn the_last_of_one_word_is_not_the_last_of_all() {
+fn writer_waits_for_readers_of_all_words() {
     check(
-        "fast_path::the_last_of_one_word_is_not_the_last_of_all",
+        "fast_path::writer_waits_for_readers_of_all_words",
         Bound::Full,
         || {
             let (fast_path, witness) = open();
@@ -306,9 +306,9 @@ fn the_last_of_one_word_is_not_the_last_of_all() {
 }
 
 #[test]
-fn a_hold_that_is_shared_ends_with_its_last_guard() {
+fn shared_hold_ends_with_last_guard() {
     check(
-        "fast_path::a_hold_that_is_shared_ends_with_its_last_guard",
+        "fast_path::shared_hold_ends_with_last_guard",
         Bound::Full,
         || {
             let (fast_path, witness) = open();
@@ -330,9 +330,9 @@ fn a_hold_that_is_shared_ends_with_its_last_guard() {
 }
 
 #[test]
-fn no_two_writers_have_one_token() {
+fn writers_get_distinct_tokens() {
     check(
-        "fast_path::no_two_writers_have_one_token",
+        "fast_path::writers_get_distinct_tokens",
         Bound::Full,
         || {
             let (fast_path, witness) = open();
@@ -376,9 +376,9 @@ fn borrowed() -> Pair<FastPathRw> {
 }
 
 #[test]
-fn nobody_passes_the_gate_after_the_lease() {
+fn fast_path_is_closed_after_lease_expires() {
     check_each(
-        "fast_path::nobody_passes_the_gate_after_the_lease",
+        "fast_path::fast_path_is_closed_after_lease_expires",
         Bound::Full,
         &[Read, Write],
         |mode| {
@@ -403,9 +403,9 @@ fn nobody_passes_the_gate_after_the_lease() {
 }
 
 #[test]
-fn a_hold_by_the_gate_is_lost_with_its_lease() {
+fn fast_path_hold_is_lost_with_its_lease() {
     check(
-        "fast_path::a_hold_by_the_gate_is_lost_with_its_lease",
+        "fast_path::fast_path_hold_is_lost_with_its_lease",
         Bound::Full,
         || {
             let pair = borrowed();
@@ -425,38 +425,34 @@ fn a_hold_by_the_gate_is_lost_with_its_lease() {
 }
 
 #[test]
-fn a_hold_that_was_lost_is_shared_with_nobody() {
-    check(
-        "fast_path::a_hold_that_was_lost_is_shared_with_nobody",
-        Bound::Full,
-        || {
-            let pair = borrowed();
-            let fast_path = Local::on(pair.debtor.clone());
-            let lost = fast_path.take_cached(Read).expect("cached");
-            let also_lost = fast_path.take_cached(Read).expect("cached");
-            pair.creditor_down();
-            pair.root.domain().on_debtor_down(DEBTOR);
-            let trust = Arc::new(LeaseDeadline::until(LEASE_END));
-            pair.debtor.domain().on_creditor_up(ROOT, trust);
-            let thread = thread::spawn(move || drop(also_lost));
-            drop(pair.debtor_holds(Read));
-            let guard = fast_path.take_cached(Read).expect("borrowed again");
-            assert!(guard.is_valid(), "there is a new session");
-            assert!(!lost.is_valid(), "the old hold should remain lost");
-            join(thread);
-            drop(lost);
-            assert!(guard.is_valid(), "the new hold should be unaffected");
-            drop(guard);
-            pair.settle();
-            pair.assert_idle();
-        },
-    );
+fn lost_hold_is_never_shared() {
+    check("fast_path::lost_hold_is_never_shared", Bound::Full, || {
+        let pair = borrowed();
+        let fast_path = Local::on(pair.debtor.clone());
+        let lost = fast_path.take_cached(Read).expect("cached");
+        let also_lost = fast_path.take_cached(Read).expect("cached");
+        pair.creditor_down();
+        pair.root.domain().on_debtor_down(DEBTOR);
+        let trust = Arc::new(LeaseDeadline::until(LEASE_END));
+        pair.debtor.domain().on_creditor_up(ROOT, trust);
+        let thread = thread::spawn(move || drop(also_lost));
+        drop(pair.debtor_holds(Read));
+        let guard = fast_path.take_cached(Read).expect("borrowed again");
+        assert!(guard.is_valid(), "there is a new session");
+        assert!(!lost.is_valid(), "the old hold should remain lost");
+        join(thread);
+        drop(lost);
+        assert!(guard.is_valid(), "the new hold should be unaffected");
+        drop(guard);
+        pair.settle();
+        pair.assert_idle();
+    });
 }
 
 #[test]
-fn nobody_passes_the_gate_after_the_session() {
+fn fast_path_is_closed_after_session_ends() {
     check(
-        "fast_path::nobody_passes_the_gate_after_the_session",
+        "fast_path::fast_path_is_closed_after_session_ends",
         Bound::Full,
         || {
             let pair = borrowed();
@@ -480,9 +476,9 @@ fn nobody_passes_the_gate_after_the_session() {
 }
 
 #[test]
-fn who_was_told_of_a_loss_is_not_told_that_it_holds() {
+fn hold_is_invalid_after_loss_notification() {
     check(
-        "fast_path::who_was_told_of_a_loss_is_not_told_that_it_holds",
+        "fast_path::hold_is_invalid_after_loss_notification",
         Bound::Full,
         || {
             let pair = borrowed();
@@ -503,9 +499,9 @@ fn who_was_told_of_a_loss_is_not_told_that_it_holds() {
 }
 
 #[test]
-fn a_session_that_is_over_opens_no_gate() {
+fn ended_session_does_not_open_fast_path() {
     check(
-        "fast_path::a_session_that_is_over_opens_no_gate",
+        "fast_path::ended_session_does_not_open_fast_path",
         Bound::Full,
         || {
             let pair = Pair::<FastPathRw>::apart();
@@ -526,9 +522,9 @@ fn a_session_that_is_over_opens_no_gate() {
 }
 
 #[test]
-fn a_recall_closes_the_gate_for_good() {
+fn recall_closes_fast_path_permanently() {
     check(
-        "fast_path::a_recall_closes_the_gate_for_good",
+        "fast_path::recall_closes_fast_path_permanently",
         Bound::Given,
         || {
             let pair = borrowed();

@@ -68,8 +68,8 @@ mod loom {
 
     #[test]
     #[should_panic(expected = "thread 1 locks a mutex at loom-tests/tests/models/harness.rs")]
-    fn a_failure_tells_the_steps_that_led_there() {
-        let name = "harness::loom::a_failure_tells_the_steps_that_led_there";
+    fn failure_reports_preceding_steps() {
+        let name = "harness::loom::failure_reports_preceding_steps";
         check(name, Bound::Full, || {
             let number = Arc::new(Mutex::new(0));
             let other = Arc::clone(&number);
@@ -82,8 +82,8 @@ mod loom {
 
     #[test]
     #[should_panic(expected = "Causality violation")]
-    fn a_write_that_nothing_orders_before_the_next_holder_fails() {
-        let name = "harness::loom::a_write_that_nothing_orders_before_the_next_holder_fails";
+    fn unsynchronized_write_fails() {
+        let name = "harness::loom::unsynchronized_write_fails";
         check(name, Bound::Full, || {
             let (turn, witness) = (
                 Arc::new(AtomicU64::new(0)),
@@ -118,10 +118,10 @@ mod shuttle {
     }
 
     #[test]
-    #[should_panic(expected = "xtask shuttle harness::shuttle::a_failure_says_how_to_replay_it")]
-    fn a_failure_says_how_to_replay_it() {
+    #[should_panic(expected = "xtask shuttle harness::shuttle::failure_prints_replay_command")]
+    fn failure_prints_replay_command() {
         check(
-            "harness::shuttle::a_failure_says_how_to_replay_it",
+            "harness::shuttle::failure_prints_replay_command",
             Bound::Full,
             racy_model,
         );
@@ -133,7 +133,7 @@ mod shuttle {
         replay(LOST_UPDATE, racy_model);
     }
 
-    /// The schedule that `a_failure_says_how_to_replay_it` printed with shuttle 0.9.
+    /// The schedule that `failure_prints_replay_command` printed with shuttle 0.9.
     const LOST_UPDATE: &str = "91010989efa2d6979094b18701a00800";
 
     fn racy_model() {
@@ -157,8 +157,8 @@ mod shuttle {
     rm_shuttle,
     should_panic(expected = "together in the critical section")
 )]
-fn a_holder_who_should_not_be_inside_fails() {
-    let name = "harness::a_holder_who_should_not_be_inside_fails";
+fn conflicting_holder_fails() {
+    let name = "harness::conflicting_holder_fails";
     check(name, Bound::Full, || {
         let witness = Arc::new(Witness::<RwLocal>::default());
         let other = Arc::clone(&witness);
@@ -170,8 +170,8 @@ fn a_holder_who_should_not_be_inside_fails() {
 
 #[test]
 #[should_panic(expected = "deadlock")]
-fn a_model_that_deadlocks_fails_and_says_why() {
-    let name = "harness::a_model_that_deadlocks_fails_and_says_why";
+fn deadlocked_model_fails_with_reason() {
+    let name = "harness::deadlocked_model_fails_with_reason";
     check(name, Bound::Full, || {
         let pair = Arc::new((Mutex::new(()), Mutex::new(())));
         let other = Arc::clone(&pair);
@@ -188,7 +188,7 @@ fn a_model_that_deadlocks_fails_and_says_why() {
 }
 
 #[test]
-#[should_panic(expected = "model nobody failed")]
-fn a_model_that_is_not_its_test_s_namesake_fails() {
-    check("nobody", Bound::Full, small_model);
+#[should_panic(expected = "model misnamed failed")]
+fn model_name_must_match_test_name() {
+    check("misnamed", Bound::Full, small_model);
 }

@@ -16,28 +16,24 @@ fn read(model: &RwLocal) -> RwHeld {
 }
 
 #[test]
-fn a_conversion_hears_of_its_grant() {
-    check(
-        "holds::a_conversion_hears_of_its_grant",
-        Bound::Full,
-        || {
-            let model = RwLocal::new();
-            let (mut first, second) = (read(&model), read(&model));
-            let thread = thread::spawn(move || drop(second));
-            let all = *first.resource().capital();
-            block_on(first.convert(all)).expect("there should be no other holder");
-            assert_eq!(first.credit(), all);
-            join(thread);
-            drop(first);
-            model.assert_idle();
-        },
-    );
+fn conversion_is_woken_by_grant() {
+    check("holds::conversion_is_woken_by_grant", Bound::Full, || {
+        let model = RwLocal::new();
+        let (mut first, second) = (read(&model), read(&model));
+        let thread = thread::spawn(move || drop(second));
+        let all = *first.resource().capital();
+        block_on(first.convert(all)).expect("there should be no other holder");
+        assert_eq!(first.credit(), all);
+        join(thread);
+        drop(first);
+        model.assert_idle();
+    });
 }
 
 #[test]
-fn a_conversion_given_up_races_its_grant() {
+fn canceled_conversion_races_grant() {
     check(
-        "holds::a_conversion_given_up_races_its_grant",
+        "holds::canceled_conversion_races_grant",
         Bound::Full,
         || {
             let model = RwLocal::new();
@@ -88,8 +84,8 @@ fn a_conversion_races_the_end_of_its_session() {
 }
 
 #[test]
-fn a_holder_hears_of_who_waits() {
-    check("holds::a_holder_hears_of_who_waits", Bound::Full, || {
+fn holder_is_notified_of_waiter() {
+    check("holds::holder_is_notified_of_waiter", Bound::Full, || {
         let model = RwLocal::new();
         let held = read(&model);
         let other = model.clone();
@@ -103,9 +99,9 @@ fn a_holder_hears_of_who_waits() {
 }
 
 #[test]
-fn a_notice_that_another_took_is_waited_for_no_longer_than_the_loss() {
+fn wait_for_consumed_notice_ends_on_loss() {
     check(
-        "holds::a_notice_that_another_took_is_waited_for_no_longer_than_the_loss",
+        "holds::wait_for_consumed_notice_ends_on_loss",
         Bound::Full,
         || {
             let node = RwNode::root();
@@ -143,9 +139,9 @@ fn a_notice_races_the_release() {
 }
 
 #[test]
-fn a_node_hears_of_credit_that_leaves() {
+fn node_is_notified_of_returned_credit() {
     check(
-        "holds::a_node_hears_of_credit_that_leaves",
+        "holds::node_is_notified_of_returned_credit",
         Bound::Full,
         || {
             let pair = RwPair::default();
@@ -170,9 +166,9 @@ fn a_node_hears_of_credit_that_leaves() {
 }
 
 #[test]
-fn a_node_hears_of_credit_that_is_lost() {
+fn node_is_notified_of_lost_credit() {
     check(
-        "holds::a_node_hears_of_credit_that_is_lost",
+        "holds::node_is_notified_of_lost_credit",
         Bound::Full,
         || {
             let pair = RwPair::default();

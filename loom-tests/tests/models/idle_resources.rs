@@ -65,9 +65,9 @@ fn sweep(node: &RwNode) {
 }
 
 #[test]
-fn a_sweep_lays_down_nothing_that_somebody_has_a_handle_of() {
+fn sweep_skips_resource_with_live_handle() {
     check(
-        "idle_resources::a_sweep_lays_down_nothing_that_somebody_has_a_handle_of",
+        "idle_resources::sweep_skips_resource_with_live_handle",
         Bound::Full,
         || {
             let pair = drowsy();
@@ -90,9 +90,9 @@ fn a_sweep_lays_down_nothing_that_somebody_has_a_handle_of() {
 }
 
 #[test]
-fn a_lock_whose_handle_is_used_is_not_compacted_under_it() {
+fn lock_is_not_compacted_while_handle_is_in_use() {
     check(
-        "idle_resources::a_lock_whose_handle_is_used_is_not_compacted_under_it",
+        "idle_resources::lock_is_not_compacted_while_handle_is_in_use",
         Bound::Full,
         || {
             let pair = drowsy();
@@ -119,9 +119,9 @@ fn a_lock_whose_handle_is_used_is_not_compacted_under_it() {
 }
 
 #[test]
-fn two_who_wake_a_resource_meet_in_it() {
+fn concurrent_reactivations_share_one_resource() {
     check(
-        "idle_resources::two_who_wake_a_resource_meet_in_it",
+        "idle_resources::concurrent_reactivations_share_one_resource",
         Bound::Full,
         || {
             let pair = resting();
@@ -197,9 +197,9 @@ fn a_recall_races_the_release_of_a_compact_hold() {
 }
 
 #[test]
-fn a_compact_book_stays_in_its_cell_under_a_handle() {
+fn compact_ledger_stays_in_cell_while_handle_exists() {
     check(
-        "idle_resources::a_compact_book_stays_in_its_cell_under_a_handle",
+        "idle_resources::compact_ledger_stays_in_cell_while_handle_exists",
         Bound::Full,
         || {
             let pair = used_once();
@@ -246,9 +246,9 @@ fn a_want_races_a_sweep() {
 }
 
 #[test]
-fn nothing_that_rested_is_valid_after_its_session() {
+fn idle_credit_is_invalid_after_session_ends() {
     check(
-        "idle_resources::nothing_that_rested_is_valid_after_its_session",
+        "idle_resources::idle_credit_is_invalid_after_session_ends",
         Bound::Full,
         || {
             let pair = resting();
@@ -269,9 +269,9 @@ fn nothing_that_rested_is_valid_after_its_session() {
 }
 
 #[test]
-fn a_sweep_that_began_before_a_session_takes_nothing_of_it() {
+fn earlier_sweep_takes_nothing_from_new_session() {
     check(
-        "idle_resources::a_sweep_that_began_before_a_session_takes_nothing_of_it",
+        "idle_resources::earlier_sweep_takes_nothing_from_new_session",
         Bound::Given,
         || {
             let pair = RwPair::apart();
@@ -288,9 +288,9 @@ fn a_sweep_that_began_before_a_session_takes_nothing_of_it() {
 }
 
 #[test]
-fn a_loan_that_rests_is_taken_back_with_its_session() {
+fn idle_loan_is_reclaimed_when_session_ends() {
     check(
-        "idle_resources::a_loan_that_rests_is_taken_back_with_its_session",
+        "idle_resources::idle_loan_is_reclaimed_when_session_ends",
         Bound::Full,
         || {
             let pair = resting();
@@ -311,9 +311,9 @@ fn a_loan_that_rests_is_taken_back_with_its_session() {
 }
 
 #[test]
-fn nothing_that_rested_is_granted_after_a_shutdown() {
+fn idle_credit_is_not_granted_after_shutdown() {
     check(
-        "idle_resources::nothing_that_rested_is_granted_after_a_shutdown",
+        "idle_resources::idle_credit_is_not_granted_after_shutdown",
         Bound::Full,
         || {
             let pair = resting();
@@ -342,18 +342,18 @@ fn next_session_beside_a_sweep(pair: &RwPair) {
 }
 
 #[test]
-fn what_rested_in_a_session_does_not_wake_in_the_next() {
+fn idle_credit_is_not_restored_in_next_session() {
     check(
-        "idle_resources::what_rested_in_a_session_does_not_wake_in_the_next",
+        "idle_resources::idle_credit_is_not_restored_in_next_session",
         Bound::Full,
         || next_session_beside_a_sweep(&drowsy()),
     );
 }
 
 #[test]
-fn a_compact_cell_of_one_session_does_not_wake_in_the_next() {
+fn compact_cell_is_not_restored_in_next_session() {
     check(
-        "idle_resources::a_compact_cell_of_one_session_does_not_wake_in_the_next",
+        "idle_resources::compact_cell_is_not_restored_in_next_session",
         Bound::Full,
         || next_session_beside_a_sweep(&used_once()),
     );

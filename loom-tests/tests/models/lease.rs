@@ -26,9 +26,9 @@ fn assert_nothing_borrowed(pair: &RwPair) {
 }
 
 #[test]
-fn a_holder_is_told_when_its_lease_ran_out() {
+fn holder_is_notified_when_lease_expires() {
     check(
-        "lease::a_holder_is_told_when_its_lease_ran_out",
+        "lease::holder_is_notified_when_lease_expires",
         Bound::Full,
         || {
             let (pair, held) = holding();
@@ -46,9 +46,9 @@ fn a_holder_is_told_when_its_lease_ran_out() {
 }
 
 #[test]
-fn a_holder_is_told_when_its_session_ended() {
+fn holder_is_notified_when_session_ends() {
     check(
-        "lease::a_holder_is_told_when_its_session_ended",
+        "lease::holder_is_notified_when_session_ends",
         Bound::Full,
         || {
             let (pair, held) = holding();
@@ -63,9 +63,9 @@ fn a_holder_is_told_when_its_session_ended() {
 }
 
 #[test]
-fn nobody_is_told_that_a_hold_is_valid_after_its_lease() {
+fn hold_is_never_valid_after_lease_expires() {
     check(
-        "lease::nobody_is_told_that_a_hold_is_valid_after_its_lease",
+        "lease::hold_is_never_valid_after_lease_expires",
         Bound::Full,
         || {
             let (pair, held) = holding();
@@ -133,9 +133,9 @@ fn a_release_races_the_end_of_the_session() {
 }
 
 #[test]
-fn a_request_given_up_races_the_end_of_the_lease() {
+fn canceled_request_races_lease_expiry() {
     check(
-        "lease::a_request_given_up_races_the_end_of_the_lease",
+        "lease::canceled_request_races_lease_expiry",
         Bound::Full,
         || {
             let pair = RwPair::default();
@@ -176,9 +176,9 @@ fn a_grant_races_the_end_of_the_session() {
 // Shuttle rejects single-threaded models.
 #[cfg(rm_loom)]
 #[test]
-fn a_grant_seen_after_its_lease_is_none() {
+fn grant_observed_after_lease_expiry_is_invalid() {
     check(
-        "lease::a_grant_seen_after_its_lease_is_none",
+        "lease::grant_observed_after_lease_expiry_is_invalid",
         Bound::Full,
         || {
             let pair = RwPair::default();
@@ -193,9 +193,9 @@ fn a_grant_seen_after_its_lease_is_none() {
 }
 
 #[test]
-fn a_grant_that_comes_after_the_lease_is_no_fault_of_the_creditor() {
+fn grant_after_lease_expiry_is_not_protocol_violation() {
     check(
-        "lease::a_grant_that_comes_after_the_lease_is_no_fault_of_the_creditor",
+        "lease::grant_after_lease_expiry_is_not_protocol_violation",
         Bound::Full,
         || {
             let pair = RwPair::default();

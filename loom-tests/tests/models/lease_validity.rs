@@ -12,9 +12,9 @@ const fn at(nanos: u64) -> Time {
 }
 
 #[test]
-fn what_was_found_lost_stays_lost() {
+fn expired_lease_stays_expired() {
     check(
-        "lease_validity::what_was_found_lost_stays_lost",
+        "lease_validity::expired_lease_stays_expired",
         Bound::Full,
         || {
             let lease = Arc::new(LeaseDeadline::until(at(10)));
@@ -33,9 +33,9 @@ fn what_was_found_lost_stays_lost() {
 }
 
 #[test]
-fn two_who_ask_are_told_the_same_once_one_is_told_no() {
+fn threads_agree_once_one_observes_expiry() {
     check(
-        "lease_validity::two_who_ask_are_told_the_same_once_one_is_told_no",
+        "lease_validity::threads_agree_once_one_observes_expiry",
         Bound::Full,
         || {
             let lease = Arc::new(LeaseDeadline::until(at(10)));
@@ -55,9 +55,9 @@ fn two_who_ask_are_told_the_same_once_one_is_told_no() {
 }
 
 #[test]
-fn the_later_of_two_deadlines_stands() {
+fn later_of_two_deadlines_wins() {
     check(
-        "lease_validity::the_later_of_two_deadlines_stands",
+        "lease_validity::later_of_two_deadlines_wins",
         Bound::Full,
         || {
             let lease = Arc::new(LeaseDeadline::until(at(10)));
@@ -71,14 +71,18 @@ fn the_later_of_two_deadlines_stands() {
 }
 
 #[test]
-fn an_end_is_final() {
-    check("lease_validity::an_end_is_final", Bound::Full, || {
-        let lease = Arc::new(LeaseDeadline::until(at(10)));
-        let session = Arc::clone(&lease);
-        let thread = thread::spawn(move || session.extend(at(100)));
-        lease.end();
-        join(thread);
-        assert_eq!(lease.deadline(), None);
-        assert!(!lease.is_good(at(5)));
-    });
+fn ended_lease_stays_ended() {
+    check(
+        "lease_validity::ended_lease_stays_ended",
+        Bound::Full,
+        || {
+            let lease = Arc::new(LeaseDeadline::until(at(10)));
+            let session = Arc::clone(&lease);
+            let thread = thread::spawn(move || session.extend(at(100)));
+            lease.end();
+            join(thread);
+            assert_eq!(lease.deadline(), None);
+            assert!(!lease.is_good(at(5)));
+        },
+    );
 }

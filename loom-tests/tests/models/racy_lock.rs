@@ -73,8 +73,8 @@ impl ModelLock for RacyLock {
 }
 
 #[test]
-fn requests_alone_do_not_show_it() {
-    suite::exclusion_of_two::<RacyLock>("racy_lock::requests_alone_do_not_show_it");
+fn requests_alone_do_not_expose_race() {
+    suite::exclusion_of_two::<RacyLock>("racy_lock::requests_alone_do_not_expose_race");
 }
 
 // Loom first detects the unsynchronized visits, whereas shuttle detects the overlapping ones.

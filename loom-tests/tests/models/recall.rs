@@ -42,8 +42,8 @@ fn root_writes_while(pair: &RwPair, witness: &RwWitness, debtor: impl FnOnce() +
 }
 
 #[test]
-fn a_recall_races_a_cached_take() {
-    check("recall::a_recall_races_a_cached_take", Bound::Full, || {
+fn recall_races_cached_acquire() {
+    check("recall::recall_races_cached_acquire", Bound::Full, || {
         let (pair, witness) = (RwPair::default(), RwWitness::default());
         drop(pair.debtor_holds(Read));
         let (debtor, reader) = (pair.debtor.clone(), Arc::clone(&witness));
@@ -71,28 +71,24 @@ fn a_recall_races_a_release() {
 }
 
 #[test]
-fn a_grant_races_the_loss_of_interest() {
-    check(
-        "recall::a_grant_races_the_loss_of_interest",
-        Bound::Full,
-        || {
-            let pair = RwPair::default();
-            let asking = pair.debtor_asks(Write).expect_waiting();
-            pair.carry_up();
-            let thread = thread::spawn(move || drop(asking));
-            pair.carry_down();
-            join(thread);
-            pair.settle();
-            pair.assert_idle();
-            drop(pair.debtor_holds(Write));
-        },
-    );
+fn grant_races_cancellation() {
+    check("recall::grant_races_cancellation", Bound::Full, || {
+        let pair = RwPair::default();
+        let asking = pair.debtor_asks(Write).expect_waiting();
+        pair.carry_up();
+        let thread = thread::spawn(move || drop(asking));
+        pair.carry_down();
+        join(thread);
+        pair.settle();
+        pair.assert_idle();
+        drop(pair.debtor_holds(Write));
+    });
 }
 
 #[test]
-fn the_way_back_of_spare_credit_races_a_cached_take() {
+fn spare_credit_return_races_cached_acquire() {
     check(
-        "recall::the_way_back_of_spare_credit_races_a_cached_take",
+        "recall::spare_credit_return_races_cached_acquire",
         Bound::Full,
         || {
             let pair = RwPair::default();

@@ -39,25 +39,33 @@ fn acquires_during_shutdown(node: &RwNode) {
 }
 
 #[test]
-fn a_wind_up_races_a_request() {
-    check("shutdown::a_wind_up_races_a_request", Bound::Full, || {
-        let node = RwNode::root();
-        drop(node.ask(Write).expect_ready());
-        acquires_during_shutdown(&node);
-    });
-}
-
-#[test]
-fn a_wind_up_races_a_first_use() {
-    check("shutdown::a_wind_up_races_a_first_use", Bound::Full, || {
-        acquires_during_shutdown(&RwNode::root());
-    });
-}
-
-#[test]
-fn a_wind_up_waits_for_a_holder_and_hears_of_the_release() {
+fn graceful_shutdown_races_request() {
     check(
-        "shutdown::a_wind_up_waits_for_a_holder_and_hears_of_the_release",
+        "shutdown::graceful_shutdown_races_request",
+        Bound::Full,
+        || {
+            let node = RwNode::root();
+            drop(node.ask(Write).expect_ready());
+            acquires_during_shutdown(&node);
+        },
+    );
+}
+
+#[test]
+fn graceful_shutdown_races_first_use() {
+    check(
+        "shutdown::graceful_shutdown_races_first_use",
+        Bound::Full,
+        || {
+            acquires_during_shutdown(&RwNode::root());
+        },
+    );
+}
+
+#[test]
+fn graceful_shutdown_waits_for_release() {
+    check(
+        "shutdown::graceful_shutdown_waits_for_release",
         Bound::Full,
         || {
             let node = RwNode::root();
@@ -71,54 +79,62 @@ fn a_wind_up_waits_for_a_holder_and_hears_of_the_release() {
 }
 
 #[test]
-fn a_wind_up_finds_what_rests() {
-    check("shutdown::a_wind_up_finds_what_rests", Bound::Full, || {
-        let pair = RwPair::default();
-        drop(pair.debtor_holds(Write));
-        // A second use expands the ledger, so that the second sweep compacts it.
-        drop(
-            pair.debtor
-                .lock()
-                .try_write_cached()
-                .expect("the credit should be cached"),
-        );
-        pair.debtor.domain().sweep();
-        let sweeping = pair.debtor.clone();
-        let thread = thread::spawn(move || sweeping.domain().sweep());
-        let end = ByHand::new(shut_down_gracefully(&pair.debtor));
-        assert!(end.expect_ready().is_complete, "there should be no holders");
-        join(thread);
-        pair.settle();
-        pair.assert_idle();
-        pair.root.with_owner(|owner| {
-            assert_eq!(
-                owner.cached(),
-                owner.capital(),
-                "all credit should be back at the root"
+fn graceful_shutdown_finds_idle_resources() {
+    check(
+        "shutdown::graceful_shutdown_finds_idle_resources",
+        Bound::Full,
+        || {
+            let pair = RwPair::default();
+            drop(pair.debtor_holds(Write));
+            // A second use expands the ledger, so that the second sweep compacts it.
+            drop(
+                pair.debtor
+                    .lock()
+                    .try_write_cached()
+                    .expect("the credit should be cached"),
             );
-        });
-    });
+            pair.debtor.domain().sweep();
+            let sweeping = pair.debtor.clone();
+            let thread = thread::spawn(move || sweeping.domain().sweep());
+            let end = ByHand::new(shut_down_gracefully(&pair.debtor));
+            assert!(end.expect_ready().is_complete, "there should be no holders");
+            join(thread);
+            pair.settle();
+            pair.assert_idle();
+            pair.root.with_owner(|owner| {
+                assert_eq!(
+                    owner.cached(),
+                    owner.capital(),
+                    "all credit should be back at the root"
+                );
+            });
+        },
+    );
 }
 
 #[test]
-fn a_wind_up_races_its_time() {
-    check("shutdown::a_wind_up_races_its_time", Bound::Full, || {
-        let node = RwNode::root();
-        let held = node.ask(Write).expect_ready().expect("free");
-        let end = shut_down_gracefully(&node);
-        let now = node
-            .domain()
-            .next_deadline()
-            .expect("the shutdown should have a deadline");
-        let timer = node.clone();
-        let thread = thread::spawn(move || {
-            timer.set_clock(now);
-            timer.domain().on_deadline(now);
-        });
-        drop(held);
-        let report = block_on(end);
-        assert!(report.is_complete || report.in_the_way.len() <= 1);
-        join(thread);
-        assert_eq!(node.domain().next_deadline(), None, "no timer is left");
-    });
+fn graceful_shutdown_races_its_deadline() {
+    check(
+        "shutdown::graceful_shutdown_races_its_deadline",
+        Bound::Full,
+        || {
+            let node = RwNode::root();
+            let held = node.ask(Write).expect_ready().expect("free");
+            let end = shut_down_gracefully(&node);
+            let now = node
+                .domain()
+                .next_deadline()
+                .expect("the shutdown should have a deadline");
+            let timer = node.clone();
+            let thread = thread::spawn(move || {
+                timer.set_clock(now);
+                timer.domain().on_deadline(now);
+            });
+            drop(held);
+            let report = block_on(end);
+            assert!(report.is_complete || report.in_the_way.len() <= 1);
+            join(thread);
+            assert_eq!(node.domain().next_deadline(), None, "no timer is left");
+        },
+    );
 }

@@ -20,24 +20,20 @@ fn first_use_races(node: &RwNode, change: impl FnOnce(&RwNode) + Send + 'static)
 }
 
 #[test]
-fn a_new_resource_hears_of_the_creditor() {
-    check(
-        "table::a_new_resource_hears_of_the_creditor",
-        Bound::Full,
-        || {
-            let pair = RwPair::apart();
-            let joining = pair.clone();
-            first_use_races(&pair.debtor, move |_| joining.join());
-            let creditor = pair.debtor.with_owner(|owner| owner.creditor());
-            assert_eq!(creditor, Some(ROOT));
-        },
-    );
+fn new_resource_observes_creditor() {
+    check("table::new_resource_observes_creditor", Bound::Full, || {
+        let pair = RwPair::apart();
+        let joining = pair.clone();
+        first_use_races(&pair.debtor, move |_| joining.join());
+        let creditor = pair.debtor.with_owner(|owner| owner.creditor());
+        assert_eq!(creditor, Some(ROOT));
+    });
 }
 
 #[test]
-fn a_new_resource_hears_of_the_end_of_the_session() {
+fn new_resource_observes_session_end() {
     check(
-        "table::a_new_resource_hears_of_the_end_of_the_session",
+        "table::new_resource_observes_session_end",
         Bound::Full,
         || {
             let pair = RwPair::default();
@@ -68,9 +64,9 @@ fn a_first_request_reaches_a_creditor_that_comes_up() {
 }
 
 #[test]
-fn a_new_resource_hears_of_the_end_of_the_grace_period() {
+fn new_resource_observes_grace_period_end() {
     check(
-        "table::a_new_resource_hears_of_the_end_of_the_grace_period",
+        "table::new_resource_observes_grace_period_end",
         Bound::Full,
         || {
             let role = Role::Root {
@@ -85,9 +81,9 @@ fn a_new_resource_hears_of_the_end_of_the_grace_period() {
 }
 
 #[test]
-fn a_new_resource_hears_of_a_new_epoch() {
+fn new_resource_observes_new_epoch() {
     check(
-        "table::a_new_resource_hears_of_a_new_epoch",
+        "table::new_resource_observes_new_epoch",
         Bound::Full,
         || {
             let node = RwNode::root();
@@ -121,9 +117,9 @@ fn two_first_uses_make_one_resource() {
 }
 
 #[test]
-fn a_sweep_takes_nothing_that_is_used_and_forgets_no_number() {
+fn sweep_keeps_used_resources_and_counters() {
     check(
-        "table::a_sweep_takes_nothing_that_is_used_and_forgets_no_number",
+        "table::sweep_keeps_used_resources_and_counters",
         Bound::Full,
         || {
             let node = RwNode::root();
@@ -150,22 +146,18 @@ fn a_sweep_takes_nothing_that_is_used_and_forgets_no_number() {
 }
 
 #[test]
-fn a_sweep_loses_no_want_on_its_way_in() {
-    check(
-        "table::a_sweep_loses_no_want_on_its_way_in",
-        Bound::Full,
-        || {
-            let pair = RwPair::default();
-            // Create the resource and leave it idle.
-            drop(pair.root.lock());
-            let asking = pair.debtor_asks(Write).expect_waiting();
-            let root = pair.root.clone();
-            let thread = thread::spawn(move || root.domain().sweep());
-            pair.carry_up();
-            join(thread);
-            pair.settle();
-            drop(asking.expect_woken().expect("granted"));
-            pair.assert_idle();
-        },
-    );
+fn sweep_loses_no_incoming_want() {
+    check("table::sweep_loses_no_incoming_want", Bound::Full, || {
+        let pair = RwPair::default();
+        // Create the resource and leave it idle.
+        drop(pair.root.lock());
+        let asking = pair.debtor_asks(Write).expect_waiting();
+        let root = pair.root.clone();
+        let thread = thread::spawn(move || root.domain().sweep());
+        pair.carry_up();
+        join(thread);
+        pair.settle();
+        drop(asking.expect_woken().expect("granted"));
+        pair.assert_idle();
+    });
 }

@@ -82,9 +82,9 @@ fn a_waker_may_use_the_lock_when_its_slot_is_freed() {
 }
 
 #[test]
-fn a_waker_may_use_the_lock_when_another_takes_its_place() {
+fn waker_may_use_lock_when_replaced() {
     check(
-        "wakers::a_waker_may_use_the_lock_when_another_takes_its_place",
+        "wakers::waker_may_use_lock_when_replaced",
         Bound::Full,
         || {
             let model = RwLocal::new();
@@ -103,9 +103,9 @@ fn a_waker_may_use_the_lock_when_another_takes_its_place() {
 }
 
 #[test]
-fn a_future_that_moves_while_it_waits_is_woken_where_it_is() {
+fn moved_future_is_woken_through_latest_waker() {
     check(
-        "wakers::a_future_that_moves_while_it_waits_is_woken_where_it_is",
+        "wakers::moved_future_is_woken_through_latest_waker",
         Bound::Full,
         || {
             let model = RwLocal::new();

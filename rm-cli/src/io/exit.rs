@@ -45,7 +45,7 @@ impl Exit {
     pub(crate) const NOT_FOUND: Self = Self(127);
 
     /// Returns the code that shells use for termination by a signal: 128 plus the signal number.
-    pub(crate) fn signalled(signal: i32) -> Self {
+    pub(crate) fn signaled(signal: i32) -> Self {
         Self(u8::try_from(signal).map_or(u8::MAX, |signal| 128_u8.saturating_add(signal)))
     }
 }
@@ -189,8 +189,8 @@ mod tests {
 
     #[test]
     fn signal_exit_code_is_128_plus_signal_number() {
-        assert_eq!(Exit::signalled(9), Exit(137));
-        assert_eq!(Exit::signalled(15), Exit(143));
+        assert_eq!(Exit::signaled(9), Exit(137));
+        assert_eq!(Exit::signaled(15), Exit(143));
     }
 
     #[test]

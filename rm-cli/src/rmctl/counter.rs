@@ -52,7 +52,7 @@ pub(crate) async fn run(
         () = sleep(args.wait.unwrap_or(Duration::MAX)) => Err(timed_out(args)),
         signal = signals.next() => {
             let error = format_args!("counter '{}': interrupted; nothing was changed", readable(name));
-            Err(Failure::new(Exit::signalled(signal.as_raw()), error))
+            Err(Failure::new(Exit::signaled(signal.as_raw()), error))
         }
     };
     if args.is_change() {

@@ -64,7 +64,7 @@ pub(crate) async fn run(
     let names = acquire::in_order(&args.names)?;
     let client = tokio::select! {
         client = connect_for(endpoints, &args.wanted, output) => client?,
-        signal = wait_for_termination(&mut signals) => return Ok(Exit::signalled(signal.as_raw())),
+        signal = wait_for_termination(&mut signals) => return Ok(Exit::signaled(signal.as_raw())),
     };
     let done = hold(&client, endpoints, &names, args, &mut signals, output).await;
     client.close().await;
@@ -82,7 +82,7 @@ async fn hold(
     let mut closed = stdin::closed();
     let taken: Taken = tokio::select! {
         taken = acquire::take(client, endpoints, names, &args.wanted, output) => taken?,
-        signal = wait_for_termination(signals) => return Ok(Exit::signalled(signal.as_raw())),
+        signal = wait_for_termination(signals) => return Ok(Exit::signaled(signal.as_raw())),
         _ = &mut closed => {
             let error = "standard input closed before the locks were acquired";
             return Err(Failure::new(Exit(args.wanted.conflict_exit_code), error)

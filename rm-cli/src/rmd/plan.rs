@@ -60,7 +60,7 @@ impl ServePlan {
         let args = &settings.args;
         values::check(settings)?;
         let transport = transport(settings)?;
-        if !transport.is_open_to_strangers() {
+        if !transport.is_open_to_untrusted_peers() {
             settings.locate("listen", refuse_untrusted(&args.listen))?;
         }
         settings.locate("listen", reject_address_conflicts(&args.listen, None))?;

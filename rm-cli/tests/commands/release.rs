@@ -53,9 +53,9 @@ fn paused_holder_blocks_cooperative_release_but_not_release_now() {
     let mut holder = daemon.hold(&["x"], TELL);
     let old = fence(&holder);
     holder.signal(Signal::STOP);
-    let polite = daemon.run(&["--json", "release", "--force", "--reason", "r", "x"]);
-    assert_eq!(code(&polite), Some(1), "{}", stderr(&polite));
-    let told = &objects(&polite)[0];
+    let cooperative = daemon.run(&["--json", "release", "--force", "--reason", "r", "x"]);
+    assert_eq!(code(&cooperative), Some(1), "{}", stderr(&cooperative));
+    let told = &objects(&cooperative)[0];
     assert_eq!(told["loans"][0]["end"], "silent", "{told}");
     assert_eq!(told["free"], false);
     let left = told["loans"][0]["believed_ms"].as_u64().expect("a number");

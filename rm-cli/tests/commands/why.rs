@@ -100,7 +100,7 @@ fn why_for_selects_a_request_and_fails_if_none_matches() {
             .run(&["--json", "why", "--for", "resize", "volumes/42"]),
     )[0];
     assert_eq!(told["chain"], serde_json::json!([0]));
-    let none = night.daemon.run(&["why", "--for", "nobody", "volumes/42"]);
+    let none = night.daemon.run(&["why", "--for", "unknown", "volumes/42"]);
     assert_eq!(code(&none), Some(1));
     assert!(stderr(&none).contains("omit --for"), "{}", stderr(&none));
 }

@@ -161,7 +161,7 @@ struct Mover {
     name: usize,
     nodes: usize,
     random: Rng,
-    book: Transfers,
+    history: Transfers,
 }
 
 impl Mover {
@@ -200,9 +200,9 @@ impl Mover {
             return sleep(AGAIN).await;
         };
         for (place, mark) in places.iter().zip(&seen[2..]) {
-            let last = self.book.marks.get(place).copied().unwrap_or(0);
+            let last = self.history.marks.get(place).copied().unwrap_or(0);
             let now = number(mark).cast_unsigned();
-            let why = self.book.refused.get(&now);
+            let why = self.history.refused.get(&now);
             assert_eq!(
                 now, last,
                 "{}: was reported as failed with {why:?}",
@@ -223,10 +223,12 @@ impl Mover {
         let change = change.add(&self.turnover(), amount);
         match self.carry_out(change).await {
             Ok(()) => {
-                self.book.marks.extend(places.map(|node| (node, transfer)));
-                self.book.done.insert(transfer, (from, to, amount));
+                self.history
+                    .marks
+                    .extend(places.map(|node| (node, transfer)));
+                self.history.done.insert(transfer, (from, to, amount));
             }
-            Err(why) => drop(self.book.refused.insert(transfer, why)),
+            Err(why) => drop(self.history.refused.insert(transfer, why)),
         }
     }
 
@@ -244,7 +246,7 @@ impl Mover {
         match timeout(time_limit, change.into_future()).await {
             Ok(Ok(_)) => Ok(()),
             Err(_) | Ok(Err(CommitError::Unknown { .. })) => {
-                self.book.asked += 1;
+                self.history.asked += 1;
                 let was_done = was_done(&self.client, id).await;
                 was_done
                     .then_some(())
@@ -259,7 +261,7 @@ impl Mover {
 
     /// Compares the stored ledger with the outcomes that this client received.
     async fn check(&self) {
-        let Transfers { done, refused, .. } = &self.book;
+        let Transfers { done, refused, .. } = &self.history;
         let turnover = self
             .client
             .snapshot([&self.turnover()])
@@ -362,7 +364,7 @@ async fn money_survives(nodes: usize) {
             name,
             nodes,
             random: random.fork(),
-            book: Transfers::default(),
+            history: Transfers::default(),
         };
         movers.spawn(mover.work(Arc::clone(&is_over)));
     }
@@ -380,7 +382,7 @@ async fn money_survives(nodes: usize) {
     let mut balances: BTreeMap<_, _> = accounts(nodes).into_iter().map(|a| (a, MONEY)).collect();
     for mover in &movers {
         mover.check().await;
-        for (from, to, amount) in mover.book.done.values() {
+        for (from, to, amount) in mover.history.done.values() {
             *balances.get_mut(from).expect("an account") -= amount;
             *balances.get_mut(to).expect("an account") += amount;
         }
@@ -389,12 +391,12 @@ async fn money_survives(nodes: usize) {
     let found: BTreeMap<_, _> = seen.iter().map(|s| (s.object.clone(), number(s))).collect();
     assert_eq!(found, balances);
     let count =
-        |f: fn(&Transfers) -> usize| movers.iter().map(|mover| f(&mover.book)).sum::<usize>();
+        |f: fn(&Transfers) -> usize| movers.iter().map(|mover| f(&mover.history)).sum::<usize>();
     let (done, refused) = (
-        count(|book| book.done.len()),
-        count(|book| book.refused.len()),
+        count(|history| history.done.len()),
+        count(|history| history.refused.len()),
     );
-    let (asked, sum) = (count(|book| book.asked), found.values().sum::<i64>());
+    let (asked, sum) = (count(|history| history.asked), found.values().sum::<i64>());
     eprintln!(
         "{nodes} servers, {kills} kills: {done} transfers committed, {refused} failed, \
          {asked} queried later; the sum was {sum} in all {looks} snapshots"

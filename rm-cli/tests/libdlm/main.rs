@@ -212,9 +212,9 @@ fn malformed_packets_are_rejected_and_other_clients_are_served() {
         let answer = call(&path, packet);
         assert_eq!(answer.map(|answer| answer.code), Some(Code::Invalid as u32));
     }
-    let nobody = call(&path, &whole);
+    let response = call(&path, &whole);
     assert_eq!(
-        nobody.map(|answer| answer.code),
+        response.map(|answer| answer.code),
         Some(Code::NotFound as u32)
     );
     let output = host.run(&["dlm", "--socket", &path.display().to_string(), "ls"]);

@@ -13,10 +13,10 @@
 //! let secret = Rule::new(["anonymous"], Action::ALL)?.names(["volumes/secret"])?;
 //! let rules = Rules::new(vec![web, guest], vec![secret])?;
 //!
-//! let (nobody, key) = (Identity::anonymous(), ResourceKey::new(b"volumes/42")?);
+//! let (anonymous, key) = (Identity::anonymous(), ResourceKey::new(b"volumes/42")?);
 //! let volume = Target::Resource(TypeId(1), &key);
-//! assert!(rules.check(&nobody, Action::Read, volume).is_ok());
-//! let why_not = rules.check(&nobody, Action::Write, volume).unwrap_err();
+//! assert!(rules.check(&anonymous, Action::Read, volume).is_ok());
+//! let why_not = rules.check(&anonymous, Action::Write, volume).unwrap_err();
 //! assert_eq!(why_not.to_string(), "no [[allow]] rule lets anonymous write");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

@@ -198,7 +198,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns the extra credit to send to the creditor, either with the answer to a recall or
     /// unsolicited.
-    pub(super) fn beside(
+    pub(super) fn extra_to_return(
         &mut self,
         walk: &Walk<T::Credit, T::Level>,
         fx: &mut Effects<T>,

@@ -477,7 +477,7 @@ impl<T: ResourceType> Owner<T> {
         taken: &T::Credit,
         tail: &T::Credit,
     ) {
-        grant.colour = self.class_for(&grant.delta);
+        grant.class = self.class_for(&grant.delta);
         let delta = &grant.delta;
         walk.free = walk.free.less(taken);
         if T::LENDING == Lending::Loaned {

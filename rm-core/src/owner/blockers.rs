@@ -72,7 +72,7 @@ pub(crate) struct OwnerBlockers {
 /// Requested or held credit, together with its compatibility class.
 struct ClassedCredit<C> {
     credit: C,
-    colour: Option<CompatibilityClass>,
+    class: Option<CompatibilityClass>,
 }
 
 impl<T: ResourceType> Owner<T> {
@@ -104,7 +104,7 @@ impl<T: ResourceType> Owner<T> {
             let held = hold.asked();
             let held = ClassedCredit {
                 credit: held.clone(),
-                colour: T::colour_of(&self.level_held(held)),
+                class: T::colour_of(&self.level_held(held)),
             };
             Some(*token) != own_token
                 && !is_kin
@@ -208,13 +208,13 @@ impl<T: ResourceType> Owner<T> {
     fn asked_for(&self, level: &T::Level) -> ClassedCredit<T::Credit> {
         ClassedCredit {
             credit: level.draw(&self.capital),
-            colour: T::colour_of(level),
+            class: T::colour_of(level),
         }
     }
 
     /// Returns `true` if the two credits can never be held at the same time.
     fn exclude(&self, one: &ClassedCredit<T::Credit>, other: &ClassedCredit<T::Credit>) -> bool {
-        let are_unlike = match (one.colour, other.colour) {
+        let are_unlike = match (one.class, other.class) {
             (Some(one), Some(other)) => one != other,
             _ => false,
         };
@@ -225,7 +225,7 @@ impl<T: ResourceType> Owner<T> {
     /// by amount, or by a compatibility class that only the debtor knows.
     fn may_exclude(&self, loan: &T::Credit, asked: &ClassedCredit<T::Credit>) -> bool {
         let has_classified = || !loan.restrict(&T::coloured(&self.capital)).is_empty();
-        loan.conflicts(&asked.credit, &self.capital) || (asked.colour.is_some() && has_classified())
+        loan.conflicts(&asked.credit, &self.capital) || (asked.class.is_some() && has_classified())
     }
 
     /// Returns `true` if everything that conflicts with `other` also conflicts with `level`.

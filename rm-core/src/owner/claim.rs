@@ -66,7 +66,7 @@ pub(super) struct Orphan<C> {
 pub(super) struct SentClaim<C> {
     pub(super) epoch: u32,
     pub(super) amount: C,
-    pub(super) colour: Option<CompatibilityClass>,
+    pub(super) class: Option<CompatibilityClass>,
 }
 
 impl<T: ResourceType> Owner<T> {
@@ -197,7 +197,7 @@ impl<T: ResourceType> Owner<T> {
         orphan.claim = Some(SentClaim {
             epoch: orphan.view,
             amount: amount.clone(),
-            colour: class,
+            class,
         });
         let claim = Claim {
             epoch: orphan.view,
@@ -238,7 +238,7 @@ impl<T: ResourceType> Owner<T> {
         if name <= old {
             return Err(PeerMisbehaved::LoanRenamed);
         }
-        let (amount, class) = (claim.amount.clone(), claim.colour);
+        let (amount, class) = (claim.amount.clone(), claim.class);
         self.orphan = None;
         self.fence.observe(fence);
         let is_lost = self.borrowed.is_empty();

@@ -57,7 +57,7 @@ pub(crate) struct CompactHold<C> {
 enum CompactUpstream<C> {
     Debtor {
         learned: Learned,
-        colour: Option<CompatibilityClass>,
+        class: Option<CompatibilityClass>,
         /// The session with the creditor.
         peer: PeerId,
         loan: LoanId,
@@ -66,7 +66,7 @@ enum CompactUpstream<C> {
     },
     Root {
         learned: Learned,
-        colour: Option<CompatibilityClass>,
+        class: Option<CompatibilityClass>,
         value: Option<Arc<Value>>,
     },
     /// The common case for a root: no value, no compatibility class, and only the most recent loan
@@ -126,8 +126,7 @@ impl<C: Credit> CompactOwner<C> {
     /// Returns the compatibility class, if it was known when the owner was compacted.
     pub(crate) const fn compatibility_class(&self) -> Option<CompatibilityClass> {
         match &self.source {
-            CompactUpstream::Debtor { colour: class, .. }
-            | CompactUpstream::Root { colour: class, .. } => *class,
+            CompactUpstream::Debtor { class, .. } | CompactUpstream::Root { class, .. } => *class,
             CompactUpstream::Lent { .. } => None,
         }
     }
@@ -268,7 +267,7 @@ impl<T: ResourceType> Owner<T> {
             version: _,
             fence,
             known,
-            colour: class,
+            class,
             is_shut,
             // If set, a debtor still has revoked credit, and its loan will end soon.
             is_revoked,
@@ -310,7 +309,7 @@ impl<T: ResourceType> Owner<T> {
                 since: _,
             } => CompactUpstream::Debtor {
                 learned: *learned,
-                colour: *class,
+                class: *class,
                 peer: peer?,
                 loan,
                 limit: fence.limit(),
@@ -330,7 +329,7 @@ impl<T: ResourceType> Owner<T> {
         &self,
         mut loans: SmallVec<[CompactLoan<T::Credit>; 1]>,
     ) -> CompactOwner<T::Credit> {
-        let (learned, class, value) = (self.learned, self.colour, self.known.value.clone());
+        let (learned, class, value) = (self.learned, self.class, self.known.value.clone());
         let is_usual = |loan: &CompactLoan<_>| {
             loan.id == self.last_loan && !loan.unresponsive && loan.name == LoanName::Granted
         };
@@ -351,7 +350,7 @@ impl<T: ResourceType> Owner<T> {
             }
             _ => CompactUpstream::Root {
                 learned,
-                colour: class,
+                class,
                 value,
             },
         };
@@ -405,19 +404,19 @@ impl<T: ResourceType> Owner<T> {
             }
             CompactUpstream::Root {
                 learned,
-                colour: class,
+                class,
                 value,
             } => {
                 let mut owner =
                     Self::root(settings, capital, epoch, compact.fence, compact.last_loan);
                 owner.learned = *learned;
-                owner.colour = *class;
+                owner.class = *class;
                 owner.known.value.clone_from(value);
                 owner
             }
             CompactUpstream::Debtor {
                 learned,
-                colour: class,
+                class,
                 peer,
                 loan,
                 limit,
@@ -425,7 +424,7 @@ impl<T: ResourceType> Owner<T> {
             } => {
                 let mut owner = Self::debtor(settings, capital, compact.fence, LoanId::default());
                 owner.learned = *learned;
-                owner.colour = *class;
+                owner.class = *class;
                 owner.lend_above(compact.last_loan);
                 owner.upstream = Upstream::Debtor {
                     peer: Some(*peer),

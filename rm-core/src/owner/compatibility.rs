@@ -50,7 +50,7 @@ impl<T: ResourceType> Owner<T> {
     /// Returns the resource's current compatibility class, if this owner knows it.
     #[must_use]
     pub const fn compatibility_class(&self) -> Option<CompatibilityClass> {
-        self.colour
+        self.class
     }
 
     /// Returns `true` if any part of `credit` is subject to compatibility classes.
@@ -69,7 +69,7 @@ impl<T: ResourceType> Owner<T> {
     /// `None` if the request does not need widening.
     pub(super) fn widened(&self, ask: &T::Level) -> Option<T::Level> {
         let asked = T::colour_of(ask)?;
-        let is_other = match self.colour {
+        let is_other = match self.class {
             Some(known) => known != asked,
             None => self.has_classified(),
         };
@@ -119,7 +119,7 @@ impl<T: ResourceType> Owner<T> {
     /// Switches to the compatibility class of `ask`. All class-tagged credit must be free here, and
     /// the caller must advance the fencing counter.
     pub(super) fn reclassify(&mut self, ask: &T::Level) {
-        self.colour = T::colour_of(ask);
+        self.class = T::colour_of(ask);
     }
 
     /// Returns the level to request from the creditor on behalf of `ask`. Adds the compatibility
@@ -143,12 +143,12 @@ impl<T: ResourceType> Owner<T> {
     ///
     /// A hold of all class-tagged credit has no class, because it excludes holders of every class.
     pub(crate) fn level_held(&self, held: &T::Credit) -> T::Level {
-        level_in::<T>(held, self.colour, &self.capital)
+        level_in::<T>(held, self.class, &self.capital)
     }
 
     /// Returns the compatibility class to send along with `delta`.
     pub(super) fn class_for(&self, delta: &T::Credit) -> Option<CompatibilityClass> {
-        self.colour.filter(|_| self.is_classified(delta))
+        self.class.filter(|_| self.is_classified(delta))
     }
 
     /// Checks that incoming credit has the same compatibility class as the credit already here.
@@ -157,8 +157,8 @@ impl<T: ResourceType> Owner<T> {
         delta: &T::Credit,
         class: Option<CompatibilityClass>,
     ) -> Result<(), PeerMisbehaved> {
-        let is_known = || self.colour.is_some() || self.has_classified();
-        if self.is_classified(delta) && is_known() && class != self.colour {
+        let is_known = || self.class.is_some() || self.has_classified();
+        if self.is_classified(delta) && is_known() && class != self.class {
             return Err(PeerMisbehaved::WrongColour);
         }
         Ok(())
@@ -167,15 +167,15 @@ impl<T: ResourceType> Owner<T> {
     /// Learns the compatibility class from incoming credit.
     pub(super) fn learn_class(&mut self, delta: &T::Credit, class: Option<CompatibilityClass>) {
         if self.is_classified(delta) {
-            self.colour = class;
+            self.class = class;
         }
     }
 
     /// Forgets the compatibility class if this owner has no class-tagged credit left, or has lent
     /// all of it to one debtor. Called after credit leaves.
     pub(super) fn forget_class(&mut self) {
-        if self.colour.is_some() && !self.can_know_class() {
-            self.colour = None;
+        if self.class.is_some() && !self.can_know_class() {
+            self.class = None;
         }
     }
 
@@ -190,7 +190,7 @@ impl<T: ResourceType> Owner<T> {
 
     pub(super) fn check_class(&self) {
         assert!(
-            self.colour.is_none() || self.can_know_class(),
+            self.class.is_none() || self.can_know_class(),
             "the compatibility class may be known only while no other node can change it"
         );
     }

@@ -142,7 +142,7 @@ pub struct Owner<T: ResourceType> {
     fence: FenceClock,
     known: KnownValue,
     /// The resource's compatibility class, if known.
-    colour: Option<CompatibilityClass>,
+    class: Option<CompatibilityClass>,
     /// Whether the owner has been shut down and makes no more decisions.
     is_shut: bool,
     /// Whether the creditor has revoked the loan while debtors still have part of it. See `revoke`.
@@ -355,7 +355,7 @@ impl<T: ResourceType> Owner<T> {
             version: Version(0),
             fence,
             known: KnownValue::default(),
-            colour: None,
+            class: None,
             is_shut: false,
             is_revoked: false,
             orphan: None,

@@ -73,7 +73,7 @@ impl<T: ResourceType> Owner<T> {
         self.cached = T::Credit::empty();
         self.lent = T::Credit::empty();
         self.forget_value();
-        self.colour = None;
+        self.class = None;
         // The debtors' loans were part of the lost credit, so later returns that carry those loan
         // IDs are ignored. The debtors' fencing limits are reset too, because this owner's next
         // loan may have a lower limit.

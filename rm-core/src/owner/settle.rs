@@ -53,7 +53,7 @@ impl<T: ResourceType> Owner<T> {
             fx.decided(Decision::ExtraGranted);
             walk.free = walk.free.less(&extra);
             let grant = &mut walk.grants[index];
-            grant.colour = grant.colour.or(self.class_for(&extra));
+            grant.class = grant.class.or(self.class_for(&extra));
             grant.delta = sum(&grant.delta, &extra);
             for step in walk
                 .plans
@@ -85,12 +85,12 @@ impl<T: ResourceType> Owner<T> {
         let Some(creditor) = self.creditor().filter(|_| !self.is_orphan()) else {
             return;
         };
-        let beside = match spare {
+        let surplus = match spare {
             Spare::Return => walk.free.clone(),
-            Spare::Keep => self.beside(walk, fx),
+            Spare::Keep => self.extra_to_return(walk, fx),
         };
-        walk.free = walk.free.less(&beside);
-        let give = sum(&walk.give, &beside);
+        walk.free = walk.free.less(&surplus);
+        let give = sum(&walk.give, &surplus);
         self.give(&give, fx);
         // Drop satisfied steps. Only a grant could make them unsatisfied again, and a grant
         // replaces all steps.
@@ -264,7 +264,7 @@ impl<T: ResourceType> Owner<T> {
                 order,
                 version,
                 delta,
-                colour: class,
+                class,
                 ..
             } in mine
             {

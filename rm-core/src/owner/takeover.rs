@@ -177,7 +177,7 @@ impl<T: ResourceType> Owner<T> {
             loans.into_iter().for_each(|loan| self.inherit(loan));
         }
         self.known.value = value;
-        self.colour = class;
+        self.class = class;
         self.forget_class();
         self.bar(now, waiting);
         self.speak(now, fx);
@@ -327,7 +327,7 @@ impl<T: ResourceType> Owner<T> {
             fence: self.fence.now(),
             last_loan: self.last_loan,
             value: self.known.value.clone(),
-            colour: self.colour,
+            colour: self.class,
             waiting,
         }
     }

@@ -155,7 +155,7 @@ impl<T: ResourceType> Owner<T> {
             last_loan: _,
             fence,
             known,
-            colour: class,
+            class,
             is_shut,
             is_revoked,
             orphan,

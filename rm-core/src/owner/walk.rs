@@ -90,7 +90,7 @@ pub(super) struct PendingGrant<C> {
     pub(super) version: Version,
     pub(super) delta: C,
     /// The compatibility class of the credit in `delta`, if any of that credit has one.
-    pub(super) colour: Option<CompatibilityClass>,
+    pub(super) class: Option<CompatibilityClass>,
 }
 
 impl<C> PendingGrant<C> {
@@ -102,7 +102,7 @@ impl<C> PendingGrant<C> {
             order,
             version,
             delta,
-            colour: None,
+            class: None,
         }
     }
 }

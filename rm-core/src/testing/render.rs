@@ -70,7 +70,7 @@ fn of_steps<C: Debug>(steps: &Steps<C>, name: &dyn Fn(&Order) -> String) -> Stri
 
 fn describe_class(class: Option<CompatibilityClass>) -> String {
     class.map_or_else(String::new, |CompatibilityClass(number)| {
-        format!(" of colour {number}")
+        format!(" in class {number}")
     })
 }
 

@@ -86,7 +86,7 @@ impl Host for Narrow {
         if self.generation.load(Ordering::Relaxed) == 0 {
             return Allowance::Everything;
         }
-        let others = Rule::new(["somebody-else"], [Action::Write]).expect("a rule");
+        let others = Rule::new(["another-user"], [Action::Write]).expect("a rule");
         let rules = Rules::new(vec![others], vec![]).expect("rules");
         rules.allowance(&Identity::anonymous(), type_id, key)
     }

@@ -100,7 +100,7 @@ fn ending_a_session_visits_only_its_own_resources() {
 fn paginated_list_does_not_visit_all_resources_for_each_page() {
     let net = crowded();
     let root = net.domain(0);
-    let nobody = |_| (String::new(), NodeId::default());
+    let unnamed_peer = |_| (String::new(), NodeId::default());
     let mut names = Vec::new();
     let probes = visits(|| {
         let mut after = None;
@@ -110,7 +110,8 @@ fn paginated_list_does_not_visit_all_resources_for_each_page() {
                 after: after.take(),
                 limit: 2,
             };
-            let Answer::List { resources, more } = root.inspect(&query, &nobody, &|_, _| true)
+            let Answer::List { resources, more } =
+                root.inspect(&query, &unnamed_peer, &|_, _| true)
             else {
                 panic!("expected a list");
             };

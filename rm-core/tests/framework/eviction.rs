@@ -434,8 +434,8 @@ fn listings_and_totals_are_unchanged_for_resources_at_rest() {
                 after: None,
                 limit: 2,
             };
-            let nobody = |_| (String::new(), rm_core::id::NodeId::default());
-            net.domain(0).inspect(&query, &nobody, &|_, _| true)
+            let unnamed_peer = |_| (String::new(), rm_core::id::NodeId::default());
+            net.domain(0).inspect(&query, &unnamed_peer, &|_, _| true)
         };
         let (before, totals) = (list(&net), net.domain(1).totals());
         wake_if(is_awake, &net, "a");

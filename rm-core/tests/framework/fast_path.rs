@@ -247,9 +247,9 @@ fn fast_path_writer_downgrades_atomically() {
     writer.reduce(&READ);
     assert_eq!(held(&lock), (READ, 1));
     assert!(writer.fence() > fence);
-    let beside = read(&lock);
+    let other_reader = read(&lock);
     drop(writer);
-    drop(beside);
+    drop(other_reader);
     assert_eq!(held(&lock), (RwCredit::empty(), 0));
     drop(write(&lock));
 }

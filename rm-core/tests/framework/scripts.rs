@@ -147,8 +147,8 @@ fn promise_to_yield_ends_a_hold_and_a_group_shares_one_hold() {
     lock().play(
         "
         tree T
-        one at T: write in group g; other at T: read in group g; stranger at T: read in group h
-        expect one holds write, other holds read, stranger waits, T holds all
+        one at T: write in group g; other at T: read in group g; outsider at T: read in group h
+        expect one holds write, other holds read, outsider waits, T holds all
         ",
     );
 }

@@ -292,8 +292,8 @@ async fn noqueuebast_notifies_holders() {
         ..Callback::default()
     };
     done(&session, Call::lock("a", Mode::Pr).callback(callback)).await;
-    let polite = Flags::NOQUEUE | Flags::NOQUEUEBAST;
-    let call = Call::lock("a", Mode::Ex).flags(polite);
+    let no_queue = Flags::NOQUEUE | Flags::NOQUEUEBAST;
+    let call = Call::lock("a", Mode::Ex).flags(no_queue);
     let (refused, ()) = tokio::join!(done(&session, call), let_time_pass(&domain));
     assert_eq!(refused.status, Status::Busy);
     assert!(matches!(session.try_next(), Some(Notice::Blocking { .. })));

@@ -38,9 +38,9 @@ fn only_holder_converts_between_any_modes() {
                 .blocking()
                 .expect("there is no other holder");
             assert_eq!(guard.mode(), to, "from {from}");
-            let beside = lock.try_lock(Mode::Pr).blocking();
+            let concurrent = lock.try_lock(Mode::Pr).blocking();
             assert_eq!(
-                beside.is_ok(),
+                concurrent.is_ok(),
                 to.is_compatible_with(Mode::Pr),
                 "{from} to {to}"
             );
@@ -223,9 +223,9 @@ fn granted_class_change_persists_when_future_is_dropped() {
     drop(other);
     drop(convert);
     for mode in [Mode::Pr, Mode::Cw] {
-        let beside = lock.try_lock(mode).blocking().is_ok();
+        let concurrent = lock.try_lock(mode).blocking().is_ok();
         assert_eq!(
-            beside,
+            concurrent,
             one.mode().is_compatible_with(mode),
             "{} with {mode}",
             one.mode()

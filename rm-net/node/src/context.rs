@@ -125,7 +125,7 @@ impl NodeContext {
     /// Creates a context for another part of the same node. The contexts share their access rules
     /// and operator state.
     #[cfg(feature = "etcd")]
-    pub(crate) fn beside(other: &Self) -> Arc<Self> {
+    pub(crate) fn sharing_with(other: &Self) -> Arc<Self> {
         let context = Self {
             operators: Arc::clone(&other.operators),
             rules: Arc::clone(&other.rules),

@@ -28,7 +28,7 @@ fn only_the_requested_seat_is_recalled() {
         tree  office; Anna, Ben < office
         A at Anna: window
         B at Ben: aisle
-        settle; expect A and B hold                 # nobody waits: they are different seats
+        settle; expect A and B hold                 # neither waits: they are different seats
         C at Ben: both
         settle; expect C waits, A told of C
         A releases; B releases; settle; expect C holds

@@ -18,8 +18,8 @@ async fn concurrent_holds_follow_the_classic_compatibility_table() {
             let name = format!("{first}/{second}");
             let (held, asked) = (one.dlm_lock(&name), other.dlm_lock(&name));
             let guard = held.lock(first).await.expect("the lock is free");
-            let beside = within("the attempt completes", asked.try_lock(second)).await;
-            let is_there = beside.is_ok();
+            let concurrent = within("the attempt completes", asked.try_lock(second)).await;
+            let is_there = concurrent.is_ok();
             assert_eq!(is_there, first.is_compatible_with(second), "{name}");
             drop(guard);
         }

@@ -401,7 +401,7 @@ async fn custom_participant_applies_changes_and_can_abort_the_transaction() {
         .await
         .expect("connected");
     let [index, ledger] =
-        ["n1:index", "n2:shelf/book"].map(|name| client.object(name).expect("a name"));
+        ["n1:index", "n2:shelf/item"].map(|name| client.object(name).expect("a name"));
 
     let bad = client
         .transaction()
@@ -420,7 +420,7 @@ async fn custom_participant_applies_changes_and_can_abort_the_transaction() {
     let has = shelf.has.lock().expect("not poisoned").clone();
     assert_eq!(
         has,
-        BTreeMap::from([(b"shelf/book".to_vec(), b"good".to_vec())])
+        BTreeMap::from([(b"shelf/item".to_vec(), b"good".to_vec())])
     );
     n1.stop().await;
     n2.stop().await;
@@ -439,7 +439,7 @@ async fn participant_applies_committed_change_despite_server_disk_failure() {
         .await
         .expect("connected");
     let [own, ledger] =
-        ["n1:own", "n1:shelf/book"].map(|name| client.object(name).expect("a name"));
+        ["n1:own", "n1:shelf/item"].map(|name| client.object(name).expect("a name"));
     client
         .transaction()
         .put(&ledger, b"good")
@@ -456,7 +456,7 @@ async fn participant_applies_committed_change_despite_server_disk_failure() {
     let has = shelf.has.lock().expect("not poisoned").clone();
     assert_eq!(
         has,
-        BTreeMap::from([(b"shelf/book".to_vec(), b"good".to_vec())])
+        BTreeMap::from([(b"shelf/item".to_vec(), b"good".to_vec())])
     );
     node.stop().await;
 }

@@ -17,7 +17,7 @@ async fn certificate_identity_determines_write_access() {
     let (pki, authority) = (Pki::new(), CertificateAuthority::new("first"));
     pki.trust("ca.pem", &[&authority]);
     pki.issue("server", &authority, &["127.0.0.1"], Good::Long);
-    for name in ["writer", "reader", "stranger"] {
+    for name in ["writer", "reader", "unlisted"] {
         let uri = format!("spiffe://test/{name}");
         pki.issue(name, &authority, &[&uri], Good::Long);
     }
@@ -55,11 +55,11 @@ async fn certificate_identity_determines_write_access() {
     };
     let expected = "no [[allow]] rule of the server lets spiffe://test/reader write it";
     assert_eq!(why, expected);
-    match connect("stranger").await {
+    match connect("unlisted").await {
         Err(ConnectError::Refused { code, text, .. }) => {
             assert_eq!(code, RefuseCode::Denied);
             assert!(
-                text.contains("lets spiffe://test/stranger connect"),
+                text.contains("lets spiffe://test/unlisted connect"),
                 "{text}"
             );
         }

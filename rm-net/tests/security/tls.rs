@@ -137,8 +137,8 @@ async fn operator_is_authenticated_by_its_certificate() {
     };
     assert!(health.is_secured, "rmctl doctor relies on this flag");
     operator.close().await;
-    let nobody = TlsConfig::load(TlsFiles::default().ca(secured.pki.path("ca.pem")));
-    let transport = Transport::default().tls(nobody.expect("loaded"));
+    let no_certificate = TlsConfig::load(TlsFiles::default().ca(secured.pki.path("ca.pem")));
+    let transport = Transport::default().tls(no_certificate.expect("loaded"));
     match Operator::connect_over(&transport, endpoint, timeout).await {
         Err(ConnectError::Tls { why, .. }) => assert!(why.contains("--tls-cert"), "{why}"),
         other => panic!("{other:?}"),
@@ -149,7 +149,7 @@ async fn operator_is_authenticated_by_its_certificate() {
 async fn rejected_client_learns_what_is_wrong_with_its_certificate() {
     let secured = Secured::new().await;
     let pki = &secured.pki;
-    let untrusted = CertificateAuthority::new("stranger");
+    let untrusted = CertificateAuthority::new("untrusted");
     pki.issue("strange", &untrusted, &["spiffe://test/client"], Good::Long);
     pki.issue(
         "old",
@@ -163,11 +163,11 @@ async fn rejected_client_learns_what_is_wrong_with_its_certificate() {
         &["spiffe://test/client"],
         Good::From2100,
     );
-    pki.trust("stranger.pem", &[&untrusted]);
-    let nobody = TlsFiles::default().ca(pki.path("ca.pem"));
-    let elsewhere = TlsFiles::default().ca(pki.path("stranger.pem"));
+    pki.trust("untrusted.pem", &[&untrusted]);
+    let no_certificate = TlsFiles::default().ca(pki.path("ca.pem"));
+    let elsewhere = TlsFiles::default().ca(pki.path("untrusted.pem"));
     for (files, parts) in [
-        (nobody, ["requires a certificate", "--tls-cert"]),
+        (no_certificate, ["requires a certificate", "--tls-cert"]),
         (
             client_files(pki, "strange"),
             ["strange.pem", "--tls-client-ca"],
@@ -180,7 +180,7 @@ async fn rejected_client_learns_what_is_wrong_with_its_certificate() {
             client_files(pki, "early"),
             ["early.pem", "compare the clocks"],
         ),
-        (elsewhere, ["stranger.pem", "--tls-ca"]),
+        (elsewhere, ["untrusted.pem", "--tls-ca"]),
     ] {
         let why = secured.refusal(files).await;
         assert!(

@@ -560,7 +560,7 @@ mod in_session {
                         force: Force::Polite,
                     },
                     reason: "a flood".into(),
-                    by: "nobody".into(),
+                    by: "tester".into(),
                 };
                 bytes.extend(raw.packet(Body::Command { id, command }));
             }

@@ -180,11 +180,11 @@ fn upgradable_token_is_odd_and_reader_tokens_are_even() {
     let lock = RwLock::new(&domain(), "x");
     let before = lock.try_read_cached().expect("free").fence();
     let upgradable = lock.try_upgradable_read_cached().expect("shared");
-    let beside = lock.try_read_cached().expect("shared").fence();
-    assert_eq!((before % 2, beside % 2), (0, 0));
+    let concurrent = lock.try_read_cached().expect("shared").fence();
+    assert_eq!((before % 2, concurrent % 2), (0, 0));
     assert_eq!(upgradable.fence() % 2, 1);
     // A store that treated this token as a writer's would therefore reject the earlier reader.
-    assert!(before < upgradable.fence() && upgradable.fence() < beside);
+    assert!(before < upgradable.fence() && upgradable.fence() < concurrent);
 }
 
 #[test]

@@ -63,8 +63,8 @@ fn later_reader_waits_only_if_it_overlaps_a_waiting_writer() {
     assert!(writing.as_mut().poll(&mut cx).is_pending());
     let mut behind = pin!(file.read(55..70).into_future());
     assert!(behind.as_mut().poll(&mut cx).is_pending());
-    let mut beside = pin!(file.read(60..70).into_future());
-    assert!(beside.as_mut().poll(&mut cx).is_ready());
+    let mut disjoint = pin!(file.read(60..70).into_future());
+    assert!(disjoint.as_mut().poll(&mut cx).is_ready());
 }
 
 #[test]

@@ -396,8 +396,8 @@ const CONTRAST: &str = "
         .reduce((sum, v, at) => sum + v * [0.2126, 0.7152, 0.0722][at], 0);
     const ground = (element) => {
         for (let e = element; e; e = e.parentElement) {
-            const colour = rgb(getComputedStyle(e).backgroundColor);
-            if (colour.length === 3 || colour[3] > 0) return colour;
+            const color = rgb(getComputedStyle(e).backgroundColor);
+            if (color.length === 3 || color[3] > 0) return color;
         }
         return [255, 255, 255];
     };

@@ -7,7 +7,7 @@
 //! * Once the register has rejected a holder's token as stale, that holder is no longer valid.
 //! * After all faults have ended, every client reads and writes again, and no request waits longer
 //!   than [`WAIT_LEASES`] leases. Time during which an older request held the lock is normal
-//!   queueing and does not count.
+//!   queuing and does not count.
 //!
 //! **Validity of a hold.** A hold is valid until its release if the guard was still valid then. If
 //! its lease expired, it is valid until the last deadline that the guard reported, because the
@@ -389,7 +389,7 @@ fn judge_waits(turns: &[Turn], phases: Phases, lease: Duration, violations: &mut
     let bound = lease * WAIT_LEASES;
     for turn in turns.iter().filter(|turn| turn.asked >= phases.healed) {
         let waited = turn.waited(phases.ended);
-        // Long waits are rare, so compute the queueing time only for them.
+        // Long waits are rare, so compute the queuing time only for them.
         if Duration::from_nanos(waited) <= bound {
             continue;
         }

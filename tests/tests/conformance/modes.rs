@@ -306,7 +306,7 @@ fn dlm_b17_one_release_grants_all_compatible_requests_conversions_first() {
         N1, N2 convert to read; settle
         expect N1 and N2 and R1 and R2 and R3 wait
         W releases; settle
-        # Who holds nothing holds up nobody, and goes by its age.
+        # An empty hold blocks no request, so its conversion is ordered by age.
         expect N1 and N2 and R1 and R2 and R3 hold, granted R2 then N1 then N2
         ",
     );

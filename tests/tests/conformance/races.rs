@@ -33,7 +33,7 @@ fn dlm_f2_a_holder_that_already_downgraded_is_not_notified() {
         "
         tree T; A, B < T
         H at A: write; settle
-        R at B: read; deliver B -> T        # the recall is under way
+        R at B: read; deliver B -> T        # the recall is in flight
         H reduces to read; settle
         expect H holds read, R holds, A not recalled, H told of nobody
         ",

@@ -180,7 +180,7 @@ fn writes(node: usize, mode: Mode) -> Script {
 #[test]
 fn six_mode_values() {
     let two = &Tree::star(2);
-    let beside = Mode::ALL.into_iter().flat_map(|mode| {
+    let concurrent = Mode::ALL.into_iter().flat_map(|mode| {
         [
             vec![writes(1, Mode::Pw), takes(2, mode)],
             vec![writes(1, Mode::Ex), takes(2, mode)],
@@ -188,7 +188,7 @@ fn six_mode_values() {
             vec![writes(1, Mode::Pw), takes(2, Mode::Cr), takes(2, mode)],
         ]
     });
-    explore_all("values, root + 2", two, beside);
+    explore_all("values, root + 2", two, concurrent);
     // One holder writes twice, and others acquire and release in between.
     let twice = |mode| {
         asks(Client::at(1), mode)

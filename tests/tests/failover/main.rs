@@ -86,8 +86,8 @@ fn clients_keep_their_holds_when_roots_die() {
 }
 
 #[test]
-fn heirs_wait_only_until_all_borrowers_have_claimed_their_loans() {
-    let sum = run_all(Kind::Heirs, 30, "heirs_wait");
+fn successors_wait_only_until_all_borrowers_have_claimed_their_loans() {
+    let sum = run_all(Kind::Heirs, 30, "successors_wait");
     assert!(sum.claimed > 50 && sum.settled > 50);
 }
 

@@ -170,7 +170,7 @@ fn grant_that_crosses_a_return_costs_a_request_its_position_for_one_round_trip()
         tree T; A < T; A caches write
         R at A: read
         O at T: read                        # T asks A for a share
-        W at A: write                       # waits for R, and nobody above knows of it
+        W at A: write                       # waits for R, and no ancestor knows about it
         deliver T -> A                      # A returns a share, and asks for it again, for W
         P at T: read older than W           # T asks A for another one
         deliver A -> T; expect O holds

@@ -44,10 +44,10 @@ fn check_lock(records: &[Record<RwCredit>]) -> Result<Summary, Violation> {
 #[track_caller]
 fn assert_refused<A: Amount>(capital: &A, records: &[Record<A>], words: &[&str]) {
     let violation = check(|_| capital.clone(), records).expect_err("the history is invalid");
-    for words in words {
+    for phrase in words {
         assert!(
-            violation.what.contains(words),
-            "no {words:?} in: {violation}"
+            violation.what.contains(phrase),
+            "no {phrase:?} in: {violation}"
         );
     }
 }

@@ -39,12 +39,17 @@ fn every_holder_reads_the_latest_value() {
 
 /// Node 1 is a relay in every tree except the flat one.
 #[test]
-fn a_node_winds_up_and_the_others_go_on() {
-    run_everywhere("a_node_winds_up", &LOCK, &LOCK.write(), |simulation| {
-        simulation
-            .clients(busy_clients().writing(50))
-            .shutting_down(1, 60 * MS)
-    });
+fn node_shuts_down_gracefully_while_others_continue() {
+    run_everywhere(
+        "node_shuts_down_gracefully",
+        &LOCK,
+        &LOCK.write(),
+        |simulation| {
+            simulation
+                .clients(busy_clients().writing(50))
+                .shutting_down(1, 60 * MS)
+        },
+    );
 }
 
 #[test]

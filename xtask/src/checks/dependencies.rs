@@ -60,7 +60,7 @@ pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), Stri
 /// The part of `deny.toml` that is checked here.
 #[derive(Debug)]
 struct Rules {
-    licences: Vec<Licensee>,
+    licenses: Vec<Licensee>,
     banned: Vec<(String, String)>,
 }
 
@@ -74,16 +74,16 @@ impl Rules {
                 .ok_or(format!("[{section}] has no list `{key}`"))
         };
         let mut rules = Self {
-            licences: Vec::new(),
+            licenses: Vec::new(),
             banned: Vec::new(),
         };
-        for licence in list("licenses", "allow")? {
-            let name = licence
+        for license in list("licenses", "allow")? {
+            let name = license
                 .as_str()
-                .ok_or(format!("{licence:?} is not a license"))?;
+                .ok_or(format!("{license:?} is not a license"))?;
             rules
-                .licences
-                .push(Licensee::parse(name).map_err(|error| format!("licence {name:?}: {error}"))?);
+                .licenses
+                .push(Licensee::parse(name).map_err(|error| format!("license {name:?}: {error}"))?);
         }
         for ban in list("bans", "deny")? {
             let text = |key: &str| {
@@ -111,7 +111,7 @@ impl Rules {
 
         let mut problems = Vec::new();
         let mut refuse = |reason: String| problems.push(format!("{name} {version}: {reason}"));
-        if let Err(reason) = self.licence_allowed(package["license"].as_str()) {
+        if let Err(reason) = self.license_allowed(package["license"].as_str()) {
             refuse(reason);
         }
         if !from_crates_io && !ours {
@@ -133,22 +133,22 @@ impl Rules {
         problems
     }
 
-    fn licence_allowed(&self, licence: Option<&str>) -> Result<(), String> {
-        let Some(licence) = licence else {
+    fn license_allowed(&self, license: Option<&str>) -> Result<(), String> {
+        let Some(license) = license else {
             return Err("declares no license".into());
         };
         // Older crates write `MIT/Apache-2.0`.
-        let expression = Expression::parse_mode(licence, ParseMode::LAX)
-            .map_err(|error| format!("cannot parse license {licence:?}: {}", error.reason))?;
+        let expression = Expression::parse_mode(license, ParseMode::LAX)
+            .map_err(|error| format!("cannot parse license {license:?}: {}", error.reason))?;
         let allowed = expression.evaluate(|needed| {
-            self.licences
+            self.licenses
                 .iter()
                 .any(|allowed| allowed.satisfies(needed))
         });
         if allowed {
             Ok(())
         } else {
-            Err(format!("license {licence:?} is not allowed"))
+            Err(format!("license {license:?} is not allowed"))
         }
     }
 }
@@ -205,17 +205,17 @@ mod tests {
 
     #[test]
     fn license_expression_must_be_satisfiable_by_allowed_licenses() {
-        for (licence, passes) in [
+        for (license, passes) in [
             ("MIT OR GPL-3.0-only", true),
             ("(MIT OR Apache-2.0) AND Unicode-3.0", true),
             ("MIT AND GPL-3.0-only", false),
             ("Apache-2.0 WITH LLVM-exception", false),
             ("GPL-3.0-only", false),
-            ("no such licence", false),
+            ("no such license", false),
         ] {
             let mut package = released();
-            package["license"] = licence.into();
-            assert_eq!(problems(&package).is_empty(), passes, "{licence}");
+            package["license"] = license.into();
+            assert_eq!(problems(&package).is_empty(), passes, "{license}");
         }
     }
 

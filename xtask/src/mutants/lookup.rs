@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn a_test_is_found_by_a_part_of_its_name() {
         for command in [
-            "test --profile explore -p rm-tests --test failover -- heirs_wait",
+            "test --profile explore -p rm-tests --test failover -- successors_wait",
             "test -p rm-core --features testing --lib deadline_only_moves",
             "test -p rm-net --test crowds",
             "xtask loom --bound 2 rw::cancel_races_grant",
@@ -130,10 +130,13 @@ mod tests {
                 "rm-core has no test target `leases`",
             ),
             (
-                "test -p rm-net --test crowds heirs_wait",
-                "no test matches `heirs_wait`",
+                "test -p rm-net --test crowds successors_wait",
+                "no test matches `successors_wait`",
             ),
-            ("xtask loom heirs_wait", "no test matches `heirs_wait`"),
+            (
+                "xtask loom successors_wait",
+                "no test matches `successors_wait`",
+            ),
         ] {
             assert_eq!(checked(command), Err(error.into()), "{command}");
         }

@@ -87,8 +87,8 @@ impl Product {
     fn program(self) -> Option<PathBuf> {
         match self {
             Self::Rmd => {
-                let beside = env::current_exe().ok()?.with_file_name("rmd");
-                beside.is_file().then_some(beside)
+                let sibling = env::current_exe().ok()?.with_file_name("rmd");
+                sibling.is_file().then_some(sibling)
             }
             Self::Etcd => {
                 env::var_os("RM_ETCD").map_or_else(|| on_path("etcd"), |it| Some(it.into()))
@@ -298,12 +298,12 @@ impl Server {
         };
         match self.product {
             Product::Rmd => {
-                "lease 15 s; locks in memory; the epoch on disk, synchronised at the start".into()
+                "lease 15 s; locks in memory; the epoch on disk, synchronized at the start".into()
             }
-            Product::Etcd => format!("{place}; one member; every change synchronised before the answer; lease 60 s"),
-            Product::Redis => format!("{place}; snapshots as by default; no append-only file, so nothing is synchronised"),
+            Product::Etcd => format!("{place}; one member; every change synchronized before the answer; lease 60 s"),
+            Product::Redis => format!("{place}; snapshots as by default; no append-only file, so nothing is synchronized"),
             Product::Zookeeper => {
-                format!("{place}; one server; every change synchronised before the answer; heap at most 1,000 MB")
+                format!("{place}; one server; every change synchronized before the answer; heap at most 1,000 MB")
             }
             Product::Postgres => {
                 "locks in shared memory: nothing is written; max_locks_per_transaction = 2048 (by default 64); TCP".into()
@@ -351,13 +351,13 @@ fn etcd(dir: &Path, port: u16) -> Vec<OsString> {
 fn make_cluster(dir: &Path) -> Result<(), String> {
     let user = User::NotRoot;
     if user.changes() {
-        let nobody = Some(NOBODY);
-        std::os::unix::fs::chown(dir, nobody, nobody).map_err(failed("postgres"))?;
+        let owner = Some(NOBODY);
+        std::os::unix::fs::chown(dir, owner, owner).map_err(failed("postgres"))?;
     }
     let program = Product::Postgres.program();
     let folder = program.and_then(|it| Some(it.canonicalize().ok()?.parent()?.to_owned()));
-    let beside = folder.map(|folder| folder.join("initdb"));
-    let initdb = beside
+    let sibling = folder.map(|folder| folder.join("initdb"));
+    let initdb = sibling
         .filter(|it| it.is_file())
         .or_else(|| on_path("initdb"));
     let initdb = initdb.ok_or(

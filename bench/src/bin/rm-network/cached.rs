@@ -30,7 +30,7 @@ pub(crate) async fn run() {
 }
 
 async fn compare(ours: &RwLock) {
-    let beside = tokio::sync::RwLock::new(());
+    let baseline = tokio::sync::RwLock::new(());
     let (mut read, mut read_beside) = (Rounds::default(), Rounds::default());
     let (mut write, mut write_beside) = (Rounds::default(), Rounds::default());
     // Borrow all credit once. It stays cached afterwards.
@@ -44,7 +44,7 @@ async fn compare(ours: &RwLock) {
         read.add(spent.await, OPERATIONS);
         let spent = timed(async {
             for _ in 0..OPERATIONS {
-                drop(beside.read().await);
+                drop(baseline.read().await);
             }
         });
         read_beside.add(spent.await, OPERATIONS);
@@ -56,7 +56,7 @@ async fn compare(ours: &RwLock) {
         write.add(spent.await, OPERATIONS);
         let spent = timed(async {
             for _ in 0..OPERATIONS {
-                drop(beside.write().await);
+                drop(baseline.write().await);
             }
         });
         write_beside.add(spent.await, OPERATIONS);

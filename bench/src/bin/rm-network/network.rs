@@ -39,7 +39,7 @@ pub(crate) async fn run() {
 async fn uncached(endpoint: &str) {
     let client = Client::connect(endpoint).await.expect("connected");
     let mut raw = Raw::start().await;
-    let (mut ours, mut beside) = (Rounds::default(), Rounds::default());
+    let (mut ours, mut baseline) = (Rounds::default(), Rounds::default());
     for round in 0..ROUNDS {
         let spent = timed(async {
             for n in 0..OPERATIONS {
@@ -53,12 +53,12 @@ async fn uncached(endpoint: &str) {
                 raw.round_trip().await;
             }
         });
-        beside.add(spent.await, OPERATIONS);
+        baseline.add(spent.await, OPERATIONS);
     }
     line(
         "first read of a lock; raw round trip",
         ours.median(),
-        beside.median(),
+        baseline.median(),
     );
     client.close().await;
 }
@@ -69,7 +69,7 @@ async fn hand_over(endpoint: &str) {
     let b = Client::connect(endpoint).await.expect("connected");
     let locks = [a.rw_lock("hand-over"), b.rw_lock("hand-over")];
     let mut raw = Raw::start().await;
-    let (mut ours, mut beside) = (Rounds::default(), Rounds::default());
+    let (mut ours, mut baseline) = (Rounds::default(), Rounds::default());
     for _ in 0..ROUNDS {
         let spent = timed(async {
             for n in 0..OPERATIONS {
@@ -82,12 +82,12 @@ async fn hand_over(endpoint: &str) {
                 raw.round_trip().await;
             }
         });
-        beside.add(spent.await, OPERATIONS);
+        baseline.add(spent.await, OPERATIONS);
     }
     line(
         "write taken from another client; raw round trip",
         ours.median(),
-        beside.median(),
+        baseline.median(),
     );
     a.close().await;
     b.close().await;

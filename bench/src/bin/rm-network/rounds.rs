@@ -29,12 +29,12 @@ pub(crate) async fn timed<F: Future>(f: F) -> Duration {
 }
 
 /// Prints our time, the baseline and their ratio.
-pub(crate) fn line(what: &str, ours: f64, beside: f64) {
+pub(crate) fn line(what: &str, ours: f64, baseline: f64) {
     println!(
         "{what:<50} {:>12} {:>12} {:>7.2}",
         text(ours),
-        text(beside),
-        ours / beside
+        text(baseline),
+        ours / baseline
     );
 }
 

@@ -71,7 +71,7 @@ pub(crate) async fn run(
     let copied = tokio::select! {
         copied = copied => copied,
         signal = signals.next() => {
-            let exit = Exit::signalled(signal.as_raw());
+            let exit = Exit::signaled(signal.as_raw());
             Err(Failure::new(exit, "interrupted: no backup was written"))
         }
     };

@@ -70,7 +70,7 @@ pub(crate) async fn run(args: &DemoArgs, output: Output) -> Result<Exit, Failure
     })?;
     let verdict = tokio::select! {
         verdict = perform(args, dir.path(), output) => verdict.map(Ok),
-        signal = signals.next() => Ok(Err(Exit::signalled(signal.as_raw()))),
+        signal = signals.next() => Ok(Err(Exit::signaled(signal.as_raw()))),
     };
     remove(dir).await;
     match verdict? {

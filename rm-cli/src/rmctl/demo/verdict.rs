@@ -97,7 +97,7 @@ impl Verdict {
             self.cached_acquires,
             self.writer_wait_ms_max
         );
-        let (style, judgement) = match self.verdict {
+        let (style, judgment) = match self.verdict {
             "ok" => (
                 GOOD,
                 "OK: nothing was violated, no update was lost, and all credit is back at the server."
@@ -113,7 +113,7 @@ impl Verdict {
                 ),
             ),
         };
-        let mut lines = vec![work, format!("{style}{judgement}{PLAIN}")];
+        let mut lines = vec![work, format!("{style}{judgment}{PLAIN}")];
         lines.extend(self.described.iter().map(|what| format!("  {what}")));
         lines.join("\n")
     }

@@ -193,7 +193,7 @@ fn send(group: Pid, signal: Signal) {
 fn exit_of(status: ExitStatus) -> Exit {
     match (status.code(), status.signal()) {
         (Some(code), _) => Exit(code as u8),
-        (None, Some(signal)) => Exit::signalled(signal),
+        (None, Some(signal)) => Exit::signaled(signal),
         (None, None) => Exit::SYSTEM,
     }
 }

@@ -80,7 +80,7 @@ pub(crate) async fn run(
     if args.file {
         let taken = tokio::select! {
             taken = files::FileGuards::take(&target.names, args) => Taken::from(taken?),
-            signal = wait_for_termination(&mut signals) => return Ok(Exit::signalled(signal.as_raw())),
+            signal = wait_for_termination(&mut signals) => return Ok(Exit::signaled(signal.as_raw())),
         };
         let command = &target.command;
         return child::run(
@@ -95,7 +95,7 @@ pub(crate) async fn run(
     }
     let client = tokio::select! {
         client = connect_for(endpoints, &args.wanted, output) => client?,
-        signal = wait_for_termination(&mut signals) => return Ok(Exit::signalled(signal.as_raw())),
+        signal = wait_for_termination(&mut signals) => return Ok(Exit::signaled(signal.as_raw())),
     };
     let done = run_over(&client, endpoints, &target, args, &mut signals, output).await;
     // Return the locks immediately, even if the command failed.
@@ -113,7 +113,7 @@ async fn run_over(
 ) -> Result<Exit, Failure> {
     let taken: Taken = tokio::select! {
         taken = acquire::take(client, endpoints, &target.names, &args.wanted, output) => taken?,
-        signal = wait_for_termination(signals) => return Ok(Exit::signalled(signal.as_raw())),
+        signal = wait_for_termination(signals) => return Ok(Exit::signaled(signal.as_raw())),
     };
     // If the connection has just broken, only the remaining lease time is known.
     let lease = client.lease().or(taken.valid_for()).unwrap_or_default();

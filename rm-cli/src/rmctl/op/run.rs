@@ -60,7 +60,7 @@ pub(super) async fn run(
     let endpoints = servers.as_deref().unwrap_or(endpoints);
     let client = tokio::select! {
         client = connect_as(endpoints, name) => client?,
-        signal = wait_for_termination(&mut signals) => return Ok(Exit::signalled(signal.as_raw())),
+        signal = wait_for_termination(&mut signals) => return Ok(Exit::signaled(signal.as_raw())),
     };
     let mut run = OperationRun {
         endpoints,
@@ -110,7 +110,7 @@ impl OperationRun<'_> {
     async fn begin_and_execute(&mut self) -> Result<Exit, Failure> {
         let prepared = tokio::select! {
             prepared = LockedOperation::acquire(self.request()) => prepared?,
-            signal = wait_for_termination(&mut self.signals) => return Ok(Exit::signalled(signal.as_raw())),
+            signal = wait_for_termination(&mut self.signals) => return Ok(Exit::signaled(signal.as_raw())),
         };
         let id = prepared.id();
         let mut recording = std::pin::pin!(prepared.record());
@@ -128,7 +128,7 @@ impl OperationRun<'_> {
         if let Ok(operation) = recorded {
             self.retract(operation).await;
         }
-        Ok(Exit::signalled(signal.as_raw()))
+        Ok(Exit::signaled(signal.as_raw()))
     }
 
     async fn execute(&mut self, operation: Operation) -> Result<Exit, Failure> {

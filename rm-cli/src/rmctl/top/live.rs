@@ -89,7 +89,7 @@ pub(super) async fn run(sampler: Sampler, duration: Duration) -> Result<Exit, Fa
                 }
                 KeyAction::Nothing
             }
-            signal = signals.next() => break Ok(Exit::signalled(signal.as_raw())),
+            signal = signals.next() => break Ok(Exit::signaled(signal.as_raw())),
         };
         // If the command queue is full, the key press is dropped.
         let _ = match act {

@@ -226,7 +226,7 @@ async fn interruptible<T>(
     };
     let aborted = || {
         let error = format!("interrupted: transaction {id} was aborted, and nothing was done");
-        Failure::new(Exit::signalled(signal.as_raw()), error)
+        Failure::new(Exit::signaled(signal.as_raw()), error)
     };
     if !admin.has_connected(coordinator) {
         // The runtime has one thread, so the transaction cannot be sent before it is dropped here.

@@ -47,7 +47,7 @@ pub(super) struct HttpReply {
 
 /// The body of an error response: what is wrong, and how to fix it.
 #[derive(Serialize)]
-struct Complaint<'a> {
+struct ErrorBody<'a> {
     error: &'a str,
     hint: &'a str,
 }
@@ -81,7 +81,7 @@ impl HttpReply {
     }
 
     pub(super) fn refuse(status: StatusCode, error: &str, hint: &str) -> Self {
-        Self::json(status, &Complaint { error, hint })
+        Self::json(status, &ErrorBody { error, hint })
     }
 }
 

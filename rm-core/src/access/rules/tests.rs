@@ -170,8 +170,8 @@ fn invalid_rule_sets_are_rejected() {
 
 #[test]
 fn rule_with_empty_or_oversized_list_is_rejected() {
-    let nobody = Rule::new([""; 0], [Action::Read]);
-    assert_eq!(nobody, Err(BadRule::Empty { key: "who" }));
+    let no_identities = Rule::new([""; 0], [Action::Read]);
+    assert_eq!(no_identities, Err(BadRule::Empty { key: "who" }));
     assert_eq!(Rule::new(["a"], []), Err(BadRule::Empty { key: "what" }));
     let crowd = Rule::new((0..=ENTRIES_MAX).map(|n| n.to_string()), [Action::Read]);
     assert_eq!(crowd, Err(BadRule::TooMany { key: "who" }));

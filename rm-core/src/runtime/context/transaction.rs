@@ -57,10 +57,10 @@ use crate::id::{Class, Order};
 /// }
 /// ```
 #[derive(Clone)]
-pub struct Transaction(Arc<ProcessBound<LabelledTransaction>>);
+pub struct Transaction(Arc<ProcessBound<LabeledTransaction>>);
 
 /// A transaction together with the label that this handle assigns to it.
-struct LabelledTransaction {
+struct LabeledTransaction {
     label: Box<str>,
     context: Arc<DomainContext>,
     state: Arc<TransactionState>,
@@ -74,14 +74,14 @@ impl Transaction {
 
     fn born(context: &Arc<DomainContext>, born: Order, label: &str) -> Self {
         let (timers, probes) = (&context.timers, &context.probes);
-        Self::bind(LabelledTransaction {
+        Self::bind(LabeledTransaction {
             label: label.into(),
             context: Arc::clone(context),
             state: TransactionState::new(born, timers, probes),
         })
     }
 
-    fn bind(transaction: LabelledTransaction) -> Self {
+    fn bind(transaction: LabeledTransaction) -> Self {
         let owner = transaction.context.process;
         Self(Arc::new(ProcessBound::owned_by(owner, transaction)))
     }
@@ -89,7 +89,7 @@ impl Transaction {
     /// Sets a human-readable label, which is used for every request that has no label of its own.
     #[must_use]
     pub fn label(self, label: impl Into<String>) -> Self {
-        Self::bind(LabelledTransaction {
+        Self::bind(LabeledTransaction {
             label: label.into().into(),
             context: Arc::clone(&self.0.context),
             state: Arc::clone(&self.0.state),
@@ -104,7 +104,7 @@ impl Transaction {
     /// Drop this transaction's guards first. Otherwise the next attempt will wait for them.
     #[must_use]
     pub fn retry(&self) -> Self {
-        let LabelledTransaction { label, context, .. } = &**self.0;
+        let LabeledTransaction { label, context, .. } = &**self.0;
         let next = context.next_order(Class::New, Duration::ZERO);
         let stamp = self.state().born.stamp;
         Self::born(context, Order { stamp, ..next }, label)

@@ -93,7 +93,7 @@ impl World {
                 u32::from(client.next) << 16 | (client.phase as u32) << 1 | u32::from(is_alone),
             );
             scratch.add(client.holds.number());
-            scratch.add(number_of(client.colour));
+            scratch.add(number_of(client.class));
             if plan.clocks == FenceHashing::Kept {
                 scratch.add_long(client.fence);
             }

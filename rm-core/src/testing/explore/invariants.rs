@@ -132,7 +132,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
                 continue;
             }
             for (other_index, other) in world.clients.iter().enumerate().skip(index + 1) {
-                let (of_one, of_other) = (one.colour, other.colour);
+                let (of_one, of_other) = (one.class, other.class);
                 let (one, other) = (store.credit(one.holds), store.credit(other.holds));
                 if one.conflicts(other, &plan.capital) || differ(of_one, of_other) {
                     return Err(Fault(format!(
@@ -200,7 +200,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
             } => is_classified(delta).then_some(*class),
             _ => None,
         });
-        let held = self.world.clients.iter().map(|client| client.colour);
+        let held = self.world.clients.iter().map(|client| client.class);
         let held = held.filter(Option::is_some);
         let mut classes = known.chain(sent).chain(held);
         let first = classes.next();
@@ -238,10 +238,10 @@ impl<'a, T: ResourceType> Checked<'a, T> {
             let (need, try_only) = match &plan.clients[index].steps[step] {
                 Step::Acquire {
                     ask,
-                    colour: class,
+                    class,
                     try_only,
                 } => (self.reckoned(ask, *class), *try_only),
-                Step::Convert { to, colour: class } => {
+                Step::Convert { to, class } => {
                     let has = T::Level::of(store.credit(client.holds));
                     (self.reckoned(to, *class).beyond(&has), false)
                 }

@@ -65,10 +65,8 @@ impl<T: ResourceType> Plan<T> {
         step: usize,
     ) -> (&T::Credit, Option<CompatibilityClass>) {
         match &self.clients[client].steps[step] {
-            Step::Acquire {
-                ask, colour: class, ..
-            } => (ask, *class),
-            Step::Convert { to, colour: class } => (to, *class),
+            Step::Acquire { ask, class, .. } => (ask, *class),
+            Step::Convert { to, class } => (to, *class),
             Step::Cancel
             | Step::Reduce { .. }
             | Step::Release
@@ -126,7 +124,7 @@ impl<T: ResourceType> Plan<T> {
         match &self.clients[client].steps[step] {
             Step::Acquire {
                 ask,
-                colour: class,
+                class,
                 try_only,
             } => {
                 let ask = level::<T>(ask, *class);
@@ -140,7 +138,7 @@ impl<T: ResourceType> Plan<T> {
                 let is_there = owner.cancel(now, token, fx);
                 assert!(is_there, "the waiting request or conversion exists");
             }
-            Step::Convert { to, colour: class } => {
+            Step::Convert { to, class } => {
                 let order = self.order(client, step);
                 let to = level::<T>(to, *class);
                 owner.convert(now, Conversion::new(token, order, to), fx);

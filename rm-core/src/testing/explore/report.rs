@@ -110,10 +110,8 @@ impl<T: ResourceType> Plan<T> {
             return format!("an unknown request {order}");
         };
         let (ask, class) = match &self.clients[place.client].steps[place.step] {
-            Step::Acquire {
-                ask, colour: class, ..
-            } => (ask, *class),
-            Step::Convert { to, colour: class } => (to, *class),
+            Step::Acquire { ask, class, .. } => (ask, *class),
+            Step::Convert { to, class } => (to, *class),
             Step::GracefulShutdown => {
                 let client = self.client_name(place.client);
                 return format!("{client}'s shutdown (#{})", order.seq);
@@ -197,7 +195,7 @@ impl<T: ResourceType> Plan<T> {
                 let what = match &self.clients[client].steps[state.step()] {
                     Step::Acquire {
                         ask,
-                        colour: class,
+                        class,
                         try_only,
                     } => {
                         let verb = if *try_only { "tries" } else { "asks for" };
@@ -207,7 +205,7 @@ impl<T: ResourceType> Plan<T> {
                         "cancels, but was already granted".into()
                     }
                     Step::Cancel => "cancels".into(),
-                    Step::Convert { to, colour: class } => {
+                    Step::Convert { to, class } => {
                         format!("converts to {} {to:?}", mode::<T>(to, *class, self))
                     }
                     Step::Reduce { keep } => {

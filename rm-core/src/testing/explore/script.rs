@@ -102,13 +102,13 @@ impl Tree {
 pub(super) enum Step<C> {
     Acquire {
         ask: C,
-        colour: Option<CompatibilityClass>,
+        class: Option<CompatibilityClass>,
         try_only: bool,
     },
     Cancel,
     Convert {
         to: C,
-        colour: Option<CompatibilityClass>,
+        class: Option<CompatibilityClass>,
     },
     Reduce {
         keep: C,
@@ -141,7 +141,7 @@ impl<C> Client<C> {
     pub fn acquire(self, ask: C) -> Self {
         self.then(Step::Acquire {
             ask,
-            colour: None,
+            class: None,
             try_only: false,
         })
     }
@@ -152,7 +152,7 @@ impl<C> Client<C> {
     pub fn try_acquire(self, ask: C) -> Self {
         self.then(Step::Acquire {
             ask,
-            colour: None,
+            class: None,
             try_only: true,
         })
     }
@@ -161,7 +161,7 @@ impl<C> Client<C> {
     /// continues at the release.
     #[must_use]
     pub fn convert(self, to: C) -> Self {
-        self.then(Step::Convert { to, colour: None })
+        self.then(Step::Convert { to, class: None })
     }
 
     /// Appends a step that reduces the hold to `keep`, or to an equal amount if units are
@@ -221,9 +221,7 @@ impl<C> Client<C> {
     #[must_use]
     pub fn in_class(mut self, of: CompatibilityClass) -> Self {
         match self.steps.last_mut() {
-            Some(Step::Acquire { colour: class, .. } | Step::Convert { colour: class, .. }) => {
-                *class = Some(of)
-            }
+            Some(Step::Acquire { class, .. } | Step::Convert { class, .. }) => *class = Some(of),
             _ => panic!("only an acquire or convert step can have a compatibility class"),
         }
         self
@@ -286,10 +284,8 @@ impl<C> Client<C> {
     /// Returns every amount of credit that the script requests, with its compatibility class.
     pub(super) fn asks(&self) -> impl Iterator<Item = (&C, Option<CompatibilityClass>)> {
         self.steps.iter().filter_map(|step| match step {
-            Step::Acquire {
-                ask, colour: class, ..
-            } => Some((ask, *class)),
-            Step::Convert { to, colour: class } => Some((to, *class)),
+            Step::Acquire { ask, class, .. } => Some((ask, *class)),
+            Step::Convert { to, class } => Some((to, *class)),
             Step::Reduce { keep } => Some((keep, None)),
             Step::Cancel
             | Step::Release

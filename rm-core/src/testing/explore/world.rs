@@ -45,7 +45,7 @@ pub(super) struct ClientState {
     /// The credit that the client holds.
     pub(super) holds: CreditId,
     /// The compatibility class of the client's hold.
-    pub(super) colour: Option<CompatibilityClass>,
+    pub(super) class: Option<CompatibilityClass>,
     /// The fencing token of the client's hold.
     pub(super) fence: u64,
 }
@@ -106,7 +106,7 @@ impl World {
             phase: Phase::Idle,
             is_alone: false,
             holds: CreditId::EMPTY,
-            colour: None,
+            class: None,
             fence: 0,
         };
         Self {
@@ -198,7 +198,7 @@ impl World {
             self.note_contention(index);
         }
         let client = &mut self.clients[index];
-        let (holds, class) = (client.holds, client.colour);
+        let (holds, class) = (client.holds, client.class);
         client.next += 1;
         match (what, phase) {
             (Step::Acquire { .. }, _) => client.phase = Phase::Waiting,
@@ -229,7 +229,7 @@ impl World {
         if let Step::Reduce { keep } = what {
             let keep = T::Level::of(keep).draw(store.credit(holds));
             let client = &mut self.clients[index];
-            client.colour = kept::<T>(class, &keep, &plan.capital);
+            client.class = kept::<T>(class, &keep, &plan.capital);
             (client.holds, client.fence) = (store.keep_credit(&keep), outcome.fence);
         }
         Ok((script.place, outcome))
@@ -325,7 +325,7 @@ impl World {
         let client = &mut self.clients[index];
         client.phase = Phase::Holding;
         client.holds = granted;
-        client.colour = class;
+        client.class = class;
         client.fence = fence;
         Ok(())
     }
@@ -407,7 +407,7 @@ impl World {
         let client = &mut self.clients[index];
         client.phase = phase;
         let holds = core::mem::replace(&mut client.holds, CreditId::EMPTY);
-        let mode = (holds, client.colour.take());
+        let mode = (holds, client.class.take());
         let fence = core::mem::take(&mut client.fence);
         match self.ended.binary_search_by_key(&mode, |&(mode, _)| mode) {
             Ok(place) => self.ended[place].1 = fence.max(self.ended[place].1),

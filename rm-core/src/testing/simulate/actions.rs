@@ -57,7 +57,7 @@ pub(super) struct Client<'a, T: ResourceType> {
     /// The held credit, which is empty if the client has no hold.
     pub(super) holds: T::Credit,
     /// The compatibility class of the hold.
-    pub(super) colour: Option<CompatibilityClass>,
+    pub(super) class: Option<CompatibilityClass>,
     fence: u64,
     /// The remaining hold time after a conversion.
     hold_left: u64,
@@ -86,7 +86,7 @@ impl<'a, T: ResourceType> Client<'a, T> {
             group: 0,
             passed: 0,
             holds: T::Credit::empty(),
-            colour: None,
+            class: None,
             fence: 0,
             hold_left: 0,
             told: false,
@@ -95,7 +95,7 @@ impl<'a, T: ResourceType> Client<'a, T> {
 
     /// Returns the held credit and its compatibility class.
     pub(super) fn mode(&self) -> (T::Credit, Option<CompatibilityClass>) {
-        (self.holds.clone(), self.colour)
+        (self.holds.clone(), self.class)
     }
 
     /// Returns `true` if the client is waiting for the request identified by `order`.
@@ -300,7 +300,7 @@ impl<T: ResourceType> World<'_, T> {
             return Ok(());
         }
         let class = T::colour_of(&to);
-        if (class.is_none() || class == self.clients[client].colour)
+        if (class.is_none() || class == self.clients[client].class)
             && let Some(keep) = to.draw_all(&holds)
         {
             return self.reduce(client, keep);
@@ -323,12 +323,12 @@ impl<T: ResourceType> World<'_, T> {
         self.note(|world| format!("{} reduces to {to:?}", world.client_name(client)));
         let state = &self.clients[client];
         let (node, holds, left) = (state.node as usize, state.holds.clone(), state.hold_left);
-        let class = kept::<T>(state.colour, &to, &self.plan.capital);
+        let class = kept::<T>(state.class, &to, &self.plan.capital);
         self.oracle.on_end(state.mode(), state.fence);
         self.oracle.on_reduce((to.clone(), class))?;
         self.use_up(&holds.less(&to))?;
         self.clients[client].holds = to.clone();
-        self.clients[client].colour = class;
+        self.clients[client].class = class;
         self.enter(client, Phase::Holding);
         self.schedule_client(client, left, Act::Release);
         let (token, cause) = (self.token(client), self.cause(client));
@@ -377,7 +377,7 @@ impl<T: ResourceType> World<'_, T> {
     fn end_hold(&mut self, client: usize) -> T::Credit {
         let state = &mut self.clients[client];
         let holds = core::mem::replace(&mut state.holds, T::Credit::empty());
-        let class = state.colour.take();
+        let class = state.class.take();
         self.oracle.on_end((holds.clone(), class), state.fence);
         holds
     }
@@ -420,7 +420,7 @@ impl<T: ResourceType> World<'_, T> {
         self.use_up(&before.less(&holds))?;
         self.oracle.on_grant((holds.clone(), class), fence)?;
         let state = &mut self.clients[client];
-        (state.holds, state.colour, state.fence) = (holds.clone(), class, fence);
+        (state.holds, state.class, state.fence) = (holds.clone(), class, fence);
         self.check_value(client)?;
         self.note_bypasses(client)?;
         self.note_wait(client, hops)?;

@@ -22,7 +22,7 @@ const CLASSES_MAX: usize = 2;
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Ask<C> {
     credit: C,
-    colour: Option<CompatibilityClass>,
+    class: Option<CompatibilityClass>,
     /// The human-readable name of the mode.
     mode: &'static str,
 }
@@ -36,16 +36,16 @@ impl<C: Credit> fmt::Debug for Ask<C> {
 impl<C: Credit> Ask<C> {
     /// Returns the request as a level.
     pub(super) fn level<T: ResourceType<Credit = C>>(&self) -> T::Level {
-        level::<T>(&self.credit, self.colour)
+        level::<T>(&self.credit, self.class)
     }
 
     fn conflicts(&self, other: &Self, capital: &C) -> bool {
-        self.credit.conflicts(&other.credit, capital) || differ(self.colour, other.colour)
+        self.credit.conflicts(&other.credit, capital) || differ(self.class, other.class)
     }
 
     /// Applies this request's compatibility class to the client's most recent step.
     fn tint(&self, client: Client<C>) -> Client<C> {
-        match self.colour {
+        match self.class {
             Some(class) => client.in_colour(class),
             None => client,
         }
@@ -67,7 +67,7 @@ pub(super) fn asks<T: ResourceType>(
         for class in core::iter::once(None).chain(classes.map(|&class| Some(class))) {
             asks.push(Ask {
                 credit: credit.clone(),
-                colour: class,
+                class,
                 mode: T::mode_name(&level::<T>(credit, class), capital),
             });
         }

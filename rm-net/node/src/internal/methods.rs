@@ -135,7 +135,7 @@ pub trait TransportExt {
     fn knows_callers(&self) -> bool;
 
     /// Returns `true` if a server may listen on addresses other than loopback.
-    fn is_open_to_strangers(&self) -> bool;
+    fn is_open_to_untrusted_peers(&self) -> bool;
 }
 
 impl TransportExt for Transport {
@@ -143,8 +143,8 @@ impl TransportExt for Transport {
         Self::knows_callers(self)
     }
 
-    fn is_open_to_strangers(&self) -> bool {
-        Self::is_open_to_strangers(self)
+    fn is_open_to_untrusted_peers(&self) -> bool {
+        Self::is_open_to_untrusted_peers(self)
     }
 }
 

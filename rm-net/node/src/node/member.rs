@@ -250,7 +250,7 @@ impl ClusterMember {
             node: NodeId::of_name(plan.name.as_bytes()),
             reg,
         };
-        let context = NodeContext::beside(self.cluster.context());
+        let context = NodeContext::sharing_with(self.cluster.context());
         let mut settings = plan.domain_limits.settings(&context);
         settings.owner = settings.owner.with_try_limit(plan.try_limit);
         let role = Role::Root {

@@ -355,8 +355,8 @@ impl ObjectClient {
 
     /// Connects to the object server at `address`, and records the peer addresses that it reports.
     async fn call(self: &Arc<Self>, address: &str) -> Result<Arc<ObjectServerLink>, String> {
-        let dialling = connection::dial(&self.transport, address);
-        let opened = timeout(DIAL_TIMEOUT, dialling).await;
+        let dialing = connection::dial(&self.transport, address);
+        let opened = timeout(DIAL_TIMEOUT, dialing).await;
         let opened =
             opened.map_err(|_| format!("no answer from {address} within {DIAL_TIMEOUT:?}"))?;
         let opened = opened.map_err(|error| error.to_string())?;

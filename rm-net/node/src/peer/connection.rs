@@ -41,7 +41,7 @@ pub(crate) struct PendingConnection {
 
 impl PendingConnection {
     /// Wraps an outgoing connection.
-    pub(crate) fn dialled(made: &Arc<SelfConnections>, stream: Stream) -> Self {
+    pub(crate) fn dialed(made: &Arc<SelfConnections>, stream: Stream) -> Self {
         let call = made.note(&stream);
         let mut codec = PacketCodec::new();
         // Raise the frame limit now, because the first packet may be a view, which exceeds the

@@ -64,7 +64,7 @@ enum Close {
     /// The session no longer needs the connection, or the connection broke.
     Over,
     /// The peer violated the protocol.
-    Offence(String),
+    Offense(String),
     /// The session continues over a newer connection.
     Replaced(Reading),
 }
@@ -193,7 +193,7 @@ impl Peer {
                 connection.close();
                 return Some(later);
             }
-            Close::Offence(why) => {
+            Close::Offense(why) => {
                 tracing::warn!(target: LOG_TARGET, peer = %self.id, name = self.name, why, "closing the connection");
                 let text = why.clone();
                 handler.on_violation(&text);
@@ -249,7 +249,7 @@ impl Peer {
                 held,
             } = reading;
             if let Err(why) = self.on_input(connection, (codec, input, held), handler) {
-                return Close::Offence(why);
+                return Close::Offense(why);
             }
             if reads == READS_IN_A_ROW {
                 reads = 0;
@@ -330,7 +330,7 @@ impl Peer {
             match self.check_requests(handler) {
                 Some(Close::Replaced(reading)) => return Some(reading),
                 // Check again, because one notification may cover several requests.
-                Some(Close::Over | Close::Offence(_)) => continue,
+                Some(Close::Over | Close::Offense(_)) => continue,
                 None => {}
             }
             if self.is_terminated() {
@@ -356,7 +356,7 @@ impl Peer {
             (BYE_TIMEOUT, DISCONNECT_MAX)
         };
         let connection = Arc::clone(&reading.connection);
-        let parting = async {
+        let disconnecting = async {
             loop {
                 let unwritten = self.unwritten(&connection);
                 if tokio::time::timeout(step, writer.ended()).await.is_ok() {
@@ -367,7 +367,7 @@ impl Peer {
                 }
             }
         };
-        let _ = tokio::time::timeout(most, parting).await;
+        let _ = tokio::time::timeout(most, disconnecting).await;
     }
 
     /// Returns the number of in-flight items and the number of unwritten bytes. The pair changes as

@@ -56,7 +56,7 @@ async fn connect(context: &NodeContext, hello: &Hello) -> (PendingConnection, Tc
         .dial(&address)
         .await
         .expect("it listens");
-    let mut pending = PendingConnection::dialled(&context.self_connections, stream);
+    let mut pending = PendingConnection::dialed(&context.self_connections, stream);
     pending.hello = Some(hello.clone());
     (pending, listener.accept().await.expect("accepted").0)
 }

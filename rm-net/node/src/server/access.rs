@@ -183,10 +183,10 @@ impl Server {
     /// Returns the number of rules, and the actions that the rules permit for anonymous callers.
     pub(super) fn describe_rules(&self) -> (u32, String) {
         let rules = self.context.rules.present();
-        let nobody = Identity::anonymous();
+        let anonymous = Identity::anonymous();
         let allowed = Action::ALL
             .into_iter()
-            .filter(|action| rules.check_any(&nobody, *action).is_ok())
+            .filter(|action| rules.check_any(&anonymous, *action).is_ok())
             .map(Action::name);
         let count = u32::try_from(rules.len()).unwrap_or(u32::MAX);
         (count, allowed.collect::<Vec<_>>().join(" "))

@@ -207,7 +207,7 @@ impl Transport {
                 Err(DialError::System(error)) if is_denied(&error) => {
                     Err(DialError::Network(error))
                 }
-                dialled => dialled,
+                dialed => dialed,
             },
             Address::Unix(path) => {
                 let fixed = self.sockets.iter().find(|fixed| fixed.given() == path);
@@ -286,7 +286,7 @@ impl Transport {
     }
 
     /// Returns `true` if a server may listen on addresses other than loopback.
-    pub(crate) fn is_open_to_strangers(&self) -> bool {
+    pub(crate) fn is_open_to_untrusted_peers(&self) -> bool {
         self.knows_callers() || self.trusts_network()
     }
 

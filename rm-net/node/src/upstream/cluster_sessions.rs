@@ -443,8 +443,8 @@ async fn ask_for_view(
     transport: &Transport,
     endpoint: &str,
 ) -> std::io::Result<Option<Arc<View>>> {
-    let dialled = transport.dial(endpoint).await;
-    let stream = dialled.map_err(std::io::Error::other)?;
+    let dialed = transport.dial(endpoint).await;
+    let stream = dialed.map_err(std::io::Error::other)?;
     // Record the connection, because the endpoint may be this node itself.
     let _call = context.self_connections.note(&stream);
     let hello = Hello {

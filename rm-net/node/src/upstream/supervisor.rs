@@ -179,11 +179,11 @@ impl Supervisor {
         while !stopping.is_cancelled() && !self.has_left() {
             let endpoint = self.endpoints[turn % self.endpoints.len()].clone();
             turn += 1;
-            let dialled = tokio::select! {
-                dialled = self.dial(&endpoint) => dialled,
+            let dialed = tokio::select! {
+                dialed = self.dial(&endpoint) => dialed,
                 () = stopping.cancelled() => break,
             };
-            let (outcome, refusal) = match dialled {
+            let (outcome, refusal) = match dialed {
                 Ok(stream) => self.session(stream, &endpoint, &mut backoff).await,
                 Err((why, refusal)) => {
                     self.note(why);
@@ -225,7 +225,7 @@ impl Supervisor {
     /// there was one.
     async fn dial(&self, endpoint: &str) -> Result<Stream, (String, Option<ConnectError>)> {
         match tokio::time::timeout(ATTEMPT, self.cluster.transport().dial(endpoint)).await {
-            Ok(dialled) => dialled.map_err(|error| (error.to_string(), error.decided(endpoint))),
+            Ok(dialed) => dialed.map_err(|error| (error.to_string(), error.decided(endpoint))),
             Err(_) => Err((format!("no answer within {ATTEMPT:?}"), None)),
         }
     }
@@ -250,7 +250,7 @@ impl Supervisor {
             while matches!(*seen.borrow(), Connectivity::Broken(_)) {
                 tokio::time::sleep(backoff.next_pause()).await;
                 match self.dial(endpoint).await {
-                    Ok(stream) if connectivity.send_if_modified(Connectivity::on_dialled) => {
+                    Ok(stream) if connectivity.send_if_modified(Connectivity::on_dialed) => {
                         peer.offer(self.pending(stream));
                         let _ = seen
                             .wait_for(|now| !matches!(now, Connectivity::Calling(_)))
@@ -266,7 +266,7 @@ impl Supervisor {
     }
 
     fn pending(&self, stream: Stream) -> PendingConnection {
-        PendingConnection::dialled(&self.context.self_connections, stream)
+        PendingConnection::dialed(&self.context.self_connections, stream)
     }
 
     /// Creates the next session, named after its endpoint.

@@ -230,7 +230,7 @@ async fn commands_require_the_operate_right() {
         let command = Command {
             action,
             reason: "mine".into(),
-            by: "nobody".into(),
+            by: "tester".into(),
         };
         let refused = operator.order(command).await.unwrap_err();
         let text = "no [[allow]] rule lets anonymous operate".into();

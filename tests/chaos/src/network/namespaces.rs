@@ -27,7 +27,7 @@ use super::{Condition, Link};
 use crate::participant::{Group, Layout, Participant};
 
 /// A locally administered MAC address that no interface here uses.
-const NOBODY: &str = "02:00:00:00:00:ff";
+const UNUSED_MAC: &str = "02:00:00:00:00:ff";
 /// The port of every server. Each has its own IP address, so they can share the port number.
 const SERVER_PORT: u16 = 7_600;
 const ETCD_PORT: u16 = 2_379;
@@ -110,7 +110,7 @@ impl Namespaces {
                 (Condition::Cut, false) => {
                     let _ = writeln!(
                         lines,
-                        "neigh replace {address} lladdr {NOBODY} dev eth0 nud permanent"
+                        "neigh replace {address} lladdr {UNUSED_MAC} dev eth0 nud permanent"
                     );
                     self.cut.push((from, to));
                 }

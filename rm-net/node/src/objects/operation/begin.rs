@@ -184,7 +184,7 @@ impl OperationRequest {
     fn slots(&self) -> Result<(Vec<JournalSlot>, Vec<JournalSlot>), BeginError> {
         let invalid = |text: String| BeginError::Invalid { text };
         if self.entities.is_empty() {
-            let text = "an operation needs an entity: add one with `alone` or `beside`";
+            let text = "an operation needs an entity: add one with `exclusive` or `shared`";
             return Err(invalid(text.into()));
         }
         let (mut exclusive, mut shared) = (Vec::new(), Vec::new());

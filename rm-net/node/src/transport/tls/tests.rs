@@ -123,7 +123,7 @@ fn misordered_chain_is_distinguished_from_wrong_key() {
         error.contains("the wrong order: the key's certificate, own, is number 2"),
         "{error}"
     );
-    let untrusted = SelfSigned::new(&[], Some("stranger"));
+    let untrusted = SelfSigned::new(&[], Some("untrusted"));
     let error = refused(&right, &untrusted.key);
     assert!(error.contains("does not match the certificate"), "{error}");
 }

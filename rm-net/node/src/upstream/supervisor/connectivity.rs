@@ -55,7 +55,7 @@ impl Connectivity {
     }
 
     /// Records that a new connection was made. Returns `true` if the session needs it.
-    pub(super) const fn on_dialled(&mut self) -> bool {
+    pub(super) const fn on_dialed(&mut self) -> bool {
         let Self::Broken(since) = *self else {
             return false;
         };

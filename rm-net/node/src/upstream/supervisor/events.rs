@@ -39,7 +39,7 @@ pub(super) struct ClientHandler {
     /// The server's refusal, if any.
     pub(super) refused: Option<ConnectError>,
     /// The server's protocol violation, if any. It is reported as the cause of all later failures.
-    offence: Option<String>,
+    offense: Option<String>,
     /// The error that broke the connection, if any.
     broke: Option<String>,
     /// The name and boot ID of the most recent creditor.
@@ -66,7 +66,7 @@ impl ClientHandler {
             welcomed: None,
             outcome: SessionOutcome::NeverEstablished,
             refused: None,
-            offence: None,
+            offense: None,
             broke: None,
             creditor: supervisor.creditor.take(),
             server: supervisor.server.clone(),
@@ -197,7 +197,7 @@ impl ClientHandler {
     }
 
     fn reason(&self, why: &impl ToString) -> String {
-        let known = self.offence.as_ref().or(self.broke.as_ref());
+        let known = self.offense.as_ref().or(self.broke.as_ref());
         known.cloned().unwrap_or_else(|| why.to_string())
     }
 
@@ -347,6 +347,6 @@ impl Handler for ClientHandler {
     }
 
     fn on_violation(&mut self, why: &str) {
-        self.offence = Some(format!("the server violated the protocol: {why}"));
+        self.offense = Some(format!("the server violated the protocol: {why}"));
     }
 }
