@@ -14,14 +14,27 @@ echo "the compiler was called" >&2
 exit 1
 "#;
 
+/// Returns the Markdown files in `folder` and its subfolders.
+fn pages(folder: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder).expect("the folder is readable") {
+        let path = entry.expect("the entry is readable").path();
+        if path.is_dir() {
+            found.extend(pages(&path));
+        } else if path.extension().is_some_and(|extension| extension == "md") {
+            found.push(path);
+        }
+    }
+    found
+}
+
 /// Returns the measurement tasks mentioned in the manual, without their flags.
 fn documented() -> BTreeSet<Vec<String>> {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     let mut tasks = BTreeSet::new();
-    for file in fs::read_dir(docs).expect("the docs directory exists") {
-        let text = fs::read_to_string(file.expect("the directory entry is readable").path());
-        // Folders and images have no commands.
-        for rest in text.unwrap_or_default().split("cargo xtask ").skip(1) {
+    for page in pages(&docs) {
+        let text = fs::read_to_string(page).expect("the page is UTF-8");
+        for rest in text.split("cargo xtask ").skip(1) {
             let is_in_word = |letter: char| letter.is_ascii_lowercase() || letter == ' ';
             let words = rest.split(|letter| !is_in_word(letter)).next();
             let words: Vec<&str> = words.unwrap_or_default().split_whitespace().collect();

@@ -198,7 +198,9 @@ pub(crate) fn parse(
         let rule = |section: Spanned<Section>| {
             let at = section.span().start;
             rule(section.into_inner(), types).map_err(|wrong| match wrong {
-                BadSection::Rule(bad) => print_error(at, &bad).hint("see docs/SECURITY.md"),
+                BadSection::Rule(bad) => {
+                    print_error(at, &bad).hint("see docs/operations/security.md")
+                }
                 BadSection::Type { name } => {
                     let names = types.names().chain([OBJECT_TYPE_NAME]);
                     let names = names.collect::<Vec<_>>().join(", ");
@@ -228,7 +230,7 @@ pub(crate) fn parse(
             _ => 1,
         };
         let at = allow_at.get(number - 1).copied().unwrap_or(0);
-        print_error(at, &bad).hint("see docs/SECURITY.md")
+        print_error(at, &bad).hint("see docs/operations/security.md")
     })?;
     Ok((rules, warnings))
 }

@@ -179,10 +179,8 @@ impl<T: ResourceType> Owner<T> {
             "the order of a conversion must have class `Convert`"
         );
         if !self.is_possible(&to) {
-            fx.push(Effect::Deny {
-                token,
-                why: Denied::Refused,
-            });
+            let why = Denied::Refused;
+            fx.push(Effect::Deny { token, why });
             return;
         }
         let is_alone = hold.group().is_none();

@@ -122,9 +122,7 @@ async fn cycle_over_four_lock_types_has_one_victim_whose_error_describes_it() {
     let last = async {
         let outcome = d_lock.read().transaction(&td).await;
         drop(held.3);
-        outcome
-            .expect_err("the youngest transaction is denied")
-            .to_string()
+        outcome.expect_err("the youngest is denied").to_string()
     };
     let all = async { tokio::join!(first, second, third, last) };
     let (.., error) = within("the deadlock ends", all).await;

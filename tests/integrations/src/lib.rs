@@ -20,6 +20,11 @@ struct Observability;
 #[doc = include_str!("../../../README.md")]
 struct Readme;
 
+/// The tutorial on locks in a Rust service.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/tutorial/rust-service.md")]
+struct RustService;
+
 /// The guide to using locks.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/using-locks.md")]

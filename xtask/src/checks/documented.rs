@@ -19,10 +19,7 @@ use crate::workspace::Workspace;
 fn every_documented_command_is_valid() {
     let workspace = Workspace::locate().expect("cargo runs this test");
     let packages = packages::all(&workspace).expect("cargo reads the manifests");
-    let docs = fs::read_dir(workspace.root().join("docs")).expect("the docs directory exists");
-    let mut files: Vec<_> = docs
-        .map(|file| file.expect("the directory entry is readable").path())
-        .collect();
+    let mut files = manual_pages(workspace.root());
     files.push(workspace.root().join("README.md"));
     files.sort();
 

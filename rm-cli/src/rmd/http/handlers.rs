@@ -350,7 +350,7 @@ pub(super) fn show_query(query: Option<&str>) -> Result<(TypeId, ResourceKey), B
 }
 
 pub(super) fn bad_request(error: &BadField) -> HttpReply {
-    let hint = "see 'HTTP' in docs/OPERATIONS.md";
+    let hint = "see docs/reference/http.md";
     HttpReply::refuse(StatusCode::BAD_REQUEST, &error.to_string(), hint)
 }
 

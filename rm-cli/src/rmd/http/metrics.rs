@@ -4,7 +4,7 @@
 //! Names follow the Prometheus conventions: base units, and a `_total` suffix for counters.
 //! **Resource names are never used as labels**, because there may be millions of them. [`ALL`]
 //! lists and describes every metric in this file, and a test compares it with the table in
-//! docs/OPERATIONS.md.
+//! docs/reference/metrics.md.
 
 use std::sync::OnceLock;
 use std::time::Duration;

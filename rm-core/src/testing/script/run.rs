@@ -244,19 +244,13 @@ impl<T: ResourceType> Play<'_, T> {
             }
             Expectation::Recalled { node, is_recalled } => {
                 let found = self.cluster.is_recalled(*node);
-                same(
-                    &format!("whether {} is recalled is", self.node(*node)),
-                    is_recalled,
-                    &found,
-                )
+                let what = format!("whether {} is recalled is", self.node(*node));
+                same(&what, is_recalled, &found)
             }
             Expectation::ShutdownComplete { node, is_done } => {
                 let found = self.cluster.is_shutdown_complete(*node);
-                same(
-                    &format!("the graceful shutdown status of {} is", self.node(*node)),
-                    is_done,
-                    &found,
-                )
+                let what = format!("the graceful shutdown status of {} is", self.node(*node));
+                same(&what, is_done, &found)
             }
             Expectation::Tokens { first, is, second } => self.tokens(*first, *is, *second),
             Expectation::Told { request, of } => {

@@ -245,9 +245,9 @@ impl PartialAnswer {
     }
 
     /// Increases the count of omitted entries by the given number.
-    fn omit(&mut self, incarnations: usize) {
-        let incarnations = u32::try_from(incarnations).unwrap_or(u32::MAX);
-        self.view.omitted = self.view.omitted.saturating_add(incarnations);
+    fn omit(&mut self, count: usize) {
+        let count = u32::try_from(count).unwrap_or(u32::MAX);
+        self.view.omitted = self.view.omitted.saturating_add(count);
     }
 
     /// Adds the holders and requests that a debtor reports for itself and its own debtors.
