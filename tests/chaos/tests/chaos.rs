@@ -175,5 +175,5 @@ async fn client_that_ignores_its_loss_is_detected() {
     let (_, is_good, said) = judged(&["--careless", "100", "--ignore-loss"]).await;
     assert!(!is_good, "{said}");
     assert!(said.contains("was refused by the register"), "{said}");
-    assert!(said.contains("conflict at once"), "{said}");
+    assert!(said.contains("two conflicting holds overlap"), "{said}");
 }

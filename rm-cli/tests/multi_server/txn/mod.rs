@@ -384,7 +384,7 @@ fn invalid_objects_values_and_ids_are_rejected_with_a_reason() {
     for (args, reason) in [
         (&["put", "ann=70"][..], "expected NODE:KEY"),
         (&["put", "n1:ann"], "expected NODE:KEY=VALUE"),
-        (&["put", ":ann=70"], "expected NODE:KEY"),
+        (&["put", ":ann=70"], "use NODE:KEY"),
         (&["put", "n1:=70"], "a key has 1 to 255 bytes"),
         (&["put"], "NODE:KEY=VALUE"),
         (

@@ -79,7 +79,7 @@ fn decoder_that_trusts_a_length_is_detected_before_memory_runs_out() {
 
 #[test]
 fn panic_breaks_the_law_under_test() {
-    let broken = breaks::<DECODE_PANICS>("decode never panics on truncated bytes");
+    let broken = breaks::<DECODE_PANICS>("decode never panics on a prefix of the encoding of a");
     assert!(
         broken.counterexample.contains("not eight bytes"),
         "{broken}"

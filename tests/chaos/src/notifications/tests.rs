@@ -131,7 +131,7 @@ fn success_reported_after_a_loss_is_detected_even_if_paused() {
         ("rmctl-hold", "90 released; 90 exited 0"),
     ] {
         let found = judge(&holder(interface, end), 20..89, SUCCESSOR);
-        assert_found(&found, "conflict at once");
+        assert_found(&found, "two conflicting holds overlap");
     }
 }
 
