@@ -552,10 +552,13 @@ fn use_laws<C: Credit>() -> [(&'static str, Law<C>); 7] {
             b.encode(&mut both);
             both == [bytes_of(a), bytes_of(b)].concat()
         }),
-        ("decode never panics on a prefix of the encoding of a", |a, _, _, _| {
-            let bytes = bytes_of(a);
-            (0..bytes.len()).all(|end| is_answered::<C>(&bytes[..end]))
-        }),
+        (
+            "decode never panics on a prefix of the encoding of a",
+            |a, _, _, _| {
+                let bytes = bytes_of(a);
+                (0..bytes.len()).all(|end| is_answered::<C>(&bytes[..end]))
+            },
+        ),
     ]
 }
 

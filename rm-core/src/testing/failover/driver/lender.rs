@@ -8,17 +8,18 @@ use std::sync::Arc;
 use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
 use super::{Fault, Line, Outbox, Voice, Windows};
-use crate::access::Identity;
 use crate::cluster::{Adopted, Borrowers, Frozen, Lender, Report, SavedLedgers};
 use crate::id::{Boot, Incarnation, NodeId, PeerId};
 use crate::runtime::{Domain, Host as _};
 use crate::session::packet::{Body, Hello, Packet};
 use crate::session::{
-    Admission, ClockCheck, CreditorConfig, CreditorSession, CreditorSessions, EndReason, JumpWatch,
+    ClockCheck, CreditorConfig, CreditorSession, CreditorSessions, EndReason, JumpWatch,
     LeaseTerms, Membership, SessionEffect, SessionEffects,
 };
 use crate::time::Time;
 use crate::view::{Member, MemberState, RootId, View};
+
+mod admission;
 
 /// The session limit, which exceeds the number of process incarnations in any simulation.
 const SESSIONS_MAX: usize = 1_000;
@@ -282,141 +283,6 @@ impl Lending {
         if let Some(member) = member {
             self.lender.on_connected(member);
         }
-    }
-
-    fn on_hello(
-        &mut self,
-        now: Time,
-        line: Line,
-        hello: &Hello,
-        out: &mut Outbox,
-    ) -> Result<(), Fault> {
-        let incarnation = incarnation_of(hello);
-        if !self.is_listed_always(incarnation) && !self.lender.on_borrower(now, incarnation) {
-            self.hellos.insert(line.id, hello.clone());
-            self.pending.insert(line.id, line);
-            return Ok(());
-        }
-        self.admit(now, line, hello, out)
-    }
-
-    /// Returns `true` if this incarnation needs no entry in the borrower list, because it borrows
-    /// nothing and exits with this process.
-    fn is_listed_always(&self, incarnation: Incarnation) -> bool {
-        self.uses_nothing && self.is_own(incarnation)
-    }
-
-    /// Admits the incarnations whose entry in the borrower list has been acknowledged.
-    fn admit_listed(&mut self, now: Time, out: &mut Outbox) -> Result<(), Fault> {
-        let is_listed = |hello: &Hello| self.lender.is_listed(incarnation_of(hello));
-        let listed = self.hellos.iter().filter(|(_, hello)| is_listed(hello));
-        let listed: Vec<_> = listed.map(|(&id, _)| id).collect();
-        for id in listed {
-            if let (Some(hello), Some(line)) = (self.hellos.remove(&id), self.pending.remove(&id)) {
-                self.admit(now, line, &hello, out)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn admit(
-        &mut self,
-        now: Time,
-        mut line: Line,
-        hello: &Hello,
-        out: &mut Outbox,
-    ) -> Result<(), Fault> {
-        self.peers += 1;
-        let peer = PeerId(self.peers);
-        let stamp = self.domain.stamps().highest();
-        let refusal = match self.sessions.admit(hello, &Identity::anonymous(), peer) {
-            Admission::New => None,
-            Admission::Succeeds { ends } => {
-                let mut fx = SessionEffects::new();
-                if let Some(former) = self.downward.get_mut(&ends) {
-                    former.session.on_superseded(&mut fx);
-                }
-                self.work_off(ends, fx, out)?;
-                None
-            }
-            Admission::Resumes { peer } => {
-                self.lender.on_borrower_refused(incarnation_of(hello));
-                return self.resume(now, (peer, line), hello, out);
-            }
-            Admission::Gone { reason } => Some(Body::Gone { reason }),
-            Admission::Refused(refusal) => return Err(Fault(format!("refused: {refusal}"))),
-        };
-        if let Some(body) = refusal {
-            self.lender.on_borrower_refused(incarnation_of(hello));
-            let view = self.lender.view();
-            line.say(Voice { view, stamp }, body, out);
-            line.close(out);
-            return Ok(());
-        }
-        let session = CreditorSession::accept(now, &self.config, hello);
-        let incarnation = session.party();
-        if !self.is_own(incarnation) {
-            self.borrowers.add(incarnation);
-        }
-        if !self.is_listed_always(incarnation) {
-            self.lender.on_session(incarnation);
-        }
-        self.fake_host.introduce(peer, incarnation);
-        let line = Some(line);
-        self.downward.insert(peer, Downward { session, line });
-        self.on_connected(incarnation.node);
-        Ok(())
-    }
-
-    fn resume(
-        &mut self,
-        now: Time,
-        (peer, mut line): (PeerId, Line),
-        hello: &Hello,
-        out: &mut Outbox,
-    ) -> Result<(), Fault> {
-        let mut fx = SessionEffects::new();
-        let stamp = self.domain.stamps().highest();
-        let Some(downward) = self.downward.get_mut(&peer) else {
-            return Err(Fault("a live session is missing".into()));
-        };
-        match downward.session.resume(now, hello, &mut fx) {
-            Ok(()) => {
-                if let Some(former) = downward.line.replace(line) {
-                    former.close(out);
-                }
-                out.counts.resumptions += 1;
-                let node = downward.session.party().node;
-                self.on_connected(node);
-            }
-            Err(why) => {
-                let reason = why.to_string();
-                let view = self.lender.view();
-                line.say(Voice { view, stamp }, Body::Gone { reason }, out);
-                line.close(out);
-            }
-        }
-        self.work_off(peer, fx, out)
-    }
-
-    pub(in crate::testing::failover) fn on_broken(
-        &mut self,
-        id: ConnectionId,
-        out: &mut Outbox,
-    ) -> Result<(), Fault> {
-        self.pending.remove(&id);
-        if let Some(hello) = self.hellos.remove(&id) {
-            self.lender.on_borrower_refused(incarnation_of(&hello));
-        }
-        let Some(peer) = self.whose(id) else {
-            return Ok(());
-        };
-        let mut fx = SessionEffects::new();
-        if let Some(downward) = self.downward.get_mut(&peer) {
-            downward.line = None;
-            downward.session.on_disconnect(&mut fx);
-        }
-        self.work_off(peer, fx, out)
     }
 
     /// Returns `true` if the connection belongs to this lender.

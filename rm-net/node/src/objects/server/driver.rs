@@ -19,11 +19,11 @@ use rm_txn::{
 };
 use tokio::sync::oneshot;
 
+use self::flush::PendingFlush;
 use super::database::{Log, ObjectServerAddress};
 use super::participants::Job;
 use super::submission::WITHIN;
 use super::{ObjectServerHandle, Responder};
-use crate::objects::send_queue::SendQueue;
 use crate::objects::wire::{self, pb};
 use crate::sys::clock::stamp_now;
 use crate::sys::executor::AbortOnDrop;
@@ -31,6 +31,7 @@ use crate::sys::executor::AbortOnDrop;
 mod batches;
 mod confirmation;
 mod failure;
+mod flush;
 mod future_ids;
 pub(super) mod maintenance;
 mod operator;
@@ -549,40 +550,6 @@ impl ObjectDriver {
                 })
             }
         }
-    }
-}
-
-/// The connections on which a batch has queued messages. Dropping this value flushes them.
-///
-/// The driver thread writes to the first few connections itself, because that is faster than waking
-/// their tasks. Any further connections are flushed by their own tasks, concurrently with the next
-/// disk write.
-#[derive(Default)]
-struct PendingFlush {
-    few: Vec<SendQueue>,
-}
-
-/// Maximum number of connections that the driver thread flushes itself after a batch.
-const FEW: usize = 2;
-
-impl Extend<SendQueue> for PendingFlush {
-    fn extend<I: IntoIterator<Item = SendQueue>>(&mut self, send_queues: I) {
-        for send_queue in send_queues {
-            if self.few.iter().any(|known| known.is_same(&send_queue)) {
-                continue;
-            }
-            if self.few.len() == FEW {
-                send_queue.wake();
-            } else {
-                self.few.push(send_queue);
-            }
-        }
-    }
-}
-
-impl Drop for PendingFlush {
-    fn drop(&mut self) {
-        self.few.iter().for_each(SendQueue::write);
     }
 }
 
