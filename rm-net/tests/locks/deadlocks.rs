@@ -59,6 +59,11 @@ async fn opposite_lock_order_denies_one_client_and_grants_the_other() {
     assert_no_panics();
 }
 
+const FOUR_TYPES_ERROR: &str = "deadlock: a \"first\" holds rw-lock lock and waits for semaphore units#4; b \
+    \"second\" holds semaphore units#4 and waits for byte-range bytes; c \"third\" \
+    holds byte-range bytes and waits for dlm volume, which this transaction holds; \
+    release all of its locks and try again";
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cycle_over_four_lock_types_has_one_victim_whose_error_describes_it() {
     let cluster = Cluster::new(LONG).await;
@@ -126,13 +131,7 @@ async fn cycle_over_four_lock_types_has_one_victim_whose_error_describes_it() {
     };
     let all = async { tokio::join!(first, second, third, last) };
     let (.., error) = within("the deadlock ends", all).await;
-    assert_eq!(
-        error,
-        "deadlock: a \"first\" holds rw-lock lock and waits for semaphore units#4; b \
-         \"second\" holds semaphore units#4 and waits for byte-range bytes; c \"third\" \
-         holds byte-range bytes and waits for dlm volume, which this transaction holds; \
-         release all of its locks and try again"
-    );
+    assert_eq!(error, FOUR_TYPES_ERROR);
     drop(held.0);
     assert_no_panics();
 }

@@ -4,7 +4,6 @@ use super::super::{Fault, Line, Outbox, Voice};
 use super::{Downward, Lending, incarnation_of};
 use crate::access::Identity;
 use crate::id::{Incarnation, PeerId};
-use crate::runtime::Host as _;
 use crate::session::packet::{Body, Hello};
 use crate::session::{Admission, CreditorSession, SessionEffects};
 use crate::testing::failover::network::ConnectionId;
