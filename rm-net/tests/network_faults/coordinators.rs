@@ -448,7 +448,7 @@ async fn invalid_token_triggers_new_login_and_wrong_password_is_reported() {
 /// Creates a certificate authority, and issues a server and a client certificate.
 fn certificates() -> Pki {
     let (pki, authority) = (Pki::new(), CertificateAuthority::new("ca"));
-    pki.local_validity("ca.pem", &[&authority]);
+    pki.trust("ca.pem", &[&authority]);
     for file in ["server", "client"] {
         pki.issue(file, &authority, &["localhost", "127.0.0.1"], Good::Long);
     }

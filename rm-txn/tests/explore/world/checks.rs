@@ -34,7 +34,7 @@ impl World {
             for (before, id) in node.disk.log.iter().enumerate() {
                 let (coordinator, does) = &scenario.transactions[id.stamp as usize - 1];
                 let (_, sums) = &self.nodes[*coordinator].1.disk.outcomes[id];
-                let sum = sums.iter().find(|sum| sum.server == server_id(server));
+                let sum = sums.iter().find(|sum| sum.home == server_id(server));
                 let sum = sum.and_then(|sum| sum.value.as_deref());
                 let expected = (before + 1).to_string();
                 if does.contains(&(server, Does::Add)) && sum != Some(expected.as_bytes()) {
