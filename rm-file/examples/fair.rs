@@ -1,5 +1,5 @@
-//! Compares this crate's file lock with `flock(2)`, measuring uncontended cost and a writer's wait
-//! time among readers.
+//! Benchmark of this crate's file lock against `flock(2)`. It measures the cost of an uncontended
+//! lock, and how long a writer waits while readers keep taking the lock.
 //!
 //! `cargo run --release -p rm-file --example fair`
 

@@ -42,7 +42,8 @@ impl FileGuard {
         self.0.path.given()
     }
 
-    /// Returns another guard for the same hold. This never waits, even if a writer is queued.
+    /// Returns another guard that shares this guard's lock. This never waits, even if a writer is
+    /// queued.
     pub fn share(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
@@ -57,7 +58,8 @@ impl FileGuard {
     }
 
     /// Lets programs started after this call inherit the lock, so that the file stays locked if
-    /// this process dies before they exit. Dropping the guard still releases the lock for them.
+    /// this process dies before they exit. Dropping the guard still releases the lock, even if
+    /// those programs are running.
     ///
     /// # Errors
     ///

@@ -66,8 +66,9 @@ pub(crate) fn has_waiters(of: &Path) -> bool {
     if !matches!(system::is_marked_by_others(&file), Ok(false)) {
         return true;
     }
-    // The queue file was left by a dead process, so remove it. A concurrent waiter will create a
-    // new one. Use `flock` instead of a mark, because a mark would look like a waiter.
+    // A dead process left the queue file behind, so remove it. A concurrent waiter will create a
+    // new one. Lock the file with `flock`, because an `fcntl` lock would make this process look
+    // like a waiter.
     if matches!(system::try_lock_order(&file), Ok(true)) {
         let file = LockableFile::new(file);
         if system::is_at(&file, &path) {
@@ -89,8 +90,8 @@ fn remove(file: &File, path: &Path) {
     }
 }
 
-/// Marks the caller as a waiter and blocks until it reaches the head of the queue. Returns `None`
-/// if the queue file cannot be created or locked.
+/// Registers the caller as a waiter and blocks until the caller reaches the head of the queue.
+/// Returns `None` if the queue file cannot be created or locked.
 fn stand(path: &Path, on_behind: impl Fn()) -> Option<LockableFile> {
     let file = LockableFile::new(system::open(path).ok()?.0);
     system::mark(&file).ok()?;

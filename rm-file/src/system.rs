@@ -1,7 +1,7 @@
 //! Whole-file operating system locks: `flock(2)`, followed by an open file description (OFD) lock.
 //!
-//! The two kinds exclude different programs, so this module takes either both or neither. Both
-//! belong to the open file description instead of the process. Closing another descriptor for the
+//! The two kinds of lock exclude different programs, so this module takes either both or neither.
+//! Both belong to the open file description, not to the process. Closing another descriptor for the
 //! same file therefore releases nothing, and two threads that open the file separately exclude each
 //! other.
 
@@ -26,7 +26,7 @@ pub enum Mode {
     Write,
 }
 
-/// An open file whose locks are released when the process that opened it drops it.
+/// An open file that is unlocked on drop, but only in the process that opened it.
 ///
 /// A forked child shares the open file, and with it the locks. The parent therefore has to unlock
 /// explicitly, because closing releases nothing while the child has a copy. The child must only
@@ -43,7 +43,7 @@ impl LockableFile {
         Self { file, owner }
     }
 
-    /// Returns `true` if the file was opened by a process that this one was forked from.
+    /// Returns `true` if the file was inherited from an ancestor process through `fork`.
     pub(crate) fn is_inherited(&self) -> bool {
         !self.owner.is_current()
     }
@@ -137,8 +137,8 @@ pub(crate) fn lock(file: &File, mode: Mode) -> io::Result<()> {
     }
 }
 
-/// Blocks until it gets an exclusive `flock`, without taking an OFD lock. Used for queue files,
-/// where OFD locks serve as marks.
+/// Blocks until an exclusive `flock` is acquired, without taking an OFD lock. This is used for
+/// queue files, where an OFD lock only signals that a waiter is present.
 pub(crate) fn lock_order(file: &File) -> io::Result<()> {
     again(|| Ok(rustix::fs::flock(file, FlockOperation::LockExclusive)?))
 }

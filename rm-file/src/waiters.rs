@@ -1,12 +1,13 @@
-//! Requests in this process that can end before they are granted, because they time out or their
-//! future is dropped.
+//! Cancelable waits for file locks. A request can end before it is granted, because it times out or
+//! its future is dropped.
 //!
 //! A blocking lock call cannot be canceled, so a helper thread for each file waits on behalf of
 //! these requests. The thread joins the cross-process queue. At the head of the queue, it polls the
 //! lock for the oldest pending request. It exits when no requests remain. One timer thread, shared
 //! by all files, expires async requests that have a timeout.
 //!
-//! A forked child has none of these threads, so it starts with empty statics of its own.
+//! A forked child inherits none of these threads, so the statics in this module start out empty in
+//! the child.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -170,9 +171,10 @@ impl FileWaiter {
 impl Drop for FileWaiter {
     fn drop(&mut self) {
         let state = std::mem::replace(&mut *lock(&self.slot.state), FileSlotState::Over);
-        // Wake the helper thread, which blocks other waiters until it notices the cancellation.
+        // Wake the helper thread, which holds up other waiters until it notices the cancellation.
         self.slot.changed.notify_all();
-        // Release a late grant outside the mutex, because releasing makes system calls.
+        // If the lock was granted in the meantime, release it outside the mutex, because releasing
+        // makes system calls.
         drop(state);
         if let Some(ends) = self.ends {
             let mut deadlines = lock(&DEADLINES);
@@ -250,7 +252,7 @@ fn serve(path: &Path) {
 }
 
 /// Returns the delay before the next attempt. The delay grows with `waited`, so long waits use
-/// little CPU and short waits gain little latency.
+/// little CPU and short waits are barely prolonged.
 fn pause_after(waited: Duration) -> Duration {
     (waited / 16).clamp(PAUSES.0, PAUSES.1)
 }

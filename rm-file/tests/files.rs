@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use rm_file::{FileLock, FileLockError, Mode};
 use tempfile::TempDir;
 
-/// A timeout that only a hung test reaches.
+/// A timeout so long that it expires only if a test hangs.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const MS: Duration = Duration::from_millis(1);
 

@@ -1,4 +1,5 @@
-//! Two limits on calls to an external service, enforced across all instances of your service.
+//! A concurrency limit and a rate limit on calls to an external service. Both are enforced across
+//! all instances of your service.
 //!
 //! Run it with `cargo run -p rm-net --example rate_limit`.
 //!
@@ -41,7 +42,8 @@ struct Limits {
 
 impl Limits {
     fn new(client: &Client) -> Self {
-        // All instances must use the same number of units, because it is part of the name.
+        // All instances must use the same number of units, because that number is part of the
+        // semaphore's name.
         Self {
             at_once: client.semaphore("payments/calls", CONCURRENCY),
             in_window: client.semaphore("payments/rate", IN_WINDOW),
@@ -123,7 +125,8 @@ pub(crate) async fn main() -> Result<(), Failure> {
     let mut calls = std::mem::take(&mut *payments.calls());
     calls.sort_unstable();
     let most = payments.most.load(Ordering::SeqCst);
-    // Compare each call with the first later call that must have reused a unit.
+    // Pair each call with the call `IN_WINDOW` places later. The two must be at least one window
+    // apart.
     let pairs = calls.iter().zip(calls.iter().skip(IN_WINDOW as usize));
     let shortest = pairs
         .map(|(one, next)| *next - *one)

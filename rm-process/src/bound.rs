@@ -1,4 +1,5 @@
-//! Values and futures that only the process that created them may drop.
+//! Wrappers that bind a value or a future to the process that created it, so that a forked child
+//! never drops it.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -24,7 +25,7 @@ use crate::Process;
 /// ```
 #[derive(Clone)]
 pub struct ProcessBound<T> {
-    /// `None` only while the wrapper is being consumed.
+    /// The wrapped value. It is `None` only while the wrapper is being consumed.
     value: Option<T>,
     owner: Process,
 }
@@ -43,13 +44,13 @@ impl<T> ProcessBound<T> {
         Self { value, owner }
     }
 
-    /// Returns `true` if the value belongs to a process that this one was forked from.
+    /// Returns `true` if the value was inherited from an ancestor process through `fork`.
     #[inline]
     pub fn is_inherited(this: &Self) -> bool {
         !this.owner.is_current()
     }
 
-    /// Returns the owner and the unwrapped value, in any process.
+    /// Returns the owning process and the unwrapped value. This also works in a forked child.
     #[inline]
     pub fn into_parts(mut this: Self) -> (Process, T) {
         let value = this.value.take().expect("the wrapper is consumed once");

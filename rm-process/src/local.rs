@@ -23,12 +23,12 @@ use crate::Process;
 /// assert_eq!(*PID, std::process::id());
 /// ```
 pub struct ProcessLocal<T> {
-    /// Null, or a leaked box.
+    /// Null until first use, and then a pointer to a leaked `Box`.
     instance: AtomicPtr<ProcessInstance<T>>,
     init: fn() -> T,
 }
 
-/// One process's value of a [`ProcessLocal`].
+/// The value that a [`ProcessLocal`] has in one process.
 struct ProcessInstance<T> {
     owner: Process,
     value: OnceLock<T>,

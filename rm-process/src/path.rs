@@ -32,7 +32,7 @@ pub struct FixedPath(Arc<PathForms>);
 
 struct PathForms {
     given: PathBuf,
-    /// `None` if `given` does not depend on the working directory.
+    /// The resolved path, or `None` if `given` does not depend on the working directory.
     resolved: Option<PathBuf>,
     /// The descriptor that `resolved` refers to, if any.
     _directory: Option<OwnedFd>,
@@ -88,7 +88,7 @@ fn resolve(relative: &Path, bytes_max: usize) -> (PathBuf, Option<OwnedFd>) {
     }
 }
 
-/// Opens the working directory, and returns a short path that leads to the descriptor.
+/// Opens the working directory. Returns its short path under `/proc/self/fd`, and the descriptor.
 #[cfg(any(target_os = "android", target_os = "linux"))]
 fn open_working_directory() -> Option<(PathBuf, OwnedFd)> {
     use std::os::fd::AsRawFd as _;

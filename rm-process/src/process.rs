@@ -1,9 +1,9 @@
 //! Fork detection without system calls.
 //!
-//! A `pthread_atfork` handler increments a counter in each child. A value can only reach another
-//! process by being inherited, and the counter rises from parent to child, so a value belongs to
-//! this process exactly if it was created at the current count. Unlike a process ID, the count is
-//! never reused by a descendant.
+//! A `pthread_atfork` handler increments a counter in each child. A value can reach another process
+//! only by being inherited, and the counter rises from parent to child. A value therefore belongs
+//! to this process if and only if it was created at the current count. Unlike a process ID, the
+//! count is never reused by a descendant.
 //!
 //! The C library does not run the handler for `vfork`, `_Fork` or a raw `clone`. Such a child may
 //! only call async-signal-safe functions, which excludes these crates.
@@ -14,21 +14,22 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 /// process has a single thread.
 static CURRENT: AtomicU64 = AtomicU64::new(Process::NUMBER_MIN);
 
-/// The identity of a process, as distinct from the processes that it was forked from.
+/// A process identity that distinguishes a forked child from its ancestors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Process(u64);
 
 impl Process {
-    /// The lowest [`number`](Self::number). One word can therefore hold either a process number or
-    /// an unrelated smaller value.
+    /// The lowest possible [`number`](Self::number). It is large so that one atomic word can hold
+    /// either a process number or an unrelated smaller value.
     pub const NUMBER_MIN: u64 = 1 << 63;
 
-    /// Returns the calling process, and starts to detect forks if this is the first call.
+    /// Returns the identity of the calling process. The first call enables fork detection.
     #[inline]
     #[must_use]
     pub fn current() -> Self {
-        // Not a `Once`, which stays locked in a child that is forked during the call. If several
-        // threads get here, each fork is counted several times, which is harmless.
+        // A `Once` would stay locked in a child that is forked during the call, so use a flag. If
+        // several threads register the handler, each fork is counted several times, which is
+        // harmless.
         static IS_REGISTERED: AtomicBool = AtomicBool::new(false);
         // Acquire pairs with the release below: the handler is in place before a value exists.
         if !IS_REGISTERED.load(Ordering::Acquire) {

@@ -1,5 +1,5 @@
-//! Fault-injection testing of a critical section, which is run with the lock being lost at every
-//! possible point.
+//! Fault-injection testing of a critical section. The test runs the section repeatedly, and makes
+//! it lose the lock at every possible point.
 //!
 //! Run it with `cargo run -p rm-rwlock --example critical_section`. In your own project, this would
 //! be a test.
@@ -33,8 +33,8 @@ async fn add_one(lock: &RwLock, number: &impl Number) -> Result<(), Box<dyn Erro
     Ok(())
 }
 
-/// A plausible but wrong version. It checks its guard before writing, but it can be suspended
-/// between the check and the write.
+/// A plausible but incorrect version of `add_one`. It checks its guard before writing, but the
+/// process can be suspended between the check and the write.
 async fn add_one_wrongly(lock: &RwLock, number: &FakeAt) -> Result<(), Box<dyn Error>> {
     let writer = lock.write().await?;
     let old = number.fake.number.get();
@@ -74,7 +74,8 @@ impl Number for FakeAt {
     }
 }
 
-/// Runs `code` in two services that each add one, and checks that no acknowledged update is lost.
+/// Runs `code`, which increments the number, on two nodes. Checks that no acknowledged update is
+/// lost.
 fn try_code(
     code: impl AsyncFn(&RwLock, &FakeAt) -> bool + Copy + 'static,
 ) -> Result<Passed, Failure> {

@@ -105,8 +105,8 @@ impl Named {
 ///
 /// # Errors
 ///
-/// The request fails with a [`LockAllError`] that names the lock that could not be acquired, or
-/// that was lost before the last lock was acquired. No lock is held after a failure.
+/// The request fails with a [`LockAllError`] if a lock cannot be acquired, or is lost before the
+/// last lock is acquired. The error names that lock. No lock is held after a failure.
 ///
 /// # Panics
 ///

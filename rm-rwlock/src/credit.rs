@@ -6,10 +6,10 @@
 //! | upgradable | 1 share and the intent |
 //! | write | every share and the intent |
 //!
-//! **Invariants.** The capital contains a fixed number of shares and one intent. A writer has all
-//! the shares, so no other holder has any. A holder that can upgrade to a writer has the intent, so
-//! there is at most one such holder. Its upgrade waits only for plain readers, which eventually
-//! finish, so upgrades cannot deadlock with each other.
+//! **Invariants.** The capital (the lock's total credit) contains a fixed number of shares and one
+//! intent. A writer has all the shares, so no other holder has any. A holder that can upgrade to a
+//! writer has the intent, so there is at most one such holder. Its upgrade waits only for plain
+//! readers, which eventually finish, so upgrades cannot deadlock with each other.
 //!
 //! The number of shares is the maximum number of concurrent readers in the whole cluster. It must
 //! be the same on every node and never changes. Small values are useful for model checking, where
@@ -162,7 +162,7 @@ impl RwLockType {
         }
     }
 
-    /// Returns the credit that a writer requests, which is the whole capital.
+    /// Returns the credit that a writer requests, which is all of the lock's credit.
     #[must_use]
     pub const fn write(&self) -> RwCredit {
         RwCredit {
@@ -202,12 +202,14 @@ impl ResourceType for RwLockType {
         self.write()
     }
 
-    /// A debtor that has the intent or all shares may have served a writer or an upgradable reader.
+    /// Returns `true` if the loan includes the intent or all shares. The borrowing node may then
+    /// have granted the lock to a writer or an upgradable reader, which advances the fencing
+    /// counter.
     fn may_tick(loan: &RwCredit, capital: &RwCredit) -> bool {
         loan.intent > 0 || loan.shares >= capital.shares
     }
 
-    /// Readers on the same node can share a single share.
+    /// Returns one share, which is enough for all readers on a node.
     fn shared(_: &RwCredit) -> Option<RwCredit> {
         Some(RwCredit::READ)
     }

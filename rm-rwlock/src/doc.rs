@@ -5,7 +5,7 @@ use rm_core::runtime::Domain;
 
 use crate::RwLockType;
 
-/// Returns a domain that is the root of every read-write lock.
+/// Returns a standalone domain that grants every read-write lock itself.
 #[must_use]
 pub fn domain() -> Domain {
     rm_core::doc::domain().with_type(RwLockType::default())

@@ -1,4 +1,4 @@
-//! Guards, which represent a held lock until they are dropped or the lock is lost.
+//! Lock guards. A guard represents a held lock until the guard is dropped or the lock is lost.
 
 use core::fmt;
 use core::future::Future;
@@ -49,7 +49,8 @@ use crate::nesting::Reader;
 /// credit stays cached on this node.
 #[must_use = "dropping the guard releases the lock"]
 pub struct Guard<M: Mode, R: ResourceRef<RwLockType>> {
-    /// Declared first, so that the read is unregistered before the lock is released.
+    /// The registration used to detect nested reads. It is declared first, so that it is dropped
+    /// before the lock is released.
     reader: Reader,
     held: Held<RwLockType, R>,
     mode: PhantomData<M>,
@@ -97,7 +98,8 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
 
     /// Returns the reason if the guard has been lost.
     pub(crate) fn why_lost(&self) -> Option<LostReason> {
-        // This is the common case, and unlike polling for the loss, it keeps the fast path enabled.
+        // A valid guard is the common case. Check for it first, because polling for the loss would
+        // disable the lock's fast path.
         if self.is_valid() {
             return None;
         }
@@ -124,8 +126,8 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
     /// only reads, but its token is also odd, because only one such guard exists at a time.
     /// Upgrading it yields a higher token.
     ///
-    /// Pass the token to the store that the lock protects. The store keeps the highest token that
-    /// has *written* and rejects lower ones. Reads do not change that high-water mark. See
+    /// Pass the token to the store that the lock protects. The store keeps the highest token used
+    /// for a *write* and rejects lower ones. Reads do not change that high-water mark. See
     /// [`fencing`](crate::fencing) for the full rule and for ready-made implementations.
     #[must_use]
     pub const fn fence(&self) -> u64 {
@@ -166,8 +168,8 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
         self.held.value()
     }
 
-    /// Returns the operator's name and reason from the most recent forced release of this lock on
-    /// this node. Returns `None` if there was no recent forced release. Call this when
+    /// Returns the operator's name and the reason given for the most recent forced release of this
+    /// lock on this node. Returns `None` if there was no recent forced release. Call this when
     /// [`lost`](Self::lost) returns [`LostReason::Revoked`].
     #[must_use]
     pub fn release_reason(&self) -> Option<Arc<str>> {

@@ -24,10 +24,11 @@ use crate::lock::RwLock;
 /// Interval between sweeps for unused locks.
 const SWEEP: Duration = Duration::from_secs(1);
 
-/// A number of polls that exceeds tokio's cooperative budget, which is 128 per task turn.
+/// A poll count high enough to exhaust tokio's cooperative budget, which allows 128 operations each
+/// time that a task runs.
 const TURN_MAX: u32 = 1_024;
 
-/// `None` if the background thread could not be started.
+/// The domain of all process-local locks, or `None` if its background thread could not be started.
 static LOCAL: ProcessLocal<Option<Domain>> = ProcessLocal::new(|| start().ok());
 
 /// Creates a new anonymous lock that works only within this process, like tokio's locks. Use it in
@@ -81,7 +82,7 @@ fn start() -> std::io::Result<Domain> {
     Ok(domain)
 }
 
-/// The clock of the local domain, and the means to wake its timer thread.
+/// The local domain's clock, with a condition variable that wakes its timer thread.
 struct LocalClock {
     started: Instant,
     is_rearmed: Mutex<bool>,

@@ -311,8 +311,8 @@ impl RwLock {
         self.resource().map(|resource| resource.key().as_bytes())
     }
 
-    /// Returns the underlying resource, for example to inspect its ledger. Returns `None` if the
-    /// handle is invalid.
+    /// Returns the underlying resource, for example to inspect its credit accounting. Returns
+    /// `None` if the handle is invalid.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<RwLockType>> {
         self.resource.as_ref().ok()

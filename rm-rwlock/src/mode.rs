@@ -1,5 +1,5 @@
-//! The lock modes, both as type parameters for guards and as values for choosing a mode at run
-//! time.
+//! The lock modes. Each exists as a type, for use in guards, and as a value, for choosing a mode at
+//! run time.
 
 mod opens;
 
@@ -22,7 +22,7 @@ pub trait Mode: sealed::Sealed + Opens + fmt::Debug + Send + Sync + Unpin + 'sta
     #[doc(hidden)]
     const DOOR: Option<FastPath> = Self::FAST_PATH;
 
-    /// Returns the credit that this mode requires from a lock with the given capital.
+    /// Returns the credit that this mode requires. `capital` is the lock's total credit.
     #[inline]
     #[must_use]
     fn ask(capital: &RwCredit) -> RwCredit {
@@ -45,7 +45,7 @@ pub enum LockMode {
 }
 
 impl LockMode {
-    /// Returns the credit that this mode requires from a lock with the given capital.
+    /// Returns the credit that this mode requires. `capital` is the lock's total credit.
     #[inline]
     #[must_use]
     pub const fn ask(self, capital: &RwCredit) -> RwCredit {

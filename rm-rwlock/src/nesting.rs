@@ -24,7 +24,8 @@ use crate::mode::{LockMode, Mode};
 pub(crate) use self::imp::{Reader, Site};
 
 impl Site {
-    /// Turns a grant into a guard. A plain read is registered for the current task.
+    /// Turns a grant into a guard. A plain (non-upgradable) read is registered under the current
+    /// task, so that nested reads can be detected.
     #[inline]
     pub(crate) fn granted<M: Mode, R>(
         self,
@@ -111,7 +112,8 @@ mod imp {
     use super::{Context, LockMode, Resource, RwLockType};
     use crate::credit::RwCredit;
 
-    /// The call sites of the plain reads of each task and lock, with one entry per read guard.
+    /// The call sites of all held plain reads, keyed by task and lock. Each read guard has one
+    /// entry.
     static READS: ProcessLocal<Mutex<HashMap<Read, Vec<&'static Location<'static>>>>> =
         ProcessLocal::new(Mutex::default);
 
@@ -135,7 +137,8 @@ mod imp {
     pub(crate) struct Reader(Option<(Read, &'static Location<'static>)>);
 
     impl Reader {
-        /// The value for any guard that is not a plain read by an identifiable task.
+        /// An empty registration. It is used unless the guard is a plain read guard and its task
+        /// can be identified.
         pub(crate) const NONE: Self = Self(None);
 
         /// Registers the read again, for another guard that shares the hold.
@@ -172,8 +175,8 @@ mod imp {
             }
         }
 
-        /// Suppresses the warning, for a request that does not wait or that belongs to a group or a
-        /// lock transaction.
+        /// Suppresses the nested-read warning. This is used for requests that do not wait, and for
+        /// members of a group or a lock transaction.
         pub(crate) const fn silent(mut self) -> Self {
             self.is_silent = true;
             self
@@ -222,8 +225,8 @@ mod imp {
         }
     }
 
-    /// Returns `true` if a request that conflicts with readers is waiting, either on this node or,
-    /// as indicated by a recall, on another node.
+    /// Returns `true` if a request that conflicts with readers is waiting on this node, or if the
+    /// lock is being recalled for a request on another node.
     fn has_waiting_writer(lock: &Resource<RwLockType>) -> bool {
         let capital = lock.capital();
         lock.with_owner(|owner| {

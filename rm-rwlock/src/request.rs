@@ -95,15 +95,15 @@ pub type OwnedWriteRequest = Request<crate::Write, Handle<RwLockType>>;
 /// An alias for [`Request`], which is its own future.
 pub type Acquiring<M, R> = Request<M, R>;
 
-/// The state of a request. It has an explicit tag, because a niche-encoded tag costs a cached
-/// request eight more instructions.
+/// The state of a request. The enum has an explicit tag, because a niche-encoded tag would add
+/// eight instructions to acquiring a cached lock.
 #[derive(Debug)]
 #[repr(u8)]
 enum LockRequestState<M: Mode, R: ResourceRef<RwLockType>> {
-    /// Boxed, to keep requests that complete immediately small.
+    /// A request in progress. It is boxed so that requests that complete immediately stay small.
     Asked(Box<Acquire<RwLockType, R>>),
     Done,
-    /// Boxed, because few requests belong to a lock transaction.
+    /// An unstarted request in a lock transaction. It is boxed because such requests are rare.
     Member(Box<(NewLockRequest<M, R>, Transaction)>),
     New(NewLockRequest<M, R>),
 }
@@ -358,8 +358,9 @@ impl<M: Mode, R: ResourceRef<RwLockType>> NewLockRequest<M, R> {
             door: M::FAST_PATH,
         };
         let acquire = Acquire::new(resource, ask);
-        // Do not poll again immediately after the budget ran out. The runtime would then assume
-        // that the task is blocking its thread, and let it continue without yielding.
+        // If the task's cooperative budget ran out, do not poll again immediately. The runtime
+        // would then assume that the task is blocking its thread, and let it continue without
+        // yielding.
         Err(if has_turn {
             StartedRequest::Lock(acquire)
         } else {
@@ -367,8 +368,8 @@ impl<M: Mode, R: ResourceRef<RwLockType>> NewLockRequest<M, R> {
         })
     }
 
-    /// Builds the request for a lock transaction. It needs its own hold, so it cannot take the fast
-    /// path.
+    /// Builds a request that belongs to a lock transaction. Such a request cannot share a hold with
+    /// other guards, so it cannot take the fast path.
     #[cold]
     fn ask_in(self, transaction: &Transaction) -> StartedRequest<R> {
         match self.resource {

@@ -1,4 +1,4 @@
-//! Guard conversions. An upgrade is a request, and a downgrade is immediate.
+//! Guard conversions. An upgrade may have to wait, whereas a downgrade takes effect immediately.
 //!
 //! The mode is part of the guard's type, so a conversion consumes the guard and returns a new one
 //! for the same hold. No other request can intervene. An upgrading hold keeps its credit until it

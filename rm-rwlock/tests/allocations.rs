@@ -1,8 +1,8 @@
 //! Tests that acquiring and releasing a cached lock does not allocate.
 //!
-//! Debug builds allocate to record which task reads where. This test therefore uses the layer below
-//! `RwLock`, which is the same in all builds. `cargo xtask bench footprint` checks the whole lock
-//! in a release build.
+//! Debug builds of `RwLock` allocate in order to detect nested reads. This test therefore uses the
+//! layer below `RwLock`, which is the same in all builds. `cargo xtask bench footprint` checks the
+//! whole lock in a release build.
 //!
 //! The file has only one test, because all tests in a binary share the allocator and would see each
 //! other's allocations.

@@ -1,4 +1,4 @@
-//! Tests blocking on a process-local lock from an async task.
+//! Tests what happens when an async task calls `blocking` on a process-local lock.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, set_hook};
 use std::sync::{Arc, Mutex};

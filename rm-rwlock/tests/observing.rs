@@ -35,8 +35,8 @@ impl Seen {
     }
 }
 
-/// A subscriber that records spans and events at `level` and above, and optionally uses a lock in
-/// every callback.
+/// A subscriber that records spans and events at `level` and above. It can also use a lock from
+/// every callback, to test reentrancy.
 #[derive(Clone)]
 struct Watcher {
     level: Level,
@@ -382,7 +382,8 @@ fn loss_is_logged_once_with_hold_count_and_reason() {
 
 #[test]
 fn subscriber_may_use_the_lock_it_is_observing() {
-    // Not at TRACE, where the subscriber would observe its own use of the lock and recurse.
+    // Avoid the TRACE level, at which the subscriber would observe its own use of the lock and
+    // recurse.
     watching(Level::DEBUG, |watcher| {
         let mut world = World::debtor();
         world.begin_session();

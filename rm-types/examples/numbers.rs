@@ -1,4 +1,5 @@
-//! Unique order numbers and increasing log positions.
+//! Example that generates unique order IDs with `IdRange` and increasing log positions with
+//! `Sequence`.
 //!
 //! Run it with `cargo run -p rm-types --example numbers`.
 //!
@@ -18,7 +19,7 @@ fn main() -> Result<(), AcquireError> {
         let batch = orders.take(1_000).await?;
         println!("order {single}, and a batch of {}: {batch:?}", batch.len());
 
-        // Identifiers are only unique, while positions also increase. Identifiers are cheaper.
+        // Sequence numbers are unique and increasing. Identifiers are cheaper, but only unique.
         let first = log.next().await?;
         let second = log.next().await?;
         println!("log positions {first} and {second}");

@@ -1,4 +1,4 @@
-//! Semaphores as cluster-wide limits on concurrent jobs and on bytes in flight.
+//! Example that uses semaphores to limit concurrent jobs and bytes in flight across a cluster.
 //!
 //! Ten workers share three slots. Each job also reserves its bytes from a quota. The bytes are
 //! consumed in one task and refilled in another, so no guard needs to pass between the tasks. Run

@@ -8,7 +8,7 @@ use crate::id_range::IdRangeType;
 use crate::semaphore::SemaphoreType;
 use crate::sequence::SequenceType;
 
-/// Returns a domain that is the root of every resource of this crate's types.
+/// Returns a standalone domain with all of this crate's resource types registered.
 #[must_use]
 pub fn domain() -> Domain {
     rm_core::doc::domain()

@@ -31,7 +31,7 @@ pub trait Kind: ResourceType + sealed::Sealed {
         Ok(())
     }
 
-    /// Returns the fast path for a request of `ask`, if the type has one.
+    /// Returns the fast path that a request for the amount `ask` can take, if the type has one.
     #[doc(hidden)]
     fn fast_path(ask: &Self::Level, capital: &Self::Credit) -> Option<FastPath> {
         let _ = (ask, capital);
@@ -39,9 +39,9 @@ pub trait Kind: ResourceType + sealed::Sealed {
     }
 }
 
-/// The output of a granted request, such as a guard or the identifiers that it took.
+/// The output of a granted request, such as a guard or a set of identifiers.
 pub trait Outcome<T: Kind, R: ResourceRef<T>>: Sized + sealed::Sealed {
-    /// Builds the output from the hold and the requested level.
+    /// Builds the output from the granted hold and the requested amount, `ask`.
     ///
     /// # Errors
     ///
@@ -244,8 +244,8 @@ impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Future for Request<T, R, O> {
 // No field is structurally pinned.
 impl<T: Kind, R: ResourceRef<T>, O> Unpin for Request<T, R, O> {}
 
-/// A request that falls back to a second request if the first is busy. It is created by
-/// [`Request::or`].
+/// A request that falls back to a second request if the first fails because the resource is busy.
+/// It is created by [`Request::or`].
 ///
 /// It is cancel safe, and dropping it withdraws the pending request.
 #[derive(Debug)]

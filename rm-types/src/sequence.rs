@@ -1,15 +1,15 @@
 //! Strictly increasing numbers across the whole cluster.
 //!
-//! A number that is requested after another was returned is always larger, on any node and across
-//! crashes and restarts. The identifiers of an [`IdRange`](crate::IdRange) are cheaper, but are
-//! only unique, because each node has its own batch.
+//! Each number is larger than every number that was returned before it was requested. This holds
+//! across nodes, crashes and restarts. The identifiers of an [`IdRange`](crate::IdRange) are
+//! cheaper, but they are only unique and not ordered, because each node has its own batch.
 //!
 //! A sequence is an exclusive lock that is held only briefly, and its numbers are the fencing
 //! tokens of those holds. Conflicting holds never share a token. Repeated requests from one node
 //! therefore cost nanoseconds and send no message, while alternating nodes pay for a lock transfer
 //! each time. **The numbers have gaps.**
 //!
-//! **Cancellation.** A number that was granted to a dropped request becomes a gap.
+//! **Cancellation.** If a request is dropped after its number was granted, that number is skipped.
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
@@ -18,8 +18,8 @@ use rm_core::runtime::{AcquireError, Ask, Domain, Handle, Held, WaitMode};
 
 use crate::semaphore::Units;
 
-/// The resource type of sequences. Its capital is a single unit, so only one holder exists at a
-/// time.
+/// The resource type of sequences. A sequence has a single unit of credit, so only one holder
+/// exists at a time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct SequenceType;
@@ -127,8 +127,8 @@ impl Sequence {
         resource.map(|resource| resource.key().as_bytes())
     }
 
-    /// Returns the underlying resource, for example to inspect its ledger. Returns `None` if the
-    /// handle is invalid.
+    /// Returns the underlying resource, for example to inspect its credit accounting. Returns
+    /// `None` if the handle is invalid.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<SequenceType>> {
         self.resource.as_ref().ok()

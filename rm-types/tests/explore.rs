@@ -1,9 +1,10 @@
-//! Explores every interleaving of small scenarios with range locks, semaphores and identifiers,
-//! under every policy. Also runs the full `verify` suite on each type, including sequences.
+//! Model checking of range locks, semaphores and identifiers. The tests explore every interleaving
+//! of small scenarios, under every lending policy. They also run the full `verify` suite on each
+//! type, including sequences.
 //!
-//! To keep the state space small, bytes have only two shares and epochs only six identifiers.
-//! `RM_EXPLORE=long` tries more request orders, and `--nocapture` shows the table of results.
-//! Larger semaphore scenarios are in the test `explore` of `rm-tests`.
+//! To keep the state space small, each byte has only two shares and each epoch has only six
+//! identifiers. `RM_EXPLORE=long` tries more request orders, and `--nocapture` shows the table of
+//! results. Larger semaphore scenarios are in the `explore` test of `rm-tests`.
 
 use rm_core::credit::Credit;
 use rm_core::policy::Policy;
@@ -28,7 +29,8 @@ const L1: usize = 2;
 const L2: usize = 3;
 const L3: usize = 4;
 
-/// Returns a tree whose root has two children: a relay with two leaves, and a leaf.
+/// Returns a tree in which the root has two children. One is a relay with two leaves, and the other
+/// is a leaf.
 fn tree() -> Tree {
     Tree::root()
         .with("M", ROOT)

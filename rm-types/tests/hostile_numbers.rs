@@ -1,9 +1,10 @@
-//! Randomized tests of an identifier owner whose peers send arbitrary messages.
+//! Randomized tests of the identifier state machine (`Owner`) against peers that send arbitrary
+//! messages.
 //!
-//! Random wants, grants, returns and recalls from random peers are mixed with valid events from
-//! local callers and the driver: groups, conversions, splits, merges, new epochs and ended
-//! sessions. After every input, the ledger must be consistent ([`Owner::check`]), and a root must
-//! never have handed out an identifier twice.
+//! Random wants, grants, returns and recalls from random peers are mixed with valid local events:
+//! group requests, conversions, splits, merges, new epochs and ended sessions. After every input,
+//! the ledger must be consistent ([`Owner::check`]), and a root must never have handed out an
+//! identifier twice.
 //!
 //! Each run is determined by its seed, which a failure prints. `RM_SEED=n` sets the first seed, and
 //! `RM_SEEDS=n` sets the number of runs.
@@ -97,8 +98,8 @@ impl World {
         self.holders.retain(|token, _| owner.hold(*token).is_some());
     }
 
-    /// Records handed-out identifiers. At a root, which does not depend on its peers, asserts that
-    /// they are new.
+    /// Records identifiers that were handed out. If the owner is a root, also asserts that they are
+    /// new. Only a root can guarantee this regardless of what its peers send.
     fn give(&mut self, ids: &Ids) {
         let again = self.given.meet(ids);
         let is_new = again.is_empty() || !self.owner.is_root();
@@ -128,7 +129,7 @@ impl World {
                 node: NodeId(node),
                 ..Incarnation::default()
             },
-            // Peers deliberately reuse each other's request orders.
+            // Peers deliberately reuse sequence numbers, so that their request orders collide.
             seq: if node == 0 {
                 u64::from(self.next)
             } else {

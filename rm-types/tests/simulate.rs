@@ -36,8 +36,8 @@ fn trees() -> [Tree; 4] {
     ]
 }
 
-/// Returns clients that make requests at random intervals and use every option common to all types:
-/// tries, deadlines, cancellation and returning unused credit.
+/// Returns clients that make requests at random intervals. They use every feature common to all
+/// resource types: non-waiting requests, deadlines, cancellation and returning unused credit.
 fn busy_clients<T: ResourceType>() -> Clients<T> {
     Clients::everywhere()
         .rounds(12)
@@ -49,7 +49,7 @@ fn busy_clients<T: ResourceType>() -> Clients<T> {
         .returning_spare(10)
 }
 
-/// Runs every tree under every policy, and passes each report to `look`.
+/// Simulates every tree under every policy, and passes each report to the callback `look`.
 fn run_everywhere<T: ResourceType>(
     resource_type: &T,
     clients: &Clients<T>,

@@ -50,7 +50,7 @@ impl Children {
         Ok(())
     }
 
-    /// Returns the next line from any child that contains `part`, skipping other lines.
+    /// Returns the next output line that contains `part`, from any child. Other lines are skipped.
     pub(crate) fn next(&self, part: &str) -> Result<String, String> {
         loop {
             let line = self.said.1.recv_timeout(TIMEOUT);

@@ -1,9 +1,9 @@
-//! Checking fencing tokens in your storage: the rule, and ready-made implementations.
+//! How to check fencing tokens in your storage, with ready-made implementations.
 //!
 //! A guard's token ([`Guard::fence`]) is higher than the token of every conflicting hold that ended
-//! before it began. The token alone protects nothing. The store that the lock protects must keep a
-//! high-water [`HighWaterMark`], which is the highest token that has written, and compare each
-//! token with it:
+//! before the guard was acquired. The token alone protects nothing. The protected store must keep a
+//! [`HighWaterMark`], which is the highest token used for a write so far, and compare each token
+//! with that mark:
 //!
 //! * A **write** is rejected if its token is lower than the mark. Otherwise the mark is set to the
 //!   token, atomically with the write. An equal token is accepted, because it comes from the same
@@ -59,8 +59,8 @@ pub const fn is_exclusive(token: u64) -> bool {
     token % 2 == 1
 }
 
-/// The highest fencing token that has written to a store. The store keeps one such high-water mark
-/// per lock, and it never decreases.
+/// The highest fencing token that a store has accepted for a write. The store keeps one such
+/// high-water mark per lock, and the mark never decreases.
 ///
 /// # Examples
 ///
@@ -104,8 +104,8 @@ impl HighWaterMark {
         self.0
     }
 
-    /// Returns `true` if no later hold has written. This does not check whether `token` is allowed
-    /// to write.
+    /// Returns `true` if the store has not accepted a write with a token higher than `token`. This
+    /// does not check whether `token` belongs to a writer.
     #[must_use]
     pub const fn admits(self, token: u64) -> bool {
         token >= self.0
@@ -115,7 +115,7 @@ impl HighWaterMark {
     ///
     /// # Errors
     ///
-    /// Returns [`Refused::Late`] if a later hold has written.
+    /// Returns [`Refused::Late`] if a later lock holder has already written.
     pub const fn admit_read(self, token: u64) -> Result<(), Refused> {
         if self.admits(token) {
             Ok(())
@@ -132,8 +132,8 @@ impl HighWaterMark {
     ///
     /// # Errors
     ///
-    /// Returns [`Refused::Late`] if a later hold has written, and [`Refused::NotExclusive`] if the
-    /// token belongs to a shared hold.
+    /// Returns [`Refused::Late`] if a later lock holder has already written, and
+    /// [`Refused::NotExclusive`] if the token belongs to a reader.
     pub const fn admit_write(self, token: u64) -> Result<Self, Refused> {
         if !is_exclusive(token) {
             return Err(Refused::NotExclusive { token });
@@ -149,8 +149,8 @@ impl HighWaterMark {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum Refused {
-    /// A later hold has written, so this hold has ended or was lost, even if its holder has not
-    /// noticed.
+    /// The token is stale, because a later lock holder has already written. The token's holder has
+    /// released or lost the lock, even if it has not noticed.
     #[error(
         "fencing token {token} is stale, because a hold with token {mark} has written since; \
          drop the guard, take the lock again and start over from the stored data"
@@ -158,7 +158,7 @@ pub enum Refused {
     Late {
         /// The rejected token.
         token: u64,
-        /// The highest token that has written.
+        /// The highest token that the store has accepted for a write.
         mark: u64,
     },
     /// The token belongs to a shared hold, or is not a valid token.
@@ -171,7 +171,7 @@ pub enum Refused {
     },
 }
 
-/// The error returned when a stored value is not a valid mark.
+/// The error returned when a stored value is not a valid high-water mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[error(
     "the stored mark {found} is even, but writers have odd tokens, so it is corrupt or a \

@@ -29,8 +29,8 @@
 //! On MySQL, this statement also reports no changed row if the same hold writes the same values
 //! again, unless the connection counts matched rows (`CLIENT_FOUND_ROWS`).
 //!
-//! **Never delete** a row of `rm_fence`, or a protected row that stores its own mark. Without the
-//! mark, stale writes are accepted again. Keep the row and flag it as deleted instead.
+//! **Never delete** a row of `rm_fence`, or a protected row that stores its own high-water mark.
+//! Without the mark, stale writes are accepted again. Keep the row and flag it as deleted instead.
 //!
 //! [`HighWaterMark::admit_read`]: super::HighWaterMark::admit_read
 //! [`HighWaterMark::NONE`]: super::HighWaterMark::NONE
@@ -48,28 +48,28 @@ use super::{Refused, is_exclusive};
 pub struct Statements {
     /// Creates the table `rm_fence` if it does not exist. It has no parameters.
     ///
-    /// The table has a constraint that marks are odd, so using a reader's token in
-    /// [`admit_write`](Self::admit_write) fails.
+    /// A table constraint requires every high-water mark to be odd, so
+    /// [`admit_write`](Self::admit_write) fails with a reader's token, which is even.
     pub create_table: &'static str,
     /// Creates a lock's row if it does not exist. The parameter is the lock name.
     ///
     /// Running it once per lock is enough, but it is also correct to run it at the start of every
     /// transaction.
     pub register: &'static str,
-    /// Checks the token and raises the mark. If one row changes, the write is accepted. If no row
-    /// changes, the token is stale or the lock is not registered, and you must roll back.
+    /// Checks the token and raises the high-water mark. If one row changes, the write is accepted.
+    /// If no row changes, the token is stale or the lock is not registered, and you must roll back.
     ///
     /// For SQLite and PostgreSQL, the parameters are the lock name and the token. For MySQL, they
     /// are the token, the lock name, and the token again.
     pub admit_write: &'static str,
-    /// Selects a lock's mark, to be passed to
+    /// Selects a lock's high-water mark, to be passed to
     /// [`HighWaterMark::stored`](super::HighWaterMark::stored). It returns no row if the lock is
     /// not registered. The parameter is the lock name.
     pub mark: &'static str,
 }
 
-// A new row starts at 1, which is odd and not above any writer's token. The table therefore needs
-// no special value for "never written".
+// A new row starts with a high-water mark of 1, which is odd and not above any writer's token. The
+// table therefore needs no special value for "never written".
 
 /// The statements for SQLite 3.37 or later, which supports `STRICT` tables.
 pub const SQLITE: Statements = Statements {
@@ -96,7 +96,7 @@ pub const POSTGRES: Statements = Statements {
 /// The statements for InnoDB on MySQL 8.0.16 or later, which enforces `CHECK` constraints.
 ///
 /// By default, MySQL counts changed rows instead of matched rows. The `writes` column changes on
-/// every update, so that a hold is not rejected when it writes again.
+/// every update, so that a second write with the same token is not mistaken for a rejection.
 pub const MYSQL: Statements = Statements {
     create_table: "CREATE TABLE IF NOT EXISTS rm_fence (
         resource VARBINARY(255) NOT NULL PRIMARY KEY,

@@ -7,8 +7,9 @@
 //! another write intervened, retry. You implement [`CompareAndSet`] for your store, and the
 //! functions in this module run the loop. [`asynchronous`] provides the same for async stores.
 //!
-//! Only writes by *other* holds cause a retry. They are rare, because the lock excludes all other
-//! valid writers. The loop therefore never waits, and fails after [`ATTEMPTS_MAX`] attempts.
+//! Only writes by *other* lock holders cause a retry. Such writes are rare, because the lock
+//! excludes all other valid writers. The loop therefore retries without delay, and fails after
+//! [`ATTEMPTS_MAX`] attempts.
 //!
 //! The store must not do any of the following:
 //!
@@ -91,8 +92,8 @@ pub trait CompareAndSet {
     /// Returns the store's error.
     fn load(&mut self) -> Loaded<Self>;
 
-    /// Atomically replaces the value and the mark if the object still has the version `found`. If
-    /// `found` is `None`, creates the object only if it still does not exist.
+    /// Atomically replaces the value and the high-water mark if the object still has the version
+    /// `found`. If `found` is `None`, creates the object only if it still does not exist.
     ///
     /// # Errors
     ///
@@ -124,14 +125,14 @@ pub type Loaded<S> = Result<
     <S as CompareAndSet>::Error,
 >;
 
-/// A stored object with its mark and version.
+/// A stored object with its high-water mark and version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(
     clippy::exhaustive_structs,
     reason = "store implementations construct it"
 )]
 pub struct Stored<T, V> {
-    /// The highest token that has written the object.
+    /// The highest fencing token with which the object has been written.
     pub mark: HighWaterMark,
     /// The object's content.
     pub value: T,
@@ -172,13 +173,13 @@ pub enum FencedError<E> {
     Store(E),
 }
 
-/// Reads the value, unless a later hold has written. Returns `None` if the object does not exist.
-/// The mark does not change.
+/// Reads the value, unless a later lock holder has already written. Returns `None` if the object
+/// does not exist. The high-water mark does not change.
 ///
 /// # Errors
 ///
-/// Returns [`FencedError::Refused`] if a later hold has written, and [`FencedError::Store`] if the
-/// store fails.
+/// Returns [`FencedError::Refused`] if a later lock holder has already written, and
+/// [`FencedError::Store`] if the store fails.
 pub fn fenced_get<S: CompareAndSet>(
     store: &mut S,
     token: u64,
@@ -189,7 +190,7 @@ pub fn fenced_get<S: CompareAndSet>(
     Ok(stored.map(|stored| stored.value))
 }
 
-/// Writes `value` under a writer's token, replacing any value that an older hold wrote.
+/// Writes `value` with a writer's token, replacing any value that an earlier lock holder wrote.
 ///
 /// # Errors
 ///
@@ -205,8 +206,8 @@ pub fn fenced_put<S: CompareAndSet<Value: Clone>>(
 /// Updates the value under a writer's token. `change` receives the current value, or `None` if the
 /// object does not exist. It is called once per attempt, and only its last result is written.
 ///
-/// If you read the value and then act on it elsewhere, first raise the mark with a `change` that
-/// returns the value unchanged. After that, the store rejects stale writes.
+/// If you read the value and then act on it elsewhere, first raise the high-water mark with a
+/// `change` that returns the value unchanged. After that, the store rejects stale writes.
 ///
 /// # Errors
 ///
@@ -240,22 +241,22 @@ pub fn fenced_update<S: CompareAndSet>(
     Err(FencedError::Contended)
 }
 
-/// Returns the object's mark, or `HighWaterMark::NONE` if the object does not exist.
+/// Returns the object's high-water mark, or `HighWaterMark::NONE` if the object does not exist.
 fn mark<T, V>(stored: Option<&Stored<T, V>>) -> HighWaterMark {
     stored.map_or(HighWaterMark::NONE, |stored| stored.mark)
 }
 
-/// The prefix that identifies sealed content and its format version.
+/// The prefix that identifies the output of `seal` and its format version.
 const MAGIC: [u8; 4] = *b"rmf1";
 
-/// Combines a mark and a value into one byte string, for stores that cannot keep the mark
-/// separately. The format is `rmf1`, the mark as eight big-endian bytes, and then the value.
+/// Combines a high-water mark and a value into one byte string, for stores that cannot keep the
+/// mark separately. The format is `rmf1`, the mark as eight big-endian bytes, and then the value.
 #[must_use]
 pub fn seal(mark: HighWaterMark, value: &[u8]) -> Vec<u8> {
     [&MAGIC[..], &mark.highest().to_be_bytes(), value].concat()
 }
 
-/// Splits content produced by [`seal`] into the mark and the value.
+/// Splits content produced by [`seal`] into the high-water mark and the value.
 ///
 /// # Errors
 ///
@@ -268,7 +269,7 @@ pub fn unseal(content: &[u8]) -> Result<(HighWaterMark, &[u8]), UnsealError> {
     Ok((mark, value))
 }
 
-/// The error returned when content does not contain a valid mark.
+/// The error returned when content does not contain a valid high-water mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum UnsealError {
@@ -278,7 +279,7 @@ pub enum UnsealError {
          then use fenced writes everywhere"
     )]
     NotSealed,
-    /// The stored mark is invalid.
+    /// The stored high-water mark is invalid.
     #[error(transparent)]
     BadMark(BadMark),
 }

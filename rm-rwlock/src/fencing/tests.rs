@@ -1,5 +1,5 @@
-//! Tests of the fencing rule against histories of holds. The order of the holds alone determines
-//! which accesses are accepted.
+//! Tests of fencing token checks against random histories of lock holds. The order of the holds
+//! alone determines which accesses are accepted.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -44,8 +44,8 @@ fn run(events: &[Event]) -> Result<(), TestCaseError> {
     for event in events {
         match *event {
             Event::Begin(kind) => {
-                // A hold that advances the counter gets the next odd number. A reader gets the
-                // counter's value.
+                // A writer or an upgradable reader gets the next odd number and advances the
+                // counter. A plain reader gets the counter's current value.
                 let token = clock + u64::from(kind != Kind::Read);
                 clock = token + token % 2;
                 holds.push((kind, token));

@@ -1,5 +1,5 @@
-//! The acquisition methods of `Guarded`. They mirror those of the lock, but return open data
-//! instead of a guard.
+//! The acquisition methods of `Guarded`. They mirror the methods of `RwLock`, but yield access to
+//! the data instead of a plain guard.
 
 use super::Guarded;
 #[cfg(doc)]
@@ -13,7 +13,7 @@ use super::storage::opened;
 use crate::{AcquireError, RwLock};
 
 impl<T: ?Sized> Guarded<T> {
-    /// Acquires the lock for reading and opens the data.
+    /// Acquires the lock for reading and opens (borrows) the data.
     ///
     /// You can set a [`timeout`](Opening::timeout) or a [`label`](Opening::label) before awaiting
     /// the request. The request is cancel safe, and dropping it withdraws it.

@@ -1,8 +1,8 @@
 //! Borrow tracking for guarded data. It allows either many shared borrows or one exclusive borrow,
 //! regardless of the state of the distributed lock.
 //!
-//! The borrows are tracked with tokio's locks. These are never awaited. A holder of the distributed
-//! lock only tries to acquire them.
+//! The borrows are tracked with tokio's locks, which are never awaited. A holder of the distributed
+//! lock only calls their `try_` methods.
 
 use core::ops::{Deref, DerefMut};
 
@@ -13,7 +13,7 @@ use tokio::sync::{
 
 use crate::mode::Opens;
 
-/// The borrow that a guard of mode `M` takes of the whole data.
+/// The type through which a guard of mode `M` borrows all of the data.
 pub(super) type Whole<T, M> = <M as Opens>::Borrow<T>;
 
 /// A shared borrow of the data.

@@ -1,8 +1,8 @@
 //! A cell that allows many shared borrows or one exclusive borrow. It is kept for compatibility
 //! with programs written for commit `3577b74`.
 //!
-//! [`Guarded`](super::Guarded) does not use this cell. Both track borrows with a tokio lock that is
-//! tried but never awaited.
+//! [`Guarded`](super::Guarded) does not use this cell. Both types track borrows with a tokio lock,
+//! and only call its `try_` methods.
 
 use core::fmt;
 use core::ops::Deref;
@@ -21,8 +21,8 @@ impl<T> DataCell<T> {
         Self(Arc::new(RwLock::new(data)))
     }
 
-    /// Borrows the data, exclusively for the mode `Write` and shared otherwise. Returns `None` if a
-    /// conflicting borrow exists.
+    /// Borrows the data. The borrow is exclusive if `mode` is `Write`, and shared otherwise.
+    /// Returns `None` if a conflicting borrow exists.
     #[must_use]
     pub fn try_borrow(self: &Arc<Self>, mode: LockMode) -> Option<Borrow<T>> {
         let guard = match mode {

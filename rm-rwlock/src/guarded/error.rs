@@ -25,8 +25,8 @@ pub struct OpenError<M: Mode, R: ResourceRef<RwLockType>> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum OpenRefused {
-    /// Another guard has the data open. That guard was lost but is still in use, or it belongs to
-    /// the same group.
+    /// Another guard is still borrowing the data. That guard either was lost but is still in use,
+    /// or belongs to the same request group.
     #[error("a lost guard or a guard of the same group still has the data open; drop it first")]
     InUse,
     /// The guard was lost.

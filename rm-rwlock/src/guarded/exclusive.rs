@@ -1,4 +1,4 @@
-//! Guarded data that is not `Sync`, such as a connection, and so has one user at a time.
+//! Guarded data that is not `Sync`, such as a connection. Only one task can access it at a time.
 
 use core::fmt;
 use std::sync::Arc;
@@ -51,12 +51,12 @@ pub struct Exclusive<T: ?Sized> {
 #[doc(hidden)]
 pub type CellAlone<T> = Arc<Mutex<T>>;
 
-/// Write access to the data of an [`Exclusive`]. `R` determines whether it borrows or owns the
-/// lock's handle.
+/// Write access to the data of an [`Exclusive`]. `R` determines whether the guard borrows or owns
+/// the lock's handle.
 pub type OpenedAlone<T, R> = Opened<T, Write, R, Alone<T>>;
-/// Write access to the data of an [`Exclusive`] that borrows the lock's handle.
+/// Write access to the data of an [`Exclusive`], through a borrowed lock handle.
 pub type OpenExclusive<'a, T> = OpenedAlone<T, &'a Resource<RwLockType>>;
-/// Write access to the data of an [`Exclusive`] that owns a handle to the lock.
+/// Write access to the data of an [`Exclusive`], through an owned lock handle.
 pub type OwnedOpenExclusive<T> = OpenedAlone<T, Handle<RwLockType>>;
 
 impl<T> Exclusive<T> {

@@ -1,6 +1,6 @@
 //! Process-local data protected by a distributed lock.
 //!
-//! The data is never sent over the network. Each process has its own, such as an open file, a
+//! The data is never sent over the network. Each process has its own data, such as an open file, a
 //! connection, or a cached copy of shared state. The wrapper ensures that the data is accessed only
 //! while the lock is held. It also lets you check whether another node may have changed the shared
 //! state since you copied it ([`Opened::is_current`]).
@@ -137,7 +137,7 @@ impl<T: ?Sized> Guarded<T> {
         Some(Arc::get_mut(&mut self.place.cell)?.get_mut())
     }
 
-    /// Opens the data with a guard that you acquired separately from its lock.
+    /// Opens the data with a guard that you have already acquired from the data's lock.
     ///
     /// # Examples
     ///

@@ -34,27 +34,28 @@ where
     M: Mode,
     R: ResourceRef<RwLockType>,
 {
-    /// Declared first, so that the borrow ends before the lock is released. It is process-bound
-    /// because ending a borrow takes the cell's mutex, which may be locked in a forked child.
+    /// The borrow of the data. It is declared first, so that it ends before the lock is released. A
+    /// forked child leaks it, because ending a borrow takes the cell's mutex, which the child may
+    /// have inherited in the locked state.
     pub(super) borrow: ProcessBound<B>,
     pub(super) guard: Guard<M, R>,
     pub(super) current: Arc<AtomicU64>,
     data: PhantomData<fn() -> *const T>,
 }
 
-/// Read access to guarded data that borrows the lock's handle.
+/// Read access to guarded data, through a borrowed lock handle.
 pub type OpenRead<'a, T, B = Whole<T, Read>> = Opened<T, Read, &'a Resource<RwLockType>, B>;
-/// Upgradable read access to guarded data that borrows the lock's handle.
+/// Upgradable read access to guarded data, through a borrowed lock handle.
 pub type OpenUpgradable<'a, T, B = Whole<T, Upgradable>> =
     Opened<T, Upgradable, &'a Resource<RwLockType>, B>;
-/// Write access to guarded data that borrows the lock's handle.
+/// Write access to guarded data, through a borrowed lock handle.
 pub type OpenWrite<'a, T, B = Whole<T, Write>> = Opened<T, Write, &'a Resource<RwLockType>, B>;
-/// Read access to guarded data that owns a handle to the lock.
+/// Read access to guarded data, through an owned lock handle.
 pub type OwnedOpenRead<T, B = Whole<T, Read>> = Opened<T, Read, Handle<RwLockType>, B>;
-/// Upgradable read access to guarded data that owns a handle to the lock.
+/// Upgradable read access to guarded data, through an owned lock handle.
 pub type OwnedOpenUpgradable<T, B = Whole<T, Upgradable>> =
     Opened<T, Upgradable, Handle<RwLockType>, B>;
-/// Write access to guarded data that owns a handle to the lock.
+/// Write access to guarded data, through an owned lock handle.
 pub type OwnedOpenWrite<T, B = Whole<T, Write>> = Opened<T, Write, Handle<RwLockType>, B>;
 
 /// The borrow type for the data of an [`Exclusive`](super::Exclusive).
@@ -65,8 +66,8 @@ pub type PartOf<T, U> = <Whole<T, Read> as Inspects>::Part<U>;
 /// The borrow type for writing a part `U` of the data `T`, as in
 /// `OpenWrite<'_, str, PartOfMut<Config, str>>`.
 pub type PartOfMut<T, U> = <Whole<T, Write> as Changes>::Part<U>;
-/// The borrow type for a part `U` of the data `T` of an [`Exclusive`](super::Exclusive), as in
-/// `OpenWrite<'_, str, PartOfAlone<Config, str>>`.
+/// The borrow type for accessing a part `U` of the data in an [`Exclusive<T>`](super::Exclusive),
+/// as in `OpenWrite<'_, str, PartOfAlone<Config, str>>`.
 pub type PartOfAlone<T, U> = <Alone<T> as Changes>::Part<U>;
 
 impl<T, M, R, B> Opened<T, M, R, B>

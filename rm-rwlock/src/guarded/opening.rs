@@ -24,14 +24,15 @@ use crate::mode::{Opens as _, Write};
 use crate::request::Request;
 use crate::upgrade::{Upgrade, UpgradeError};
 
-/// A request that resolves to open data `O`, such as [`OpenRead`](super::OpenRead). Configure it,
-/// then await it or call [`blocking`](Self::blocking). See [`Request`].
+/// A request that acquires the lock and yields access to the data. `O` is the type of that access,
+/// such as [`OpenRead`](super::OpenRead). Configure the request, then await it or call
+/// [`blocking`](Self::blocking). See [`Request`].
 ///
 /// The request is cancel safe, and dropping it withdraws it.
 #[must_use = "a request does nothing unless awaited"]
 pub struct Opening<O: Open> {
     request: Request<O::Mode, O::Refers>,
-    /// `Some` until the request succeeds.
+    /// The data's storage. It is `Some` until the request succeeds.
     place: Option<Place<O::Cell>>,
 }
 
@@ -46,8 +47,9 @@ impl<O: Open> Opening<O> {
     rm_core::wait_methods!();
     rm_core::option_methods!();
 
-    /// Adds the request to a group. See [`Request::group`]. A member whose access to the data would
-    /// overlap with a writer's fails with [`AcquireError::Busy`].
+    /// Adds the request to a group. See [`Request::group`]. Group members still cannot access the
+    /// data concurrently if one of them writes. The later request then fails with
+    /// [`AcquireError::Busy`].
     pub fn group(mut self, group: GroupId) -> Self {
         self.request = self.request.group(group);
         self
@@ -98,13 +100,13 @@ impl<O: Open> fmt::Debug for Opening<O> {
     }
 }
 
-/// A request to upgrade open data to write access. Optionally set a timeout, then await it or call
-/// [`blocking`](Self::blocking). See [`Upgrade`].
+/// A request to upgrade read access to guarded data to write access. Optionally set a timeout, then
+/// await it or call [`blocking`](Self::blocking). See [`Upgrade`].
 ///
 /// Dropping the request withdraws the upgrade and releases the lock.
 #[must_use = "an upgrade does nothing unless awaited, and dropping it releases the lock"]
 pub struct OpenUpgrade<T: ?Sized, R: ResourceRef<RwLockType>> {
-    /// `Some` until the upgrade completes.
+    /// The shared borrow of the data. It is `Some` until the upgrade completes.
     borrow: Option<ProcessBound<OwnedRwLockReadGuard<T>>>,
     upgrade: Upgrade<R>,
     place: Place<RwLock<T>>,
@@ -152,8 +154,8 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> Future for OpenUpgrade<T, R> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let guard = ready!(Pin::new(&mut self.upgrade).poll(cx));
-        // Keep the shared borrow until now, so that the data cannot change even if the lock is
-        // lost.
+        // The shared borrow was kept until now, so that the data could not change even if the lock
+        // was lost.
         self.borrow = None;
         let guard = guard?;
         let current = Arc::clone(&self.place.current);

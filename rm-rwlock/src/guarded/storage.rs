@@ -16,7 +16,8 @@ use crate::mode::{Mode, Write};
 /// Guarded data in a cell `C` that tracks its borrows.
 pub struct Place<C: ?Sized> {
     pub(super) cell: Arc<C>,
-    /// The fencing counter at which the data was last marked current, or zero if it never was.
+    /// The value of the fencing counter when the data was last marked current, or zero if it never
+    /// was.
     pub(super) current: Arc<AtomicU64>,
 }
 
@@ -53,7 +54,8 @@ impl<C: ?Sized> fmt::Debug for Place<C> {
     }
 }
 
-/// A type of open data that can be created from a `Place` and a guard of its lock.
+/// A type that gives access to guarded data. It is created from the data's storage (a `Place`) and
+/// a guard of the data's lock.
 pub trait Open: Sized {
     type Mode: Mode;
     type Refers: ResourceRef<RwLockType>;

@@ -1,4 +1,5 @@
-//! The shared or exclusive borrow that each mode takes of [guarded](crate::guarded) data.
+//! The kind of borrow, shared or exclusive, that each lock mode uses to access
+//! [guarded](crate::guarded) data.
 
 use core::ops::Deref;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::{Read, Upgradable, Write};
 
-/// Maps a lock mode to the kind of borrow that it takes of guarded data.
+/// Maps a lock mode to the kind of borrow that the mode uses to access guarded data.
 pub trait Opens: Sized {
     type Borrow<T: ?Sized>: Deref<Target = T>;
 

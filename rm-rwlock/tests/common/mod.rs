@@ -35,7 +35,7 @@ pub(crate) struct World {
 const LEASE: u64 = 1_000;
 
 impl World {
-    /// A placeholder request order that belongs to no node.
+    /// A placeholder `Order` (a request's position in the queue) that belongs to no node.
     pub(crate) const ORDER: Order = Order {
         class: Class::New,
         stamp: Stamp(0),
@@ -46,7 +46,7 @@ impl World {
         seq: 0,
     };
 
-    /// Creates a domain that is the root of every lock.
+    /// Creates a root domain, which grants every lock itself.
     pub(crate) fn root() -> Self {
         let role = Role::Root {
             epoch: 1,
@@ -99,19 +99,19 @@ impl World {
         self.domain.on_creditor_down(peer, LostReason::LeaseExpired);
     }
 
-    /// Delivers a grant of all credit of `name`.
+    /// Simulates a message from the creditor that grants all the credit of the lock `name`.
     pub(crate) fn grant_all(&self, name: &str) {
         let delta = Opaque::of(&RwLockType::default().write());
         self.grant(name, delta);
     }
 
-    /// Like `grant_all`, with a note that identifies the previous holder.
+    /// Like `grant_all`, but the grant also carries a description of the previous holder.
     pub(crate) fn grant_all_after(&self, name: &str, let_go: Arc<Note>) {
         let delta = Opaque::of(&RwLockType::default().write());
         self.deliver(name, delta, Some(let_go));
     }
 
-    /// Delivers a grant of one share of `name`.
+    /// Simulates a message from the creditor that grants one read share of the lock `name`.
     pub(crate) fn grant_share(&self, name: &str) {
         self.grant(name, Opaque::of(&RwCredit::READ));
     }
@@ -161,7 +161,7 @@ impl Wake for Task {
 
 /// Returns a unique waker, which represents a new task.
 pub(crate) fn task() -> Waker {
-    // Not zero-sized, because two zero-sized values may have the same address.
+    // The type must not be zero-sized, because two zero-sized values may have the same address.
     struct Named(#[expect(dead_code, reason = "gives the type a nonzero size")] u64);
     impl Wake for Named {
         fn wake(self: Arc<Self>) {}

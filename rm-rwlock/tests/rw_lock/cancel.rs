@@ -1,5 +1,5 @@
-//! Tests of dropping a future before its first poll, while it waits, and after a grant that it has
-//! not observed.
+//! Cancellation tests. Each request is dropped at three points: before its first poll, while it
+//! waits, and after it was granted but before it is polled again.
 
 use core::future::IntoFuture;
 
@@ -13,8 +13,8 @@ use rm_rwlock::{
 
 use crate::common::{World, step};
 
-/// Drops the request that `ask` creates at each of these three points, and checks that the lock is
-/// free afterward.
+/// Checks that dropping the request created by `ask` leaves the lock free. The request is dropped
+/// before its first poll, while it waits, and after it was granted.
 fn assert_cancellation_leaves_no_state<I: IntoFuture>(world: &World, ask: impl Fn(&RwLock) -> I) {
     let lock = world.lock("x");
     drop(ask(&lock).into_future());

@@ -1,4 +1,4 @@
-//! Tests of the operations on open data, and of `Exclusive`.
+//! Tests of accessing guarded data through `Opened` and `Exclusive`.
 
 use std::cell::Cell;
 use std::time::Duration;

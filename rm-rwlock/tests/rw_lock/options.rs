@@ -10,7 +10,7 @@ use rm_core::id::GroupId;
 use rm_rwlock::RwLock;
 use rm_rwlock::doc::{block_on, domain};
 
-/// Longer than any test takes.
+/// A duration longer than any test takes.
 const LONG: Duration = Duration::from_secs(3600);
 
 #[test]

@@ -1,4 +1,5 @@
-//! Multi-threaded tests of the lock. They protect data that incorrect memory ordering would tear.
+//! Multi-threaded tests of the lock. If the lock's memory ordering were wrong, readers could see
+//! partially written data.
 //!
 //! Run natively, these are only smoke tests. Miri (`cargo xtask miri`) makes them rigorous. It
 //! tries several schedules, lets loads return stale values where the orderings allow it, and

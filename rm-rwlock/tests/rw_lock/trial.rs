@@ -1,5 +1,5 @@
-//! Tests of the fault-injection harness for lock users (`rm_core::testing::trial`): which bugs it
-//! finds and which code it accepts.
+//! Tests of `rm_core::testing::trial`, the fault-injection harness for code that uses locks. They
+//! check that it finds known bugs and accepts correct code.
 
 #[path = "../../examples/critical_section.rs"]
 mod critical_section;
@@ -27,17 +27,18 @@ enum Care {
     None,
     /// Takes the lock and writes.
     Lock,
-    /// Also checks its guard just before writing.
+    /// Takes the lock, and checks the guard just before writing.
     Inspect,
-    /// Passes the fencing token with the write, so the store rejects it once a later holder has
-    /// written.
+    /// Passes the fencing token with the write, so the store rejects the write once a later holder
+    /// has written.
     FenceOfWrite,
-    /// Raises the store's mark before reading, and passes the token again with the write.
+    /// Raises the store's high-water mark before reading, and passes the token again with the
+    /// write.
     Fence,
 }
 
 impl Store {
-    /// Returns `true` and raises the mark if the store accepts `token`.
+    /// Returns `true` and raises the high-water mark if the store accepts `token`.
     fn admits(&self, token: u64) -> bool {
         let raised = self.mark.get().admit_write(token);
         raised.is_ok_and(|mark| {
@@ -73,7 +74,8 @@ async fn add_one(node: &Node, lock: &RwLock, store: &Store, care: Care) {
     store.confirmed.set(store.confirmed.get() + 1);
 }
 
-/// Returns a scenario in which two nodes each add one, with the given precautions.
+/// Returns a scenario in which two nodes each increment the stored number, taking the given
+/// precautions.
 fn additions(care: Care) -> impl Fn(&Stage) {
     move |stage| {
         let store = Rc::new(Store::default());

@@ -24,17 +24,17 @@ use crate::request::{Kind, sealed};
 /// byte.
 pub const SHARES: u64 = 1 << 32;
 
-/// Maximum number of pieces in a credit received from a peer. A credit with more pieces is
-/// malformed. In the longest encoding, this many pieces take 15 KiB, which is the wire protocol's
-/// limit.
+/// Maximum number of pieces (runs of bytes) in a credit received from a peer. A credit with more
+/// pieces is malformed. In the worst case, this many pieces encode to 15 KiB, which is the wire
+/// protocol's limit.
 pub const PIECES_MAX: usize = 512;
 
 /// Maximum number of guards and waiting requests per byte-range lock on one node. Further requests
 /// fail.
 pub const GUARDS_MAX: usize = 128;
 
-/// Number of borrowed pieces above which a node returns its unused pieces before it requests
-/// another range.
+/// Maximum number of borrowed pieces (runs of bytes) that a node keeps cached. Above this limit,
+/// the node returns its unused pieces before it requests another range.
 pub const CACHED_PIECES_MAX: usize = 64;
 
 /// A run of bytes with the same share count.
@@ -66,7 +66,7 @@ impl RangeCredit {
         credit
     }
 
-    /// Returns the runs of bytes with the same share count, and that count, in ascending order.
+    /// Returns each run of bytes together with its share count, in ascending order.
     pub fn pieces(&self) -> impl ExactSizeIterator<Item = (RangeInclusive<u64>, u64)> {
         self.pieces
             .iter()
@@ -162,13 +162,14 @@ impl Credit for RangeCredit {
         self.combine(other, u64::saturating_add).meet(capital)
     }
 
-    /// Each byte is an independent component, so a request for one range never recalls another.
+    /// Keeps only the bytes that `to` includes. Bytes are independent, so a request for one range
+    /// never recalls another range.
     fn restrict(&self, to: &Self) -> Self {
         self.combine(to, |shares, wanted| if wanted > 0 { shares } else { 0 })
     }
 
-    /// Returns `true` if both credits include a byte for which they need more shares together than
-    /// the capital has.
+    /// Returns `true` if the two credits overlap in some byte and together need more shares of that
+    /// byte than exist.
     fn conflicts(&self, other: &Self, capital: &Self) -> bool {
         let contended = |a: u64, b: u64| {
             if a > 0 && b > 0 {
@@ -180,11 +181,11 @@ impl Credit for RangeCredit {
         !capital.covers(&self.combine(other, contended))
     }
 
-    /// Returns the empty credit. The creditor cannot predict which bytes a debtor will need next,
-    /// and any extra bytes would have to be recalled by every node that writes them. Without extra
-    /// credit, nodes that write different parts of a file keep their parts and exchange no
-    /// messages. Under the `Adaptive` policy, a node that is the only user of a file still receives
-    /// the rest of it immediately.
+    /// Returns the empty credit, so grants carry no extra bytes. The creditor cannot predict which
+    /// bytes a debtor will need next, and any extra bytes would have to be recalled by every node
+    /// that writes them. Without extra credit, nodes that write different parts of a file keep
+    /// their parts and exchange no messages. Under the `Adaptive` policy, a node that is the only
+    /// user of a file still receives the rest of it immediately.
     fn slice(&self, _: u32) -> Self {
         Self::default()
     }
@@ -263,8 +264,8 @@ struct Overlap {
     b: u64,
 }
 
-/// Partitions the whole byte space into runs in which both credits are constant. For `n` pieces in
-/// total, there are at most `2n + 1` runs.
+/// Partitions all possible byte offsets into runs in which both credits have a constant share
+/// count. For `n` pieces in total, there are at most `2n + 1` runs.
 fn runs(a: &RangeCredit, b: &RangeCredit) -> impl Iterator<Item = Overlap> {
     let (mut a, mut b) = (Cursor(&a.pieces), Cursor(&b.pieces));
     let mut next = Some(0);
@@ -277,7 +278,7 @@ fn runs(a: &RangeCredit, b: &RangeCredit) -> impl Iterator<Item = Overlap> {
     })
 }
 
-/// A forward-only position in a credit.
+/// A cursor that moves forward through the pieces of a credit.
 struct Cursor<'a>(&'a [Piece]);
 
 impl Cursor<'_> {
@@ -355,7 +356,8 @@ impl ResourceType for ByteRangeType {
         self.write(..)
     }
 
-    /// A debtor can have served a writer only if it has more than half the shares of some byte.
+    /// Returns `true` if the loan includes more than half the shares of some byte. Only then can
+    /// the borrowing node have granted a write lock, which advances the fencing counter.
     fn may_tick(loan: &RangeCredit, capital: &RangeCredit) -> bool {
         loan.conflicts(loan, capital)
     }
@@ -383,9 +385,9 @@ impl Kind for ByteRangeType {
     /// Limits the size of this node's loan, so that every message about the loan fits the wire
     /// format.
     ///
-    /// Each hold adds at most two boundaries, and unused credit is returned first once the loan
-    /// exceeds [`CACHED_PIECES_MAX`] pieces. Even with the steps of a recall, which add two
-    /// boundaries each, a loan stays below [`PIECES_MAX`] pieces.
+    /// Each hold adds at most two range boundaries to the loan, and unused credit is returned once
+    /// the loan exceeds [`CACHED_PIECES_MAX`] pieces. Each waiting request that a recall lists adds
+    /// two more boundaries, but the loan still stays below [`PIECES_MAX`] pieces.
     fn admit(resource: &Resource<Self>) -> Result<(), AcquireError> {
         let (used, pieces) = resource.with_owner(|owner| {
             let used =

@@ -1,4 +1,5 @@
-//! Guards, which represent a held byte range until they are dropped or the lock is lost.
+//! Byte-range guards. A guard represents a held range until the guard is dropped or the lock is
+//! lost.
 //!
 //! **Invariant.** A guard covers one contiguous range, and holds each byte in it for either reading
 //! or writing.
@@ -23,7 +24,8 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// Returns the number of shares per byte that this mode needs from `capital`.
+    /// Returns the number of shares per byte that this mode needs. `capital` is the lock's total
+    /// credit.
     pub(super) fn shares(self, capital: &RangeCredit) -> u64 {
         match self {
             Self::Read => 1,

@@ -16,11 +16,11 @@
 //! an upgrade leaves the guard unchanged.
 //!
 //! **Limits.** A node can have at most [`GUARDS_MAX`] guards and waiting requests per lock. It
-//! caches up to [`CACHED_PIECES_MAX`] pieces, and returns unused ranges beyond that. The `Exact`
-//! and `Max` policies keep all credit that is not recalled. Under those policies, other nodes can
-//! fragment a cached range into more than [`PIECES_MAX`] pieces, and the next message about that
-//! range ends the session. Use `Adaptive` (the default) or `Slice` instead, under which a node
-//! returns all unused ranges when it answers a recall.
+//! caches up to [`CACHED_PIECES_MAX`] pieces (runs of bytes), and returns unused ranges beyond
+//! that. The `Exact` and `Max` policies keep all credit that is not recalled. Under those policies,
+//! other nodes can fragment a cached range into more than [`PIECES_MAX`] pieces, and the next
+//! message about that range ends the session. Use `Adaptive` (the default) or `Slice` instead,
+//! under which a node returns all unused ranges when it answers a recall.
 
 mod credit;
 mod guard;
@@ -225,8 +225,8 @@ impl ByteRange {
             .map(|resource| resource.key().as_bytes())
     }
 
-    /// Returns the underlying resource, for example to inspect its ledger. Returns `None` if the
-    /// handle is invalid.
+    /// Returns the underlying resource, for example to inspect its credit accounting. Returns
+    /// `None` if the handle is invalid.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<ByteRangeType>> {
         self.resource.as_ref().ok()

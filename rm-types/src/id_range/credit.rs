@@ -1,12 +1,12 @@
 //! The credit of an identifier range, which is a set of consumable identifiers.
 //!
-//! An identifier is `epoch << 32 | counter`. Each epoch of the root has its own identifiers, so two
-//! incarnations of a root never lend the same one, even if state was lost between them. There can
-//! be gaps, but never duplicates.
+//! An identifier is `epoch << 32 | counter`. The root (the node that issues identifiers) starts a
+//! new epoch whenever it restarts. It therefore never lends the same identifier twice, even if it
+//! loses its other state. There can be gaps, but never duplicates.
 //!
-//! A request specifies only how many identifiers it needs ([`Count`]), not which ones. Lent
-//! identifiers are never recalled or returned. Those that were handed out are consumed, and those
-//! that a lost node had not yet handed out become a gap.
+//! A request specifies only how many identifiers it needs ([`Count`]), not which ones. Identifiers
+//! lent to a node are never recalled or returned. If the node is lost, the identifiers that it has
+//! not yet used are skipped, which leaves a gap.
 
 use core::fmt;
 
@@ -25,7 +25,7 @@ pub const RANGES_MAX: usize = 512;
 /// Maximum number of extra identifiers that a grant carries beyond the request.
 const SLICE_MAX: u64 = 4_096;
 
-/// The number of epochs of a type created with `with_ids`.
+/// The number of epochs available to a type that was created with `with_ids`.
 const SMALL_EPOCHS: u64 = 1 << 16;
 
 /// A set of identifiers.
@@ -195,7 +195,7 @@ impl Credit for Ids {
         self.union(other).intersection(capital)
     }
 
-    /// Each identifier is an independent component.
+    /// Returns the intersection of the two sets, because identifiers are independent of each other.
     fn restrict(&self, to: &Self) -> Self {
         self.intersection(to)
     }
@@ -204,8 +204,8 @@ impl Credit for Ids {
         !self.intersection(other).ranges.is_empty()
     }
 
-    /// Returns the lowest identifiers, and at most a few thousand, because extra identifiers in a
-    /// grant are never returned.
+    /// Returns the extra identifiers to include in a grant, taking the lowest ones. There are at
+    /// most a few thousand, because they are never returned to the creditor.
     fn slice(&self, parts: u32) -> Self {
         self.lowest((self.len() / u64::from(parts.max(1))).min(SLICE_MAX))
     }
@@ -337,7 +337,7 @@ impl ResourceType for IdRangeType {
     const ID: TypeId = TypeId(4);
     const NAME: &'static str = "id-range";
 
-    /// Excludes 0, which is not a valid identifier.
+    /// Returns the set of all valid identifiers, which excludes 0.
     fn capital(&self, _key: &ResourceKey) -> Ids {
         Ids::range(1, self.capital)
     }
@@ -382,7 +382,7 @@ mod tests {
         ResourceKey::new(b"x").expect("valid name")
     }
 
-    /// Generates sets of small identifiers, including some above the capital.
+    /// Generates sets of small identifiers, including some beyond the type's upper bound.
     fn sets() -> impl Strategy<Value = Ids> {
         prop::collection::vec(any::<bool>(), 0..16).prop_map(|bits| {
             let mut ids = Ids::default();

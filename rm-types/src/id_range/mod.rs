@@ -4,17 +4,18 @@
 //! nanoseconds and only occasionally a message. **Identifiers are unique but not ordered,** because
 //! each node has a different batch. If order matters, use a [`Sequence`](crate::Sequence).
 //!
-//! **Uniqueness** does not depend on leases. Each epoch of the root has its own identifiers, and
-//! identifiers lent to a lost node are never lent again. A crash or restart can leave gaps, but
-//! never duplicates. A disconnected node keeps handing out its cached identifiers. Uniqueness does
-//! depend on the root's epoch, which is stored in its data directory. On a node without one
-//! ([`Node::standalone`]), identifiers are unique only within the process.
+//! **Uniqueness** does not depend on leases. The root node issues different identifiers in each
+//! epoch, and identifiers lent to a lost node are never lent again. A crash or restart can leave
+//! gaps, but never duplicates. A disconnected node keeps handing out its cached identifiers.
+//! Uniqueness does depend on the epoch number, which the root stores in its data directory. On a
+//! node without a data directory ([`Node::standalone`]), identifiers are unique only within the
+//! process.
 //!
 //! **Fairness.** As with every type, requests are served in a single order across the whole
 //! cluster.
 //!
-//! **Cancellation.** A request is its own future, and dropping it withdraws the request.
-//! Identifiers that were already granted to it become a gap.
+//! **Cancellation.** A request is its own future, and dropping it withdraws the request. Any
+//! identifiers that were already granted to the request are skipped, which leaves a gap.
 //!
 //! [`Node::standalone`]: https://docs.rs/rm-net
 
@@ -119,8 +120,8 @@ impl IdRange {
         resource.map(|resource| resource.key().as_bytes())
     }
 
-    /// Returns the underlying resource, for example to inspect its ledger. Returns `None` if the
-    /// handle is invalid.
+    /// Returns the underlying resource, for example to inspect its credit accounting. Returns
+    /// `None` if the handle is invalid.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<IdRangeType>> {
         self.resource.as_ref().ok()
@@ -140,7 +141,7 @@ impl IdRange {
 impl sealed::Sealed for Ids {}
 
 impl<R: ResourceRef<IdRangeType>> Outcome<IdRangeType, R> for Ids {
-    /// Drops the hold, which consumes its identifiers.
+    /// Returns the granted identifiers and drops the hold, which marks them as consumed.
     fn granted(held: Held<IdRangeType, R>, _: Count) -> Result<Self, AcquireError> {
         let ids = held.credit();
         if ids.is_empty() {

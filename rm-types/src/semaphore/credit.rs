@@ -13,11 +13,11 @@ const MARK: u8 = b'#';
 /// The resource type of semaphores.
 ///
 /// **The number of units is part of the name.** For example, `slots/gpu#8` has 8 units. All nodes
-/// must always agree on a resource's capital. A node that assumed a larger capital would request
-/// credit that does not exist, and a node that assumed a smaller one would treat its creditor's
-/// grants as invalid. The name is the one thing that all users of a resource agree on. Nodes
-/// configured with different numbers therefore use different semaphores. That mistake is visible,
-/// and no unit is ever lent twice.
+/// must always agree on a resource's capital (its total credit). A node that assumed a larger
+/// capital would request credit that does not exist, and a node that assumed a smaller one would
+/// treat its creditor's grants as invalid. The name is the one thing that all users of a resource
+/// agree on. Nodes configured with different numbers therefore use different semaphores. That
+/// mistake is visible, and no unit is ever lent twice.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SemaphoreType {
     unnamed: u64,
@@ -28,7 +28,7 @@ impl SemaphoreType {
     /// of 0 is treated as 1. All nodes must use the same number.
     ///
     /// [`Semaphore`](super::Semaphore) always puts the number in the name. This constructor is for
-    /// tests, where a small capital reduces the state space.
+    /// tests, where a small number of units reduces the state space.
     #[must_use]
     pub const fn with_units(units: u64) -> Self {
         Self {

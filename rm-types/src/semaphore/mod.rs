@@ -197,8 +197,8 @@ impl Semaphore {
     ///
     /// # Errors
     ///
-    /// Returns [`TooFewUnits`], and releases nothing, if this node has fewer than `units` consumed
-    /// units. This happens if you refill twice, or if the node was cut off and its units were
+    /// Returns [`TooFewUnits`], and releases nothing, if this node has consumed fewer than `units`
+    /// units. This happens if you refill twice, or if the node was disconnected and its units were
     /// reclaimed.
     pub fn refill(&self, units: u64) -> Result<(), TooFewUnits> {
         let too_few = |there| TooFewUnits {
@@ -213,9 +213,9 @@ impl Semaphore {
         }
     }
 
-    /// Returns the number of unused units cached on this node. Acquiring them needs no message, and
-    /// no wait unless other requests are waiting. More units may be free on other nodes. If this is
-    /// the only node, the result is the total number of free units.
+    /// Returns the number of unused units cached on this node. They can be acquired without sending
+    /// a message, and without waiting unless other requests are queued. More units may be free on
+    /// other nodes. If this is the only node, the result is the total number of free units.
     ///
     /// The number can change at any moment, so use it only for diagnostics and metrics.
     #[must_use]
@@ -269,8 +269,8 @@ impl Semaphore {
             .map(|resource| resource.key().as_bytes())
     }
 
-    /// Returns the underlying resource, for example to inspect its ledger. Returns `None` if the
-    /// handle is invalid.
+    /// Returns the underlying resource, for example to inspect its credit accounting. Returns
+    /// `None` if the handle is invalid.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<SemaphoreType>> {
         self.resource.as_ref().ok()
@@ -287,8 +287,8 @@ impl Semaphore {
     }
 }
 
-/// The result of [`Semaphore::consume`]. It is not a guard, and the node keeps the units when it is
-/// dropped.
+/// The result of [`Semaphore::consume`]. It is not a guard, so dropping it does not release the
+/// units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Consumed {

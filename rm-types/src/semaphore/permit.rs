@@ -1,4 +1,4 @@
-//! Permits, which represent held semaphore units until they are dropped or lost.
+//! Semaphore permits. A permit holds units until the permit is dropped or lost.
 
 use rm_core::error::LostReason;
 use rm_core::runtime::{AcquireError, Handle, Held, Resource, ResourceRef};

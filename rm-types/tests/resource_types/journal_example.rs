@@ -1,5 +1,5 @@
-//! Tests of modes that are compatible with themselves but not with each other, using the journal
-//! example.
+//! Tests of the journal example, in which two holders are compatible only if they use the same
+//! mode.
 
 #[path = "../../../rm-net/examples/journal/mod.rs"]
 mod journal;

@@ -1,5 +1,5 @@
-//! Tests of the pool example, in which a request takes any idle items from a numbered set and
-//! returns them after use.
+//! Tests of the pool example, in which a client borrows arbitrary idle items from a numbered set
+//! and returns them after use.
 
 #[path = "../../../rm-net/examples/pool/mod.rs"]
 mod pool;
@@ -9,8 +9,8 @@ use rm_core::policy::Policy;
 use rm_core::testing::explore::{Client, Explorer, Tree, Violation};
 use rm_types::Ids;
 
-/// The first client keeps using the lowest item, which is the one that the creditor would pick
-/// first to recall.
+/// The first client keeps using the lowest-numbered item, which the creditor would otherwise recall
+/// first.
 #[test]
 fn idle_item_is_returned_while_another_is_in_use() -> Result<(), Violation> {
     for policy in [Policy::Exact, Policy::Max] {

@@ -1,8 +1,8 @@
 //! The async version of [`store`](super). It works with any runtime.
 //!
-//! If a future is dropped, the object is either unchanged or has the new value and its mark,
-//! depending on how far the store's call got. In both cases, it is safe to write again under the
-//! same token.
+//! If a future is dropped, the object is either unchanged or has both the new value and the new
+//! high-water mark, depending on how far the store's call got. In both cases, it is safe to write
+//! again with the same token.
 
 use core::future::Future;
 
@@ -27,8 +27,8 @@ pub trait CompareAndSet {
     /// Returns the store's error.
     fn load(&mut self) -> impl Future<Output = Loaded<Self>> + Send;
 
-    /// Atomically replaces the value and the mark if the object still has the version `found`. If
-    /// `found` is `None`, creates the object only if it still does not exist.
+    /// Atomically replaces the value and the high-water mark if the object still has the version
+    /// `found`. If `found` is `None`, creates the object only if it still does not exist.
     ///
     /// # Errors
     ///
@@ -60,13 +60,13 @@ pub type Loaded<S> = Result<
     <S as CompareAndSet>::Error,
 >;
 
-/// Reads the value, unless a later hold has written. Returns `None` if the object does not exist.
-/// The mark does not change.
+/// Reads the value, unless a later lock holder has already written. Returns `None` if the object
+/// does not exist. The high-water mark does not change.
 ///
 /// # Errors
 ///
-/// Returns [`FencedError::Refused`] if a later hold has written, and [`FencedError::Store`] if the
-/// store fails.
+/// Returns [`FencedError::Refused`] if a later lock holder has already written, and
+/// [`FencedError::Store`] if the store fails.
 pub async fn fenced_get<S: CompareAndSet>(
     store: &mut S,
     token: u64,
@@ -77,7 +77,7 @@ pub async fn fenced_get<S: CompareAndSet>(
     Ok(stored.map(|stored| stored.value))
 }
 
-/// Writes `value` under a writer's token, replacing any value that an older hold wrote.
+/// Writes `value` with a writer's token, replacing any value that an earlier lock holder wrote.
 ///
 /// # Errors
 ///
@@ -93,8 +93,8 @@ pub async fn fenced_put<S: CompareAndSet<Value: Clone>>(
 /// Updates the value under a writer's token. `change` receives the current value, or `None` if the
 /// object does not exist. It is called once per attempt, and only its last result is written.
 ///
-/// If you read the value and then act on it elsewhere, first raise the mark with a `change` that
-/// returns the value unchanged. After that, the store rejects stale writes.
+/// If you read the value and then act on it elsewhere, first raise the high-water mark with a
+/// `change` that returns the value unchanged. After that, the store rejects stale writes.
 ///
 /// # Errors
 ///

@@ -251,8 +251,8 @@ fn raising_the_mark_rejects_stale_writes() {
     assert_eq!(fenced_get(&mut key, 13), Ok(Some(1)));
 }
 
-/// A key that receives a competing write under the same token just before each of our first
-/// `rivals` writes.
+/// A key that simulates contention. Each of the first `rivals` writes is preceded by a competing
+/// write with the same token.
 struct Crowded {
     key: Key,
     rivals: Cell<u32>,

@@ -1,4 +1,4 @@
-//! Tests of the laws, encoding and limits of byte-range credit.
+//! Tests of byte-range credit: its algebraic laws, its encoding and its limits.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -11,7 +11,8 @@ fn few_bytes(shares: u64) -> impl Strategy<Value = RangeCredit> {
     vec(0..=shares, 0..8).prop_map(|counts| from_counts(&counts))
 }
 
-/// Generates credits anywhere in the byte space, including the last byte and the largest count.
+/// Generates credits at arbitrary offsets, including edge cases near the last byte and the largest
+/// share count.
 fn any_credits() -> impl Strategy<Value = RangeCredit> {
     let edges = prop_oneof![any::<u64>(), 0..9_u64, (u64::MAX - 9)..=u64::MAX];
     let shares = prop_oneof![any::<u64>(), 0..4_u64];
