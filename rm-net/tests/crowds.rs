@@ -16,8 +16,8 @@ use tokio::task::JoinSet;
 /// Serializes these tests, so that each has the whole machine.
 static MACHINE: Mutex<()> = Mutex::const_new(());
 
-/// A lease that is shorter than any of these tests, so that a renewal that queues behind other work
-/// causes a lost lock.
+/// A lease that is shorter than any of these tests. If other work delays a renewal, a lock is lost
+/// and the test fails.
 const LEASE: Duration = Duration::from_secs(4);
 
 /// Returns the number of locks per client.

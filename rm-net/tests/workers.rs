@@ -19,8 +19,8 @@ const LEASE: Duration = Duration::from_secs(60);
 
 static TURN: Mutex<()> = Mutex::const_new(());
 
-/// Returns one number per worker, which `figure` extracts from `file` in the thread's `/proc`
-/// directory.
+/// Reads `file` in each worker thread's `/proc` directory, and returns the number that `figure`
+/// extracts from it.
 fn of_each_worker(file: &str, figure: impl Fn(&str) -> Option<u64>) -> Vec<u64> {
     let threads = fs::read_dir("/proc/self/task").expect("the list of threads");
     let is_worker = |folder: &PathBuf| {

@@ -83,7 +83,8 @@ fn interrupted_commands_never_put_the_counter_in_doubt() {
     let mut printed = 0;
     for step in 0..40 {
         let mut adder = Running::start(daemon.rmctl(&["counter", "orders", "--add", "1"]));
-        // This spreads the signals over the command's run time, and synchronizes nothing.
+        // The sleep only spreads the signals over the command's run time. It is not used for
+        // synchronization.
         std::thread::sleep(Duration::from_micros(step * 500));
         adder.signal(Signal::TERM);
         printed += u32::from(adder.end().success());

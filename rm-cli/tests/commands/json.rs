@@ -1,5 +1,5 @@
-//! Tests that `--json` output matches `rmctl schema`, and tests of the completions and manual pages
-//! that are generated from the flags.
+//! Tests that `--json` output matches `rmctl schema`. Also tests the generated shell completions
+//! and man pages.
 
 use rm_test_support::cli::schema::{check, schemas};
 use rm_test_support::cli::{Daemon, objects, rmctl};

@@ -309,8 +309,8 @@ fn lost_lock_sends_sigterm_then_sigkill_before_server_can_regrant() {
     let killed = silent.elapsed();
     assert_eq!(holder.lines.next(), None);
     assert_eq!(holder.end().code(), Some(113));
-    // The server waits for a full lease after the last renewal that it answered, allowing for the
-    // slowest permitted clock.
+    // Before it regrants the lock, the server waits a full lease from the last renewal that it
+    // answered, plus a margin for clock drift.
     assert!(killed < lease.mul_f64(1.02), "killed after {killed:?}");
     assert!(
         told < killed,

@@ -3,7 +3,8 @@
 //! tests can inspect its ledger.
 //!
 //! The tests observe the server's ledger and the output of `rmctl`, and never rely on elapsed time.
-//! `rm-tests` runs the same scenarios and counts every message (`docs/internals/conformance.md` lists them).
+//! `rm-tests` runs the same scenarios and counts every message (`docs/internals/conformance.md`
+//! lists them).
 
 use std::process::Command;
 use std::thread;
@@ -174,7 +175,7 @@ fn owned(labels: &[&str]) -> Vec<String> {
     labels.iter().copied().map(String::from).collect()
 }
 
-/// Returns the credit that a reader gets or keeps out of `free` when there are other readers: one
+/// Returns how much of `free` a reader gets or keeps when there are other readers. This is one
 /// share plus a sixteenth of the rest.
 fn share_and_slice(free: RwCredit) -> RwCredit {
     let slice = free.less(&READ).slice(16);
@@ -275,8 +276,8 @@ fn write_when_another_process_writes() {
     server.end();
 }
 
-/// The writer asked first, so the reader waits behind it even though shares are unused: the first
-/// reader's process uses only one share of the credit that it has borrowed.
+/// The first reader uses only one of the shares that it has borrowed, so shares are available. The
+/// late reader must still wait, because the writer asked first.
 #[test]
 fn reader_waits_behind_waiting_writer_of_another_process() {
     let server = Server::start();
@@ -300,7 +301,8 @@ fn reader_waits_behind_waiting_writer_of_another_process() {
     server.end();
 }
 
-/// Known fault K14: a restarted server must not lend credit whose lease is still valid.
+/// Guards against known bug K14: a restarted server must not lend credit that an old lease still
+/// covers.
 #[test]
 fn restarted_server_treats_all_credit_as_lent_until_old_leases_expire() {
     let lease = Duration::from_secs(1);

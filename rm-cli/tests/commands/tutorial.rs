@@ -17,7 +17,8 @@ struct Step {
     output: &'static str,
 }
 
-/// Returns the shell blocks that name a terminal. The other blocks only install and set up.
+/// Returns the shell blocks that start with a `# Terminal` comment. The other blocks only install
+/// and set up the programs.
 fn steps() -> Vec<Step> {
     let mut steps = Vec::new();
     for block in TUTORIAL.split("```").skip(1).step_by(2) {
@@ -87,7 +88,8 @@ impl Terminals<'_> {
         command
     }
 
-    /// Starts a long-running step. It replaces the shell, so that it is killed on drop.
+    /// Starts a long-running step. The command replaces its shell, so dropping the result kills the
+    /// command itself.
     fn start(&self, step: Step) -> Running {
         Running::start(self.shell(&format!("exec {}", step.command)))
     }

@@ -1,5 +1,5 @@
-//! Tests of mutual exclusion between processes that increment a number in one file under
-//! `rmctl lock`. No increment may be lost, even if holders are killed.
+//! Tests mutual exclusion with processes that increment a number in a shared file under
+//! `rmctl lock`. No increment may be lost, even if lock holders are killed.
 //!
 //! `RM_LONG=1` runs 1,000 increments per process instead of 125 (25 in the test that kills
 //! holders).

@@ -3,9 +3,8 @@
 //! not at all, matching the outcome that its client received.
 //!
 //! Each transfer also writes a marker on the servers of its two accounts, and a ledger entry. Only
-//! the client that makes the transfer writes these objects, and it sets no version precondition on
-//! them. A duplicated or late transfer therefore shows up in the markers, and a lost one in the
-//! ledger.
+//! the client that makes the transfer writes these objects, and it does so unconditionally. A
+//! duplicated or late transfer therefore shows up in the markers, and a lost one in the ledger.
 //!
 //! Each transfer adds its amount to a per-client counter. Meanwhile one record moves between two
 //! servers by deletion and creation, and every snapshot must find it exactly once.
@@ -40,7 +39,7 @@ const SETTLED: Duration = Duration::from_secs(10);
 /// The maximum number of objects per read.
 const READ_BATCH: usize = 512;
 
-/// Returns how long each test runs transfers.
+/// Returns how long each test keeps making transfers.
 fn duration() -> Duration {
     let minutes = std::env::var("RM_LONG").ok();
     let minutes = minutes.map(|text| text.parse().expect("RM_LONG is a number of minutes"));
@@ -232,7 +231,7 @@ impl Mover {
         }
     }
 
-    /// Commits the transaction. Some commits are canceled midway at random.
+    /// Commits the transaction. Randomly chosen commits are canceled midway.
     ///
     /// # Errors
     ///
@@ -335,7 +334,7 @@ async fn move_record(client: Client, is_over: Arc<AtomicBool>) {
             panic!("the record must exist exactly once: {seen:?}");
         };
         let change = client.transaction().expect(&from.object, from.version);
-        // Any outcome keeps exactly one record.
+        // Exactly one record exists afterward, whether or not the transaction commits.
         drop(change.delete(&from.object).put(&to.object, b"1").await);
     }
 }

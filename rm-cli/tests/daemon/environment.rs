@@ -1,5 +1,5 @@
-//! Tests of the environments that scripts, systemd units and containers create: variables, moved
-//! files, limits and an unread log.
+//! Tests of conditions that arise in scripts, systemd units and containers: environment variables,
+//! moved files, resource limits and a log that is never read.
 
 use std::fs::File;
 use std::io::Write as _;

@@ -1,4 +1,5 @@
-//! Tests of a server's metrics about its clients, and of the alerts on them.
+//! Tests of the metrics that a server exports about its clients, and of the alerts that use those
+//! metrics.
 //!
 //! `promtool` is found through `RM_PROMTOOL` or `PATH`. If it is missing, its test prints a notice
 //! and passes, unless `CI` is set.

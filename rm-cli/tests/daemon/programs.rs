@@ -178,7 +178,7 @@ fn relay_lends_borrowed_credit_and_returns_it_on_shutdown() {
     assert_eq!(code(&free), Some(0), "{}", stderr(&free));
 }
 
-/// Waits until the server stops granting locks, so that requests wait for its replacement.
+/// Waits until the server stops granting locks. New requests then wait for a replacement server.
 fn until_it_grants_nothing(daemon: &Daemon) {
     let start = std::time::Instant::now();
     while code(&daemon.run(&["lock", "-w", "0.2", "y", "--", "true"])) == Some(0) {
@@ -434,7 +434,8 @@ fn hold_reports_a_lost_lock() {
 #[test]
 fn hold_reports_a_loss_that_precedes_the_release_request() {
     let daemon = Daemon::start_with_lease("2s");
-    // Each process sees the loss and the request to release together, and could act on either.
+    // Each process learns at the same time that its lock is lost and that it should release the
+    // lock. It could handle either event first.
     let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
     let mut holders = names.map(|name| Running::start(daemon.rmctl(&["hold", name])));
     for holder in &holders {

@@ -21,7 +21,8 @@ fn program_is_terminated_when_server_of_some_of_its_locks_is_unreachable() {
     let member = |flags: &[&str]| {
         Daemon::start_with(&[&["--lease", "4s", "--coordinator", &coordinator], flags].concat())
     };
-    // With these names, the lockspace's own lock is at the member that stays reachable.
+    // With these member names, the lock that represents the lockspace itself is managed by the
+    // member that stays reachable.
     let distant = member(&["--name", "n1", "--advertise", &proxy.endpoint]);
     proxy.lead_to(&distant.address);
     let near = member(&["--name", "n2"]);

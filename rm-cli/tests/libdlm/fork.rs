@@ -1,5 +1,5 @@
-//! Tests that a forked child shares its parent's lockspaces, and that closing them does not affect
-//! the parent.
+//! Tests that a forked child shares its parent's lockspaces, and that the parent is unaffected when
+//! the child closes them.
 
 use rm_dlm::Mode;
 use rm_test_support::cli::Daemon;

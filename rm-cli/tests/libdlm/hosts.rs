@@ -1,4 +1,5 @@
-//! Tests of the files from which `lvmlockd` learns whether other hosts are in a lockspace.
+//! Tests of the files that `lvmlockd` reads to find out whether other hosts have joined a
+//! lockspace.
 
 use std::time::{Duration, Instant};
 
@@ -68,7 +69,7 @@ fn a_join_waits_for_an_agent_that_is_still_connecting() {
     let host = host(&server);
     let mut program = Program::start(&host, Library::Threads);
     program.send("join");
-    // The server stays unresponsive for longer than one attempt to join.
+    // Keep the server unresponsive for longer than a single join attempt takes.
     std::thread::sleep(Duration::from_millis(500));
     server.signal(Signal::CONT);
     assert_eq!(program.0.lines.next().as_deref(), Some("ok"));

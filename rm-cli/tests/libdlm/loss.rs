@@ -60,7 +60,7 @@ fn a_program_that_ignores_sigterm_is_killed_while_the_server_is_unresponsive() {
 #[test]
 fn a_program_gets_sigterm_in_each_outage() {
     program::prepare();
-    // After the first signal, the server has an eighth of this lease to renew it.
+    // After the first SIGTERM, an eighth of the lease remains in which the server can renew it.
     let server = Daemon::start_with_lease("8s");
     let host = Agent::with(&server, "8s", &["--dlm"]);
     let mut program = Program::holding(&host, 0);
@@ -140,7 +140,8 @@ fn a_lockspace_whose_lock_is_revoked_keeps_no_orphan() {
     eventually("the host has no lock", || listed_locks(&host) == 0);
 }
 
-/// Checks each way to use an inherited handle. The child runs `prelude` first.
+/// Checks each way in which a forked child can use an inherited handle. The child runs `prelude`
+/// first.
 fn assert_children_are_killed(server: &Daemon, host: &Agent, prelude: &[&str]) {
     for (lock, command) in [
         ("dlm_ls_lock", "threads"),
@@ -202,7 +203,7 @@ fn a_child_cannot_start_using_a_handle_whose_locks_are_lost() {
     let mut daemon = Program::holding(&host, 0);
     daemon.ok("daemonize");
     revoke_disk(&server);
-    // Each attempt is the first use in a new child.
+    // Each attempt forks a new child, which uses the handle for the first time.
     eventually("the handle is unusable", || {
         daemon.ask("child-get-fd") != "ok"
     });
@@ -231,7 +232,8 @@ fn an_agent_refuses_locks_to_a_program_that_it_has_no_way_to_kill() {
     };
     let mut program = Program::join(&host);
     program.ok("change-user");
-    // Without a free descriptor, the library cannot create a kill switch.
+    // Without a free file descriptor, the library cannot create the kill switch that lets the agent
+    // kill the program.
     program.ok("no-more-files");
     let refused = program.lock(0, 0, Mode::Ex);
     assert!(refused.starts_with("error"), "{refused}");

@@ -1,5 +1,4 @@
-//! Tests of LVM from Debian's packages running on our locks, with two hosts that share a volume
-//! group.
+//! Runs Debian's LVM packages on top of our locks, with two hosts that share a volume group.
 //!
 //! Each host is a mount namespace with an agent and an unmodified `lvmlockd`. The shared disk is a
 //! loop device. The kernel needs neither a lock manager nor the device mapper, because LVM is

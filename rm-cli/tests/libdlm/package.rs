@@ -19,7 +19,7 @@ fn packaging(file: &str) -> String {
 }
 
 /// Runs a maintainer script with the runtime directory of `host` in place of `/run` and `/etc`.
-/// Returns whether it succeeded, and its calls of `systemctl`, which is replaced by a stub.
+/// Returns whether the script succeeded, and the calls that it made to a stub `systemctl`.
 fn run_script(name: &str, args: &[&str], host: &Agent) -> (bool, String) {
     let root = host.runtime_dir.path();
     fs::create_dir_all(root.join("systemd/system")).expect("created");

@@ -1,4 +1,5 @@
-//! A `libdlm` program that a test controls line by line: `c/commands.c`.
+//! A wrapper for `c/commands.c`, a `libdlm` program that a test controls by sending it one command
+//! per line.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -80,7 +81,8 @@ impl Program {
         assert_eq!(self.ask(command), "ok", "{command}");
     }
 
-    /// Calls `function` with the status block `block`, for the lock `disk` if it takes a name.
+    /// Calls `function` with the status block `block`. If the function takes a lock name, the name
+    /// is `disk`.
     pub(crate) fn call(&mut self, function: &str, block: u8, flags: u32, mode: Mode) -> String {
         self.ask(&format!("{function} {block} {flags:x} {} disk", mode as u8))
     }

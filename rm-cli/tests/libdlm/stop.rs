@@ -1,4 +1,4 @@
-//! Tests that a stopping agent returns no lock that may still be in use.
+//! Tests that a stopping agent never gives up a lock that may still be in use.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ use crate::program::{self, PERSISTENT, Program, WAIT, eventually, listed_locks, 
 /// The exit status of an agent that stopped with locks in use.
 const LOST: Option<i32> = Some(113);
 
-/// Starts a server whose lease outlasts the test, and a program at another host.
+/// Starts a server whose lease outlasts the test, and a competing program on another host.
 fn server_and_rival() -> (Daemon, Agent, Program) {
     let server = Daemon::start_with_lease("120s");
     let other = host(&server);
@@ -31,7 +31,7 @@ fn agent(server: &Daemon, drain_timeout: &str, on_lost: &str) -> Agent {
     )
 }
 
-/// A command that creates `file` only if it is given time to finish.
+/// Returns a command that creates `file` only if it is given time to finish.
 fn slow_command(file: &Path) -> String {
     format!("sleep 0.2; touch {}", file.display())
 }
@@ -43,7 +43,7 @@ fn exit_code(agent: &mut Agent) -> Option<i32> {
     agent.child.wait().expect("the agent has exited").code()
 }
 
-/// Stops an agent that holds a persistent lock, and checks that the lock stays with its host.
+/// Stops an agent that holds a persistent lock, and checks that the agent's host keeps the lock.
 fn stop_with_a_persistent_lock(drain_timeout: &str, stop: impl FnOnce(&Agent, Program)) {
     let (server, _other, mut rival) = server_and_rival();
     let dir = tempfile::tempdir().expect("a directory");
@@ -116,7 +116,8 @@ fn a_forced_leave_releases_the_orphans_of_a_lockspace_that_was_already_left() {
     let mut holder = Program::holding(&host, PERSISTENT);
     holder.ok("child-force");
     drop(holder);
-    // The lock becomes an orphan when the agent notices that the program has exited.
+    // The lock is orphaned (held without a program) once the agent notices that the program has
+    // exited.
     eventually("the orphan is released", || {
         code(&rmctl_dlm(&host, &["leave", "--force", "default"])) == Some(0)
     });

@@ -7,7 +7,7 @@ use rm_test_support::cli::{Daemon, objects, rmctl};
 use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
 use serde_json::Value;
 
-/// Three servers that are members of one cluster and have each other in their views.
+/// A cluster of three servers, each of which has all three in its membership view.
 struct Cluster {
     servers: Vec<Daemon>,
     etcd: Etcd,
@@ -361,8 +361,8 @@ fn locks_of_dead_member_are_not_reported_free_before_takeover() {
 const LONG_LEASE: Duration = Duration::from_secs(24);
 
 impl Cluster {
-    /// Starts a cluster with the long lease, and waits until its members have no grace period left
-    /// for earlier loans.
+    /// Starts a cluster with the long lease, and waits until the members' initial grace period has
+    /// ended.
     fn start_for_successors() -> Option<Self> {
         let cluster = Self::start_with_lease(&format!("{}s", LONG_LEASE.as_secs()))?;
         // New members may have to wait for their predecessors' leases to expire. Until then they
@@ -377,7 +377,7 @@ impl Cluster {
         Some(cluster)
     }
 
-    /// Holds six locks, so that each member is the root of some.
+    /// Holds six locks, so that each member is the root of at least one.
     fn hold_six(&self, from: usize, script: &str) -> Running {
         let names: Vec<_> = (from..from + 6)
             .map(|number| format!("lock/{number}"))
@@ -394,15 +394,15 @@ impl Cluster {
         killed
     }
 
-    /// Asserts that unused locks, including those rooted at the killed member, are granted well
-    /// before its lease expires.
+    /// Asserts that unused locks are granted well before the killed member's lease expires, even if
+    /// that member was their root.
     fn assert_new_locks_wait_for_no_lease(&self, killed: Instant) {
         for name in (12..24).map(|number| format!("lock/{number}")) {
             let output = self.servers[0].run(&["lock", "-w", "60", &name, "--", "true"]);
             assert_eq!(code(&output), Some(0), "{}", stderr(&output));
         }
-        // The cluster detects the failure after 4/15 of the lease. At that point the member's loans
-        // had most of a lease left.
+        // The cluster detects the failure after 4/15 of the lease period. At that point, the killed
+        // member's loans are still valid for most of a lease period.
         let took = killed.elapsed();
         assert!(took < LONG_LEASE * 2 / 3, "{took:?}");
     }

@@ -89,7 +89,8 @@ fn each_member_shows_cluster_wide_locks_and_waits_and_names_unresponsive_members
 
     let (second, _) = &members[1];
     second.signal(rustix::process::Signal::STOP);
-    // The first member's locks stay in the list. It may have taken over the others by then.
+    // The first member's locks are still listed. By now, that member may also have taken over the
+    // remaining locks.
     let told = until(page, path, |told| told["silent"][0] == "b");
     assert!(!names(&told).is_empty(), "{told}");
 }

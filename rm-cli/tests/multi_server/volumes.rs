@@ -68,8 +68,8 @@ impl Cluster {
         command
     }
 
-    /// Runs the script, and kills both the node `victim` and the `rmctl` process of the operation
-    /// when it reaches `phase`.
+    /// Runs the script. When the operation reaches `phase`, kills both its `rmctl` process and the
+    /// node `victim`.
     fn dies(&self, at: usize, args: &[&str], (phase, victim): (&str, usize)) -> Output {
         let dir = tempfile::tempdir().expect("a directory");
         let killer = dir.path().join("kill.sh");

@@ -1,5 +1,5 @@
-//! Promises about clusters of real `rmd` processes that are paused, cut off from etcd, or hit by
-//! two faults at the same time.
+//! Tests of the documented guarantees for clusters of real `rmd` processes that are paused, cut off
+//! from etcd, or hit by two faults at the same time.
 
 use std::time::{Duration, Instant};
 
@@ -113,8 +113,8 @@ impl ProcessCluster {
         guards.collect()
     }
 
-    /// Asserts that locks of `c` stay held during `fault` and after it, and that a rival gets
-    /// them, with larger tokens, only after their release.
+    /// Asserts that locks whose root is `c` stay held during and after `fault`. A competing client
+    /// must get them only after they are released, and with larger fencing tokens.
     fn assert_locks_survive(mut self, fault: impl FnOnce(&mut Self)) {
         let names = self.locks_of_c(20);
         let guards = self.write_all(&self.holder, &names);
@@ -193,7 +193,7 @@ fn a_client_that_pauses_while_its_root_dies_blocks_others_for_a_bounded_time_and
     let start = Instant::now();
     let guards = cluster.write_all(&cluster.rival, &names);
     let (waited, membership) = (start.elapsed(), LEASE * 4 / 15);
-    // Installing the view without the root can take another second.
+    // Installing the new view, which excludes the dead root, can take another second.
     let bound = (membership + LEASE).mul_f64(1.02) + Duration::from_secs(1) + SLACK;
     assert!((LEASE / 2..bound).contains(&waited), "{waited:?}");
     paused.signal(Signal::CONT);

@@ -1,4 +1,4 @@
-//! Promises about which lock transaction a deadlock denies, and when.
+//! Tests of the documented guarantees on which lock transaction is denied in a deadlock, and when.
 
 use std::time::{Duration, Instant};
 
@@ -21,8 +21,8 @@ async fn assert_denied(request: PendingWrite) {
     );
 }
 
-/// Builds a cycle that its youngest member closes, and asserts that only this member is denied.
-/// Returns the time from the closing request to its denial.
+/// Creates a deadlock in which the youngest transaction completes the cycle, and asserts that only
+/// this transaction is denied. Returns the time from its last request to the denial.
 async fn resolve_cycle(length: u64) -> Duration {
     let cluster = Cluster::new(LONG_LEASE).await;
     let mut members = Vec::new();
@@ -71,7 +71,8 @@ async fn a_retried_transaction_keeps_its_age_and_survives_a_deadlock_that_it_clo
     let cluster = Cluster::new(LONG_LEASE).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let first_attempt = a.lock_transaction();
-    // Round trips order the two timestamps, whatever the resolution of the clock.
+    // These round trips ensure that the second transaction gets a later timestamp, even with a
+    // coarse clock.
     drop(joined(request(&a, &first_attempt, "y")).await);
     drop(crate::write(&b, "y").await);
     let younger = b.lock_transaction();

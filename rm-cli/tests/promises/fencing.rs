@@ -1,4 +1,4 @@
-//! Promises about fencing tokens and about the stores that check them.
+//! Tests of the documented guarantees for fencing tokens and the stores that check them.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -1,4 +1,4 @@
-//! Promises about a host's agent and the `libdlm` programs that it serves.
+//! Tests of the documented guarantees for a host's agent and the `libdlm` programs that it serves.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Promises about the times that follow from the lease, checked with one server.
+//! Tests of the documented time limits that depend on the lease duration, using a single server.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! Promises about lock requests and guards, checked between clients of one server.
+//! Tests of the documented guarantees for lock requests and guards, using several clients of one
+//! server.
 
 use std::time::Duration;
 
@@ -57,7 +58,8 @@ async fn conflicting_requests_of_different_clients_are_granted_in_order_of_age()
     for index in 0..6 {
         let lock = cluster.client(&format!("c{index}")).await.rw_lock("x");
         let grants = grants.clone();
-        // Each task reports while it holds the lock. No two readers are adjacent.
+        // Each task sends its index while it holds the lock. No two readers are adjacent in the
+        // queue, so the order is deterministic.
         tokio::spawn(async move {
             if index % 3 == 1 {
                 let _reader = granted(lock.read()).await;
@@ -117,7 +119,7 @@ async fn no_other_client_writes_during_an_upgrade_or_a_downgrade() {
     writer.set_value("a").expect("the guard is valid");
     let reader = writer.downgrade();
     let shared = b.rw_lock("unrelated");
-    // A round trip gives an incorrect grant time to arrive.
+    // Make a round trip, so that an incorrect grant would have time to arrive.
     drop(granted(shared.read()).await);
     assert!(reader.is_valid() && !rival.is_finished());
 

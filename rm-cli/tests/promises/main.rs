@@ -1,4 +1,4 @@
-//! Tests of the manual's promises that no other test target checks from outside.
+//! Black-box tests of the guarantees in the manual that no other test target covers.
 //!
 //! Every test uses only the public API or the real programs. The section "Promises" of
 //! `docs/internals/verification.md` maps each promise to its test.

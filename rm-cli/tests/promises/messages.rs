@@ -1,4 +1,4 @@
-//! Promises that an error or a warning names its real cause.
+//! Tests that errors and warnings report their real cause, as the manual promises.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const LEASE: Duration = Duration::from_secs(60);
 /// The behavior of a scripted server.
 #[derive(Clone, Copy)]
 enum ServerScript {
-    /// Refuses every request without a reason, and reports this status counter.
+    /// Refuses every request without giving a reason, and includes the named counter in its status.
     Refuse(&'static str),
     /// Answers queries, but never confirms a lease.
     WithholdLease,

@@ -1,4 +1,5 @@
-//! Promises about `rmctl op` and about object transactions whose client or coordinator fails.
+//! Tests of the documented guarantees for `rmctl op`, and for object transactions whose client or
+//! coordinator fails.
 
 use std::process::Output;
 
@@ -128,7 +129,8 @@ fn prepared_transaction(timeout: &str) -> ([Daemon; 3], Running, TempDir) {
     ];
     let client = Running::start(servers[0].rmctl(&put));
     wait_until("n2 is prepared", || {
-        // This probe never commits. It reports the version unless the object is locked.
+        // This write never commits, because its condition is false. The error reports the object's
+        // version unless the object is locked.
         let probe = servers[1].run(&["txn", "put", "-n", "--if", "n2:b@0", "n2:b=probe"]);
         code(&probe) == Some(1) && !stderr(&probe).contains("has version")
     });

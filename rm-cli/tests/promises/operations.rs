@@ -1,5 +1,5 @@
-//! Promises about the operation journal: it lists exactly the operations that started and did not
-//! finish, and it does not modify users' objects.
+//! Tests that the operation journal lists exactly the operations that started but did not finish,
+//! and that it does not modify users' objects.
 
 use std::future::poll_fn;
 use std::process::Output;
@@ -104,8 +104,8 @@ async fn hooked_server(hook: impl FnOnce() + Send + 'static) -> (Node, String, T
     (node, address, dir)
 }
 
-/// Polls `begin` until it has been woken `wakeups` times, and drops it. Returns `false` if it
-/// completed earlier; the operation is then retracted.
+/// Polls `begin` until it has been woken `wakeups` times, and then drops it. If it completes
+/// earlier, retracts the operation and returns `false`.
 async fn drop_begin_after(request: OperationRequest, wakeups: usize) -> bool {
     let (mut begin, mut polls) = (Box::pin(request.begin()), 0);
     let completed = poll_fn(|cx| {

@@ -1,4 +1,4 @@
-//! Promises about `rmctl lock` and the command that it runs.
+//! Tests of the documented guarantees for `rmctl lock` and the command that it runs.
 
 use std::fs;
 use std::net::TcpListener;
@@ -188,7 +188,8 @@ fn the_command_inherits_a_file_lock_unless_close_is_given() {
 #[test]
 #[allow(clippy::print_stderr, reason = "a skipped test says so")]
 fn a_file_on_nfs_is_refused() {
-    // strace overwrites the file system type that the kernel reports with NFS_SUPER_MAGIC.
+    // Simulate NFS: strace replaces the file system type that the kernel reports with
+    // NFS_SUPER_MAGIC.
     let magic: String = 0x6969_usize
         .to_ne_bytes()
         .map(|byte| format!("{byte:02x}"))

@@ -14,8 +14,8 @@ use crate::seats::{Seats, Train};
 
 const LEASE: Duration = Duration::from_secs(10);
 
-/// Returns the error that a client with two-seat trains gets from the server. Checks that a lock
-/// that the client holds is unaffected.
+/// Connects a client whose `Train` type has two seats, and returns the error that it gets from the
+/// server. Also checks that the client keeps a lock that it already holds.
 async fn refused_by(server: impl FnOnce(NodeBuilder) -> NodeBuilder) -> String {
     let cluster = Cluster::with(LEASE, server).await;
     let builder = Client::builder().endpoint(&cluster.endpoint);
@@ -54,7 +54,8 @@ async fn unknown_type_error_names_the_type() {
     );
 }
 
-/// A pool type in which the pool named `small` has a different capital from the rest.
+/// A pool type in which the pool named `small` has a different capital (total credit) from the
+/// other pools.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Pools {
     small: u64,
@@ -74,8 +75,8 @@ impl ResourceType for Pools {
     }
 }
 
-/// Requests the small pool and another pool, and returns both results. The small pool's capital is
-/// `here` on the client and `there` on the server.
+/// Requests the small pool and another pool, and returns both results. `here` is the size of the
+/// small pool on the client, and `there` is its size on the server.
 async fn asked(here: u64, there: u64) -> [Result<(), String>; 2] {
     let cluster = Cluster::with(LEASE, |server| server.register(Pools { small: there })).await;
     let builder = Client::builder().endpoint(&cluster.endpoint);

@@ -44,8 +44,8 @@ async fn next_items(raw: &mut Raw) -> Vec<Item> {
     items.await
 }
 
-/// Builds the packet that grants and acknowledges the next `count` wants. `answered` is the number
-/// of wants that were granted before.
+/// Builds a packet that grants and acknowledges the client's next `count` requests. `answered` is
+/// the number of requests that were granted earlier.
 async fn grants(raw: &mut Raw, answered: usize, count: usize) -> Body {
     let mut items = Vec::new();
     while items.len() < count {
@@ -60,8 +60,8 @@ async fn grants(raw: &mut Raw, answered: usize, count: usize) -> Body {
     Body::Data { ack, first, items }
 }
 
-/// Sends grant packets with the sizes in `packets`, each followed by `then`, and immediately makes
-/// two requests. Returns how many of the two are in the client's first packet.
+/// Sends grant packets with the sizes in `packets`, each followed by the packet `then`. Immediately
+/// makes two requests, and returns how many of them the client's first packet contains.
 async fn first_packet_after(packets: &[usize], then: Option<Body>) -> usize {
     let (client, mut raw) = connected().await;
     let mut answered = 0;

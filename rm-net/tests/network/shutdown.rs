@@ -12,7 +12,7 @@ use rm_test_support::net::{Cluster, within};
 const LONG: Duration = Duration::from_secs(600);
 /// A timeout that is long enough for any shutdown in these tests.
 const AMPLE: Duration = Duration::from_secs(20);
-/// A timeout that is only long enough to collect the blockers.
+/// A short timeout that leaves just enough time to find out what is blocking the shutdown.
 const BRIEF: Duration = Duration::from_millis(50);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

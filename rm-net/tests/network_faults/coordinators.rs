@@ -255,8 +255,8 @@ async fn etcd_pause_longer_than_m_suspends_all_members_and_evicts_none() {
     proxy.set(Cable::Held);
     etcd.resume();
     a.until("the node renews its membership", is_good).await;
-    // `a` has reconnected, and `b` has been unresponsive for longer than `M`. But etcd caused that,
-    // so `b` must not be evicted.
+    // `a` has reconnected, and `b` has been unresponsive for longer than the membership lease. The
+    // etcd outage was the cause, so `b` must not be evicted.
     sleep(M / 4).await;
     assert_eq!(a.state().view, before[0].view);
     proxy.set(Cable::Good);

@@ -87,8 +87,8 @@ async fn a_holder_is_cut_off(cable: Cable) {
     let loss = watch(&guard).await;
     let why = within("the holder is notified", guard.lost()).await;
     assert_eq!(why, LostReason::LeaseExpired);
-    // The lease is renewed every quarter, so three quarters remain. Allow one quarter for a busy
-    // machine.
+    // The lease is renewed after each quarter of its duration, so at least three quarters remain.
+    // One quarter is allowed as slack for a busy machine.
     assert!(loss.deadline >= cut.after(LEASE / 2));
     let (theirs, granted) = within("the waiter gets the lock", waiting)
         .await
@@ -437,8 +437,8 @@ async fn claim_share(endpoint: &str, name: &[u8]) -> Result<(), Unclaimed> {
     answer.await
 }
 
-/// A successor never waits for an operator, so an operator must not get credit, even through a
-/// claim.
+/// A new root never waits for operator sessions, so they must never get credit, not even by
+/// claiming it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn claim_is_refused_for_an_operator_but_confirmed_for_others() {
     let dir = tempfile::tempdir().expect("a directory");

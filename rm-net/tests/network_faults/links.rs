@@ -108,8 +108,8 @@ async fn link_failures_under_load_lose_no_lock_and_no_credit() {
         "a lock was lost"
     );
     drop(guards);
-    // Messages alone return all loans, which shows that no credit was lost or duplicated in
-    // transit.
+    // All loans come back without any lease expiring, which shows that no credit was lost or
+    // duplicated in transit.
     for (proxy, client) in &clients {
         // Each break causes one reconnect, plus one connection to request a view if reconnecting
         // takes a while.
@@ -197,8 +197,8 @@ async fn stalled_holder_keeps_its_lock_despite_many_recalls() {
     );
     let guard = a.rw_lock("x").write_owned().await.expect("free");
     proxy.set(Cable::Held);
-    // Each request changes the recall to the holder twice: when it arrives and when it is
-    // withdrawn.
+    // The server updates its recall to the holder twice per request: when the request arrives and
+    // when it is withdrawn.
     let lock = b.rw_lock("x");
     for _ in 0..300 {
         let short = Duration::from_millis(1);
@@ -248,8 +248,8 @@ async fn client_without_holds_fails_over_to_another_server() {
 mod hostile {
     use super::*;
 
-    /// Opens a session that borrows all of `x`. Returns its connection and the hello that resumes
-    /// it.
+    /// Opens a session that borrows all credit of `x`. Returns the connection and the hello message
+    /// that resumes the session.
     async fn lent(cluster: &Cluster) -> (Raw, Hello) {
         let mut again = hello(b"by hand");
         let mut raw = cluster.raw().await;

@@ -1,5 +1,5 @@
-//! Tests of fenced transactions where the lock's next holder has not written yet, so no high-water
-//! mark has been raised.
+//! Tests of fenced transactions in which the lock's next holder has not written yet, so the object
+//! server has not seen a newer fencing token.
 
 use std::future::IntoFuture as _;
 use std::time::Duration;
@@ -33,7 +33,7 @@ async fn a_successor_that_shares_the_loan_fences_its_predecessor() {
     let servers = ObjectServers::start().await;
     let (holder, writer) = (servers.client().await, servers.client().await);
     let lock = holder.rw_lock("v");
-    // Later rounds take the cached path, which issues tokens without the ledger.
+    // Later rounds use cached credit, which issues fencing tokens without updating the ledger.
     for _ in 0..3 {
         let first = lock.write().await.expect("granted");
         let (hold, token) = (Hold::of(&first), first.fence());

@@ -20,7 +20,8 @@ async fn a_long_reader_stops_writes_at_the_limit_and_the_log_shrinks_when_it_end
     read.expect("read");
     put().await.expect("a reader alone stops no write");
 
-    // A sparse hole simulates the commits that a reader keeps in the log.
+    // Extend the log with a sparse hole, to simulate commits that accumulate because of the open
+    // reader.
     let log = OpenOptions::new()
         .write(true)
         .open(dir.join("objects.db-wal"));

@@ -104,7 +104,7 @@ fn inherited_guards_are_lost_in_the_child() {
         let (client, node) = (server.client(), Node::standalone());
         for lock in [client.rw_lock("a"), node.rw_lock("a"), RwLock::default()] {
             drop(wait(lock.write()));
-            // A label takes a request off the fast path.
+            // A request with a label cannot use the fast path.
             for request in [lock.write(), lock.write().label("slow path")] {
                 let guard = wait(request).expect("cached");
                 let guard = in_child(guard, |guard| {
@@ -136,7 +136,7 @@ fn a_cached_lock_is_not_granted_in_the_child() {
             RwLock::default(),
         ];
         for lock in locks {
-            // The second request opens the fast path.
+            // Acquire the lock twice, because the second request enables the fast path.
             drop(wait(lock.write()));
             drop(wait(lock.write()));
             in_child((), |()| {

@@ -43,7 +43,8 @@ pub(crate) fn isolated(body: impl FnOnce()) {
     assert!(stdout.contains("1 passed"), "{stdout}");
 }
 
-/// Forks, and passes `inherited` to `body` in the child. Returns it in the parent.
+/// Forks, and passes `inherited` to `body` in the child. In the parent, returns the child's PID and
+/// `inherited`.
 fn spawn<T>(inherited: T, body: impl FnOnce(T)) -> (Pid, T) {
     // SAFETY: The child uses only the allocator, which the C library keeps usable, and the code
     // under test. It never returns into the test harness.
@@ -58,7 +59,8 @@ fn spawn<T>(inherited: T, body: impl FnOnce(T)) -> (Pid, T) {
     }
 }
 
-/// Runs `body` in a forked child, and fails if it panics or hangs. Returns the parent's value.
+/// Runs `body` in a forked child, and fails if it panics or hangs. Returns the parent's copy of
+/// `inherited`.
 #[track_caller]
 pub(crate) fn in_child<T>(inherited: T, body: impl FnOnce(T)) -> T {
     let (child, inherited) = spawn(inherited, body);

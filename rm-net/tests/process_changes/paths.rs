@@ -18,7 +18,7 @@ fn enter_new_dir() -> TempDir {
     dir
 }
 
-/// Changes to a new subdirectory, `levels` deep, whose path is 200 bytes longer for each level.
+/// Changes to a new subdirectory that is `levels` deep. Each level adds 200 bytes to the path.
 fn descend(levels: usize) {
     let name = "d".repeat(199);
     for _ in 0..levels {
@@ -30,7 +30,7 @@ fn descend(levels: usize) {
 #[test]
 fn a_relative_file_lock_stays_the_same_lock_after_chdir() {
     isolated(|| {
-        // The second directory has no absolute path that the kernel would accept.
+        // In the second round, the directory's absolute path is too long for the kernel.
         for levels in [0, 21] {
             let _first = enter_new_dir();
             descend(levels);

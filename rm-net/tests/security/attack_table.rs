@@ -1,4 +1,5 @@
-//! Checks that every test that the attack tables in `docs/internals/threat-model.md` name exists.
+//! Checks that the attack tables in `docs/internals/threat-model.md` refer only to tests that
+//! exist.
 
 use std::fs;
 use std::path::Path;

@@ -20,7 +20,7 @@ async fn write(client: &Client, count: usize) {
     process::write_values(client, count).await;
 }
 
-/// Returns how many of these values the server has and considers current.
+/// Returns the number of written values that the server has and does not mark as possibly stale.
 async fn sure(server: &Node, count: usize) -> usize {
     let mut reads = JoinSet::new();
     for n in 0..count {
@@ -133,8 +133,8 @@ async fn values_survive_a_runtime_that_shuts_down_before_its_client() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_survive_process_exit() {
-    // The process does not wait for a client that is only dropped, so only data that fits in the
-    // socket buffers arrives.
+    // If the client is dropped without being closed, the process exits without waiting for it. Only
+    // data that fits in the socket buffers then arrives.
     for (count, closes) in [(COUNTS[0], false), (COUNTS[0], true), (COUNTS[1], true)] {
         let cluster = Cluster::new(LONG).await;
         let mut writer = Process::writer(&cluster.endpoint, count, closes);

@@ -19,7 +19,8 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("a path in UTF-8")
 }
 
-/// Returns the first line of a command that succeeded, checked against its schema.
+/// Returns the first output line of a successful command, after checking it against the command's
+/// schema.
 #[track_caller]
 fn line_of(command: &str, output: &Output) -> Value {
     assert_eq!(code(output), Some(0), "{}", stderr(output));
@@ -50,7 +51,8 @@ impl Servers {
         ])
     }
 
-    /// Kills all servers, restores the first `count`, starts those, and returns the reports.
+    /// Kills all servers, then restores and starts the first `count` of them. Returns the restore
+    /// reports.
     fn restore_all(&mut self, file: &Path, count: usize) -> Vec<Value> {
         self.all.fill_with(|| None);
         let reports = (0..count).map(|node| line_of("restore", &self.restore(file, node)));
@@ -102,8 +104,8 @@ fn backups_of_busy_servers_contain_only_whole_transactions() {
 fn a_restore_completes_a_transaction_that_only_its_coordinator_had_committed() {
     let mut servers = Servers::start(3);
     let (_client, _) = servers.leave_in_doubt();
-    // `n0` commits while `n1` is down. `n1` then returns at an address where `n0` cannot reach it,
-    // and with a wrong address for `n0`.
+    // `n0` commits while `n1` is down. `n1` then restarts, but the two servers have wrong addresses
+    // for each other and cannot communicate.
     servers.until_listed(|lines| {
         let mut lines = lines.iter();
         lines
@@ -190,7 +192,7 @@ fn a_restore_refuses_the_directory_of_another_server() {
     let mut servers = Servers::start(2);
     servers.put(&["n0:a=1", "n1:b=1"]);
     let file = servers.back_up("backup", &[]);
-    // A crash leaves a log, and a clean stop does not.
+    // A crash leaves a write-ahead log behind, whereas a clean stop does not.
     for stop in [
         |it: &mut Servers| it.all[1] = None,
         |it: &mut Servers| it.stop(1),

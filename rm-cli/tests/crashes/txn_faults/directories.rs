@@ -13,7 +13,7 @@ use super::{Servers, in_state, until};
 
 /// Helpers for maintenance commands.
 impl Servers {
-    /// Runs any command of `rmctl` at server 0.
+    /// Runs an arbitrary `rmctl` command against server 0.
     pub(super) fn run(&self, args: &[&str]) -> Output {
         let mut command = rmctl(&["--json", "--endpoints", &self.address(0)]);
         command.args(args);
@@ -49,7 +49,7 @@ impl Servers {
     }
 }
 
-/// Asserts that a command ended with `exit`, and that its error contains `text`.
+/// Asserts that a command exited with the code `exit`, and that its error message contains `text`.
 #[track_caller]
 pub(super) fn assert_fails(output: &Output, exit: i32, text: &str) {
     let error = stderr(output);
@@ -70,7 +70,8 @@ fn copy_dir(from: &Path, to: &Path) {
     assert!(copied.expect("cp runs").success());
 }
 
-/// Starts two servers with one common transaction, and restarts `n1` on a blank directory.
+/// Starts two servers, commits a transaction that involves both, and restarts `n1` with an empty
+/// data directory.
 fn with_blank_directory() -> (Servers, String) {
     let mut servers = Servers::start(2);
     let (version, id) = servers.put(&["n1:owner=ann", "n0:claim=ann"]);
@@ -361,7 +362,7 @@ fn databases_of_the_previous_release_open_intact_and_become_private() {
     assert_eq!(values, vec![Some("1".to_owned()); 3]);
     let (version, _) = servers.put(&["n0:a=3", "n1:b=3", "--if", "n1:b@1"]);
     assert_eq!(version, 3);
-    // `n0` knows the database of `n2` from the table of that release.
+    // `n0` remembers which database `n2` had, from a table that the previous release wrote.
     servers.start_again(2);
     assert_fails(&servers.txn(0, &["get", "n2:c"]), 75, "suspended");
 }

@@ -9,7 +9,8 @@ use rm_test_support::process::{code, finish, stderr};
 
 use super::Servers;
 
-/// Starts server 0 under `failing_disk.c`, and returns the file whose existence breaks its disk.
+/// Starts server 0 with `failing_disk.c` preloaded. Returns the path of a flag file, whose creation
+/// makes the disk fail.
 fn start_on_failing_disk(servers: &mut Servers, variables: &[&str]) -> PathBuf {
     let mut command = servers.command(0);
     let flag = preload_failing_disk(servers, &mut command);
@@ -18,7 +19,8 @@ fn start_on_failing_disk(servers: &mut Servers, variables: &[&str]) -> PathBuf {
     flag
 }
 
-/// Makes `command` load `failing_disk.c` for server 0, and returns the file that breaks the disk.
+/// Makes `command` preload `failing_disk.c` for server 0. Returns the path of the flag file that
+/// makes the disk fail.
 fn preload_failing_disk(servers: &Servers, command: &mut Command) -> PathBuf {
     let data = servers.data(0);
     let (library, flag) = (data.with_extension("so"), data.with_extension("fails"));
@@ -40,7 +42,8 @@ fn transfer_with_failed_sync() -> (Servers, PathBuf) {
     let flag = start_on_failing_disk(&mut servers, &[]);
     servers.start_again(1);
     servers.until_done(0, &["put", "n0:ann=100", "n1:ben=100"]);
-    // Otherwise the write that fails could be the last one of that transaction.
+    // Wait for the setup transaction to finish, so that the disk failure does not hit its last
+    // write.
     servers.until_listed(|lines| lines.is_empty().then_some(()));
     fs::write(&flag, "").expect("written");
     let output = servers.txn(0, &["put", "-w", "1", "n0:ann=70", "n1:ben=130"]);

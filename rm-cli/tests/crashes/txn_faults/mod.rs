@@ -23,7 +23,8 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 const AGAIN: Duration = Duration::from_millis(20);
-/// A size that exceeds the free space that existing files may still have on a full disk.
+/// A size too large to fit into the space that existing files have already allocated on a full
+/// disk.
 const LARGE: usize = 100_000;
 
 /// A group of object servers named `n0`, `n1` and so on, configured as each other's peers.
@@ -121,8 +122,9 @@ impl Servers {
         }
     }
 
-    /// Leaves a transaction in doubt. The third of three servers is paused, so the second waits for
-    /// the outcome from the first. Returns the client process and the transaction ID.
+    /// Leaves a transaction in doubt by pausing the third of three servers. The second server then
+    /// waits for the first to decide the outcome. Returns the client process and the transaction
+    /// ID.
     fn leave_in_doubt(&self) -> (Running, String) {
         self.until_done(0, &["put", "n0:a=1", "n1:b=1", "n2:c=1"]);
         self.running(2).signal(Signal::STOP);
@@ -250,8 +252,8 @@ fn full_disk_rejects_large_writes_and_recovers_when_space_is_freed() {
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
     disk.fill(servers.running(1));
     let large = format!("n1:b={}", "x".repeat(LARGE));
-    // The server with the full disk is the transaction coordinator first, and then the other one
-    // is.
+    // Run twice: first the server with the full disk coordinates the transaction, and then the
+    // other server does.
     for node in ["n1", "n0"] {
         let small = "n0:a=new";
         let changes = if node == "n1" {
@@ -308,8 +310,8 @@ fn objects_unblock_promptly_when_coordinator_returns_after_long_outage() {
     let mut servers = Servers::start(3);
     let _client = servers.leave_in_doubt();
     servers.all[0] = None;
-    // By then the second server's query interval has grown to eight seconds. It later reaches
-    // thirty.
+    // After this sleep, the second server asks for the outcome only every eight seconds. The
+    // interval eventually grows to thirty seconds.
     thread::sleep(Duration::from_secs(8));
     servers.start_again(0);
     let output = servers.txn(1, &["put", "n1:b=3", "--timeout", "5s"]);
@@ -318,7 +320,8 @@ fn objects_unblock_promptly_when_coordinator_returns_after_long_outage() {
 
 #[test]
 fn transaction_waiting_for_a_server_is_listed_and_aborts_when_canceled() {
-    // A database that is newer than the transaction could not confirm that it was never committed.
+    // Start both servers first. A database created after the transaction could not confirm that the
+    // transaction never committed.
     let mut servers = Servers::start(2);
     servers.all[1] = None;
     let runtime = Runtime::new().expect("a runtime");

@@ -56,8 +56,8 @@ fn denied_request_exits_with_77_and_names_rule_and_identity() {
     }
 }
 
-/// Rules check a loan by its mode, because a protected reader holds part of the credit that writers
-/// need in full.
+/// The rules must check a loan by its lock mode, not its credit, because a protected reader holds
+/// part of the same credit that a writer needs.
 #[test]
 fn read_only_identity_keeps_protected_read_across_rules_reload() {
     let (_dir, path) = file(RULES);

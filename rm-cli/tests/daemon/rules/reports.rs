@@ -1,5 +1,5 @@
-//! Tests of warnings about rules that can never match, and of reloading the rules regardless of the
-//! inherited signal settings.
+//! Tests that rules which can never match cause a warning, and that rules can be reloaded whichever
+//! signal settings the server inherited.
 
 use std::fs;
 use std::process::Command;

@@ -48,8 +48,7 @@ impl Manager {
     }
 }
 
-/// Returns an `rmd` command that reads its settings from a file and logs where the test can read
-/// it.
+/// Returns an `rmd` command that reads its settings from a file and whose log the test can read.
 fn configured(dir: &Path, text: &str) -> Command {
     write(dir, text);
     let mut command = program(&rm_test_support::cli::RMD);
@@ -236,7 +235,7 @@ fn check_config_shows_settings_with_sources_and_opens_nothing() {
     assert_eq!(of("log")["source"], "default");
     assert!(!dir.path().join("data").exists());
 
-    // A default that is derived from the environment.
+    // Also check a setting whose default depends on an environment variable.
     let mut command = program(&rm_test_support::cli::RMD);
     command.args(["--check-config", "--json"]);
     command.env("STATE_DIRECTORY", "/var/lib/elsewhere");

@@ -1,5 +1,5 @@
-//! Tests that every setting is applied, rejected with its location, or reported as having no
-//! effect.
+//! Tests that every setting is either applied, reported as having no effect, or rejected with an
+//! error that shows where it was set.
 
 use std::fs;
 use std::net::TcpListener;
@@ -11,7 +11,7 @@ use rustix::process::Signal;
 
 use super::{address, configured, write};
 
-/// Returns `rmd` with exactly `text` as its settings file, running in `dir`.
+/// Returns an `rmd` command that runs in `dir`, with a settings file that contains exactly `text`.
 fn with_file(dir: &Path, text: &str) -> Command {
     fs::write(dir.join("rmd.toml"), text).expect("written");
     let mut command = program(&rm_test_support::cli::RMD);

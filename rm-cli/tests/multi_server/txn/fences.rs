@@ -1,5 +1,5 @@
-//! Tests of `--fenced` under nested locks, of the commands for fencing high-water marks, and of
-//! `--add`.
+//! Tests of `--fenced` under nested locks, of `--add`, and of the commands that manage the highest
+//! fencing token seen for each lock.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 
 use super::{ObjectServers, failed, ok};
 
-/// Runs `put --fenced` under the lock `outer` of the server `locks` and under `inner`, after
-/// `outer` has passed to another holder that wrote nothing. Returns the exit code of the write.
+/// Runs `put --fenced` under two nested locks, `outer` (from the server `locks`) and `inner`.
+/// Before the write, `outer` passes to another holder that writes nothing. Returns the exit code of
+/// the write.
 fn late_write(servers: &ObjectServers, locks: &Daemon, outer: &[&str], inner: &str) -> String {
     let script = format!(
         "read line; RM_ENDPOINTS={} {rmctl} {inner} -- {rmctl} txn put --fenced n1:x=late; echo $?",
@@ -213,7 +214,7 @@ fn invalid_addition_changes_nothing() {
     assert_eq!(servers.value(1, "n1:other"), Value::Null);
 }
 
-/// Runs `script` in a shell in which `$rmctl` is the program.
+/// Runs `script` in a shell, with `$rmctl` set to the path of `rmctl`.
 fn shell(servers: &ObjectServers, script: &str) -> std::process::Output {
     let mut command = std::process::Command::new("sh");
     command.args(["-c", script]).env("rmctl", &*RMCTL);

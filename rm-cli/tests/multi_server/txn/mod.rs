@@ -121,7 +121,7 @@ fn text(value: &Value) -> String {
     value.as_str().expect("a string").to_owned()
 }
 
-/// Polls a server's transaction list until a transaction at `node` satisfies `is_it`.
+/// Polls a server's transaction list until a transaction at `node` satisfies the predicate `is_it`.
 fn until(server: &Daemon, node: &str, is_it: impl Fn(&Value) -> bool) -> Value {
     let start = Instant::now();
     loop {
@@ -143,7 +143,7 @@ fn ok(output: &Output) -> String {
     stdout(output)
 }
 
-/// Asserts that a command exited with the code `with`, and returns its standard error.
+/// Asserts that a command exited with the expected code, and returns its standard error.
 fn failed(output: &Output, with: i32) -> String {
     let text = stderr(output);
     assert_eq!(code(output), Some(with), "{text}");

@@ -123,7 +123,7 @@ fn every_byte_of_a_key_or_value_survives_a_round_trip_through_escapes() {
         ]));
         let line = objects(&servers.run(&["--json", "txn", "get", "--escaped", &name])).remove(0);
         assert_eq!(text(&line["key_hex"]), escaped(key).replace("\\x", ""));
-        // Both printed forms can be passed back.
+        // Both printed forms are also accepted as input.
         let name = text(&line["name"]);
         let raw = ok(&servers.run(&["txn", "get", "--raw", "--escaped", &name]));
         for value in [text(&line["value"]), raw.trim_end().into()] {

@@ -1,5 +1,5 @@
-//! Tests of a root's crash. Its ledgers are lost, and its debtors claim their credit at the next
-//! root.
+//! Tests in which a root server crashes. Its ledgers are lost, so its debtors report the credit
+//! that they hold to the next root.
 
 use rm_rwlock::LostReason;
 use rm_test_support::net::{POLL_INTERVAL, assert_no_panics, connect, now, until, within};
@@ -133,8 +133,8 @@ async fn dlm_k9_a_release_while_there_is_no_root_arrives_once_at_the_next_one() 
     drop(guard);
     let (theirs, at) = granted(next(&other, &lock)).await;
     assert!(theirs.fence() > token);
-    // The lock was claimed and recalled immediately. The request waited only for the view without
-    // the dead member, not for a lease.
+    // The holder claimed the lock, and the new root recalled it immediately. The request waited
+    // only for the dead member to leave the view, not for a lease to expire.
     assert!(at < killed.after(LEASE), "the request waited for a lease");
     drop(theirs);
     let again = write(&holder, &lock).await;

@@ -1,4 +1,5 @@
-//! Tests of members whose etcd comes back empty, and of a copied data directory.
+//! Tests of clusters whose etcd restarts without its data, and of members that run on a copied data
+//! directory.
 //!
 //! A restarted member listens on a new port, so the old holder cannot find it and claim its lock.
 
@@ -17,7 +18,8 @@ use rm_test_support::net::{POLL_INTERVAL, connect, now, until, within};
 use super::incarnation::NodeIncarnation;
 use super::{LEASE, LONG, granted, next, write};
 
-/// The lease after the loss. It is shorter than [`LEASE`], which must not shorten the wait.
+/// The lease that members use after the data loss. It is shorter than [`LEASE`], but they must
+/// still wait for the old, longer leases to expire.
 const SHORTER: Duration = Duration::from_secs(2);
 
 async fn start(etcd: &Etcd, name: &str, dir: &Path, lease: Duration) -> NodeIncarnation {
@@ -34,7 +36,7 @@ async fn until_member(member: &NodeIncarnation) {
     .await;
 }
 
-/// A lock that was granted by a cluster of which etcd no longer has any record.
+/// A lock that was granted before etcd lost all records of the cluster.
 struct OldHold {
     guard: OwnedWriteGuard,
     /// The time until which the holder may use the lock.
@@ -123,7 +125,8 @@ async fn a_member_on_a_copy_of_a_data_directory_does_not_evict_the_original() {
     })
     .await;
     let view = original.node.domain().view();
-    // With a proof of death, the eviction takes about a second.
+    // If the copy were accepted as proof that the original is dead, the eviction would take about a
+    // second.
     let end = now().after(Duration::from_secs(3));
     while now() < end {
         assert_eq!(

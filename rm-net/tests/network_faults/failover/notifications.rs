@@ -1,4 +1,4 @@
-//! Tests that a holder which cannot reach the new root of its lock is notified of the loss.
+//! Tests that a holder is notified of losing its lock when it cannot reach the lock's new root.
 //!
 //! The holders here only await their notifications, and each has its own lock. Any other call on
 //! a lock, such as `is_valid`, would deliver the loss as a side effect.
@@ -55,7 +55,8 @@ impl Partition {
         })
     }
 
-    /// Returns a name that moves from `c` to `a` when `c` dies. The key is the name and `suffix`.
+    /// Returns a name whose root changes from `c` to `a` when `c` dies. The resource key is the
+    /// name followed by `suffix`.
     fn moving(&self, type_id: TypeId, prefix: &str, suffix: &str) -> String {
         let before = self.trio.node("b").domain().view().expect("a view");
         let mut survivors = before.members().to_vec();

@@ -84,8 +84,8 @@ async fn outage_longer_than_the_lease_causes_jeopardy_and_then_loss() {
     let lock = trio.lock_of("c");
     let guard = write(&one, &lock).await;
     let token = guard.fence();
-    // A member's own borrower gets its leases from the same creditors, and the member counts its
-    // jeopardies.
+    // A member that holds a lock itself borrows from the same creditors as a client. Its
+    // `jeopardies` counter records each time that a lease is about to expire.
     let own = trio.node("a").rw_lock(trio.lock_of("b")).read_owned().await;
     let own = own.expect("free");
     let before = trio.counter("a", "jeopardies");

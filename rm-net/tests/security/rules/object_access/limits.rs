@@ -1,4 +1,5 @@
-//! Tests that object connections use bounded memory, and that no answer is lost below the bounds.
+//! Tests that object connections use bounded memory, and that every request within the limits is
+//! answered.
 
 use std::time::Duration;
 
@@ -70,8 +71,8 @@ async fn the_connections_of_one_identity_share_a_limit_on_pending_requests() {
     other.pending().await;
 }
 
-/// Runs `count` transactions that wait for the object `a` until `waiting` have arrived. Each then
-/// fails its condition, which is a definite answer that needs no disk.
+/// Starts `count` transactions, and blocks them on the object `a` until `waiting` of them have
+/// arrived. Each then fails its precondition, so it gets a definite answer without a disk write.
 async fn assert_all_are_answered(count: usize, waiting: u64, value_bytes: usize) {
     let server = ObjectServer::start(Rules::open()).await;
     server.block("a").await;

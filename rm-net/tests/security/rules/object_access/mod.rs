@@ -79,7 +79,7 @@ impl ObjectServer {
         Client::connect(&address).await.expect("connected")
     }
 
-    /// Sends a message of one transaction as the coordinator [`PEER`].
+    /// Sends a message about one transaction, posing as the transaction coordinator [`PEER`].
     async fn coordinate(&self, say: pb::message::Say) -> Wire {
         let mut peer = self.local().await;
         peer.introduce().await;
@@ -189,7 +189,7 @@ impl Wire {
         }
     }
 
-    /// Sends a request, which must be answered before any other.
+    /// Sends a request and returns its response, which must be the next response to arrive.
     async fn ask(&mut self, query: Question) -> Answer {
         self.send([query]).await;
         let (number, answer) = self.response().await;
@@ -251,7 +251,7 @@ fn lock(key: &str) -> pb::message::Say {
     })
 }
 
-/// A transaction at `n1` that waits for up to a minute.
+/// Builds a request that runs a transaction at `n1` and waits for up to a minute.
 fn run(id: pb::Id, part: pb::Part) -> Question {
     let (node, part) = ("n1".into(), Some(part));
     Question::Run(pb::Transaction {
