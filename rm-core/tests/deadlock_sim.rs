@@ -152,8 +152,8 @@ impl Simulation {
             let mut ask = Ask::new(level);
             ask.options().label = Some(index.to_string());
             if !task.is_named {
-                // Deadlock detection ignores a request without a transaction, so it needs a
-                // timeout.
+                // Deadlock detection ignores requests outside a transaction, so this request needs
+                // a timeout.
                 ask.patience = WaitMode::AtMost(200 * TICK);
             }
             let request = Acquire::new(handle, ask);
@@ -263,8 +263,8 @@ impl Simulation {
         order.map(|order| (lock, writes, order))
     }
 
-    /// Returns `true` if the task transitively waits for itself. If `duration` is given, only edges
-    /// count that are older than `duration` and are visible at the nodes that a probe visits.
+    /// Returns `true` if the task transitively waits for itself. If `duration` is given, an edge
+    /// counts only if it is older than `duration` and visible at the nodes that a probe visits.
     fn is_in_cycle(
         &self,
         start: usize,
@@ -299,9 +299,9 @@ impl Simulation {
     /// Returns the tasks that block a waiting task: transactions that hold the lock in a
     /// conflicting mode, and tasks with an older conflicting request.
     ///
-    /// To other nodes, a request has the queue position of the oldest request on its node that asks
-    /// for at least as much. If `by_node` is set, requests on other nodes block the task only if
-    /// they are older than that one.
+    /// As seen from other nodes, a request shares the queue position of the oldest request on its
+    /// own node that asks for at least as much. If `by_node` is set, a remote request blocks the
+    /// task only if it is ahead of that position.
     fn blockers_of(
         &self,
         index: usize,

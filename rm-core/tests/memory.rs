@@ -1,5 +1,5 @@
-//! Measures the memory per resource as bytes requested from the allocator, excluding the
-//! allocator's own overhead.
+//! Measures how much memory each resource uses. The figures count bytes requested from the
+//! allocator, and exclude the allocator's own overhead.
 //!
 //! This file has a single test, because tests in one binary share the allocator and would count
 //! each other's allocations.
@@ -92,8 +92,8 @@ fn grant(number: u64) -> Item {
     )
 }
 
-/// Creates each resource with one message. Returns the bytes per resource immediately afterward and
-/// when all resources are at rest.
+/// Creates each resource with one message. Returns the bytes per resource, measured once right
+/// after creation and again after the idle resources have been compacted.
 fn bytes_each(domain: &Domain, made_by: impl Fn(u64) -> Item) -> [u64; 2] {
     let before = ALLOCATOR.allocated();
     let each = || {

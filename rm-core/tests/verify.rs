@@ -10,13 +10,13 @@ use rm_core::testing::verify::{Failed, SAMPLES_MAX, Samples, Verified, verify};
 
 /// A fault in the resource type: an exclusive hold does not advance the fencing counter.
 const SHARES_TOKENS: u8 = faulty::ELSEWHERE;
-/// A fault in the level type: one unit satisfies a request for two.
+/// A fault in the type that describes a request's size: one unit satisfies a request for two.
 const DRAWS_LESS: u8 = faulty::ELSEWHERE + 1;
 
-/// The capital of a large semaphore.
+/// The total number of units of a large semaphore.
 const MANY: u64 = 1_000;
 
-/// A level that requests a number of interchangeable units.
+/// A request for a number of interchangeable units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Size<const FAULT: u8>(u64);
 
@@ -138,8 +138,8 @@ fn level_satisfied_by_too_little_credit_breaks_a_law() {
     assert!(law.starts_with("draw_all(c) is draw(c)"), "{law}");
 }
 
-/// No sample, or amount derived from the samples, is a single unit. That amount occurs only when a
-/// policy slices the other four units.
+/// The fault affects only an amount of one unit, which cannot be derived from the samples. That
+/// amount arises only when a lending policy splits the other four units.
 #[test]
 fn exploration_finds_a_fault_that_the_samples_miss() {
     match verify(
@@ -157,7 +157,8 @@ fn exploration_finds_a_fault_that_the_samples_miss() {
     }
 }
 
-/// The faulty amount is never lent in a small exploration, and the laws are not checked with it.
+/// A small exploration never lends the faulty amount, and the checks of the credit laws do not use
+/// it either.
 #[test]
 fn what_small_worlds_do_not_show_is_found_by_simulation() {
     let asks = [5, 7].map(Units::<{ faulty::LESS_LOSES_AMONG_MANY }>);

@@ -5,7 +5,8 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// Each released feature: its package, its name, and the features of that package that it enables.
+/// The released features. Each entry lists the package, the feature name, and the other features of
+/// that package that it enables.
 const RELEASED: [(&str, &str, &str); 26] = [
     ("rm-cli", "default", "etcd http metrics objects tls top"),
     ("rm-cli", "etcd", ""),

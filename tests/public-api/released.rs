@@ -1,4 +1,5 @@
-//! The API of all releases, as code that stops compiling when an item is removed or changed.
+//! Code that uses the public API of every release. It stops compiling if an item is removed or
+//! changed.
 
 #![allow(warnings, unused_must_use, clippy::all)]
 
@@ -18,7 +19,7 @@ macro_rules! check {
     };
 }
 
-/// Stands in for an argument whose type has no promised path.
+/// A placeholder for an argument whose type has no stable public path.
 fn any<T>() -> T {
     unreachable!()
 }
@@ -30,8 +31,8 @@ include!("generated/rm_net.rs");
 include!("generated/rm_rwlock.rs");
 include!("generated/rm_types.rs");
 
-/// Methods that the generator reports as "not pinned", because their bounds name private traits or
-/// types without a promise.
+/// Handwritten checks for methods that the generator reports as "not pinned". Their bounds refer to
+/// private traits, or to types that have no compatibility guarantee.
 mod written_manually {
     use std::time::{Duration, Instant};
 

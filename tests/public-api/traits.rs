@@ -1,4 +1,5 @@
-//! Tests of the traits that docs/reference/compatibility.md promises for handles, owned guards and errors.
+//! Tests that handles, owned guards and errors implement the traits promised in
+//! docs/reference/compatibility.md.
 
 use std::error::Error;
 use std::fmt::Debug;

@@ -39,12 +39,13 @@ pub enum Fences {
     Kept,
 }
 
-/// How queued recall registers are sent.
+/// How queued recall messages are sent. Each carries a register, which is the full current list of
+/// what the creditor wants back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Registers {
-    /// Every register is sent unchanged.
+    /// Every recall message is sent unchanged.
     AsTheyCome,
-    /// A new register replaces any that have not been sent yet.
+    /// A new recall message replaces any that have not been sent yet.
     Merged,
 }
 
@@ -54,8 +55,8 @@ pub fn is_long() -> bool {
     std::env::var("RM_EXPLORE").is_ok_and(|what| what == "long")
 }
 
-/// Returns the request orders to explore. These are all orders of up to four requests, and
-/// otherwise a fixed pseudorandom sample.
+/// Returns the request orderings to explore. These are all permutations for up to four requests,
+/// and a fixed pseudorandom sample for more.
 #[must_use]
 pub fn many_orders() -> Orders {
     Orders::Sampled {
@@ -133,7 +134,7 @@ impl<'a, T: ResourceType> Family<'a, T> {
         self
     }
 
-    /// Merges registers while they are queued for sending.
+    /// Merges recall messages while they are queued for sending.
     #[must_use]
     pub fn with_merged_registers(mut self) -> Self {
         self.registers = Registers::Merged;

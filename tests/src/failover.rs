@@ -1,4 +1,4 @@
-//! Failover schedules for the simulator, derived from a kind and a seed.
+//! Failover schedules for the simulator. Each is generated from a schedule kind and a seed.
 
 use rm_core::testing::failover::{Counts, Failure, Kind, Schedule};
 use rm_core::testing::random::Random;
@@ -6,7 +6,7 @@ use rm_dlm::counter::CounterType;
 use rm_rwlock::{RwCredit, RwLockType};
 use rm_types::{SemaphoreType, Units};
 
-/// A small number of shares, so that readers can also exhaust them.
+/// The number of shares per lock. It is small enough that readers alone can exhaust them.
 const SHARES: u64 = 6;
 const UNITS: u64 = 5;
 

@@ -52,13 +52,13 @@ pub struct Rings {
 }
 
 impl Rings {
-    /// The whole capital.
+    /// All credit of the resource.
     pub const ALL: Self = Self {
         named: NAMED,
         shares: SHARES,
     };
 
-    /// A ring that is not part of the capital.
+    /// A ring that does not exist in the resource.
     pub const FORGED: Self = Self {
         named: NAMED + 1,
         shares: 0,

@@ -1,4 +1,4 @@
-//! Six-mode locks with a capital that is small enough for exhaustive exploration.
+//! Six-mode locks whose total credit is small enough for exhaustive exploration.
 
 use rm_dlm::{DlmType, Shares};
 

@@ -92,7 +92,8 @@ impl Star {
     /// Delivers messages until none is in flight, and returns their number.
     ///
     /// # Panics
-    /// If the messages do not end, or a node violates the protocol.
+    ///
+    /// Panics if the nodes never stop sending messages, or if a node violates the protocol.
     pub fn settle(&self) -> usize {
         for count in 0..MESSAGES_MAX {
             let mut peers = self.network.busy().into_iter();
@@ -118,7 +119,8 @@ impl Star {
     /// Ends the session of `debtor`. The debtor is notified before the root reclaims its credit.
     ///
     /// # Panics
-    /// If `debtor` has no session.
+    ///
+    /// Panics if `debtor` has no session.
     pub fn disconnect(&self, debtor: usize) {
         let session = self.sessions.borrow_mut().remove(&debtor);
         let (up, down) = session.expect("the debtor has a session");

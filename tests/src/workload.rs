@@ -25,7 +25,7 @@ use rm_rwlock::credit::{RwCredit, RwLockType};
 /// The number of ticks that a message takes.
 pub const DELAY: u64 = 1_000;
 
-/// The node that owns the capital of every lock. Clients run on the other nodes.
+/// The node that initially owns all credit of every lock. Clients run on the other nodes.
 const ROOT: usize = 0;
 
 /// One use of one lock.
@@ -61,7 +61,7 @@ pub struct Cost {
     pub waited: u64,
     /// The number of requests that were granted immediately from the cache.
     pub cached: u64,
-    /// The counts of policy decisions.
+    /// How often the policy made each kind of decision.
     pub decisions: Decisions,
 }
 
@@ -85,7 +85,7 @@ impl Cost {
     }
 }
 
-/// Returns the policies to compare with their names, starting with the non-adaptive ones.
+/// Returns the name and value of each policy to compare, starting with the non-adaptive ones.
 #[must_use]
 pub const fn policies() -> [(&'static str, Policy); 4] {
     [

@@ -63,8 +63,8 @@ fn where_writers_take_turns_adaptive_saves_a_fifth_of_the_messages_and_two_fifth
 #[test]
 fn when_the_contention_ends_adaptive_goes_back_to_caching() {
     let adaptive = adaptive(&workload("contention that ends"));
-    // The workload has 10 uncontended phases of 60 writes. In each, the node returns its credit at
-    // most eight times before it resumes caching.
+    // The workload has 10 uncontended phases of 60 writes. In each phase, the node returns its
+    // credit at most eight times before it resumes caching.
     let returned_alone = 10 * 8;
     let cached = adaptive.acquires * 6 / 10;
     assert!(

@@ -7,7 +7,8 @@
 //! out. Nodes are paused, killed and restarted, partitioned, drained, ordered to leave, and
 //! assigned new weights. The coordinator has outages and sometimes deletes a record on its own.
 //!
-//! These invariants are checked after every event, in true time:
+//! These invariants are checked after every event, using the simulation's true time instead of any
+//! node's clock:
 //!
 //! * While a node considers itself a member, the current view contains its registration. This
 //!   includes paused nodes, whose membership is judged by their own clocks.

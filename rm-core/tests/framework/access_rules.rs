@@ -1,4 +1,4 @@
-//! Tests of access rules that change while a want is being processed.
+//! Tests of access rules that change while a want (a request for credit) is being processed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -67,7 +67,7 @@ fn want(level: RwCredit) -> Item {
     }))
 }
 
-/// A root with those rules.
+/// Creates a root domain whose host has these changing rules.
 fn root() -> (Domain, Arc<Changing>) {
     let host = Arc::new(Changing {
         fake_host: FakeHost::default(),

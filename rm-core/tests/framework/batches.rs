@@ -1,5 +1,5 @@
-//! Tests of messages about many resources. These are sent in batches that fit the session's window,
-//! and resources in use go first.
+//! Tests of operations that send messages about many resources. The messages are sent in batches
+//! that fit the session's window, starting with the resources that are in use.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -36,7 +36,8 @@ struct Narrow {
     fake_host: FakeHost,
     queued: AtomicUsize,
     generation: AtomicUsize,
-    /// The epoch of the last view for which the creditor was notified that all claims are complete.
+    /// The epoch of the latest view in which the client told its creditor that it had sent all
+    /// claims.
     claims_said: AtomicU32,
 }
 

@@ -1,5 +1,5 @@
-//! Tests that an input visits only the resources that it affects, regardless of the total number of
-//! resources.
+//! Tests that handling an event touches only the affected resources, regardless of the total number
+//! of resources.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use crate::single_node;
 /// Enough resources to put several in each shard.
 const MANY: usize = 600;
 
-/// An upper bound on the visits caused by checking every shard or a few resources.
+/// An upper bound on the visit count of an operation that checks each shard or only a few
+/// resources.
 const FEW: usize = 20;
 
 const LEASE: Duration = Duration::from_secs(15);
@@ -82,7 +83,7 @@ fn ending_a_session_visits_only_its_own_resources() {
     read(&mut net, 2, "lock/1");
     read(&mut net, 2, "own");
     for _ in 0..4 {
-        // After these sweeps, the resources are at rest.
+        // After these sweeps, the resources are idle and need no further attention.
         net.advance(Duration::from_secs(1));
         net.sweep();
     }

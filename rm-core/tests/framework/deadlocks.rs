@@ -363,11 +363,11 @@ fn probe_of(net: &mut Net, node: usize, holder: usize) -> (Probe, impl Sized + u
     (probe, (held, request))
 }
 
-/// Closes a cycle between nodes 1 and 2, lets the `flooders` send more probes than any budget
-/// admits, and checks that the first probe of the cycle still finds it.
+/// Creates a deadlock between nodes 1 and 2, and lets the `flooders` send more probes than any rate
+/// limit allows. Checks that the deadlock is still detected by its first probe.
 ///
-/// `creditors` is the tree. Each flooder waits for a lock of node 1, so that its probes are
-/// forwarded to a member of the cycle.
+/// `creditors` defines the tree of nodes. Each flooder waits for a lock that node 1 holds, so its
+/// probes are forwarded to a node in the deadlock.
 fn assert_cycle_is_found_during_flood(creditors: &[usize], flooders: std::ops::Range<usize>) {
     let mut net = Net::new(creditors, 0, |_, _| {});
     let probes: Vec<_> = flooders
@@ -407,6 +407,6 @@ fn a_flood_of_probes_from_many_sessions_hides_no_deadlock() {
 
 #[test]
 fn a_flood_of_probes_hides_no_deadlock_of_a_client_behind_the_same_relay() {
-    // Node 3 is the relay of node 2 and of the flooder.
+    // Node 2 and the flooder both borrow through node 3.
     assert_cycle_is_found_during_flood(&[0, 3, 0, 3], 4..5);
 }

@@ -1,4 +1,4 @@
-//! Tests of a domain and its host, covering how one node manages resources of any type.
+//! Tests of how a domain and its host manage resources of any type on a single node.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -26,7 +26,8 @@ use rm_rwlock::{RwCredit, RwLockType};
 
 use crate::single_node::{CREDITOR, DEBTOR, ROOT, order};
 
-/// A resource type other than the read-write lock, with one share and no intent.
+/// A resource type other than the read-write lock, with a single share and no intent unit for
+/// upgrades.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Mutual;
 
@@ -100,7 +101,7 @@ fn now_or_never<T: ResourceType<Credit = RwCredit, Level = RwCredit>>(
     }
 }
 
-/// Builds a want for `level` of the read-write lock `name`.
+/// Builds a request for the credit `level` of the read-write lock `name`.
 fn want(name: &str, level: RwCredit) -> Item {
     Item {
         type_id: RwLockType::ID,
@@ -318,7 +319,7 @@ fn deadline_expires_even_if_the_host_clock_lags_behind() {
     let mut writing = pin!(Acquire::new(lock, ask(all, second)));
     let mut cx = Context::from_waker(Waker::noop());
     assert!(writing.as_mut().poll(&mut cx).is_pending());
-    // The host's own clock has not advanced.
+    // Fire the timer without advancing the host's own clock.
     domain.on_deadline(Time::from_nanos(2_000_000_000));
     assert_eq!(fake_host.now(), Time::ZERO);
     assert!(writing.as_mut().poll(&mut cx).is_ready());
@@ -508,7 +509,8 @@ fn immediate_shutdown_completes_a_graceful_shutdown() {
     assert!(report(&mut domain.shut_down_gracefully(Scope::Everything, SOON)).is_some());
 }
 
-/// The returns would not fit into a session's window if they were all sent together.
+/// The messages that return the credit would not fit into a session's window if they were all sent
+/// together.
 #[test]
 fn graceful_shutdown_returns_many_resources_in_batches() {
     const MANY: usize = 20_000;
@@ -537,8 +539,8 @@ fn graceful_shutdown_returns_many_resources_in_batches() {
     );
 }
 
-/// Returns the credit that a root with these settings lends to a debtor that requests one share of
-/// a pool, and the number of grants with extra credit.
+/// Requests one share of a pool from a root with the given settings. Returns the credit that the
+/// root lends, and the number of grants that included extra credit.
 fn lent_of(name: &str, change: impl FnOnce(&mut DomainSettings)) -> (RwCredit, u64) {
     let (domain, fake_host) = domain(ROOT, change);
     let want = Want {

@@ -54,8 +54,8 @@ fn is_cached(net: &Net, name: &str) -> bool {
     net.lock(1, name).try_read_cached().is_some()
 }
 
-/// Expands the debtor's ledger for a lock if `is_awake` is set. A ledger is compact after its first
-/// use, and a sweep handles expanded ledgers differently.
+/// Converts the debtor's ledger for a lock from its compact form to its full form if `is_awake` is
+/// set. A ledger is compact after its first use, and sweeps treat the two forms differently.
 fn wake_if(is_awake: bool, net: &Net, name: &str) {
     if is_awake {
         net.handle(1, name).with_owner(|_| ());

@@ -486,8 +486,8 @@ fn credit_used_through_the_fast_path_does_not_count_as_unused() {
     let (domain, _) = debtor();
     let lock = lock(&domain);
     let (own, inside) = (hold(&lock, READ), read(&lock));
-    // A remote writer requests the lock and then cancels. Whether the cached credit goes unused is
-    // tracked from this point.
+    // A remote writer requests the lock and then cancels. From this point on, the debtor tracks
+    // whether its cached credit is used.
     recall(&domain, true);
     recall(&domain, false);
     let late = read(&lock);
@@ -502,7 +502,7 @@ fn credit_used_through_the_fast_path_does_not_count_as_unused() {
 #[cfg(not(miri))] // Millions of guards.
 #[test]
 fn reader_gets_its_own_hold_when_the_fast_path_counter_is_full() {
-    /// The maximum number of readers in one counter word.
+    /// The maximum number of readers that fit in one word of the fast path's counter.
     const FULL: u64 = 1 << 23;
     let lock = lock(&domain(ROOT).0);
     let read =

@@ -1,5 +1,5 @@
-//! Tests of reports between two members that connect late. No timer runs, so only a new connection
-//! can trigger a retransmission.
+//! Tests of the reports that two cluster members exchange when their connection is established
+//! late. No timer runs, so only a new connection can trigger a retransmission.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -47,9 +47,9 @@ struct Node {
 
 #[derive(Clone, Debug)]
 struct Session {
-    /// The debtor's ID for the creditor.
+    /// The peer ID by which the debtor knows the creditor.
     up: PeerId,
-    /// The creditor's ID for the debtor.
+    /// The peer ID by which the creditor knows the debtor.
     down: PeerId,
     lease: Arc<LeaseDeadline>,
 }

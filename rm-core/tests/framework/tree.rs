@@ -243,7 +243,7 @@ fn unused_credit_is_returned_through_the_whole_tree_and_evicted() {
         write(&mut net, node, "x");
     }
     assert_eq!(net.domain(1).totals().loans, 1);
-    // Each level returns its credit after the level below has returned it and the idle time has
+    // Each node returns its credit once its own debtor has returned it and the idle time has
     // passed.
     for _ in 0..3 {
         sweeps(&mut net);
@@ -478,8 +478,8 @@ fn relay_reclaims_the_credit_of_a_dead_debtor() {
     let before = write(&mut net, 2, "x");
     sweeps(&mut net);
     net.end(2);
-    // The relay may request a higher token limit, because its counter jumped to the limit of the
-    // dead debtor.
+    // The relay may request a higher limit for fencing tokens, because its counter jumped to the
+    // limit that it had given the dead debtor.
     net.settle();
     net.check("x");
     let after = write(&mut net, 1, "x");

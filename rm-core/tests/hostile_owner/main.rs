@@ -2,8 +2,8 @@
 //!
 //! One owner receives random, well-typed messages from random creditors and debtors, mixed with
 //! valid input from local callers and the driver. Numbers are drawn from small pools so that
-//! request orders, versions and loan IDs collide. Peers therefore reuse each other's orders and
-//! those of the owner's own requests. These invariants are checked after every input:
+//! request ordering keys, versions and loan IDs collide. Peers therefore reuse keys that belong to
+//! other peers or to the owner's own requests. These invariants are checked after every input:
 //!
 //! * The ledger is consistent ([`Owner::check`]), and no two local holds conflict.
 //! * A message that was rejected as a protocol violation changed nothing.
@@ -329,7 +329,7 @@ impl World {
         })
     }
 
-    /// Returns an order that no local request uses. A peer may have used it.
+    /// Returns an ordering key that no local request uses. A peer may have used it.
     fn fresh_order(&mut self, class: Class) -> Option<Order> {
         (0..).find_map(|_| {
             let order = Order {
@@ -339,7 +339,8 @@ impl World {
                 ..self.random.order()
             };
             let mut own = self.owner.waiting().filter(|w| w.token.is_some());
-            // A member of a group may change its class.
+            // Ignore the key's `class` field, because it can change for a request that belongs to a
+            // group.
             let is_other = |other: Order| Order { class, ..other } != order;
             own.all(|w| is_other(w.order)).then_some(order)
         })
@@ -501,7 +502,8 @@ fn blockers(random: &mut Random) -> rm_core::message::Blockers {
     (0..random.below(12)).map(|_| blocker.clone()).collect()
 }
 
-/// Generates the steps of a recall. They are usually sorted, as a correct creditor would send them.
+/// Generates the entries (steps) of a recall message. They are usually sorted, as a correct
+/// creditor would send them.
 fn steps(random: &mut Random) -> rm_core::message::Steps<RwCredit> {
     let count = match random.below(20) {
         0 => STEPS_MAX as u64 + 1,

@@ -13,7 +13,8 @@ use super::{SHARES, capital, incarnation};
 
 /// Random inputs for an owner.
 pub(crate) trait Inputs {
-    /// Returns a credit that is usually part of the capital, but sometimes exceeds it.
+    /// Returns a credit that is usually within the capital (the resource's total credit), but
+    /// sometimes exceeds it.
     fn credit(&mut self) -> RwCredit;
 
     /// Returns a credit that a correct caller may request.
@@ -22,7 +23,7 @@ pub(crate) trait Inputs {
     /// Returns a credit that a correct caller may convert to.
     fn to(&mut self) -> RwCredit;
 
-    /// Returns one of a few orders, so that peers and local callers often use the same one.
+    /// Returns one of a few ordering keys, so that peers and local callers often use the same one.
     fn order(&mut self) -> Order;
 
     /// Returns a small version or the largest one.

@@ -9,7 +9,7 @@
 //! session. The hello of an earlier connection may arrive after that of a later one. Either process
 //! may pause for up to two lease periods.
 //!
-//! These invariants are checked before and after every event, in true time:
+//! These invariants are checked before and after every event, using the simulation's true time:
 //!
 //! * The debtor never considers its lease valid after the creditor has reclaimed the session's
 //!   credit.
@@ -104,8 +104,8 @@ struct World {
     lost: BTreeSet<usize>,
     fault_at: u64,
     talk_at: u64,
-    /// The number of items sent per session, upward and downward. `heard` counts the items
-    /// received.
+    /// The number of items sent per session in each direction. The matching counts of received
+    /// items are in `heard`.
     said: BTreeMap<usize, [u64; 2]>,
     heard: BTreeMap<usize, [u64; 2]>,
     jeopardies: u32,
@@ -388,8 +388,8 @@ impl World {
                     if self.faults != Faults::All {
                         return Err(format!("ended without a fault: {why}"));
                     }
-                    // Model both a debtor that keeps its locks and one that holds nothing and
-                    // disconnects.
+                    // Simulate two kinds of debtor: one keeps its locks, and the other holds
+                    // nothing and disconnects.
                     if self.random.one_in(2) {
                         let local = self.debtor_local();
                         let debtor = self.debtor.as_mut().expect("the session just ended");

@@ -12,7 +12,7 @@ use super::World;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rules {
     AsTheyAre,
-    /// A broken connection counts as the end of the session.
+    /// The session is treated as ended as soon as its connection breaks.
     BreakTakesBack,
     /// The debtor's clock stops while it is paused.
     ClockStopsInPause,

@@ -1,4 +1,4 @@
-//! The tests, each of which runs the simulation for all seeds with one kind of fault.
+//! The test cases. Each runs the simulation for all seeds with one kind of fault.
 
 use super::*;
 

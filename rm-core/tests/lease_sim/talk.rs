@@ -6,7 +6,7 @@ use rm_core::id::{Class, Incarnation, LoanId, Order, ResourceKey, Stamp, TypeId}
 use rm_core::message::Message;
 use rm_core::session::packet::Item;
 
-/// Builds the upward item with the given sequence number.
+/// Builds the debtor-to-creditor item with the given sequence number.
 pub(crate) fn upward(number: u64) -> Item {
     let order = Order {
         class: Class::New,
@@ -17,7 +17,7 @@ pub(crate) fn upward(number: u64) -> Item {
     item(Message::Unwant { order })
 }
 
-/// Builds the downward item with the given sequence number.
+/// Builds the creditor-to-debtor item with the given sequence number.
 pub(crate) fn downward(number: u64) -> Item {
     let loan = LoanId {
         epoch: 0,

@@ -1,4 +1,4 @@
-//! The invariants of the moving resource, for every state and for final states.
+//! The invariants of the model. Some must hold in every state, and others only in final states.
 
 use rm_core::credit::Credit as _;
 use rm_rwlock::RwCredit;

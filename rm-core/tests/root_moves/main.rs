@@ -7,9 +7,9 @@
 //! random walks. A failure prints the seed. `RM_SEED=n` runs only that seed, and `RM_SEEDS=n` runs
 //! the first `n` seeds.
 //!
-//! In every state, each owner's ledger is consistent, and the debtors' valid credit does not exceed
-//! the capital, so no two holds conflict. Tokens increase across conflicting holds, and no correct
-//! peer is accused of a protocol violation.
+//! In every state, each owner's ledger is consistent. The debtors' valid credit does not exceed the
+//! resource's total credit, so no two holds conflict. Fencing tokens increase across conflicting
+//! holds, and no correct peer is accused of a protocol violation.
 //!
 //! In a final state, every request has been granted or lost through lease expiry, no claim is
 //! outstanding, and the last root's ledger matches each debtor's credit.
@@ -173,8 +173,8 @@ fn root_dies_and_loses_its_ledger_while_an_orphan_may_be_lost() {
     explore(plan);
 }
 
-/// Returns a plan for the given roots that allows skipped views, spare returns, a lost orphan and
-/// an ended session.
+/// Returns a plan for the given roots in which nodes may skip views and return spare credit, one
+/// orphaned loan may be lost, and one session may end.
 fn everything(roots: &[usize]) -> Plan {
     let mut plan = plan(roots, [&[READ, capital()], &[capital(), READ, capital()]]);
     plan.skips = true;

@@ -522,7 +522,7 @@ impl World {
                 panic!("a lender has no callers: {effect:?}");
             };
             let debtor = (to.0 % 10) as usize;
-            // A session that is over takes nothing more.
+            // Drop the message if its session has ended.
             if self.peers(debtor, index).1 == to {
                 self.down[debtor][index].push_back((epoch, message));
             }

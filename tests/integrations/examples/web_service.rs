@@ -96,8 +96,8 @@ async fn grow(State(service): State<Service>, Path(name): Path<String>) -> Resul
 }
 
 /// Returns `true` if the request timed out. The handler then tries once more without waiting. That
-/// costs a round trip, but its error names the blockers, whereas a timeout does not name blockers
-/// on other nodes.
+/// costs a round trip, but the resulting error also names blockers on other nodes, which a timeout
+/// error does not.
 const fn is_timeout<G>(outcome: &Result<G, AcquireError>) -> bool {
     matches!(outcome, Err(AcquireError::Timeout { .. }))
 }
@@ -174,7 +174,7 @@ impl Store {
         })
     }
 
-    /// Returns the size for a writer, and rejects smaller tokens from now on.
+    /// Returns the volume's size to a writer, and rejects tokens below `token` from now on.
     fn open(&self, name: &str, token: u64) -> Result<u64, Refused> {
         self.with(name, |mark, size| {
             *mark = mark.admit_write(token)?;

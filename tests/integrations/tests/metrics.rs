@@ -1,5 +1,5 @@
-//! Tests that a Prometheus recorder has every metric under its documented name after some locks
-//! have been used.
+//! Uses some locks, and then checks that a Prometheus recorder has every metric under its
+//! documented name.
 //!
 //! This file has a single test, because a process has only one global recorder.
 

@@ -1,6 +1,6 @@
 //! Paths of the programs, examples and C libraries of this workspace.
 //!
-//! A `package` is the folder of a package, relative to the root of the workspace.
+//! A `package` argument is the package's folder, relative to the workspace root.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -49,7 +49,7 @@ fn built(folder: &str, name: &str, target: &[&str], package: &str) -> PathBuf {
 fn profile() -> PathBuf {
     let mut folder = std::env::current_exe().expect("a program");
     folder.pop();
-    // Cargo puts tests one level below programs.
+    // Cargo puts test binaries in `deps`, one directory below the programs.
     if folder.ends_with("deps") {
         folder.pop();
     }

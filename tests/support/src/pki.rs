@@ -75,7 +75,8 @@ impl Pki {
         self.write(file, &pem);
     }
 
-    /// Issues `<file>.pem` and `<file>.key`. A name with `://` is a URI.
+    /// Issues a certificate and writes `<file>.pem` and `<file>.key`. Names that contain `://` are
+    /// treated as URIs.
     pub fn issue(&self, file: &str, by: &CertificateAuthority, names: &[&str], good: Good) {
         let mut params = parameters(names, Some(file));
         match good {
@@ -102,7 +103,8 @@ pub struct SelfSigned {
 }
 
 impl SelfSigned {
-    /// Generates a certificate with the given alternative names. A name with `://` is a URI.
+    /// Generates a certificate with the given alternative names. Names that contain `://` are
+    /// treated as URIs.
     pub fn new(names: &[&str], common_name: Option<&str>) -> Self {
         let key = KeyPair::generate().expect("a key");
         let certificate = parameters(names, common_name)

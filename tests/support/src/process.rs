@@ -1,4 +1,4 @@
-//! Child processes that are killed on drop, and reads of their output that time out.
+//! Helpers that kill child processes on drop and read their output with a timeout.
 
 use std::io::{self, BufRead as _, BufReader, Read};
 use std::ops::{Deref, DerefMut};
@@ -181,13 +181,13 @@ impl Lines {
 
 /// Returns a command that runs `path` with default handling of SIGHUP, SIGINT and SIGQUIT.
 ///
-/// Tests that run in the background of a shell or under `nohup` inherit these signals as ignored,
-/// and `rmd` and `rmctl` keep ignoring such signals.
+/// Tests that run in the background of a shell or under `nohup` start with these signals ignored.
+/// `rmd` and `rmctl` would inherit that setting and keep it.
 pub fn program(path: &str) -> Command {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    // SIGHUP is 1, SIGINT is 2, SIGQUIT is 3; the first bit is signal 1.
+    // The lowest three bits of the mask stand for SIGHUP (1), SIGINT (2) and SIGQUIT (3).
     if ignored.is_none_or(|mask| mask & 0b111 == 0) {
         return Command::new(path);
     }

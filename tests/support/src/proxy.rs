@@ -41,7 +41,7 @@ struct ProxyState {
     server: Mutex<Option<String>>,
     /// The number of connections so far. They are numbered from 1.
     connections: AtomicU64,
-    /// The data of connections up to this number is discarded.
+    /// Data is discarded on every connection whose number is at most this value.
     forgotten: AtomicU64,
     /// The delay of each [`Direction`].
     delays: Mutex<[Duration; 2]>,

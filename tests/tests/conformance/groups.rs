@@ -5,7 +5,7 @@
 
 use rm_tests::rings::by_name;
 
-/// Motr would lend the same ring to both nodes.
+/// Motr's resource manager would lend the same ring (a named unit of credit) to both nodes.
 #[test]
 fn g1_g2_members_on_different_nodes_wait_for_each_other() {
     by_name().play(

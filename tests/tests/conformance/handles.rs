@@ -39,8 +39,8 @@ fn fasteners_f1_f24_a_lock_is_written_then_read_then_written_in_turn() {
     }
 }
 
-/// In fasteners, the second request succeeds because the process owns the lock. Here the guard owns
-/// it.
+/// In the fasteners library, the second request succeeds because the process owns the lock. Here
+/// the guard owns the lock, so the request waits.
 #[test]
 fn fasteners_f9_f20_a_second_request_by_the_holder_waits_for_its_own_guard() {
     let nodes = Star::new(1);
@@ -122,9 +122,9 @@ fn fasteners_f22_both_nested_readers_release_when_the_inner_one_panics() {
     assert!(lock.try_write_cached().is_some());
 }
 
-/// In fasteners, a thread's second read bypasses the writer. Here requests are not associated with
-/// threads, and a reader should reuse its existing guard. The timeout error names both the reader
-/// and the writer, so the hang can be diagnosed.
+/// In the fasteners library, a thread's second read bypasses the writer. Here requests are not
+/// associated with threads, and a reader should reuse its existing guard. The timeout error names
+/// both the reader and the writer, so the hang can be diagnosed.
 #[test]
 fn fasteners_f23_a_second_read_waits_behind_a_writer_and_the_timeout_names_it() {
     let nodes = Star::new(0);

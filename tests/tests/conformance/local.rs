@@ -1,4 +1,5 @@
-//! Group B of the classic scenarios: requests at a single owner that has the whole capital.
+//! Group B of the classic scenarios: requests at a single owner that has all of the resource's
+//! credit.
 //!
 //! Here a conflicting request either waits or fails. No request can share conflicting credit, and
 //! every waiting request acts as a barrier. The flags in Motr's tests therefore reduce to `acquire`
@@ -51,7 +52,8 @@ fn b2_a_try_that_conflicts_with_a_local_holder_is_busy() {
     }
 }
 
-/// The upgradable reader holds the single intent unit, which plain readers do not need.
+/// The upgradable reader holds the single intent unit, which represents the right to upgrade. Plain
+/// readers do not need it.
 #[test]
 fn b3_b4_a_compatible_holder_blocks_nothing_and_a_reader_takes_one_share() {
     let mut lock = star();

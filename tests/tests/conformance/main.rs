@@ -1,9 +1,9 @@
 //! The classic scenarios of a credit manager, checked against tables of expected ledgers.
 //!
 //! The scenario numbers refer to the tests and known bugs of Motr's resource manager.
-//! `docs/internals/conformance.md` lists them all and explains where this project differs. The scenarios use
-//! the production lock (2^32 shares and the intent) with the `Exact` policy, so that every unit and
-//! message can be counted.
+//! `docs/internals/conformance.md` lists them all and explains where this project differs. The
+//! scenarios use the production lock, which has 2^32 shares and one intent unit for upgrades. They
+//! run under the `Exact` policy, so that every unit and message can be counted.
 //!
 //! In a star, T is the root, and D2, D3 and D4 borrow from it. In a chain, L borrows from M, and M
 //! borrows from T. Many scenarios are scripts in the language of `rm_core::testing::script`.
@@ -41,7 +41,7 @@ const L: usize = 2;
 
 const NONE: RwCredit = shares(0);
 const READ: RwCredit = RwCredit::READ;
-/// The whole capital, which a writer requests.
+/// All credit of the lock, which is what a writer requests.
 const ALL: RwCredit = RwLockType::with_shares(SHARES).write();
 
 type Lock = Cluster<RwLockType>;

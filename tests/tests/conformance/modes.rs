@@ -1,9 +1,9 @@
 //! Groups A and B of the scenarios from the VMS-style lock manager (`dlm`), using its null, shared
 //! and exclusive modes.
 //!
-//! The null mode is a hold of no credit, as used by a placeholder. The other modes, such as
-//! concurrent read and protected write, are not covered here. Neither are flags, so a request
-//! either waits or tries.
+//! The null mode holds no credit and serves as a placeholder. The other modes, such as concurrent
+//! read and protected write, are not covered here. Flags are not covered either, so a request
+//! either waits or fails immediately.
 
 use rm_core::credit::Credit as _;
 use rm_core::testing::cluster::Cluster;

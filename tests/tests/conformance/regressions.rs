@@ -79,7 +79,7 @@ fn k5_credit_lent_in_two_parts_is_recalled_as_one() {
     assert_ledgers(&lock, [(T, NONE, NONE, ALL), (D3, NONE, ALL, NONE)]);
 }
 
-/// M tries to return its spare credit but has none.
+/// The relay M tries to return its spare credit, but has none.
 #[test]
 fn k6_a_relay_does_not_return_credit_that_its_debtor_holds() {
     let mut lock = chain();
@@ -198,7 +198,8 @@ fn k17_a_cancelled_writer_lets_the_readers_behind_it_through() {
     let late = lock.acquire(D4, READ);
     lock.settle();
     lock.cancel(write);
-    // The three messages cancel the want, grant the late reader and lift the recall from D2.
+    // The three messages cancel the request, grant the lock to the late reader, and withdraw the
+    // recall sent to D2.
     assert_eq!(lock.settle(), 3);
     assert!(lock.holds(early) && lock.holds(late));
     assert!(!lock.is_recalled(D2));
@@ -366,8 +367,8 @@ fn k24_a_cached_reader_and_another_node_whose_want_arrives_first_write_in_age_or
     }
 }
 
-/// Age orders only the requests that are known to be waiting. The root does not know of the older
-/// request when it serves the younger one.
+/// Requests are served by age only among those that the root knows about. Here the root serves the
+/// younger request before it hears of the older one.
 #[test]
 fn k24_a_cached_reader_whose_want_arrives_first_is_granted_before_an_older_request() {
     let mut lock = star();

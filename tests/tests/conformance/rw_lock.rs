@@ -196,7 +196,7 @@ fn i9_the_root_has_all_credit_after_two_readers_return_theirs() {
     assert_ledgers(&lock, [(T, ALL, NONE, NONE)]);
 }
 
-/// Every waiting writer sets a barrier without having to request one.
+/// Every waiting writer automatically sets a barrier, which blocks later readers.
 #[test]
 fn i10_a_waiting_writer_always_bars_later_readers_and_does_not_starve() {
     let mut lock = star();

@@ -1,5 +1,5 @@
-//! Tests of an owner's graceful shutdown on its own, in a star and in a chain. They include known
-//! bugs that return credit too early.
+//! Tests of graceful shutdown for an owner that is alone, in a star or in a chain. They also cover
+//! known bugs in which credit is returned too early.
 
 use rm_core::error::Denied;
 use rm_core::testing::cluster::{Asked, Cluster, Outcome};

@@ -1,4 +1,5 @@
-//! Group H of the classic scenarios: credit that moves through a chain of owners, T - M - L.
+//! Group H of the classic scenarios: credit that moves through a chain of the root T, the relay M
+//! and the leaf L.
 
 use rm_core::credit::Credit as _;
 use rm_core::error::Denied;
@@ -84,7 +85,7 @@ fn h7_a_try_that_meets_a_holder_below_is_busy_and_takes_nothing() {
     let read = lock.acquire(M, READ);
     lock.settle();
     let write = lock.try_acquire(T, ALL);
-    // The three messages are the recall, the response and the lifting of the recall.
+    // The three messages are the recall, the response to it, and the withdrawal of the recall.
     assert_eq!(lock.settle(), 3);
     assert!(matches!(
         lock.outcome(write),
@@ -187,7 +188,8 @@ fn h12_a_debtor_waits_for_a_holder_at_its_creditor() {
     }
 }
 
-/// Every waiting writer sets a barrier here, so the starvation that H13 accepts cannot occur.
+/// Motr's scenario H13 allows a writer to starve. That cannot happen here, because every waiting
+/// writer blocks later readers.
 #[test]
 fn h13_h14_credit_collected_for_a_writer_is_withheld_from_a_returning_reader() {
     let mut lock = chain();

@@ -1,8 +1,8 @@
 //! Exhaustive exploration of small clusters. It covers every interleaving of scripted clients, for
 //! many request orders and under every policy.
 //!
-//! Each test is a family of scenarios, named after what happens in them. Most scenarios are the
-//! smallest case in which a simpler version of a protocol rule fails (docs/internals/protocol.md lists them).
+//! Each test explores a family of scenarios. Most scenarios are the smallest case that would fail
+//! if one protocol rule were simplified (docs/internals/protocol.md lists them).
 //!
 //! `RM_EXPLORE=long` tries more orders and larger scenarios. `RM_REDUCTION=none` disables the
 //! partial-order reduction and visits every interleaving. Run with `--nocapture` to see the results

@@ -1,5 +1,5 @@
-//! Explorations of the RW lock: readers, writers, upgrades, downgrades, tries, cancellations and
-//! voluntary returns.
+//! Explorations of the read-write lock: readers, writers, upgrades, downgrades, non-blocking
+//! attempts, cancellations and voluntary returns of credit.
 
 use rm_core::testing::explore::{Client, Tree};
 use rm_rwlock::credit::{RwCredit, RwLockType};

@@ -1,6 +1,6 @@
 //! Further explorations of the read-write lock, with deeper trees, more clients per node, more
-//! credit, and registers that are merged while queued. One test checks that the explorer's
-//! reduction omits no quiescent state.
+//! credit, and recall messages that are merged while queued. One test checks that the explorer's
+//! partial-order reduction omits no quiescent state.
 //!
 //! The six-mode lock is explored in `six_mode.rs`.
 
@@ -82,8 +82,8 @@ fn three_levels() {
     Family::new("RW, three levels", &LOCK).explore(&scenarios);
 }
 
-/// Explores requests of different modes and ages at one owner that compete with a request at
-/// another.
+/// Explores several requests of different modes and ages at one owner, competing with one request
+/// at another owner.
 #[test]
 fn local_mixes() {
     let (two, tree) = (&Tree::star(2), &tree());

@@ -1,5 +1,5 @@
-//! Explorations of a semaphore. Requests ask for any number of units, so levels can rise and fall
-//! by part of the capital.
+//! Explorations of a semaphore. A request can ask for any number of units, so the amount that a
+//! node needs can rise and fall in partial steps.
 
 use rm_core::testing::explore::{Client, Tree};
 use rm_tests::exploration::{Family, scenario};

@@ -25,8 +25,8 @@ fn sum_of(run: Runner, kind: Kind, count: u64, test: &str) -> Counts {
     sum
 }
 
-/// Schedules that once found a bug, or that detect a deliberately broken rule. Some of those broken
-/// rules are in `tests/mutants`.
+/// Schedules that once found a bug, or that detect a deliberately injected one. Some of the
+/// injected bugs are in `tests/mutants`.
 const FOUND: [(Kind, u64); 30] = [
     (Kind::Deaths, 3),
     (Kind::Moves, 5),

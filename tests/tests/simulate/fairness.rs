@@ -17,8 +17,8 @@ const LOCK: RwLockType = RwLockType::with_shares(1 << 20);
 /// The percentages of requests that are writes.
 const WRITES: [u32; 4] = [2, 10, 30, 60];
 
-/// Pairs of the number of leaves and the number of clients per node. They stay within the number of
-/// steps that a register can hold.
+/// The cluster shapes, as (number of leaves, clients per node). Each is small enough to stay within
+/// the limit on entries in one recall message.
 const SHAPES: [(usize, u32); 3] = [(2, 6), (6, 3), (15, 3)];
 
 /// Returns a mix of readers and writers at every node. The parameters vary with the seed.
@@ -86,8 +86,8 @@ fn readers_and(other: Clients<RwLockType>) -> Simulation<RwLockType> {
         .each(3)
         .asking(|_| RwCredit::READ)
         .holding(DurationRange::between(MS, 2 * MS));
-    // In a large cluster, the simulator skips some quiescence checks, which would otherwise report
-    // the fault first.
+    // Use a large cluster, so that the simulator skips some quiescence checks. Those checks would
+    // otherwise report the fault first.
     Simulation::new(&LOCK, Tree::star(4_000))
         .clients(readers)
         .clients(other.starting(20 * MS).rounds(1))
@@ -160,7 +160,8 @@ fn credit_reserved_for_an_older_want_does_not_go_to_a_younger_one_out_of_order()
     );
 }
 
-/// Documents a known weakness. T considers W satisfied until A sends another want.
+/// Documents a known weakness. The root T considers the writer W satisfied until node A sends
+/// another request for credit.
 #[test]
 fn grant_that_crosses_a_return_costs_a_request_its_position_for_one_round_trip() {
     let language = Language::of(LOCK).word("read", RwCredit::READ);

@@ -28,7 +28,8 @@ fn record<C>(process: &str, at: u64, what: What<C>) -> Record<C> {
     }
 }
 
-/// Returns the records of a request that is made at time 0 and holds from `from` to `to`.
+/// Returns the records of a request that is made at time 0 and holds `credit` in the interval
+/// `from..to`.
 fn held<C>(process: &str, credit: C, from: u64, to: u64, fence: u64) -> [Record<C>; 3] {
     [
         record(process, 0, What::Invoked),

@@ -16,8 +16,8 @@ fn ask(random: &mut Random) -> RwCredit {
     }
 }
 
-/// Returns clients at every node that read, write, try, time out, cancel, convert and return spare
-/// credit.
+/// Returns clients for every node. They read, write, make non-blocking attempts, time out, cancel,
+/// convert holds and return spare credit.
 fn busy_clients() -> Clients<RwLockType> {
     Clients::everywhere()
         .asking(ask)

@@ -64,9 +64,9 @@ fn a_writer_under_a_flood_of_readers_waits_for_one_hold_and_two_round_trips() {
     }
 }
 
-/// If a former writer returns only the share that a reader requested, every reader must request its
-/// own share. Readers that are older than the next write may still be waiting for theirs, and they
-/// go first.
+/// If a former writer returns only the one share that was requested, each reader must request its
+/// share separately. Readers that are older than the next writer may still be waiting for their
+/// shares, and are served first.
 #[test]
 fn wait_bound_holds_under_exact_and_max_once_earlier_readers_are_served() {
     for seed in some_seeds(2) {
@@ -165,9 +165,9 @@ fn in_a_flat_tree_no_request_is_overtaken_after_its_want_has_propagated() {
     }
 }
 
-/// In a deep tree with readers, a request can briefly lose its position, for example when its grant
-/// crosses a return from its node. It is then overtaken more often, but still a bounded number of
-/// times.
+/// In a deep tree with readers, a request can briefly lose its queue position, for example if its
+/// node returns credit while the grant is in flight. The request is then overtaken more often, but
+/// still a bounded number of times.
 #[test]
 fn in_any_tree_a_request_is_overtaken_fewer_times_than_there_are_clients() {
     for seed in some_seeds(4) {
@@ -187,9 +187,9 @@ fn in_any_tree_a_request_is_overtaken_fewer_times_than_there_are_clients() {
     }
 }
 
-/// At every node of a chain, an older writer takes over the credit requested for a younger one. A
-/// want for one of the two is always outstanding, so an even younger writer elsewhere cannot get
-/// the lock in between.
+/// At every node of a chain, an older writer takes over the credit that was requested for a younger
+/// one. The node always has a request outstanding for one of the two, so an even younger writer
+/// elsewhere cannot get the lock in between.
 #[test]
 fn in_a_chain_no_writer_is_overtaken_after_its_want_has_propagated() {
     // Seed 2 detects wants that are withdrawn too early.

@@ -1,5 +1,5 @@
-//! Simulations of consumable tickets. A request asks for any given number of tickets, each epoch of
-//! the root has its own range, and no ticket may be issued twice.
+//! Simulations of consumable tickets. A request specifies only how many tickets it needs. The root
+//! issues tickets from a separate range in each epoch, and no ticket may be issued twice.
 
 use std::collections::BTreeSet;
 

@@ -1,9 +1,9 @@
 //! A coordinator that loses its data while nodes keep running, restart, or are cut off from it.
 //!
-//! A new member grants unclaimed credit one lease period after it joins. It does so immediately if
-//! it founded the cluster or takes over from a member that is already granting. Therefore, whenever
-//! a node that remembers the lost cluster considers itself a member of a new one, these conditions
-//! must hold:
+//! A new member starts granting unclaimed credit one lease period after it joins. It starts
+//! immediately if it founded the cluster or takes over from a member that is already granting. The
+//! following conditions must therefore hold whenever a node from the lost cluster considers itself
+//! a member of a new one:
 //!
 //! * its epoch is above all epochs of the lost cluster;
 //! * its view is not marked as founded, and has no member of a view from before the reset;
@@ -31,9 +31,10 @@ pub(crate) enum Loss {
 /// The checker's knowledge of the lost cluster.
 pub(super) struct LostCluster {
     last_view: View,
-    /// The true time at which the last of its members stops believing in its membership.
+    /// The true time at which the last member of the lost cluster stops considering itself a
+    /// member.
     believed_until: Time,
-    /// The nodes that remember it.
+    /// The nodes that remember the lost cluster.
     witnesses: Vec<usize>,
     /// The members of the cluster that a new node founded.
     founders: BTreeSet<RootId>,
@@ -71,8 +72,8 @@ impl World {
         self.heal()
     }
 
-    /// Lets the founder of the new cluster reach the lost epoch before any other node connects, so
-    /// that only the origin tells the two clusters apart.
+    /// Lets the new cluster's founder catch up with the lost cluster's epoch before any other node
+    /// connects. The two clusters can then be told apart only by their origin.
     fn overtake_lost_epoch(&mut self) -> Result<(), String> {
         let cuts = std::mem::take(&mut self.repair_at);
         let lost = self.lost.as_ref().map(|lost| lost.last_view.epoch());
@@ -97,7 +98,7 @@ impl World {
 
     /// Restarts some nodes, or all of them with a shorter lease, and cuts some off for a while.
     fn restart_some(&mut self, loss: Loss) {
-        // The lease of a restored cluster is that of the backup.
+        // A restored cluster keeps the lease duration that is stored in the backup.
         let changes_lease = loss != Loss::Restored && self.random.percent(40);
         if changes_lease {
             self.lease = LEASE / 3;

@@ -1,5 +1,5 @@
-//! Tests of the statements of [`rm_rwlock::fencing::sql`] in a real SQLite, with a connection for
-//! each holder.
+//! Tests the SQL statements in [`rm_rwlock::fencing::sql`] against a real SQLite database, with one
+//! connection per lock holder.
 
 use std::time::Duration;
 
@@ -70,7 +70,8 @@ impl Database {
 
 fn connect(dir: &TempDir) -> Connection {
     let db = Connection::open(dir.path().join("db")).expect("opened");
-    // A blocking connection always belongs to this thread, so waiting for it cannot help.
+    // The connection that blocks this one always belongs to the same thread, so waiting cannot
+    // help.
     db.busy_timeout(Duration::ZERO).expect("set");
     // These tests do not need durability across power loss.
     db.pragma_update(None, "synchronous", "OFF").expect("set");

@@ -17,7 +17,8 @@ pub const LEASE: Duration = Duration::from_secs(2);
 pub const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
 /// The resource limit of the server in [`undisturbed`].
 pub const RESOURCES_MAX: usize = 100;
-/// The limit on unacknowledged messages per peer of the server in [`undisturbed`].
+/// The maximum number of unacknowledged messages that the server in [`undisturbed`] allows per
+/// peer.
 pub const WINDOW_ITEMS: usize = 8_192;
 
 /// Runs `f` against a server, and asserts that [`Bystanders`] keep making progress and that the

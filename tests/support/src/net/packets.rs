@@ -16,7 +16,7 @@ use rm_rwlock::RwCredit;
 /// The type ID of read-write locks.
 pub const RW: TypeId = TypeId(1);
 
-/// Returns a client handshake with a unique ticket.
+/// Returns a client handshake with a unique session ticket.
 pub fn hello(name: &[u8]) -> Hello {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     let mut ticket = Ticket::default();
@@ -109,7 +109,7 @@ pub fn grant(want: &Want<Opaque>, delta: Opaque, fence: u64, limit: u64) -> Mess
     })
 }
 
-/// Returns a message that returns `delta` to the creditor.
+/// Builds a message that returns the credit `delta` to the creditor.
 pub fn give_back(delta: Opaque) -> Message<Opaque> {
     let loan = LoanId {
         epoch: 1,

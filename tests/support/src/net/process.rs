@@ -47,7 +47,8 @@ impl Process {
         Self::start("holder", |command| command.env(ENDPOINT, endpoint))
     }
 
-    /// Starts a client that acquires `x` repeatedly, and reports `goes` after the first time.
+    /// Starts a client that acquires `x` repeatedly. It prints the report `goes` after the first
+    /// acquisition.
     pub fn flood(endpoint: &str, turns: Turns) -> Self {
         Self::start("flood", |command| {
             command
@@ -72,7 +73,8 @@ impl Process {
         Self::start("passer-by", |command| command.env(ENDPOINT, endpoint))
     }
 
-    /// Starts a server that reports `listens` with its address and `grace` in milliseconds.
+    /// Starts a server. It reports its address as `listens`, and its grace period in milliseconds
+    /// as `grace`.
     pub fn server(dir: &Path, lease: Duration) -> Self {
         let lease = lease.as_millis().to_string();
         Self::start("server", |command| {
