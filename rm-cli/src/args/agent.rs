@@ -1,8 +1,8 @@
 //! The host agent (`rmd --agent`): where it listens, and how `rmctl` discovers it.
 //!
-//! An agent is a relay that the processes of one machine reach over a Unix socket. Credit that they
-//! release stays cached at the agent, under the agent's lease, so the next process can acquire the
-//! lock without network traffic.
+//! An agent is a relay that the processes of one machine reach over a Unix socket. When a process
+//! releases a lock, the lock's credit stays cached at the agent, under the agent's lease. The next
+//! process can then acquire the lock without network traffic.
 //!
 //! # Default socket
 //!
@@ -13,10 +13,10 @@
 //! # Trusted sockets
 //!
 //! A process that listens on the socket could grant locks that it does not have, so `rmctl` checks
-//! the socket's owner. It uses a socket that belongs to root or to the current user. The system
-//! agent's socket may also belong to the owner of its directory, because only root can create
-//! directories in `/run`. Any other socket is ignored, as is a socket in a group- or world-writable
-//! directory.
+//! the socket's owner. `rmctl` accepts a socket that belongs to root or to the current user. The
+//! system agent's socket may also belong to the owner of its directory, because only root can
+//! create directories in `/run`. Any other socket is ignored, as is a socket in a group- or
+//! world-writable directory.
 
 use std::env;
 use std::ffi::OsString;

@@ -25,8 +25,8 @@ const DURATION_SECS_MAX: f64 = 366.0 * 86_400.0;
 /// The allowed polling intervals. Each poll queries the server and every node that has credit.
 const INTERVALS: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(3_600);
 
-/// Parses the arguments of this process. Returns the exit code as the error after printing help,
-/// the version or a usage error.
+/// Parses the arguments of this process. If this prints the help, the version or a usage error
+/// instead, returns `Err` with the exit code.
 pub(crate) fn parse<P: Parser>() -> Result<P, Exit> {
     let matches = without_empty(group_commands(P::command())).try_get_matches();
     matches
@@ -70,7 +70,7 @@ pub(crate) fn refuse(error: &clap::Error) -> Exit {
     Exit::USAGE
 }
 
-/// Returns the environment variable that holds the value which `error` rejects, if there is one.
+/// Returns the name of the environment variable that supplied the rejected value, if any.
 fn variable_of(error: &clap::Error) -> Option<String> {
     let argument = error.get(ContextKind::InvalidArg)?.to_string();
     let value = error.get(ContextKind::InvalidValue)?.to_string();
@@ -98,8 +98,8 @@ pub(crate) fn name_of(name: OsString) -> Result<ResourceKey, BadName> {
     ResourceKey::new(&name.into_vec())
 }
 
-/// Trims an address. Lists often contain spaces, and lines from Windows files end in a carriage
-/// return.
+/// Trims whitespace from an address. Address lists often contain spaces, and lines from Windows
+/// files end in a carriage return.
 pub(super) fn parse_address(text: &str) -> Result<String, Infallible> {
     Ok(text.trim().into())
 }

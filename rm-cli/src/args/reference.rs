@@ -194,7 +194,8 @@ fn details(arg: &Arg) -> String {
 
 /// Formats the default value of an argument. Returns an empty string if it has none.
 fn default_value(arg: &Arg) -> String {
-    // This default depends on the user and the environment, and the page must not.
+    // The actual default depends on the user and the environment. Describe it instead, so that the
+    // generated page is the same everywhere.
     if arg.get_long() == Some("dlm-socket") {
         return "`dlm.sock` in the agent's socket directory".to_owned();
     }
@@ -216,8 +217,8 @@ fn sentence(text: &str) -> String {
     text
 }
 
-/// Converts help text to one line of Markdown. Text in backticks is already valid, except in a
-/// table, where `|` always needs an escape.
+/// Converts help text to one line of Markdown. Text in backticks is left unchanged, except for `|`,
+/// which must always be escaped in a table.
 fn escape(text: &str) -> String {
     let mut escaped = String::new();
     let mut in_code = false;

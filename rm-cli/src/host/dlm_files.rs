@@ -8,8 +8,8 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// The node ID of this host, as seen by local programs. The next ID represents all other hosts
-/// together.
+/// The node ID of this host, as seen by local programs. All other hosts appear as a single host
+/// with the ID `HOST_NUMBER + 1`.
 pub(crate) const HOST_NUMBER: i32 = 1;
 
 /// The emulated file tree, which is removed on drop.

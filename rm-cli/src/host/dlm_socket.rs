@@ -1,4 +1,4 @@
-//! `SOCK_SEQPACKET` Unix sockets for tokio, which only supports stream sockets for connections.
+//! `SOCK_SEQPACKET` Unix sockets for tokio, whose own connection-oriented sockets are stream-only.
 
 use std::io::{self, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -16,7 +16,7 @@ use rustix::process::Pid;
 use tokio::io::Interest;
 use tokio::net::{UnixListener, UnixStream};
 
-/// Maximum number of connections that wait to be accepted.
+/// Maximum number of connections waiting to be accepted.
 const BACKLOG: i32 = 128;
 
 /// A listener for `libdlm` programs. The socket file is removed on drop.
@@ -75,7 +75,8 @@ impl PacketSocket {
         }
     }
 
-    /// Receives a packet like [`receive`](Self::receive), and returns its origin too.
+    /// Receives a packet like [`receive`](Self::receive), and also returns its sender and any
+    /// attached file descriptors.
     pub(crate) async fn receive_from<'a>(
         &self,
         room: &'a mut [u8],

@@ -1,14 +1,15 @@
-//! Decides when to warn, terminate or kill a command, based on the remaining validity of its locks.
+//! Decides when to warn about, terminate or kill a command, based on how long its locks remain
+//! valid.
 //!
 //! # Invariants
 //!
 //! The command receives SIGTERM one eighth of a lease before the locks are lost, and SIGKILL when
 //! they are lost. No other node can acquire the locks before then. The caller passes the time as an
-//! argument. It reads the clock at least every 250 ms instead of relying on the runtime's timers,
-//! which stop while the machine is suspended.
+//! argument. The caller reads the clock at least every 250 ms instead of relying on the runtime's
+//! timers, which stop while the machine is suspended.
 //!
-//! An operation's command can also have a time limit. It gets SIGTERM at the limit, never earlier,
-//! and SIGKILL after a grace period, during which the locks are still held.
+//! A command started by `rmctl op run` can also have a time limit. The command gets SIGTERM at the
+//! limit, never earlier, and SIGKILL after a grace period, during which the locks are still held.
 
 use std::time::Duration;
 
@@ -63,7 +64,7 @@ impl LeaseWatch {
         }
     }
 
-    /// Creates the watch for an operation's command, which may run for `limit`.
+    /// Creates a watch for the command of `rmctl op run`. The command may run for at most `limit`.
     pub(crate) fn for_operation(lease: Duration, limit: Option<Duration>) -> Self {
         Self {
             is_operation: true,
@@ -113,10 +114,11 @@ impl LeaseWatch {
         Some(self.action())
     }
 
-    /// Returns how long before the deadline the command is warned.
+    /// Returns how long before the locks expire the command should be warned.
     ///
-    /// A relay grants no more validity than it has itself, which can be far less than the lease
-    /// that it announces. The margin must stay below the validity that healthy renewals maintain.
+    /// A relay cannot extend a client's lease beyond the end of its own, so locks may be valid for
+    /// far less time than the announced lease duration. The margin must be shorter than the time
+    /// that remains while renewals succeed.
     fn margin(&self) -> Duration {
         (self.lease / 8).min(self.longest_validity / 4)
     }
@@ -158,7 +160,8 @@ impl LeaseWatch {
         to_next.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX)
     }
 
-    /// Returns the running times at which the command gets SIGTERM and SIGKILL.
+    /// Returns how long after its start the command gets SIGTERM and SIGKILL, if it has a time
+    /// limit.
     fn limits(&self) -> Option<(Duration, Duration)> {
         let limit = self.limit?;
         Some((limit, limit.saturating_add(limit.min(self.lease) / 8)))
@@ -182,7 +185,7 @@ impl LeaseWatch {
         Some(WatchAction { signal, notice })
     }
 
-    /// Returns how long to wait before the next call of [`check_limit`](Self::check_limit).
+    /// Returns how long to wait before the next call to [`check_limit`](Self::check_limit).
     pub(crate) fn limit_pause(&self, elapsed: Duration) -> Duration {
         let due = match (self.limits(), self.stage) {
             (Some((term, _)), LeaseHealth::Good) => term,
@@ -204,7 +207,7 @@ mod tests {
         Some(Duration::from_secs_f64(secs))
     }
 
-    /// Returns a watch that has seen a full lease.
+    /// Returns a watch whose locks have just been renewed for a full lease.
     fn renewed(on_lost: OnLost) -> LeaseWatch {
         let mut watch = LeaseWatch::new(on_lost, LEASE);
         assert_eq!(watch.check(Some(LEASE)), None);

@@ -1,5 +1,5 @@
-//! Local mechanisms that both programs use: lease supervision, and the socket and files of
-//! `libdlm`.
+//! Host-local support code for `rmd` and `rmctl`: lease supervision, and the socket and files that
+//! `libdlm` programs use.
 
 #[cfg(target_os = "linux")]
 pub(crate) mod dlm_files;

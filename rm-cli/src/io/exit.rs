@@ -56,7 +56,7 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// A failed command's error message, suggested remedy and exit code.
+/// The error message, suggested remedy and exit code of a failed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) exit: Exit,

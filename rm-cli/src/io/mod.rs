@@ -1,4 +1,4 @@
-//! Input and output of the process: exit codes, printing, signals, standard input and text files.
+//! Process input and output: exit codes, printing, signals, standard input and text files.
 
 pub(crate) mod escape;
 pub(crate) mod exit;

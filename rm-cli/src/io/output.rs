@@ -192,8 +192,8 @@ pub(crate) fn escape_text(text: &str) -> String {
     escaped
 }
 
-/// Formats a mode to follow "holds it" or "waits": for example "to read", or "in PW" for a six-mode
-/// lock.
+/// Formats a lock mode as a phrase that can follow "holds it" or "waits", such as "to read", or "in
+/// PW" for a six-mode lock.
 pub(crate) fn describe_mode(mode: &str) -> String {
     let mode = escape_text(mode);
     if mode.chars().all(|letter| letter.is_ascii_uppercase()) {

@@ -20,9 +20,9 @@ impl Signals {
     /// Starts listening for the `wanted` signals, except those that were ignored when the program
     /// started.
     ///
-    /// A parent that ignores a signal (`nohup`, or `&` in a script) intends that to apply to this
-    /// program's children too. Installing a handler would reset the signal to its default action in
-    /// those children.
+    /// A parent that ignores a signal (`nohup`, or `&` in a script) expects this program's children
+    /// to ignore it too. Installing a handler would reset the signal to its default action in those
+    /// children.
     pub(crate) fn listen(wanted: &[Signal]) -> io::Result<Self> {
         let ignored = ignored_mask();
         let is_heard = |signal: &Signal| ignored >> (signal.as_raw() - 1) & 1 == 0;
@@ -34,7 +34,8 @@ impl Signals {
     /// started.
     ///
     /// The signals are unblocked in the calling thread, because a process inherits the signal mask
-    /// of the thread that started it. One thread that accepts a signal is enough to receive it.
+    /// of the thread that started it. The process receives a signal as long as one thread has it
+    /// unblocked.
     pub(crate) fn listen_even_if_ignored(wanted: &[Signal]) -> io::Result<Self> {
         let mut streams = Vec::with_capacity(wanted.len());
         let mut mask = SigSet::empty();

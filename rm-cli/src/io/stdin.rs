@@ -1,4 +1,4 @@
-//! Detection of end-of-file on standard input, which indicates that the parent has finished or
+//! Detects end-of-file on standard input, which indicates that the parent process has finished or
 //! exited.
 
 use std::io::Read as _;
@@ -8,8 +8,8 @@ use tokio::sync::oneshot;
 
 /// Returns a receiver that completes when standard input is closed. All input is discarded.
 ///
-/// A dedicated thread does the reading. The runtime would wait for one of its own blocked reads at
-/// shutdown, whereas the process can exit without waiting for this thread.
+/// The input is read on a dedicated thread. A blocked read on one of the runtime's threads would
+/// delay shutdown, whereas the process can exit without waiting for this thread.
 pub(crate) fn closed() -> oneshot::Receiver<()> {
     let (ended, closed) = oneshot::channel::<()>();
     thread::spawn(move || {

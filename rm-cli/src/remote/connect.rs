@@ -1,4 +1,4 @@
-//! Connects the client that a command uses.
+//! Connects a command's client to a server.
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -22,7 +22,7 @@ const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// How long to wait for a session before querying the servers for the cause of the delay.
 const DIAGNOSE_AFTER: Duration = Duration::from_secs(1);
-/// Timeout for that query.
+/// Timeout for the query that asks the servers why connecting is slow.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connects to the first of `endpoints` that responds, using `name` as the node name.
@@ -31,11 +31,11 @@ pub(crate) async fn connect_as(endpoints: &[String], name: String) -> Result<Cli
     connect(builder(endpoints)?.name(name), endpoints, quiet).await
 }
 
-/// Connects with a timeout derived from the lock wait in `wanted`. If connecting is slow, prints a
-/// notice with the reason.
+/// Connects with a timeout derived from how long `wanted` allows waiting for locks. If connecting
+/// is slow, prints a notice with the reason.
 ///
-/// A cluster that was reset admits no clients for a while, but is certain to return. Connecting is
-/// then repeated for the whole time that the command may wait.
+/// A cluster that was reset admits no clients for a while, but is certain to admit them later. In
+/// that case, this function retries for as long as the command may wait.
 pub(crate) async fn connect_for(
     endpoints: &[String],
     wanted: &ModeArgs,

@@ -1,4 +1,5 @@
-//! Operator connections, for commands that send queries or commands to individual servers.
+//! Operator connections, over which `rmctl` sends queries and administrative commands to individual
+//! servers.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ pub(crate) async fn open(address: &str) -> Result<Operator, Failure> {
     Ok(Operator::connect_over(transport(), address, TIMEOUT).await?)
 }
 
-/// Connects to the first of `addresses` that responds, and returns that address too.
+/// Connects to the first of `addresses` that responds. Returns that address and the connection.
 pub(crate) async fn open_first(addresses: &[String]) -> Result<(String, Operator), Failure> {
     let mut last = None;
     for address in addresses {

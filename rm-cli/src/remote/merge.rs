@@ -43,7 +43,8 @@ impl<'a, A: Inspector> Merge<'a, A> {
                 list.ahead = page;
             }
         }
-        // Every server's entries up to the smallest of the last buffered entries have been fetched.
+        // Find the last buffered entry of each server, and take the smallest. All entries up to
+        // that one have been fetched from every server, so they can be returned in order.
         let last = self.0.iter().filter_map(|list| list.ahead.last());
         let Some(last) = last.min_by_key(|last| place(last)).cloned() else {
             return Ok(Vec::new());

@@ -1,4 +1,5 @@
-//! Connections from a command to servers: endpoints, clients, operator connections and paged lists.
+//! Connections from `rmctl` commands to servers: endpoints, clients, operator connections and paged
+//! lists.
 
 pub(crate) mod connect;
 pub(crate) mod contact;

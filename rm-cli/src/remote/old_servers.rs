@@ -12,10 +12,11 @@ use super::servers::Servers;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, escape_text};
 
-/// A status counter that every release with counters and six-mode locks reports.
+/// The name of a statistic in the server's status. Every release that supports counters and
+/// six-mode locks reports it.
 const MARKER: &str = "grants";
 
-/// Maximum time that the query adds to a refusal.
+/// Timeout for the status query, which delays the report of a refusal.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs `command`. If the command uses `feature` and is refused by a server that predates it,

@@ -85,8 +85,8 @@ pub(crate) async fn called(
     let mut found = Vec::new();
     let mut after = None;
     for _ in 0..TYPES_MAX {
-        // A name sorts before all other names that it is a prefix of, so only the first entry of
-        // each type can match.
+        // A name sorts before any longer name that starts with it, so only the first entry of each
+        // type can match.
         let query = Query::List {
             prefix: name.as_bytes().to_vec(),
             after,

@@ -1,8 +1,10 @@
-//! Connections to all servers that a query about locks involves, starting from any one server.
+//! Discovers and connects to all the servers that are needed to answer a query about locks,
+//! starting from any one server.
 //!
-//! A standalone server is queried alone. In a cluster every member is queried, because each member
-//! knows only the locks that it is the root of. A relay knows only its own subtree, so the query
-//! goes to its creditor instead, which queries the relay in turn.
+//! For a standalone server, only that server is queried. In a cluster every member is queried,
+//! because each member knows only the locks that it serves as their root. A relay knows only its
+//! own subtree, so the query goes to its creditor (the server that it borrows from), which queries
+//! the relay in turn.
 //!
 //! An unresponsive member is reported and the others are still queried, because a partial result is
 //! more useful than none during an incident.
@@ -35,7 +37,7 @@ const HOPS_MAX: usize = 8;
 #[cfg(feature = "http")]
 type Listed = (Vec<Summary>, bool);
 
-/// A warning about a server's state that qualifies its responses.
+/// A warning that a server's current state limits what its responses mean.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Caveat {
     /// The server grants nothing, regardless of who holds the lock.
@@ -44,14 +46,14 @@ pub(crate) enum Caveat {
     Restarted(String),
 }
 
-/// Connections to all servers that a query involves.
+/// Connections to all the servers that are needed to answer a query.
 #[derive(Debug)]
 pub(crate) struct Servers {
     view: Option<Arc<View>>,
     all: Vec<ServerConnection>,
     /// The addresses of a relay's creditors, if none of them responds.
     unresponsive_parent: Option<String>,
-    /// The caveat of a relay through which these servers were discovered.
+    /// The warning, if any, about a relay through which these servers were discovered.
     relay_caveat: Option<Caveat>,
 }
 
@@ -59,7 +61,7 @@ pub(crate) struct Servers {
 #[derive(Debug)]
 pub(crate) struct ServerConnection {
     pub(crate) name: String,
-    /// The server's registration in the view, or 0 if it has none.
+    /// The server's registration number in the cluster view, or 0 if it has none.
     reg: u64,
     pub(crate) asked: QueryTarget,
 }
@@ -183,7 +185,7 @@ impl Servers {
         }
     }
 
-    /// Returns `true` if the view has changed since these servers were discovered.
+    /// Returns `true` if the cluster view has changed since these servers were discovered.
     pub(crate) async fn is_stale(&mut self) -> Result<bool, Failure> {
         let now = match self.all[0].asked.ask(Query::Members).await {
             Ok(Answer::Members(members)) => members.view,
@@ -201,12 +203,13 @@ impl Servers {
         self.unresponsive_parent.is_some() || self.all.len() < members
     }
 
-    /// Returns the reasons why `name`, as any of `types`, could be held even though no server
-    /// reports it. For example, its root may be unresponsive, or may have restarted and not yet
-    /// know all loans. Each reason is a sentence. The list is empty if the information is complete.
+    /// Returns the reasons why a resource called `name`, of any type in `types`, could be held even
+    /// though no server reports it. For example, its root server may be unresponsive, or may have
+    /// restarted and not yet know all loans. Each reason is a sentence. The list is empty if the
+    /// information is complete.
     ///
-    /// A caller without permission to inspect servers cannot see their state, and so gets no
-    /// reasons that depend on it.
+    /// Reasons that depend on a server's state are omitted if the caller lacks permission to
+    /// inspect servers.
     pub(crate) async fn doubts(
         &mut self,
         types: &[TypeId],
@@ -265,7 +268,8 @@ impl Servers {
         Ok(found)
     }
 
-    /// Returns the root's view of a resource, or `None` if the root has no state for it.
+    /// Returns the state of a resource as seen by its root server, or `None` if that server has no
+    /// state for it.
     pub(crate) async fn show(
         &mut self,
         type_id: TypeId,
@@ -330,7 +334,8 @@ impl Servers {
         }
     }
 
-    /// Returns the caveat, if any, of the relays and the root through which `name` is lent.
+    /// Returns a warning, if there is one, about the root server of `name` or about a relay on the
+    /// path to that server.
     pub(crate) async fn caveat_of(
         &mut self,
         type_id: TypeId,
@@ -438,8 +443,9 @@ pub(crate) async fn find_suspension(addresses: &[String]) -> Result<Option<Strin
     Ok(members.ok().as_ref().and_then(suspension))
 }
 
-/// Finds the roots of `name` for each of `types`. Returns the indexes in `regs` of the connected
-/// roots, and a message for each root that is not connected.
+/// Finds the root server of `name` for each of `types`. `regs` holds the registration numbers of
+/// the connected servers. Returns the indexes in `regs` of the connected roots, and a message for
+/// each root that is not connected.
 fn roots(
     view: Option<&View>,
     regs: &[u64],
@@ -470,8 +476,8 @@ fn roots(
     (places, silent)
 }
 
-/// Returns the server's view of its cluster. A caller that may inspect locks but not servers gets
-/// an empty view, and so queries only this server.
+/// Returns the server's view of its cluster. If the caller may inspect locks but not servers,
+/// returns an empty view, so that only this server is queried.
 async fn discover_cluster(operator: &mut Operator) -> Result<MembersView, Failure> {
     match contact::members(operator).await {
         Err(failure) if failure.exit == Exit::DENIED => Ok(MembersView {
@@ -483,7 +489,7 @@ async fn discover_cluster(operator: &mut Operator) -> Result<MembersView, Failur
 }
 
 /// Returns the addresses to use for data that servers store and relays do not. If no endpoint was
-/// given and this machine has an agent, these are the addresses of the server above the agent.
+/// given and this machine has an agent, returns the addresses of the agent's upstream server.
 pub(crate) async fn past_agent(endpoints: &[String]) -> Result<Vec<String>, Failure> {
     let mut known = addresses(endpoints)?;
     if endpoints.iter().all(String::is_empty) && agent::found().is_some() {

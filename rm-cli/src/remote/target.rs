@@ -1,5 +1,5 @@
-//! The target of a query: a server behind an operator connection, another cluster member behind an
-//! existing session, or the local server.
+//! The target of a query: a server reached over an operator connection, another cluster member
+//! reached over an existing session, or the local server.
 
 use rm_core::inspect::{Answer, Query};
 #[cfg(feature = "http")]

@@ -147,8 +147,9 @@ fn describe_coordinator(coordinator: &CoordinatorView) -> String {
     text
 }
 
-/// Returns a member's state. The responding server knows that it is leaving before a view records
-/// it. If it is the only member, no view ever records it.
+/// Returns a member's state. The responding server is shown as leaving as soon as it reports that
+/// itself, because the view records the change only later, or never if the server is the only
+/// member.
 fn state(view: &MembersView, member: &Member) -> &'static str {
     let is_itself = member.reg == view.reg;
     match member.state {

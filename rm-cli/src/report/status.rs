@@ -63,8 +63,8 @@ pub(crate) const fn role(role: NodeRole) -> &'static str {
     }
 }
 
-/// Suffix for the name of a coordinator with which the server has no session. The coordinator may
-/// be unreachable, out of space, or rejecting the server.
+/// Suffix appended to the coordinator's name when the server has no session with it. The
+/// coordinator may be unreachable, out of space, or rejecting the server.
 pub(crate) const UNAVAILABLE_SUFFIX: &str = ", currently unavailable";
 
 /// Returns the machine-readable name of a server state.

@@ -42,7 +42,8 @@ pub(crate) async fn run(
         format!("rmctl@{}/{}", host_name(), process::id()),
     )
     .await?;
-    // From here on, a signal must not end the process while it may have the counter's credit.
+    // From here on, this process may have the counter's credit, so a signal must not terminate it
+    // abruptly.
     let mut signals = Signals::listen(&ENDING)
         .map_err(|error| Failure::system("cannot listen for signals", &error))?;
     let counter = client.counter(name).width(args.bits);

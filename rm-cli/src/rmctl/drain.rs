@@ -1,11 +1,11 @@
 //! `rmctl drain`: makes a server hand over its locks and stop.
 //!
 //! The command is sent to the server itself. The server refuses new requests, recalls its credit,
-//! and waits for holders until the given timeout. `rmctl` polls the server and exits when it is
-//! gone. A standalone server is gone when it no longer responds, and a cluster member when it has
-//! also left the other members' view.
+//! and waits for holders until the given timeout. `rmctl` polls the server and exits when the
+//! server is gone. A standalone server is gone when it no longer responds. A cluster member must
+//! also have left the other members' view.
 //!
-//! Objects are not handed over, so the command first reports those that become unreachable.
+//! Objects are not handed over, so the command first reports which objects will become unreachable.
 //!
 //! The JSON output is one [`DrainEvent`] per line. Its format is stable.
 
@@ -95,7 +95,8 @@ pub(crate) async fn run(
         node: args.node.clone(),
         within: args.timeout,
     };
-    // Query first, because a server without locks stops immediately.
+    // Query the objects before sending the command, because a server without locks stops
+    // immediately.
     let unreachable = unreachable_objects(endpoints, &args.node).await;
     let began = Instant::now();
     let (outcome, address) = contact::order(&addresses, action, &args.reason).await?;
@@ -111,7 +112,7 @@ pub(crate) async fn run(
     while began.elapsed() < args.timeout + EXIT_TIMEOUT {
         match drain_status(&address, &mut others, &args.node).await {
             DrainStatus::Gone => {
-                // The holds of an agent are the locks of its libdlm programs.
+                // On an agent, `holds` counts the locks held by its libdlm programs.
                 let had_locks = last.is_some_and(|last| last.loans > 0 || last.holds > 0);
                 let clean = began.elapsed() < args.timeout || !had_locks;
                 let node = args.node.clone();

@@ -95,7 +95,8 @@ async fn hold(
         _ = &mut closed => None,
         _ = wait_for_termination(signals) => None,
     };
-    // A process that was suspended can see a loss and a request to release at the same time.
+    // If this process was suspended, it may learn of a lost lock and of a request to release the
+    // locks at the same time. The loss takes precedence.
     if let Some(reason) = loss.or_else(|| taken.why_lost()) {
         say(&HoldEvent::Lost { reason }, output)?;
         return Ok(Exit::LOST);

@@ -122,7 +122,7 @@ async fn list(
     })
 }
 
-/// Records the phase of the operation that this process runs under.
+/// Records the current phase of the enclosing `rmctl op run` operation.
 async fn phase(endpoints: &[String], name: &str) -> Result<Exit, Failure> {
     let missing = || {
         Failure::new(

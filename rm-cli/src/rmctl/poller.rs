@@ -1,7 +1,7 @@
-//! Repeated polling of one name, for commands that wait for a change.
+//! Polls the state of one lock name repeatedly, for commands that wait for a change.
 //!
-//! Each poll queries the servers once. If a connection has broken or the view has changed, the
-//! poller reconnects once. If that does not help, the poll fails.
+//! Each poll queries the servers once. If a connection has broken or the cluster view has changed,
+//! the poller reconnects once. If that does not help, the poll fails.
 
 use rm_core::id::ResourceKey;
 
@@ -11,7 +11,7 @@ use crate::remote::servers::Servers;
 use crate::report::why;
 use crate::report::why::graph::Graph;
 
-/// A poller for the state of one name.
+/// A poller for the state of the resources with one name.
 #[derive(Debug)]
 pub(crate) struct ChangePoller<'a> {
     endpoints: &'a [String],
@@ -57,7 +57,7 @@ impl<'a> ChangePoller<'a> {
             }
         };
         if graphs.is_empty() {
-            // The view changed during the query.
+            // The cluster view changed during the query.
             let doubt = "the cluster membership changed during the query".into();
             graphs.push(Graph::unreported(self.name, vec![doubt]));
         }

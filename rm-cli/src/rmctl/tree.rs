@@ -1,4 +1,4 @@
-//! `rmctl tree`: shows the tree of creditors and debtors.
+//! `rmctl tree`: shows which nodes (debtors) borrow from which servers and relays (creditors).
 //!
 //! Each node has one branch, with totals over all selected locks. Use `show` for a single lock. A
 //! server queries its debtors, and relays query theirs, so the output covers the full depth of the

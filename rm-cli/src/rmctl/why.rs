@@ -1,7 +1,8 @@
 //! `rmctl why`: shows which requests wait for which holders, and what an operator can do about it.
 //!
 //! The command queries the servers and, through them, the holders' nodes. The result therefore
-//! combines states from slightly different times. If no request waits, it shows the holders.
+//! combines states from slightly different times. If no request is waiting, the command shows the
+//! holders.
 
 use crate::args::WhyArgs;
 use crate::io::exit::{Exit, Failure};
@@ -39,8 +40,8 @@ async fn explain(servers: &mut Servers, args: &WhyArgs, output: Output) -> Resul
     Ok(Exit::OK)
 }
 
-/// Selects the request whose wait chain is shown. This is the youngest request that matches
-/// `wanted`, or else the youngest overall, since it is last in the queue.
+/// Selects the request whose wait chain is shown: the newest request that matches `wanted`. If
+/// `wanted` is `None`, selects the newest request overall, since it is last in the queue.
 fn whose(graph: &Graph, wanted: Option<&str>) -> Result<Option<usize>, Failure> {
     let Some(wanted) = wanted else {
         return Ok(graph.waits.len().checked_sub(1));

@@ -1,5 +1,5 @@
-//! The server's liveness check, which verifies that its threads run tasks and that the mutexes of
-//! its ledgers can be locked.
+//! The server's liveness check. It verifies that the server's threads are running tasks and that
+//! the ledger mutexes can be locked.
 //!
 //! Only one check runs at a time. If a check is stuck, later callers wait for it and time out,
 //! instead of each blocking another thread. One check serves all callers that arrived before it
@@ -20,8 +20,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub(crate) struct LivenessCheck {
     node: Node,
-    /// The sequence number of the last completed check. The holder of this mutex runs the next
-    /// check.
+    /// The sequence number of the last completed check. The task that locks this mutex runs the
+    /// next check.
     turn: Arc<Mutex<u64>>,
     /// The number of checks that have started.
     begun: Arc<AtomicU64>,

@@ -1,7 +1,7 @@
 //! Log filters in `RUST_LOG` syntax, parsed so that a typo cannot disable logging.
 //!
 //! [`EnvFilter`] treats every unknown word as a target name, and disables all targets that a filter
-//! does not name. This module instead translates common level names, reports unknown words, and
+//! does not name. This module instead translates common log level names, reports unknown words, and
 //! logs warnings and errors unless the filter sets another default level.
 
 use std::fmt::Display;
@@ -11,12 +11,12 @@ use tracing_subscriber::filter::LevelFilter;
 
 use crate::io::exit::{Exit, Failure};
 
-/// The audit log is enabled regardless of the filter.
+/// The directive that enables the audit log, regardless of the user's filter.
 const AUDIT: &str = "rm::audit=warn";
 /// Maximum length of a filter.
 const FILTER_BYTES_MAX: usize = 1_024;
 
-/// Level names of syslog, Python and Java, with the corresponding level.
+/// Log level names used by syslog, Python and Java, each with the equivalent `tracing` level.
 const LEVEL_ALIASES: [(&str, &str); 9] = [
     ("none", "off"),
     ("fatal", "error"),
@@ -29,7 +29,8 @@ const LEVEL_ALIASES: [(&str, &str); 9] = [
     ("all", "trace"),
 ];
 
-/// The crates that log in `rmd`. Every prefix of a target selects it.
+/// The crates that write to the log of `rmd`. A filter selects a log target by any prefix of its
+/// name.
 const CRATES: [&str; 15] = [
     "rm",
     "rm_core",
@@ -108,7 +109,8 @@ impl LogFilter {
         })
     }
 
-    /// Fails if the filter, parsed from `text`, has a word that is neither a level nor a target.
+    /// Fails if the filter contains a word that is neither a log level nor a target. `text` is the
+    /// filter's original text.
     pub(super) fn check_words(&self, text: &str) -> Result<(), Failure> {
         self.unknown_words.first().map_or(Ok(()), |word| {
             let why = format_args!("'{}' is neither a level nor a target", word.escape_debug());
@@ -125,7 +127,7 @@ fn level(word: &str) -> Option<LevelFilter> {
     word.parse().ok().filter(|_| !word.is_empty())
 }
 
-/// Translates the name of a package or of the program to the target that it logs under.
+/// Maps a package name or the program name to the corresponding log target.
 fn target(name: &str) -> String {
     match name {
         "rmd" => "rm".into(),

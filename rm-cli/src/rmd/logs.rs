@@ -1,5 +1,5 @@
-//! The log of `rmd`, which goes to standard error as text or JSON. The filter can be changed at run
-//! time.
+//! Logging for `rmd`. The log goes to standard error as text or JSON, and the filter can be changed
+//! at run time.
 //!
 //! A dedicated thread writes the lines, so the server keeps running if standard error is not being
 //! read. Once [`LINES_MAX`] lines are queued, further lines are dropped and counted.
@@ -24,10 +24,10 @@ use super::log_filter::LogFilter;
 use crate::args::LogFormat;
 use crate::io::exit::{Exit, Failure};
 
-/// Maximum number of queued lines, which take a few megabytes.
+/// Maximum number of queued lines. A full queue takes a few megabytes.
 const LINES_MAX: usize = 16_384;
 
-/// The log of this process.
+/// A handle to this process's logger.
 pub(crate) struct Logs {
     /// The current filter, as the user wrote it. The mutex is held during a change, so that this
     /// text always matches the active filter.

@@ -62,8 +62,8 @@ mod warnings;
 /// Maximum duration of a shutdown, not counting the wait for holders.
 const SHUTDOWN_MARGIN: Duration = Duration::from_secs(5);
 
-/// Loads the settings and the output mode of this process. Returns the exit code as the error after
-/// printing help, the version or an error message.
+/// Loads the settings and the output mode of this process. If this prints the help, the version or
+/// an error message instead, returns `Err` with the exit code.
 pub(crate) fn settings() -> Result<(Invocation, Output), Exit> {
     let argv: Vec<_> = env::args_os().collect();
     match DaemonSettings::load(&argv) {
@@ -100,7 +100,7 @@ pub(crate) async fn run(
     if settings.args.check_config {
         return check::run(&settings, &types, output);
     }
-    // Listen before reading the rules, so that a reload request after that point is not missed.
+    // Listen for SIGHUP before reading the rules, so that a later reload request is not missed.
     let deaf = |error| Failure::system("cannot listen for signals", &error);
     let mut hangups = Signals::listen_even_if_ignored(&[Signal::HUP]).map_err(deaf)?;
     let plan = checked_plan(&settings, &types)?;
@@ -109,7 +109,7 @@ pub(crate) async fn run(
         settings.args.log_format,
     )?);
     plan.remark();
-    // Listen now, so that a signal that arrives during startup is not lost.
+    // Install the signal handlers now, so that a signal that arrives during startup is not lost.
     let mut signals = Signals::listen(&[Signal::INT, Signal::TERM]).map_err(deaf)?;
     #[cfg(feature = "http")]
     let page = match &settings.args.http {
@@ -174,13 +174,14 @@ pub(crate) async fn run(
     } else {
         stop::drain(&node, within, &mut signals).await
     };
-    // Standard output may be closed, but the programs must be terminated even then.
+    // Printing fails if standard output is closed, but the `libdlm` programs must be terminated
+    // even then.
     let mut lines = blocking.iter();
     let printed = lines.try_for_each(|still| output.print(still, || still.describe()));
     #[cfg(target_os = "linux")]
     if let Some(programs) = programs {
         programs.end().await;
-        // If locks are left, this exits without returning them.
+        // If any locks are still held, this drop exits the process without releasing them.
         drop(programs);
     }
     printed?;
@@ -208,7 +209,8 @@ async fn serve_programs(
     })
 }
 
-/// Returns the plan for the settings, after checking that the node builder also accepts them.
+/// Returns the startup plan for the settings, after checking that the node builder also accepts
+/// them.
 fn checked_plan(settings: &DaemonSettings, types: &TypeList) -> Result<ServePlan, Failure> {
     let plan = ServePlan::of(settings, types)?;
     let Err(error) = builder(&settings.args, &plan, types.clone()).check() else {
@@ -242,7 +244,8 @@ fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
     }
     #[cfg(target_os = "linux")]
     if args.serving.dlm {
-        // `LKF_HEADQUE` and `LKF_NOORDER` overtake waiting requests of any age.
+        // Requests with `LKF_HEADQUE` or `LKF_NOORDER` must be able to overtake waiting requests of
+        // any age.
         builder = builder.priority_max(Duration::MAX);
     }
     if let Some(name) = &args.name {

@@ -8,7 +8,8 @@ use sd_notify::NotifyState;
 
 const LOG_TARGET: &str = "rm_net::cli::serve::notify";
 
-/// Reports that the server accepts connections, and grants locks or will do so as soon as it may.
+/// Reports that the server is accepting connections, and is granting locks or will do so as soon as
+/// it is allowed to.
 pub(super) fn ready(status: &str) {
     tell(&[NotifyState::Ready, NotifyState::Status(status)]);
 }

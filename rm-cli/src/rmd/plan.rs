@@ -1,8 +1,8 @@
 //! Checks that individually valid settings are consistent with each other, and derives the startup
 //! plan from them.
 //!
-//! This module only reads the files that the settings refer to, such as the password and rules
-//! files. Each error names the setting to change.
+//! This module has no side effects. It only reads the files that the settings refer to, such as the
+//! password and rules files. Each error names the setting to change.
 
 use std::ffi::OsString;
 use std::net::{IpAddr, ToSocketAddrs as _};
@@ -32,15 +32,15 @@ const LOG_TARGET: &str = "rm_net::cli::serve::plan";
 
 /// The startup plan, derived from a consistent set of settings.
 pub(super) struct ServePlan {
-    /// The data directory. A standalone server stores its epoch there, and a member stores state
-    /// that avoids a wait after a crash.
+    /// The data directory. A standalone server stores its epoch there. A cluster member stores
+    /// state that lets it skip a wait after a crash.
     pub(super) data_dir: Option<PathBuf>,
     pub(super) coordinator: Coordinator,
     /// The transport for outgoing and incoming connections.
     pub(super) transport: Transport,
     /// The access rules.
     pub(super) rules: Rules,
-    /// Warnings about settings that have no effect, or probably not the intended effect.
+    /// Warnings about settings that have no effect or probably do not do what was intended.
     pub(super) setting_warnings: Vec<String>,
     /// Warnings about rules that cannot match anything.
     pub(super) rule_warnings: Vec<String>,
@@ -154,8 +154,9 @@ fn rule_context(args: &Rmd, transport: &Transport) -> RuleContext {
     }
 }
 
-/// Loads the TLS files for etcd to validate them like all other TLS files. They are read again for
-/// each connection, but an error at that point would only be reported as etcd being unreachable.
+/// Loads the TLS files for etcd, so that they are validated like all other TLS files. The files are
+/// read again for each connection, but an error at that point would only be reported as etcd being
+/// unreachable.
 #[cfg(all(feature = "etcd", feature = "tls"))]
 fn etcd_files(args: &Rmd) -> Result<Option<TlsConfig>, Failure> {
     let cluster = &args.cluster;

@@ -1,5 +1,5 @@
-//! Checks that `--check-config` uses to predict whether this user can start the server on this
-//! host.
+//! The checks with which `--check-config` predicts whether the current user can start the server on
+//! this host.
 //!
 //! Nothing is created or locked, and no connection is made or accepted. An address that is in use
 //! only causes a warning, because settings are usually checked while the server is running.
@@ -82,7 +82,8 @@ fn check_address(text: &str, creates_dir: bool) -> io::Result<()> {
     }
 }
 
-/// Binds without listening. With `SO_REUSEADDR`, this does not block a server that is starting.
+/// Binds to `address` without listening. Because of `SO_REUSEADDR`, this does not block a server
+/// that is starting at the same time.
 fn try_bind(address: SocketAddr) -> io::Result<()> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,

@@ -19,7 +19,7 @@ use crate::io::signals::Signals;
 
 const LOG_TARGET: &str = "rm_net::cli::serve::reload";
 
-/// The context of a reload.
+/// The state needed to reload the settings.
 pub(super) struct Reload<'a> {
     pub(super) argv: Vec<OsString>,
     pub(super) logs: Arc<Logs>,

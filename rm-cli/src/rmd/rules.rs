@@ -8,8 +8,9 @@
 //! types = ["rw-lock"]             # default: all types
 //! ```
 //!
-//! Errors name the file, the line and the fix. An unknown word is an error, because it may be a
-//! misspelled rule. Entries that are valid but can match nothing cause warnings: see [`lint`].
+//! Each error gives the file, the line and a remedy. An unknown word is an error, because it may be
+//! a misspelled rule. Entries that are valid but cannot match anything cause warnings: see
+//! [`lint`].
 
 use std::fmt::Display;
 use std::path::Path;
@@ -31,7 +32,7 @@ mod lint;
 
 /// Maximum number of warnings that are reported for one file.
 const WARNINGS_MAX: usize = 100;
-/// Built-in types for which every use counts as a write.
+/// Built-in resource types for which every use counts as a write.
 const WRITE_ONLY_TYPES: [&str; 3] = [SemaphoreType::NAME, IdRangeType::NAME, SequenceType::NAME];
 
 #[derive(Debug, Deserialize)]
@@ -44,7 +45,7 @@ struct Document {
 }
 
 impl Document {
-    /// Returns the warnings of all rules in the order of the file, up to [`WARNINGS_MAX`].
+    /// Returns the warnings for all rules in file order, up to [`WARNINGS_MAX`].
     fn warnings(&self, path: &Path, text: &str, context: &RuleContext) -> Vec<String> {
         let allow = self.allow.iter().map(|rule| (rule, true));
         let rules = allow.chain(self.deny.iter().map(|rule| (rule, false)));
@@ -71,7 +72,8 @@ struct Section {
 }
 
 impl Section {
-    /// Returns a warning for each entry that can match nothing, with its offset in the file.
+    /// Returns a warning for each entry that cannot match anything, with the entry's offset in the
+    /// file.
     fn warnings(&self, is_allow: bool, context: &RuleContext) -> Vec<(usize, String)> {
         let list = if is_allow { "[[allow]]" } else { "[[deny]]" };
         let has_only = |names: &[&str]| {
@@ -164,7 +166,8 @@ pub(crate) fn read(path: &Path) -> Result<String, Failure> {
     )
 }
 
-/// Parses the text of a rules file. Returns the rules, and warnings with file and line.
+/// Parses the text of a rules file. Returns the rules and any warnings, each with its file name and
+/// line number.
 ///
 /// # Errors
 ///

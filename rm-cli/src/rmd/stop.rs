@@ -1,5 +1,5 @@
 //! Graceful shutdown of `rmd`. A cluster member hands its resources over to the other members, and
-//! any other server recalls all credit. Another signal ends the wait early.
+//! any other server recalls all credit. A second signal ends the wait early.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::io::signals::Signals;
 
 const LOG_TARGET: &str = "rm_net::cli::serve::stop";
 
-/// Hands this member's resources over to their new roots. Gives up after `within`, or when another
-/// signal arrives.
+/// Hands this member's resources over to the members that will serve them next. Gives up after
+/// `within`, or when another signal arrives.
 pub(super) async fn hand_over(node: &Node, within: Duration, signals: &mut Signals) {
     if within.is_zero() {
         return;

@@ -115,7 +115,7 @@ fn check_http(text: &str) -> Result<(), Failure> {
     }
 }
 
-/// Refuses to create a directory whose name was meant for a shell to expand or unquote.
+/// Rejects a new directory whose path looks as if a shell was meant to expand or unquote it.
 ///
 /// An existing directory is always accepted, because it may hold the server's data.
 fn check_new_path(path: &Path) -> Result<(), Failure> {
@@ -169,8 +169,8 @@ fn check_dlm_cluster(name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses a single word that is not a command. It is most likely a misspelled policy, and would
-/// otherwise be noticed only when locks are lost.
+/// Rejects a `--dlm-on-lost` value that is a single word but not a known command. Such a word is
+/// most likely a misspelled policy, and would otherwise be noticed only when locks are lost.
 #[cfg(target_os = "linux")]
 fn check_loss_policy(policy: &LossPolicy) -> Result<(), Failure> {
     use std::process::{Command, Stdio};
@@ -178,7 +178,7 @@ fn check_loss_policy(policy: &LossPolicy) -> Result<(), Failure> {
     let LossPolicy::Command(command) = policy else {
         return Ok(());
     };
-    // A path is accepted as it is: its file system may be mounted later.
+    // A path is accepted without a check, because its file system may be mounted later.
     let is_word = |text: &str| {
         text.chars()
             .all(|c| c.is_alphanumeric() || "-_".contains(c))

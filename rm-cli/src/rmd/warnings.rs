@@ -1,4 +1,5 @@
-//! Warnings about settings that are valid, but have no effect or probably not the intended one.
+//! Warnings about settings that are valid, but have no effect or probably do not do what was
+//! intended.
 //!
 //! These are not errors, because a server with such settings works, and one file may be shared by
 //! servers with different roles.
@@ -113,7 +114,8 @@ impl SettingWarnings<'_> {
         }
     }
 
-    /// Reports paths in the settings file that a reader might take to be relative to that file.
+    /// Warns about relative paths in the settings file, which a user might wrongly assume to be
+    /// relative to that file.
     fn relative_paths(&mut self) {
         let Ok(working_dir) = env::current_dir() else {
             return;

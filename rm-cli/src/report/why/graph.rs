@@ -1,9 +1,9 @@
 //! The wait-for graph of one resource, built from a server's view of that resource.
 //!
 //! A request has an edge to each older request that it is queued behind, and to each holder that
-//! was asked to release the resource for it. Both kinds of edge come from the ledgers that make the
-//! decisions, at the servers and at the holders' own nodes. Edges that a node of an older version
-//! does not report are omitted, never guessed.
+//! was asked to release the resource for that request. Both kinds of edge come from the ledgers
+//! that decide which requests are granted, at the servers and at the holders' own nodes. If a node
+//! runs an older version and does not report an edge, the edge is omitted, never guessed.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub(crate) struct Graph {
     pub(crate) fence: u64,
 }
 
-/// How a node has the resource.
+/// Whether a node is using the resource, has only cached it, or is in an unknown state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Has {
     /// The credit is cached at a node that was asked to return it.
@@ -130,7 +130,8 @@ impl Graph {
                 caches += 1;
                 continue;
             }
-            // A holder cannot have been asked before the request arrived or before its hold began.
+            // The holder cannot have been asked to release the resource before the request arrived
+            // or before the hold began.
             let asked = wanted_by.iter().map(age).max().map(|asked| match has {
                 Has::Held => asked.min(entry.age),
                 Has::Cached | Has::Unknown => asked,
@@ -243,9 +244,9 @@ fn is_below(entry: &Entry, debtor: &str) -> bool {
     entry.node == debtor || first == debtor
 }
 
-/// Returns `true` if other entries show how a debtor's credit is used. If the debtor's credit was
-/// recalled but the recall has not reached any caching node below it, the debtor itself is the
-/// blocker and this returns `false`.
+/// Returns `true` if other entries show how the debtor in `cache` uses its credit. Returns `false`
+/// if that credit was recalled but the recall has not yet reached any caching node below the
+/// debtor. In that case, the debtor itself is the blocker.
 fn is_detailed(view: &ResourceView, cache: &Entry) -> bool {
     let tells = |kind| of_kind(view, kind).any(|entry| is_below(entry, &cache.node));
     let is_blocking = |entry: &Entry| !entry.wanted_by.is_empty() || entry.lease_left.is_some();
@@ -258,9 +259,9 @@ fn is_detailed(view: &ResourceView, cache: &Entry) -> bool {
         || of_kind(view, EntryKind::Caches).any(is_relay)
 }
 
-/// Returns the requests for which credit was recalled from the debtor at or above `holder`. The
-/// holder's own node may not report them, because it runs an older version or has not yet received
-/// the recall.
+/// Returns the requests that caused credit to be recalled from `holder`'s node or from a relay
+/// above it. The holder's own node may not report these requests, because it runs an older version
+/// or has not yet received the recall.
 fn recalled_through<'a>(view: &'a ResourceView, holder: &Entry) -> &'a [Order] {
     let mut debtors = of_kind(view, EntryKind::Caches);
     let debtor = debtors.find(|cache| is_below(holder, &cache.node));

@@ -19,7 +19,8 @@ pub(crate) mod render;
 use self::graph::{Graph, GraphHolder, GraphWait, Has};
 use self::paths::Path;
 
-/// The resource types built into every server. An unreported name could have any of these types.
+/// The resource types built into every server. A name that no server reports could have any of
+/// these types.
 const TYPES: [TypeId; 7] = [
     RwLockType::ID,
     SemaphoreType::ID,

@@ -34,7 +34,7 @@ const FOUND_MAX: usize = 2 * PATHS_MAX;
 pub(crate) struct WaitingHolder {
     /// The resource that is held.
     pub(crate) held: ResourceKey,
-    /// The node of the hold. `label` is the hold's label.
+    /// The node that holds the resource. `label` is the label of that hold.
     pub(crate) node: String,
     pub(crate) label: String,
     /// The holder's waiting request.
@@ -71,8 +71,8 @@ fn is_closing(holder: &GraphHolder, wait: &LongWait) -> bool {
     is_same(holder, wait) && !differs
 }
 
-/// Returns `true` if the holder is or may be using the resource. A node returns cached credit even
-/// while it waits for other resources.
+/// Returns `true` if the holder is or may be using the resource. A node that only caches credit
+/// does not count, because it returns the credit even while it waits for other resources.
 const fn may_wait(holder: &GraphHolder) -> bool {
     matches!(holder.has, Has::Held | Has::Unknown)
 }
@@ -223,8 +223,8 @@ impl PathSearch<'_> {
         Ok(())
     }
 
-    /// Records a path that cannot be followed further. At most `PATHS_MAX` such paths are kept,
-    /// which leaves capacity for cycles.
+    /// Records a path that cannot be followed further. At most `PATHS_MAX` such paths are kept, so
+    /// that there is still space in the list for cycles.
     fn end(&mut self, way: &[WaitingHolder]) {
         if self.paths.len() >= PATHS_MAX {
             return;

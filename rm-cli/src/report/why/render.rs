@@ -11,7 +11,7 @@ use super::paths::Path;
 use crate::args::describe_type;
 use crate::io::output::{BAD, PLAIN, describe_mode, duration, escape_text, is_invisible, readable};
 
-/// Maximum number of holders, or of requests under one tree node, to show.
+/// Maximum number of holders to show, and of requests to show under one tree node.
 const SHOWN_MAX: usize = 24;
 
 /// Returns the full report for one resource.
@@ -81,7 +81,7 @@ fn headline(graph: &Graph) -> String {
     }
 }
 
-/// Returns the phrase for a resource without holders, qualified if the graph is incomplete.
+/// Returns "no holders", or "no known holders" if the graph is incomplete.
 const fn no_holder(graph: &Graph) -> &'static str {
     if graph.is_complete() {
         "no holders"
@@ -239,7 +239,7 @@ impl Tree<'_> {
     }
 }
 
-/// Describes the chain from one request to its blocking holders in a sentence.
+/// Returns a sentence that traces one request to the holders that block it.
 pub(crate) fn describe_chain(graph: &Graph, from: usize) -> String {
     let chain = graph.chain(from);
     let first = &graph.waits[chain[0]];

@@ -1,10 +1,10 @@
 //! `rmctl backup`: writes a consistent snapshot of the objects on several servers to one file.
 //!
 //! The command asks all servers to pause their commits, and resumes them only after all have
-//! paused. Each server confirms that it was still paused when it was resumed. The pauses therefore
-//! overlap, and the snapshots opened during them are consistent. If the pauses did not overlap, the
-//! backup starts over. Chunks are written to a temporary file, which is renamed once it is complete
-//! and synced.
+//! paused. Each server confirms that it was still paused when it was resumed. This proves that the
+//! pauses overlapped, so the snapshots opened during the pauses are consistent. If the pauses did
+//! not overlap, the backup starts over. Chunks are written to a temporary file, which is renamed
+//! once it is complete and synced.
 
 use std::fs::File;
 use std::io;
@@ -127,7 +127,8 @@ async fn resume(open: &[OpenBackup]) -> Option<Failure> {
     ask_each(requests).await.into_values().find_map(Result::err)
 }
 
-/// Frees the servers' snapshots. A server that misses this frees its snapshot after a timeout.
+/// Tells the servers to free their snapshots. A server that misses the request frees its snapshot
+/// after a timeout.
 async fn cancel(open: &mut Vec<OpenBackup>) {
     // The list is cleared only afterward, so that an interrupted call can be repeated.
     let backups = open.iter().cloned();

@@ -91,8 +91,8 @@ pub(crate) fn run(args: &RestoreArgs, output: Output) -> Result<Exit, Failure> {
     servers
         .iter()
         .for_each(|(_, it)| restore.add_coordinator(*it));
-    // Read to the checksum even after an insert fails, so that a corrupt file is reported as
-    // corrupt.
+    // Keep reading up to the checksum even after an insert fails, so that a corrupt file is
+    // reported as corrupt.
     let mut added = Ok(());
     while let Some(record) = reader.next::<BackupRecord>().map_err(unreadable)? {
         let server = servers.get(record.server as usize);

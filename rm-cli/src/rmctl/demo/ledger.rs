@@ -1,5 +1,5 @@
-//! The demo's account ledger: a file of balances with a constant total, which only mutual exclusion
-//! keeps consistent.
+//! The demo's account ledger: a file of balances whose total must stay constant. Only mutual
+//! exclusion keeps the file consistent.
 //!
 //! A transfer reads the whole file, moves money, and rewrites the file in two halves with a pause
 //! in between. Without locks, a concurrent reader would see half a file, and a concurrent writer

@@ -1,4 +1,4 @@
-//! The demo clients' counters and the reports that carry them.
+//! The counters of the demo clients, and the reports in which the clients send them.
 
 use std::sync::Mutex;
 use std::time::Duration;

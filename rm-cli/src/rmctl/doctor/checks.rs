@@ -19,7 +19,7 @@ use crate::io::output::{duration, readable};
 mod rules;
 mod transactions;
 
-/// The subject of a finding that concerns no single server.
+/// The `subject` of a finding that is not about any particular server.
 const ALL: &str = "all";
 const HERE: &str = "this machine";
 /// Wall-clock offset in seconds above which requests are noticeably served out of order.

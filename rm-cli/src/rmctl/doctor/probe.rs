@@ -2,7 +2,7 @@
 //!
 //! Each clock is sampled several times in a row, and the sample with the shortest round trip is
 //! used. The server read its clock at some point during that round trip, so the error is at most
-//! half of it.
+//! half the round-trip time.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -200,7 +200,8 @@ async fn transactions(address: &str, name: &str) -> Option<PendingTransactions> 
     admin.pending_at(name).await.ok()
 }
 
-/// Samples the clocks of all reachable servers twice, `between` apart, and stores the comparison.
+/// Samples the clocks of all reachable servers, waits for the duration `between`, and samples them
+/// again. Stores the comparison in `probes`.
 pub(super) async fn watch_clocks(probes: &mut [DoctorProbe], between: Duration) {
     let before = sample_clocks(probes).await;
     tokio::time::sleep(between).await;

@@ -47,14 +47,14 @@ enum Guards {
 #[derive(Debug)]
 pub(crate) struct Working {
     pub(crate) operation: Operation,
-    /// The name and fencing token of each entity.
+    /// The name and fencing token of each entity that the operation has locked.
     pub(crate) tokens: Vec<(Vec<u8>, u64)>,
     /// The object server that stores the operation's journal.
     pub(crate) journal: Option<String>,
 }
 
-/// Sorts and deduplicates the names. Fails if there are too many, or if one of several contains a
-/// newline.
+/// Sorts and deduplicates the names. Fails if there are too many names, or if there are several and
+/// one of them contains a newline.
 pub(crate) fn in_order(names: &[ResourceKey]) -> Result<Vec<ResourceKey>, Failure> {
     let mut names = names.to_vec();
     names.sort_unstable();
@@ -198,7 +198,8 @@ impl Taken {
     /// Records that the locks come from the lock service at `endpoints`.
     pub(crate) fn issued_by(mut self, endpoints: &[String], client: &Client) -> Self {
         self.issuer = environment::portable_addresses(endpoints);
-        // The locks outlive the members at `endpoints`, so the other members are recorded too.
+        // Record the other cluster members too, because the locks can outlive the members at
+        // `endpoints`.
         let cluster = client
             .domain()
             .view()
@@ -240,7 +241,7 @@ impl Taken {
         }
     }
 
-    /// Returns the lock type's name for the held mode.
+    /// Returns the name of the mode in which the locks are held.
     pub(crate) const fn mode(&self) -> &'static str {
         match &self.guards {
             Guards::ReadWrite(_, mode) => mode.name(),

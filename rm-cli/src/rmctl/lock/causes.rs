@@ -1,4 +1,4 @@
-//! Diagnosis of why a lock is not granted. Either it has a holder, or its server is in its grace
+//! Diagnoses why a lock is not granted. Either the lock has a holder, or its server is in its grace
 //! period, suspended or unreachable.
 
 use std::future::pending;
@@ -93,8 +93,8 @@ async fn diagnose(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {
     found
 }
 
-/// Checks once, after a short delay, whether one of the locks has no server that can grant it, and
-/// returns that lock's name. This lets a try-lock fail without waiting for a response. Otherwise
+/// Checks once, after a short delay, whether any of the locks has no server that can grant it. If
+/// so, returns that lock's name, which lets a try-lock fail without waiting for a response. If not,
 /// the future never completes.
 pub(crate) async fn closed(awaited: Awaited<'_>) -> ResourceKey {
     tokio::time::sleep(TRY_MAX).await;

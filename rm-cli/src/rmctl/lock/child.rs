@@ -1,4 +1,4 @@
-//! Supervision of the command's process. Forwards signals to it, stops it if a lock is lost, and
+//! Supervises the command's process: forwards signals to it, stops it if a lock is lost, and
 //! reports its exit status.
 
 use std::ffi::OsString;

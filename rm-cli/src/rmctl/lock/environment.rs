@@ -1,7 +1,8 @@
 //! The environment variables that describe the held locks to the command.
 //!
-//! `RM_LOCK`, `RM_MODE` and `RM_FENCE` describe only the innermost call. `RM_HOLDS` has one line
-//! for each enclosing call that holds fencing tokens, outermost first:
+//! Calls to `rmctl lock` can be nested. `RM_LOCK`, `RM_MODE` and `RM_FENCE` describe only the
+//! innermost call. `RM_HOLDS` has one line for each enclosing call that holds fencing tokens,
+//! outermost first:
 //!
 //! ```text
 //! TYPE ENDPOINT,ENDPOINT OPERATION NAME=TOKEN NAME=TOKEN
@@ -28,11 +29,11 @@ const HOLDS: &str = "RM_HOLDS";
 /// Maximum length of `RM_HOLDS`. Linux refuses to start a process with a variable of 128 KiB or
 /// more.
 const HOLDS_BYTES_MAX: usize = 120 * 1_024;
-/// Placeholder for a value that is too long. The command still runs, but cannot fence a write with
-/// an incomplete list of locks.
+/// The value that `RM_HOLDS` is set to if the list of locks is too long. The command still runs,
+/// but cannot make a fenced write, because the list would be incomplete.
 const OVERFLOW: &str = "overflow";
 const EMPTY_FIELD: &str = "-";
-/// The null mode. It conflicts with no other mode, so it cannot fence a write.
+/// The null lock mode. It conflicts with no other mode, so its token cannot protect a write.
 const NULL_MODE: &str = "nl";
 
 /// Lock names with their fencing tokens.
@@ -44,13 +45,13 @@ pub(crate) struct CallHolds {
     pub(crate) type_id: TypeId,
     /// The lock service that issued the tokens. Empty if it is not known.
     pub(crate) endpoints: Vec<String>,
-    /// The ID of the operation, if the locks are its entities.
+    /// The ID of the operation, if the locks were taken by `rmctl op run`.
     pub(crate) operation: Option<String>,
     pub(crate) locks: NamedTokens,
 }
 
 impl CallHolds {
-    /// Returns the holds of all enclosing calls, outermost first.
+    /// Returns the locks held by all enclosing `rmctl` invocations, outermost first.
     pub(crate) fn inherited() -> Result<Vec<Self>, Failure> {
         let text = env::var_os(HOLDS).unwrap_or_default();
         if text.as_bytes().starts_with(OVERFLOW.as_bytes()) {
@@ -107,7 +108,8 @@ impl CallHolds {
     }
 }
 
-/// Sets the variables for `taken`, and removes inherited ones that would contradict them.
+/// Sets the environment variables that describe `taken`, and removes inherited variables that would
+/// contradict them.
 pub(crate) fn export(taken: &Taken, command: &mut Command) {
     let fences = taken.fences();
     let names: Vec<_> = fences.iter().map(|(name, _)| *name).collect();
@@ -161,11 +163,12 @@ pub(crate) fn portable_addresses(endpoints: &[String]) -> Vec<String> {
     given.map(|text| absolute(&text).unwrap_or(text)).collect()
 }
 
-/// Returns the resource type of the locks in `RM_LOCK`, or `None` if they cannot fence a write.
+/// Returns the resource type of the locks in `RM_LOCK`, or `None` if they are held in the null mode
+/// and so cannot protect a write.
 ///
 /// Older versions of `rmctl lock` do not set `RM_HOLDS`, so the type is inferred from `RM_MODE`. If
-/// `RM_HOLDS` is set, any lock missing from it was added by a script and is treated as a read-write
-/// lock.
+/// `RM_HOLDS` is set, any lock that it does not list was added by a script and is treated as a
+/// read-write lock.
 pub(crate) fn innermost_type(calls: &[CallHolds]) -> Option<TypeId> {
     let mode = env::var("RM_MODE").unwrap_or_default();
     let is_mode = |name: &str| mode.eq_ignore_ascii_case(name);
@@ -178,7 +181,7 @@ pub(crate) fn innermost_type(calls: &[CallHolds]) -> Option<TypeId> {
     }
 }
 
-/// Returns the locks in `RM_LOCK` and `RM_FENCE`, or none if either variable is not set.
+/// Returns the locks in `RM_LOCK` and `RM_FENCE`, or an empty list if either variable is not set.
 pub(crate) fn innermost_locks() -> Result<NamedTokens, Failure> {
     let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
     let (Some(names), Some(tokens)) = (variable("RM_LOCK"), variable("RM_FENCE")) else {

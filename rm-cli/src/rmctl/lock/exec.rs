@@ -171,7 +171,7 @@ fn tie(parent: i32) -> Result<(), Failure> {
             &error.into(),
         )
     })?;
-    // If the parent died before the signal was requested, the signal never arrives.
+    // If the parent died before the parent-death signal was requested, the signal never arrives.
     let is_ours = getppid().is_some_and(|now| now.as_raw_pid() == parent);
     if is_ours {
         Ok(())

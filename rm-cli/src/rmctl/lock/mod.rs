@@ -48,9 +48,9 @@ pub(crate) const FORWARDED_SIGNALS: [Signal; 2] = [Signal::USR1, Signal::USR2];
 /// Runs this process as a helper of `rmctl lock`, if it was started as one. Returns `None`
 /// otherwise.
 ///
-/// A helper is recognized by its first argument. It reads none of `rmctl`'s flags, environment
-/// variables or files. Those were valid when the lock was requested, and later changes must not
-/// prevent the command from running.
+/// A helper is recognized by its first argument. A helper reads none of `rmctl`'s flags,
+/// environment variables or files. These settings were valid when the lock was requested, and later
+/// changes to them must not prevent the command from running.
 pub(crate) fn run_if_reexecuted() -> Option<ExitCode> {
     let args: Vec<OsString> = env::args_os().skip(1).collect();
     let (is_json, done) = match args.first().and_then(|first| first.to_str())? {
@@ -115,7 +115,8 @@ async fn run_over(
         taken = acquire::take(client, endpoints, &target.names, &args.wanted, output) => taken?,
         signal = wait_for_termination(signals) => return Ok(Exit::signaled(signal.as_raw())),
     };
-    // If the connection has just broken, only the remaining lease time is known.
+    // If the connection has just broken, the lease duration is unknown, so use the remaining lease
+    // time instead.
     let lease = client.lease().or(taken.valid_for()).unwrap_or_default();
     child::run(
         &taken,

@@ -6,13 +6,13 @@
 //! stops, `rmctl` takes the terminal back and stops as well, as a shell expects of a job.
 //!
 //! In a pipeline (`rmctl lock .. | less`), other processes of the same job read from the terminal.
-//! There, `rmctl` hands the terminal over only when the command needs it, which it detects when the
-//! kernel stops the command for accessing the terminal from the background.
+//! In that case, `rmctl` hands the terminal over only when the command needs it. `rmctl` detects
+//! this when the kernel stops the command for accessing the terminal from the background.
 
 use std::io::{self, IsTerminal as _};
 
 use nix::sys::signal::{SigSet, Signal as NixSignal};
-// The rustix version assumes that the process group has an ID in this PID namespace.
+// Avoid rustix's `getpgrp`, which assumes that the process group has an ID in this PID namespace.
 use nix::unistd::getpgrp;
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, kill_current_process_group, kill_process_group, waitid,

@@ -1,9 +1,9 @@
 //! The watchdog: a process that kills the command's process group when `rmctl` is gone.
 //!
-//! The watchdog reads from a pipe whose write end only `rmctl` has. When the pipe closes, however
-//! `rmctl` exited, the watchdog kills the group. It runs in its own process group, so that signals
-//! to the groups of `rmctl` or the command do not reach it, and it blocks all signals that can be
-//! blocked.
+//! The watchdog reads from a pipe whose write end is held only by `rmctl`. The pipe closes no
+//! matter how `rmctl` exits, and the watchdog then kills the group. The watchdog runs in its own
+//! process group, so that signals to the groups of `rmctl` or the command do not reach it. It also
+//! blocks all signals that can be blocked.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::process::CommandExt as _;

@@ -52,7 +52,7 @@ pub(super) async fn run(
     let mut signals = Signals::listen(&wanted)
         .map_err(|error| Failure::system("cannot listen for signals", &error))?;
     let name = format!("rmctl@{}/{}", host_name(), std::process::id());
-    // An agent does not serve objects, so a journal needs the servers behind it.
+    // An agent does not serve objects, so connect to its upstream servers if a journal is needed.
     let servers = match &args.journal {
         Some(_) => Some(past_agent(endpoints).await?),
         None => None,
@@ -85,8 +85,8 @@ struct OperationRun<'a> {
 }
 
 impl OperationRun<'_> {
-    /// Builds the request. It has no time limit, because `--limit` applies to the command, which
-    /// needs the locks until it has ended.
+    /// Builds the operation request. The request has no time limit, because `--limit` applies to
+    /// the command, and the locks must be held until the command has exited.
     fn request(&self) -> OperationRequest {
         let mut request = self.client.operation(&self.args.name);
         for entity in &self.args.alone {
@@ -143,7 +143,8 @@ impl OperationRun<'_> {
             journal: self.args.journal.clone(),
         })
         .issued_by(self.endpoints, self.client);
-        // If the connection has just broken, only the remaining lease time is known.
+        // If the connection has just broken, the lease duration is unknown, so use the remaining
+        // lease time instead.
         let lease = self.client.lease().or(taken.valid_for());
         let watch = LeaseWatch::for_operation(lease.unwrap_or_default(), self.args.limit);
         let (command, signals) = (&self.args.command, &mut self.signals);

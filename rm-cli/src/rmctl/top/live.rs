@@ -210,7 +210,7 @@ impl Keyboard {
 
 impl Drop for Keyboard {
     fn drop(&mut self) {
-        // Relaxed: see above.
+        // Relaxed is enough, because the flag guards no data.
         self.is_over.store(true, Ordering::Relaxed);
     }
 }

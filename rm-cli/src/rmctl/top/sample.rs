@@ -2,7 +2,8 @@
 //! longest-waiting requests.
 //!
 //! Servers report cumulative counts, so rates are computed from the difference between two samples.
-//! A lock that entered a server's top-k sketch between the two samples has no rate yet.
+//! Each server tracks only its busiest locks, in a top-k sketch. A lock that entered the sketch
+//! between the two samples has no rate yet.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

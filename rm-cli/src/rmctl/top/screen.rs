@@ -169,7 +169,8 @@ impl Screen {
     }
 
     pub(super) fn draw(&mut self, frame: &mut Frame<'_>) {
-        // A list loses its selection while it is empty.
+        // A list loses its selection while it is empty, so select the first row when it has rows
+        // again.
         let select_first = |state: &mut TableState, rows: usize| {
             if state.selected().is_none() && rows > 0 {
                 state.select_first();

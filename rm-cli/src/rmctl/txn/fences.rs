@@ -1,4 +1,5 @@
-//! The holds that fence an `rmctl` object transaction, and the clients that verify them.
+//! The held locks whose fencing tokens protect an `rmctl` object transaction, and the clients that
+//! verify those locks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::rmctl::lock::environment::{CallHolds, NamedTokens, innermost_locks, i
 /// Minimum time to wait for a lock service to respond.
 const CHECK_WAIT: Duration = Duration::from_secs(1);
 
-/// The holds that this process inherited through its environment.
+/// The held locks that this process inherited through its environment.
 #[derive(Default)]
 pub(crate) struct InheritedFences {
     pub(crate) holds: Vec<Hold>,
@@ -25,7 +26,8 @@ pub(crate) struct InheritedFences {
 }
 
 impl InheritedFences {
-    /// Reads the holds and connects to their lock services.
+    /// Reads the held locks from the environment and connects to the lock services that issued
+    /// them.
     ///
     /// This includes all holds in `RM_HOLDS`. It also includes locks that a script has added to
     /// `RM_LOCK` and `RM_FENCE`, which are verified with the service at `endpoints`.
@@ -116,7 +118,8 @@ pub(super) async fn lock_client(endpoints: &[String]) -> Result<Client, Failure>
     connect_as(endpoints, name).await
 }
 
-/// Returns the entities of the operation `RM_OP`, even from inside a nested `rmctl lock`.
+/// Returns the entities locked by the operation in `RM_OP`, with their fencing tokens. This also
+/// works inside a nested `rmctl lock`.
 pub(crate) fn locks_of_environment() -> Result<NamedTokens, Failure> {
     let id = std::env::var("RM_OP").ok();
     let mut calls = CallHolds::inherited()?.into_iter();

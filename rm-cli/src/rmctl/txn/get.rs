@@ -17,7 +17,7 @@ use crate::io::escape::escape;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output, duration, escape_text, hex, readable, table};
 
-/// The line that `--raw --escaped` prints for an absent object. No value is encoded like this.
+/// The line that `--raw --escaped` prints for an absent object. No actual value has this encoding.
 const ABSENT: &str = r"\N";
 /// The delay before retrying a read that timed out.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

@@ -1,4 +1,5 @@
-//! `rmctl txn mark`: lists, resets and raises the fencing high-water marks of object servers.
+//! `rmctl txn mark`: lists, resets and raises the high-water marks of object servers. A mark is the
+//! highest fencing token that a server has seen for a lock.
 //!
 //! Each server is handled separately, so that one unavailable server does not block the others.
 
@@ -139,8 +140,8 @@ impl MarkRun {
     }
 
     async fn reset(&mut self, node: &str, type_id: TypeId, name: &[u8], reason: &str) {
-        // The listing only improves the message, so ignore errors. The caller may not be allowed to
-        // list marks.
+        // The current marks are needed only for a better message, so ignore errors. The caller may
+        // not be allowed to list marks.
         let before = self.client.marks(node).await;
         let reset = self.client.reset_mark(node, type_id, name, reason).await;
         if self.check(node, reset).is_none() {

@@ -28,8 +28,8 @@ use crate::io::signals::{ENDING, Signals};
 
 /// How long an interrupted command waits for the coordinator to report the outcome.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval for repeating a withdrawal. Repeating is necessary because a withdrawal may arrive
-/// before its transaction.
+/// Interval at which a request to abort the transaction is repeated. Repeating is necessary because
+/// the request may arrive before the transaction does.
 const WITHDRAWAL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A committed transaction.
@@ -111,7 +111,8 @@ impl PutSteps {
         Ok(steps)
     }
 
-    /// Returns the objects to change. The server of the first one coordinates the transaction.
+    /// Returns the objects to change. The server that stores the first object coordinates the
+    /// transaction.
     fn changed(&self) -> impl Iterator<Item = &Object> {
         let written = self.values.iter().map(|(object, _)| object);
         let added = self.additions.iter().map(|(object, _)| object);
@@ -209,7 +210,8 @@ async fn commit(
     })
 }
 
-/// Waits for `commit`. After a signal, withdraws the transaction and waits briefly for its outcome.
+/// Waits for `commit`. If a signal arrives, asks the coordinator to abort the transaction and waits
+/// briefly for the outcome.
 async fn interruptible<T>(
     commit: impl Future<Output = Result<T, CommitError>>,
     admin: &ObjectAdmin,
@@ -229,7 +231,8 @@ async fn interruptible<T>(
         Failure::new(Exit::signaled(signal.as_raw()), error)
     };
     if !admin.has_connected(coordinator) {
-        // The runtime has one thread, so the transaction cannot be sent before it is dropped here.
+        // The transaction has not been sent. The runtime has only one thread, so it cannot be sent
+        // before this function returns and drops it.
         return Err(aborted());
     }
     let unknown = || CommitError::Unknown {

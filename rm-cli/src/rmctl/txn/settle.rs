@@ -68,7 +68,8 @@ pub(super) async fn run(
     Ok(Exit::OK)
 }
 
-/// Explains how to decide a transaction whose outcome only the servers in `silent` may know.
+/// Returns the failure for a transaction whose outcome is unknown, with advice on how to settle it.
+/// Only the unresponsive servers in `silent` may know the outcome.
 fn undecided(silent: &[String], entries: &[(String, PendingTransaction)]) -> Failure {
     let names = entries.iter().flat_map(|(node, entry)| {
         let keys = entry.keys.iter();

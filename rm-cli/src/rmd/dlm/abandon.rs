@@ -1,9 +1,9 @@
 //! Emergency exit for an agent whose locks may still be in use.
 //!
 //! A normal exit runs destructors, which release every lock and disconnect from the servers, so
-//! other hosts get the locks immediately. This exit runs none. The locks stay with this host until
-//! its lease expires, as they do after a crash, and the on-lost command or the service manager has
-//! that long to reset the host.
+//! other hosts get the locks immediately. This exit runs no destructors. The locks stay with this
+//! host until its lease expires, as they do after a crash. The `--dlm-on-lost` command or the
+//! service manager has until then to reset the host.
 
 use std::time::{Duration, Instant};
 use std::{panic, process, thread};
@@ -13,17 +13,17 @@ use crate::args::LossPolicy;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 
-/// How long the agent waits for the on-lost command before it exits.
+/// How long the agent waits for the `--dlm-on-lost` command to finish before exiting.
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between checks for the command's completion.
 const COMMAND_POLL: Duration = Duration::from_millis(10);
 
 tokio::task_local! {
-    /// Set in tasks whose destructors release the locks of programs.
+    /// Set in tasks whose destructors would release locks held by `libdlm` programs.
     static OWNS_LOCKS: ();
 }
 
-/// Runs the on-lost command and exits without releasing any lock.
+/// Runs the `--dlm-on-lost` command and exits without releasing any locks.
 ///
 /// This blocks the thread that serves programs. Other threads keep renewing the lease.
 pub(crate) fn exit(on_lost: &LossPolicy, output: Output) -> ! {
@@ -35,7 +35,7 @@ pub(crate) fn exit(on_lost: &LossPolicy, output: Output) -> ! {
     let hint = "reset this host now if it has active shared volumes; \
                 before the next stop, deactivate them and stop their lockspaces";
     output.fail("rmd", &failure.hint(hint));
-    // systemd kills the command as soon as the agent has exited.
+    // Wait for the command, because systemd kills it as soon as the agent exits.
     if let Some(mut command) = command {
         let started = Instant::now();
         while matches!(command.try_wait(), Ok(None)) && started.elapsed() < COMMAND_TIMEOUT {
@@ -45,17 +45,19 @@ pub(crate) fn exit(on_lost: &LossPolicy, output: Output) -> ! {
     process::exit(Exit::LOST.0.into())
 }
 
-/// Spawns a task that must not unwind, because that would release locks that are in use.
+/// Spawns a task that exits the process if it panics, because unwinding would release locks that
+/// are in use.
 pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) -> tokio::task::AbortHandle {
     tokio::spawn(without_unwinding(task)).abort_handle()
 }
 
-/// Marks a future so that a panic in it calls the handler of [`on_panic`].
+/// Marks a future so that a panic inside it triggers the hook installed by [`on_panic`].
 pub(crate) fn without_unwinding<F: Future>(future: F) -> impl Future<Output = F::Output> {
     OWNS_LOCKS.scope((), future)
 }
 
-/// Installs a panic hook that calls [`exit`] before a marked future can unwind.
+/// Installs a panic hook that calls [`exit`] before a future wrapped in `without_unwinding` can
+/// unwind.
 pub(crate) fn on_panic(on_lost: LossPolicy, output: Output) {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {

@@ -1,10 +1,10 @@
 //! The actions that the agent takes against programs and the host when locks are lost.
 //!
 //! `libdlm` has no way to report a lost lock, so a program must not keep running without its locks.
-//! It gets `SIGTERM` an eighth of a lease before one of them expires, and `SIGKILL` when one
-//! expires or is revoked. Only the operator's command can stop what outlives a program, such as an
-//! active volume. The command runs at the first of these times, even if the program has exited and
-//! left orphaned locks.
+//! The program gets `SIGTERM` an eighth of a lease before one of its locks expires, and `SIGKILL`
+//! when a lock expires or is revoked. Only the operator's `--dlm-on-lost` command can stop things
+//! that outlive a program, such as an active volume. That command runs when the first of these
+//! signals is due, even if the program has exited and left orphaned locks.
 //!
 //! All of this depends only on this host's clock, and needs no message from a server.
 
@@ -41,7 +41,7 @@ impl LeaseLength {
         Self { domain, longest }
     }
 
-    /// Returns the longest remaining validity that any call has observed.
+    /// Returns an estimate of the lease duration: the longest remaining lease time seen so far.
     fn get(&self) -> Duration {
         let left = self.domain.valid_for().unwrap_or_default();
         let mut longest = self.longest.lock().unpoisoned();
@@ -52,8 +52,9 @@ impl LeaseLength {
 
 /// Supervises a program, and returns when its connection should be closed.
 ///
-/// Closing the connection releases the program's locks. So if a killed program still has valid
-/// locks, this waits, and the kernel closes the connection when the last process has exited.
+/// Closing the connection releases the program's locks. If a killed program still has valid locks,
+/// this function therefore waits until the program's last process exits and the kernel closes the
+/// connection.
 pub(crate) async fn watch_program(
     shared: &DlmContext,
     space: &Lockspace,
@@ -83,7 +84,7 @@ pub(crate) async fn watch_program(
             _ if watch.is_over() && !may_signal => return,
             _ if watch.is_over() => break,
             Ending::Serves => watch.pause(left),
-            // The program keeps running, and can open the lockspace at the next agent.
+            // The program keeps running, and can reopen the lockspace once the agent has restarted.
             Ending::Graceful if space.locks() == 0 => return,
             Ending::Graceful => watch.pause(left).min(SHUTDOWN_POLL_INTERVAL),
             Ending::Ends => break send(Signal::KILL),
@@ -99,7 +100,7 @@ pub(crate) async fn watch_program(
     }
 }
 
-/// Runs the operator's command, if there is one, when this host loses a lock or is about to.
+/// Runs the `--dlm-on-lost` command, if there is one, when this host loses a lock or is about to.
 pub(crate) async fn watch_host(shared: &DlmContext) -> Infallible {
     let manager = &shared.manager;
     let [longest, shortest] = CHECK_INTERVALS;
@@ -110,13 +111,13 @@ pub(crate) async fn watch_host(shared: &DlmContext) -> Infallible {
         let left = manager.valid_for(margin).unwrap_or(Duration::MAX);
         let until_due = left.saturating_sub(margin);
         let losses_before = std::mem::replace(&mut losses, manager.losses());
-        // A revocation, or a suspend of the machine, ends locks without warning.
+        // Locks can be lost without warning if they are revoked or the machine is suspended.
         let is_due = until_due.is_zero() || losses > losses_before;
         if is_due
             && !was_due
             && let Some(mut command) = start_command(&shared.on_lost)
         {
-            // Reaps the command. A blocking task would delay the agent's exit.
+            // Reap the command on a separate thread. A blocking task would delay the agent's exit.
             drop(std::thread::Builder::new().spawn(move || command.wait()));
         }
         was_due = is_due;
@@ -128,7 +129,7 @@ pub(crate) async fn watch_host(shared: &DlmContext) -> Infallible {
     }
 }
 
-/// Starts the operator's command, if there is one.
+/// Starts the `--dlm-on-lost` command, if there is one.
 pub(crate) fn start_command(on_lost: &LossPolicy) -> Option<Child> {
     let LossPolicy::Command(command) = on_lost else {
         return None;

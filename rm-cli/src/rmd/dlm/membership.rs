@@ -1,10 +1,11 @@
-//! Keeps the [`Files`] in sync with this host's lockspaces and the other hosts that have joined
-//! them.
+//! Keeps the emulated configfs [`Files`] up to date with the lockspaces that this host has joined,
+//! and with whether other hosts have joined them too.
 //!
 //! `lvmlockd` allows `vgremove`, `vgrename` and `vgexport` only if the files list no other host.
 //!
-//! **Invariant.** The files list this host as the only member only while a [`Census`] prevents
-//! other hosts from joining. They may list another host that has already left.
+//! **Invariant.** The files show this host as the sole member only while a [`Census`] (a check for
+//! other members) prevents other hosts from joining. The files may list another host that has
+//! already left.
 //!
 //! [`Census`]: rm_dlm::manager::Census
 
@@ -23,16 +24,17 @@ use crate::host::dlm_files::Files;
 
 const LOG_TARGET: &str = "rm_net::cli::dlm::membership";
 
-/// Delay before the next census after a change, which may still have been in progress.
+/// Delay before the next census (check for other members) after a membership change. The delay is
+/// short because the change may still have been in progress.
 const RECHECK_SOON: Duration = Duration::from_secs(1);
-/// The delay between censuses otherwise. Each census sends a message to every other host.
+/// The normal delay between censuses. Each census sends a message to every other host.
 const RECHECK: Duration = Duration::from_secs(10);
 /// The shortest delay between two censuses, or two attempts to write the files.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How long a join waits for an agent of an earlier version, which checks once per second.
+/// How long a join waits so that older agents notice it. Those agents check only once per second.
 const OLD_AGENT_DELAY: Duration = Duration::from_millis(1500);
 
-/// The lockspaces that appear in the files.
+/// The lockspaces that appear in the emulated configfs files.
 #[derive(Debug)]
 pub(crate) struct LockspaceMembership {
     files: Arc<Files>,
@@ -43,7 +45,7 @@ pub(crate) struct LockspaceMembership {
 struct ShownSpace {
     space: Lockspace,
     task: JoinHandle<()>,
-    /// Becomes `true` when every host's files show the join.
+    /// Becomes `true` once the files on every host show that this host has joined.
     is_visible: watch::Receiver<bool>,
 }
 
@@ -89,7 +91,8 @@ impl LockspaceMembership {
         Ok(is_visible)
     }
 
-    /// Removes a lockspace from the files, and waits until this module no longer keeps it alive.
+    /// Removes a lockspace from the files, and waits until this module has dropped its handles to
+    /// the lockspace.
     pub(crate) async fn hide(&self, name: &[u8]) {
         let Some(name) = file_name(name) else { return };
         let Some(shown) = self.spaces().remove(name) else {

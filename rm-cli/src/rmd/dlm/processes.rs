@@ -1,7 +1,8 @@
 //! Tracks the processes that use one connection, so that the agent can kill them.
 //!
-//! A forked child shares its parent's connection. The agent learns of the child from the
-//! credentials of its registration, or of its first call if its library is of an earlier version.
+//! A forked child shares its parent's connection. The agent identifies the child by the credentials
+//! attached to its registration packet. A child that uses an older library does not register, and
+//! is identified by its first call instead.
 
 use std::os::fd::OwnedFd;
 use std::sync::{Mutex, MutexGuard};
@@ -33,10 +34,10 @@ struct ProcessList {
 #[derive(Debug)]
 struct CallingProcess {
     id: Pid,
-    /// Unlike the ID, this never refers to another process.
+    /// A handle to the process. Unlike a process ID, it can never refer to a different process.
     pidfd: Result<OwnedFd, Errno>,
-    /// A socket on which a datagram makes the kernel kill the process. The agent uses it if it
-    /// may not send signals to the process.
+    /// A socket that makes the kernel kill the process when a datagram is sent on it. The agent
+    /// uses it if it lacks permission to signal the process.
     kill_switch: Option<OwnedFd>,
 }
 
@@ -64,7 +65,8 @@ impl Processes {
         Ok(())
     }
 
-    /// Returns `true` if the agent can kill that process, or the process has already exited.
+    /// Returns `true` if the agent can kill the process `id`, or if that process has already
+    /// exited.
     pub(crate) fn can_kill(&self, id: Pid) -> bool {
         let list = self.list();
         let process = list.all.iter().find(|process| process.id == id);

@@ -1,9 +1,9 @@
 //! Serves one program that has opened a lockspace: handles its calls and sends it notices.
 //!
-//! One task serves both of the program's sockets. When the call socket closes, for example because
-//! the program exits, the task ends and the program's locks are released. Notices are queued here
-//! if the program reads them slowly. The queue is bounded, because there are no more notices than
-//! calls, and calls are refused beyond a limit.
+//! One task serves both of the program's sockets, one for calls and one for notices. When the call
+//! socket closes, for example because the program exits, the task ends and the program's locks are
+//! released. Notices are queued here if the program reads them slowly. The queue is bounded,
+//! because there are no more notices than calls, and calls are refused beyond a limit.
 
 use std::io;
 use std::sync::Arc;
@@ -155,7 +155,7 @@ impl Program {
         let (send, attached) = oneshot::channel();
         let waiting = self.shared.wait_for_notices(self.process, send);
         calls.send(&answer(Ok(waiting.number())).encode()).await?;
-        // The list is empty, so it is below its limit.
+        // This cannot fail, because the process list is still empty.
         let _ = self.processes.add(self.process, None);
         let lost = lost::watch_program(&self.shared, &self.space, &self.session, &self.processes);
         let leaves = tokio::select! {
@@ -166,7 +166,7 @@ impl Program {
         let Some(leaves) = leaves else {
             return Ok(());
         };
-        // Release the program's own locks first, so that they do not block the leave.
+        // Release the program's own locks first, so that they do not prevent leaving the lockspace.
         let shared = Arc::clone(&self.shared);
         drop(self);
         let left = leave(&shared, &leaves).await;
@@ -218,7 +218,7 @@ impl Program {
         let _ = rustix::net::send(&reply, &answer(result).encode(), flags);
     }
 
-    /// Checks that the agent could stop `caller` from using a lock that it loses.
+    /// Checks that the agent would be able to stop `caller` if one of its locks were lost.
     fn admit(&self, caller: Pid) -> Result<(), Code> {
         if self.processes.is_killed() || *self.shared.ending.borrow() == Ending::Ends {
             return Err(Code::NotConnected);

@@ -43,7 +43,7 @@ pub(crate) struct DlmServer {
 }
 
 impl DlmServer {
-    /// The longest time that [`end`](Self::end) and the drop take together.
+    /// Maximum total time needed to call [`end`](Self::end) and then drop the server.
     pub(crate) const END_MAX: Duration = EXIT_TIMEOUT.saturating_add(abandon::COMMAND_TIMEOUT);
 
     /// Binds the socket and starts serving programs with locks from `domain`.
@@ -140,7 +140,7 @@ async fn leave_unused(shared: &DlmContext) -> Infallible {
     drop(ending);
     loop {
         for space in shared.manager.all() {
-            // Leave once for each join.
+            // The host may have joined several times, and must leave once for each join.
             while space.locks() == 0 && shared.leave(space.name(), false).await.is_ok() {}
         }
         tokio::time::sleep(SHUTDOWN_POLL_INTERVAL).await;
@@ -181,7 +181,8 @@ impl DlmContext {
         self.waiting.lock().unpoisoned()
     }
 
-    /// Leaves a lockspace once. The last leave removes its files and notifies the other hosts.
+    /// Undoes one join of a lockspace. After the last one, removes the lockspace's files and
+    /// notifies the other hosts.
     pub(crate) async fn leave(&self, name: &[u8], is_forced: bool) -> Result<(), LeaveError> {
         self.manager.leave(name, is_forced)?;
         if !self.manager.all().iter().any(|space| space.name() == name) {
@@ -236,7 +237,8 @@ impl DlmContext {
     }
 }
 
-/// A program's attach number, which is valid until this value is dropped.
+/// The number that a program must present to attach its notice socket. The number is valid until
+/// this value is dropped.
 pub(crate) struct Expected {
     shared: Arc<DlmContext>,
     number: u64,

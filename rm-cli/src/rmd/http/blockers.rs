@@ -1,8 +1,9 @@
 //! Computes the blockers of each waiting request: the holders and older requests that it conflicts
 //! with.
 //!
-//! The result is only diagnostic. The server decides by credit, whereas this module compares mode
-//! names. It treats two readers as compatible and all other pairs as conflicting.
+//! The result is only for diagnostics. The server grants requests based on credit, whereas this
+//! module compares mode names. The module treats two readers as compatible and all other pairs as
+//! conflicting.
 
 use rm_core::id::{Class, Order};
 use rm_core::inspect::{Entry, EntryKind};
@@ -48,9 +49,9 @@ pub(super) fn of(entries: &[Entry]) -> Vec<Front> {
     fronts.collect()
 }
 
-/// Returns `true` if the entry is a holder, or is cached credit whose use is unknown. Cached credit
-/// does not count if its node also has an entry as a holder, as unresponsive or as a waiter,
-/// because that entry is more specific.
+/// Returns `true` if the entry is a holder, or is cached credit that may be in use. Cached credit
+/// is ignored if the same node also appears as a holder, a waiter or an unresponsive node, because
+/// that other entry is more specific.
 fn may_hold(entry: &Entry, all: &[Entry]) -> bool {
     let says_more = |kind| {
         all.iter()

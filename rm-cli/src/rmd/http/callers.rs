@@ -1,4 +1,4 @@
-//! Limits the connections per IP address, so that one client cannot use up all of them.
+//! Limits the number of connections per IP address, so that one client cannot exhaust them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

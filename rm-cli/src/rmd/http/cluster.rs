@@ -3,8 +3,8 @@
 //!
 //! A member knows only the resources that it serves, and queries the other members over its
 //! existing sessions. Members that do not respond are listed in `silent`, and their resources are
-//! missing from the result. The other members see this server as the caller, so their access rules
-//! for this server apply.
+//! missing from the result. The other members see this server as the caller, and apply their access
+//! rules accordingly.
 
 use std::sync::Arc;
 
@@ -193,7 +193,7 @@ async fn graph(
             all.members.creditor
         ));
     }
-    // If the root is unresponsive, there is no other source for the resource's state.
+    // If the resource's root server is unresponsive, there is no other source for its state.
     let view = match all.servers.show(type_id, key).await {
         Err(_) if !all.silent.is_empty() => None,
         view => view?,

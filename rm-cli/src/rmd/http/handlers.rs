@@ -2,8 +2,8 @@
 //!
 //! The JSON formats are stable. `/status` returns the output of `rmctl status --json`, with the
 //! output of `rmctl members --json` in the `cluster` field. `/resources` returns a
-//! [`ResourceList`], and `/resource` returns a [`Shown`]. Each name appears twice: in readable
-//! form, and exactly, in hexadecimal.
+//! [`ResourceList`], and `/resource` returns a [`Shown`]. Each name appears twice: in
+//! human-readable form, and as its exact bytes in hexadecimal.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -77,8 +77,8 @@ const fn counter_of(name: &'static str, help: &'static str) -> ServerMetric {
     }
 }
 
-/// The histogram of debtors' wait times. The recorder would buffer one sample per grant until the
-/// next scrape, so the samples are bucketed at grant time and rendered here instead.
+/// Histogram of how long clients wait for a grant. The recorder would buffer one sample per grant
+/// until the next scrape, so the samples are bucketed at grant time and rendered here instead.
 const WAITS: ServerMetric = ServerMetric {
     name: "rmd_wait_seconds",
     kind: ServerMetricKind::Histogram,

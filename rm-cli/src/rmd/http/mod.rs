@@ -72,7 +72,8 @@ const CONNECTIONS_PER_ADDRESS_MAX: usize = 64;
 const CONNECTION_TIME: Duration = Duration::from_secs(300);
 /// Time allowed for an in-flight request to finish when its connection is being closed.
 const LINGER: Duration = Duration::from_secs(5);
-/// Time allowed for sending a request head, measured from the connect or the previous response.
+/// Time allowed for sending the request line and headers, measured from when the client connected
+/// or from the previous response.
 const HEAD_TIME: Duration = Duration::from_secs(2);
 /// Maximum size of a request line and its headers.
 const HEAD_BYTES_MAX: usize = 16 * 1_024;

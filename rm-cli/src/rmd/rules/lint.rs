@@ -1,7 +1,8 @@
 //! Detects rule entries that cannot match anything, or do not match what their author intended.
 //!
-//! An entry is only reported, never reinterpreted: a file keeps its meaning across versions, and
-//! an allow rule never starts to grant more. Each function returns the reason and the remedy.
+//! Such entries are only reported, never reinterpreted. This way, a file keeps its meaning across
+//! versions, and an allow rule never starts to grant more. Each function returns a message with the
+//! problem and its remedy.
 
 use std::net::IpAddr;
 
@@ -10,18 +11,19 @@ use crate::io::output::is_invisible;
 /// The prefix of all Unix socket identities.
 const UNIX_USER: &str = "unix:uid=";
 
-/// The facts about a server that decide which entries can match there.
+/// The properties of a server that determine which rule entries can match on it.
 #[derive(Debug)]
 pub(crate) struct RuleContext {
-    /// The server has a Unix socket, so callers can have a user ID.
+    /// Whether the server has a Unix socket, so that callers can be identified by user ID.
     pub(crate) has_unix_socket: bool,
-    /// The server verifies client certificates, so callers can have a certified name.
+    /// Whether the server verifies client certificates, so that callers can be identified by
+    /// certificate name.
     pub(crate) has_client_ca: bool,
     /// The names of all object servers, or `None` in a cluster, whose members can change.
     pub(crate) object_servers: Option<Vec<String>>,
 }
 
-/// Checks an entry of `who`.
+/// Checks an entry in a rule's `who` list.
 pub(super) fn identity(entry: &str, context: &RuleContext) -> Option<String> {
     if let Some(problem) = stray_characters(entry) {
         return Some(problem);
@@ -66,7 +68,8 @@ pub(super) fn identity(entry: &str, context: &RuleContext) -> Option<String> {
     Some(problem.into())
 }
 
-/// Checks an entry of `names`. `only_objects` is `true` if the rule has no type but `object`.
+/// Checks an entry in a rule's `names` list. `only_objects` is `true` if the rule applies only to
+/// the `object` type.
 pub(super) fn name(entry: &str, only_objects: bool, context: &RuleContext) -> Option<String> {
     if let Some(problem) = stray_characters(entry) {
         return Some(problem);
@@ -120,7 +123,8 @@ fn can_match(pattern: &str, identity: &str) -> bool {
 
 /// Returns `true` if `pattern` matches the identity of some user ID.
 fn can_match_unix_user(pattern: &str) -> bool {
-    // If any user ID matches, then so does 0, the number in the pattern, or 1 and that number.
+    // Three candidates are enough: 0, the pattern's trailing digits, and those digits preceded
+    // by 1. If any user ID matches, one of these does.
     let text = pattern.trim_end_matches('*');
     let digits = &text[text.trim_end_matches(|c: char| c.is_ascii_digit()).len()..];
     let candidates = ["0".into(), digits.into(), format!("1{digits}")];

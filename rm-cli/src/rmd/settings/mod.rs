@@ -42,7 +42,7 @@ pub(crate) struct Setting {
     /// and has no default.
     pub(crate) value: Option<String>,
     pub(crate) source: SettingSource,
-    /// The value was set, and differs from the default.
+    /// Whether the value was set explicitly and differs from the default.
     is_customized: bool,
 }
 
@@ -127,7 +127,7 @@ impl DaemonSettings {
         matches!(source, Some(SettingSource::Environment(_)))
     }
 
-    /// Prefixes `text` with the file and line, the variable or the flag that sets `key`.
+    /// Prefixes `text` with the source of the setting `key`: a file and line, a variable or a flag.
     pub(crate) fn with_place(&self, key: &str, text: &str) -> String {
         match self.get(key).map(|setting| &setting.source) {
             None | Some(SettingSource::Default) => text.into(),
@@ -136,7 +136,7 @@ impl DaemonSettings {
         }
     }
 
-    /// Attributes a failure to the place that sets `key`.
+    /// If `result` is a failure, prefixes its message with the source of the setting `key`.
     pub(crate) fn locate<T>(&self, key: &str, result: Result<T, Failure>) -> Result<T, Failure> {
         result.map_err(|failure| Failure {
             error: self.with_place(key, &failure.error),
@@ -144,8 +144,8 @@ impl DaemonSettings {
         })
     }
 
-    /// Attributes a failure to the one of `keys` whose value it quotes first, or else to the first
-    /// that is set.
+    /// Like `locate`, but chooses the setting from `keys`. Uses the key whose value appears first
+    /// in the error message, or else the first key that is set.
     #[cfg(feature = "tls")]
     pub(crate) fn locate_among<T>(
         &self,
@@ -164,7 +164,8 @@ impl DaemonSettings {
         self.locate(key.unwrap_or_default(), result)
     }
 
-    /// Returns the conventional variable names that are not read, each with its setting.
+    /// Returns the environment variables that are named after a setting but are not read, each with
+    /// the key of that setting.
     pub(crate) fn unread_variables() -> Vec<(String, String)> {
         let unread = |arg: &Arg| {
             let key = arg.get_long()?;
@@ -207,8 +208,8 @@ impl Display for SettingSource {
     }
 }
 
-/// Returns the flag definitions of `rmd`, with the added constraints that the configuration file
-/// can also satisfy.
+/// Returns the flag definitions of `rmd`, with additional requirements between flags. A required
+/// flag may also be supplied by the configuration file.
 fn command() -> Command {
     let command = without_empty(Rmd::command());
     #[cfg(feature = "tls")]
@@ -341,7 +342,8 @@ fn check(
     }
 }
 
-/// Reports conflicting or missing settings at the entry that causes the error, if an entry does.
+/// Returns the failure for conflicting or missing settings. If an entry in the file causes the
+/// error, the failure names that entry's line.
 fn explain_conflict(
     error: &clap::Error,
     argv: &[OsString],

@@ -1,5 +1,5 @@
-//! Tests of the settings. They do not set any environment variables, because the test process
-//! shares them.
+//! Tests for loading the settings. They do not set environment variables, because all tests in the
+//! process share the environment.
 
 use std::io::Write as _;
 use std::time::Duration;

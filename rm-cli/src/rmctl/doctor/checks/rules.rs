@@ -1,4 +1,4 @@
-//! Checks what a server's access rules allow unauthenticated peers to do, if such peers can reach
+//! Checks what a server's access rules permit for unauthenticated peers, if such peers can reach
 //! the server.
 
 use rm_core::inspect::{HealthView, MembersView, NodeRole};

@@ -1,4 +1,4 @@
-//! Tests of which conditions `doctor` reports and which it accepts.
+//! Tests that `doctor` reports real problems and accepts healthy conditions.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -37,7 +37,7 @@ fn view(epoch: u32, names: &[&str]) -> View {
     View::new(epoch, LEASE, members).unwrap()
 }
 
-/// Returns the facts of a healthy server.
+/// Returns the `ServerFacts` that a healthy server would report.
 fn well(name: &str) -> ServerFacts {
     ServerFacts {
         status: StatusView {

@@ -1,4 +1,4 @@
-//! Checks of an object server's database and of transactions that keep objects locked.
+//! Checks an object server's database, and looks for transactions that keep objects locked.
 
 use std::time::Duration;
 
