@@ -1,8 +1,8 @@
 //! The model runner.
 //!
-//! **One process per model.** On a deadlock, the engine panics while the model's wakers are still
-//! alive. Dropping the wakers panics again, which aborts the process. [`check`] therefore runs each
-//! test in a child process, so that a failing model does not affect the others.
+//! **One process per model.** On a deadlock, the engine (loom or shuttle) panics while the model's
+//! wakers are still alive. Dropping the wakers panics again, which aborts the process. [`check`]
+//! therefore runs each test in a child process, so that a failing model does not affect the others.
 //!
 //! **Cases.** A model can run on several cases, such as all pairs of conflicting modes. The cases
 //! are explored one at a time in the model's process, and the report contains the totals.
@@ -32,7 +32,7 @@ pub use self::exhaustive::{Limits, explore};
 #[cfg(all(rm_shuttle, not(rm_loom)))]
 pub use self::random::{Limits, explore, replay};
 
-/// The environment variable that names the model for a child process to run.
+/// The environment variable that tells a child process which model to run.
 const MODEL_VARIABLE: &str = "RM_LOOM_MODEL";
 
 /// The bound on the interleavings that loom explores. Shuttle uses random schedules and ignores the
@@ -41,7 +41,7 @@ const MODEL_VARIABLE: &str = "RM_LOOM_MODEL";
 pub enum Bound {
     /// All interleavings. Suitable for two threads, or for three that do little work.
     Full,
-    /// At most `LOOM_MAX_PREEMPTIONS` preemptions per execution (3 by default).
+    /// Only interleavings with at most `LOOM_MAX_PREEMPTIONS` preemptions (3 by default).
     Given,
 }
 
@@ -122,8 +122,8 @@ pub fn check_each<C>(
     }
 }
 
-/// A model bound to one case. The type is erased so that the engine is compiled once instead of
-/// once for each of hundreds of models.
+/// A model combined with one of its cases. The type is erased so that the model checker's generic
+/// code is compiled once, instead of once for each of hundreds of models.
 struct ErasedCase {
     words: String,
     model: Box<dyn Fn() + Send + Sync>,
@@ -135,7 +135,7 @@ fn explore_each(name: &str, bound: Bound, cases: &mut dyn Iterator<Item = Erased
     let limits = Limits::new(bound);
     let mut total: Option<Report> = None;
     for (index, ErasedCase { words, model }) in cases.enumerate() {
-        // The last such line in the output identifies the failing case.
+        // Announce the case. After a failure, the last announcement identifies the failing case.
         eprintln!("{CASE}{index}: {words}");
         #[cfg(all(rm_shuttle, not(rm_loom)))]
         if let Some(schedule) = random::asked_for(name) {
@@ -208,7 +208,7 @@ fn run_in_child_process(name: &str) {
 /// Formats a child process's output as an indented quotation.
 ///
 /// Omits backtraces unless `RUST_BACKTRACE` requests them. A deadlock causes a double panic, which
-/// always prints a backtrace of about a hundred lines that is irrelevant to the model.
+/// always prints an irrelevant backtrace of about a hundred lines.
 fn quoted(text: &str) -> String {
     let is_asked_for = env::var("RUST_BACKTRACE").is_ok_and(|it| it != "0");
     let mut is_trace = false;

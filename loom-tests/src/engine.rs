@@ -8,7 +8,7 @@ pub use loom::future::block_on;
 #[cfg(all(rm_shuttle, not(rm_loom)))]
 pub use shuttle::future::block_on;
 
-/// The engine's thread API.
+/// The thread API of the selected model checker.
 pub mod thread {
     #[cfg(rm_loom)]
     use loom::thread as of_engine;
@@ -17,8 +17,8 @@ pub mod thread {
 
     pub use self::of_engine::*;
 
-    /// Spawns a thread. The closure is boxed so that the engine's code is not instantiated for each
-    /// closure type.
+    /// Spawns a thread. The closure is boxed so that the model checker's generic code is not
+    /// instantiated for each closure type.
     #[cfg(all(rm_shuttle, not(rm_loom)))]
     #[track_caller]
     pub fn spawn<F, T>(f: F) -> JoinHandle<T>
@@ -29,8 +29,8 @@ pub mod thread {
         of_engine::spawn(Box::new(f) as Box<dyn FnOnce() -> T + Send>)
     }
 
-    /// Spawns a thread. The closure is boxed so that the engine's code is not instantiated for each
-    /// closure type.
+    /// Spawns a thread. The closure is boxed so that the model checker's generic code is not
+    /// instantiated for each closure type.
     #[cfg(rm_loom)]
     #[track_caller]
     pub fn spawn<F, T>(f: F) -> JoinHandle<T>

@@ -9,7 +9,8 @@
 //!
 //! To test **your own resource type**, implement `subject::Subject`, which describes the requests
 //! to make, and generate the test suite with `models!`. To test **another lock implementation**, or
-//! the logic in your own handles, implement `lock::ModelLock`. See docs/tutorial/loom.md for a guide.
+//! the logic in your own handles, implement `lock::ModelLock`. See docs/tutorial/loom.md for a
+//! guide.
 //!
 //! # Examples
 //!
@@ -39,16 +40,17 @@
 //! rw          the read-write lock as a subject
 //! ```
 //!
-//! This project's own models are in `tests/`. Each test runs one model of the same name.
+//! This project's own models are in `tests/`. Each test runs one model, which has the same name as
+//! the test.
 //!
 //! # Scope and limitations
 //!
-//! **Modeled operations.** The engines control the mutexes and atomics in `rm_core::sync`, and the
-//! fake host's clock and queues. `std::sync::Arc` is used deliberately, because reference counting
-//! is not under test and each modeled operation multiplies the number of executions. Counters used
-//! only for assertions also come from `std`. Both engines run one thread at a time, and operations
-//! that they cannot see add no branches. The engines do not explore interleavings of those
-//! operations, so the code under test must not synchronize through `std`.
+//! **Modeled operations.** The engines (loom and shuttle) control the mutexes and atomics in
+//! `rm_core::sync`, and the fake host's clock and queues. `std::sync::Arc` is used deliberately,
+//! because reference counting is not under test and each modeled operation multiplies the number of
+//! executions. Counters used only for assertions also come from `std`. Both engines run one thread
+//! at a time, and operations that they cannot see add no branches. The engines do not explore
+//! interleavings of those operations, so the code under test must not synchronize through `std`.
 //!
 //! **Loom** weakens `SeqCst` accesses to acquire and release, and does not reorder a load with a
 //! later store. No code here depends on either behavior.

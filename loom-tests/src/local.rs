@@ -1,4 +1,5 @@
-//! An adapter that lets the scenarios acquire, convert and shut down a subject on one node.
+//! An adapter that presents a resource on a single node as a lock, so that the test scenarios can
+//! acquire it, convert it and shut it down.
 
 use core::future::Future;
 
@@ -12,7 +13,8 @@ use crate::lock::{Converts, ModelLock, ShutsDown};
 use crate::node::{AcquireOf, HandleOf, HeldOf, Node, ask};
 use crate::subject::{CreditOf, Subject};
 
-/// The resource of a [`Subject`] on one node. Clones refer to the same resource.
+/// The resource under test, as described by a [`Subject`], on one node. Clones refer to the same
+/// resource.
 #[derive(Clone, Debug)]
 pub struct Local<S: Subject> {
     node: Node<S>,
@@ -20,7 +22,7 @@ pub struct Local<S: Subject> {
 }
 
 impl<S: Subject> Local<S> {
-    /// Opens the subject's resource on `node`.
+    /// Opens the resource under test on `node`.
     #[must_use]
     pub fn on(node: Node<S>) -> Self {
         let handle = node.handle();
@@ -92,8 +94,9 @@ impl<S: Subject> ModelLock for Local<S> {
         !Self::fit(&[a, b])
     }
 
-    /// Returns `true` if the capital covers all the modes, no two of them conflict, and they do not
-    /// belong to different compatibility classes.
+    /// Returns `true` if all the modes can be held simultaneously. The resource's total credit must
+    /// cover them, no two may conflict, and they must not belong to different compatibility
+    /// classes.
     fn fit(together: &[S::Mode]) -> bool {
         let key =
             ResourceKey::new(S::KEY.as_bytes()).expect("the key should be a valid resource name");

@@ -87,11 +87,12 @@ pub trait ShutsDown: ModelLock {
     fn assert_unused(&self);
 }
 
-/// A lock shared by two nodes, a root and a debtor. Clones refer to the same pair.
+/// A lock shared by two nodes: a root, which lends credit, and a debtor, which borrows it. Clones
+/// refer to the same pair.
 ///
-/// Messages are delivered only when the model requests it, so the model controls which messages are
-/// in flight while threads race. Only one thread may deliver messages at a time, because a session
-/// has a single driver.
+/// Messages are delivered only when the model asks for delivery, so the model controls which
+/// messages are in flight while threads race. Only one thread may deliver messages at a time,
+/// because a real session is driven by a single task.
 pub trait ModelPair: Clone + Send + Sync + 'static {
     /// The lock type on both nodes.
     type Lock: ModelLock;
@@ -142,7 +143,8 @@ pub(crate) fn settle(carry: impl Fn() -> usize) {
     assert!(is_quiet, "the nodes never stop exchanging messages");
 }
 
-/// An upper bound on the messages in any model. Exceeding it indicates an endless exchange.
+/// An upper bound on the number of messages in any model. Exceeding it indicates an endless
+/// exchange.
 pub(crate) const MESSAGES_MAX: usize = 64;
 
 /// The mode type of a pair's lock.

@@ -73,8 +73,8 @@ pub fn downgrades<L: Converts>() -> Vec<[L::Mode; 3]> {
     downgrades
 }
 
-/// Returns a triple of the mode with the most conflicts. If some mode allows two holders but not
-/// three, also returns a triple of that mode.
+/// Returns the cases in which three threads use the same mode. The first case uses the mode with
+/// the most conflicts. If some mode allows two holders but not three, a second case uses that mode.
 #[must_use]
 pub fn three_alike<L: ModelLock>() -> Vec<[L::Mode; 3]> {
     let (strongest, _) = extremes::<L>();

@@ -1,4 +1,4 @@
-//! A domain with one resource type, on a fake host.
+//! A test node, which consists of a domain with one resource type and a fake host.
 //!
 //! The host's clock advances only when the model sets it. Sessions are queues that only the model
 //! drains.
@@ -17,13 +17,13 @@ use rm_core::time::Time;
 use crate::by_hand::ByHand;
 use crate::subject::{CreditOf, LevelOf, Subject};
 
-/// The handle type for a subject's resource.
+/// The handle type of the resource under test.
 pub type HandleOf<S> = Handle<<S as Subject>::Type>;
 
-/// The hold type for a subject's resource.
+/// The type of a hold on the resource under test.
 pub type HeldOf<S> = Held<<S as Subject>::Type, HandleOf<S>>;
 
-/// The request future for a subject's resource.
+/// The future type of a request for the resource under test.
 pub type AcquireOf<S> = Acquire<<S as Subject>::Type, HandleOf<S>>;
 
 /// A node on a fake host. Clones refer to the same node.
@@ -81,7 +81,7 @@ impl<S: Subject> Node<S> {
     ///
     /// # Panics
     ///
-    /// Panics if the subject's key is not a valid resource name.
+    /// Panics if `Subject::KEY` is not a valid resource name.
     #[must_use]
     pub fn handle(&self) -> HandleOf<S> {
         let key = ResourceKey::new(S::KEY.as_bytes())
@@ -99,7 +99,7 @@ impl<S: Subject> Node<S> {
         ByHand::new(Acquire::new(handle, ask))
     }
 
-    /// Checks the invariants of the resource's ledger, then calls `f` with its owner.
+    /// Checks the invariants of the resource's ledger, then calls `f` with the resource's `Owner`.
     ///
     /// # Panics
     ///
@@ -123,7 +123,7 @@ impl<S: Subject> Node<S> {
     }
 }
 
-/// Builds a request with the level and fast path of `mode`.
+/// Builds a request for `mode`, with the amount of credit and the fast path that the mode uses.
 pub(crate) fn ask<S: Subject>(mode: S::Mode, capital: &CreditOf<S>) -> Ask<LevelOf<S>> {
     Ask {
         door: S::fast_path(mode),

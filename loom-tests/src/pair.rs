@@ -1,8 +1,8 @@
 //! A root and a debtor connected by message queues.
 //!
-//! Messages are delivered only when the model requests it, so the model controls which messages are
-//! in flight while threads race. Only one thread may deliver messages at a time, because a session
-//! has a single driver and preserves message order.
+//! Messages are delivered only when the model asks for delivery, so the model controls which
+//! messages are in flight while threads race. Only one thread may deliver messages at a time,
+//! because a real session is driven by a single task and preserves message order.
 
 use core::task::Poll;
 use std::sync::Arc;
@@ -18,9 +18,9 @@ use crate::lock::{MESSAGES_MAX, ModelPair, settle};
 use crate::node::{AcquireOf, HeldOf, Node};
 use crate::subject::Subject;
 
-/// The root's peer ID on the debtor.
+/// The peer ID by which the debtor knows the root.
 pub const ROOT: PeerId = PeerId(1);
-/// The debtor's peer ID on the root.
+/// The peer ID by which the root knows the debtor.
 pub const DEBTOR: PeerId = PeerId(2);
 /// The time at which the debtor's lease expires unless it is extended.
 pub const LEASE_END: Time = Time::from_nanos(1_000);

@@ -1,4 +1,4 @@
-//! The read-write lock as a model subject.
+//! Descriptions of the read-write lock as a `Subject`, so that the generic models can test it.
 
 use rm_core::runtime::FastPath;
 use rm_rwlock::{Mode, Read, RwCredit, RwLock, RwLockType, Write};
@@ -11,7 +11,7 @@ use crate::subject::Subject;
 /// The number of shares per lock, kept small so that traces are readable.
 const SHARES: u64 = 4;
 
-/// The subject for read-write locks without the fast path.
+/// The read-write lock under test, with the fast path disabled.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "a marker type")]
 pub struct Rw;
@@ -47,7 +47,7 @@ impl Subject for Rw {
     }
 }
 
-/// The subject for read-write locks whose readers and writers take the fast path, as they do in
+/// The read-write lock under test, with readers and writers taking the fast path as they do in
 /// applications.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "a marker type")]
@@ -70,7 +70,7 @@ impl Subject for FastPathRw {
         Rw::level(mode, capital)
     }
 
-    // Supports subjects that delegate to this one through the old method name.
+    // The former name of `fast_path`, kept for `Subject` implementations that delegate to it.
     fn door(mode: RwMode) -> Option<FastPath> {
         Self::fast_path(mode)
     }
@@ -93,7 +93,7 @@ pub type RwPair = Pair<Rw>;
 /// A hold on a read-write lock.
 pub type RwHeld = HeldOf<Rw>;
 
-/// An RW lock at its root.
+/// A read-write lock on a single root node.
 pub type RwLocal = Local<Rw>;
 
 impl Node<Rw> {

@@ -1,4 +1,5 @@
-//! The subject of a model: a resource type and the requests to test it with.
+//! The `Subject` trait, which tells the models which resource type to test and which requests to
+//! make.
 
 use core::fmt;
 
@@ -7,9 +8,9 @@ use rm_core::runtime::FastPath;
 
 /// A resource type together with the request modes to test it with.
 ///
-/// Choose a small capital and the smallest set of modes that behave differently, usually two or
-/// three. Bugs that occur with many modes also occur with few, and each extra mode multiplies the
-/// number of cases.
+/// Choose a small capital (total credit) and the smallest set of modes that behave differently,
+/// usually two or three. Bugs that occur with many modes also occur with few, and each extra mode
+/// multiplies the number of cases.
 pub trait Subject: Clone + fmt::Debug + Send + Sync + 'static {
     /// The resource type under test.
     type Type: ResourceType;
@@ -26,7 +27,8 @@ pub trait Subject: Clone + fmt::Debug + Send + Sync + 'static {
     /// Returns the resource type to register on each node.
     fn resource_type() -> Self::Type;
 
-    /// Returns the level to request for `mode` on a resource with the given capital.
+    /// Returns the amount of credit to request for `mode`. `capital` is the resource's total
+    /// credit.
     fn level(mode: Self::Mode, capital: &CreditOf<Self>) -> LevelOf<Self>;
 
     /// Returns the fast path for requests in `mode`. The default is `None`.
@@ -34,23 +36,23 @@ pub trait Subject: Clone + fmt::Debug + Send + Sync + 'static {
         Self::door(mode)
     }
 
-    /// The former name of [`fast_path`](Self::fast_path), for subjects that implement it.
+    /// The former name of [`fast_path`](Self::fast_path), kept for existing implementations.
     #[doc(hidden)]
     fn door(mode: Self::Mode) -> Option<FastPath> {
         let _ = mode;
         None
     }
 
-    /// Returns `true` if a hold can convert from `from` to `to`. By default, any two distinct modes
-    /// are convertible, unless `from` uses the shared fast path, where local holders share one
-    /// hold.
+    /// Returns `true` if a hold can convert from mode `from` to mode `to`. By default, any two
+    /// distinct modes are convertible. The exception is a `from` mode that uses the shared fast
+    /// path, because all its local holders share one hold.
     fn has_conversion(from: Self::Mode, to: Self::Mode) -> bool {
         from != to && Self::fast_path(from) != Some(FastPath::Shared)
     }
 }
 
-/// The credit type of a subject.
+/// The credit type of the resource under test.
 pub type CreditOf<S> = <<S as Subject>::Type as ResourceType>::Credit;
 
-/// The request level type of a subject.
+/// The type that expresses a requested amount of the resource under test.
 pub type LevelOf<S> = <<S as Subject>::Type as ResourceType>::Level;

@@ -1,4 +1,5 @@
-//! Test suites, which run each scenario as one test over all cases that apply to a type.
+//! Test suites. Each scenario becomes one test, which runs on all cases that apply to the lock
+//! type.
 //!
 //! The [`models!`](crate::models) macro generates tests that call the functions in this module.
 //! Each function runs one model and takes the name of the calling test.
@@ -164,8 +165,8 @@ pub fn hand_over_to_two<L: ModelLock>(name: &str) {
     });
 }
 
-/// Checks that canceling a queued request unblocks a later request that is compatible with the
-/// holder.
+/// Checks that canceling a queued request unblocks a later request, provided that the later request
+/// is compatible with the holder.
 pub fn cancel_while_queued<L: ModelLock>(name: &str) {
     check_each(
         name,
@@ -305,7 +306,7 @@ pub fn recall_races_release<P: ModelPair>(name: &str) {
     );
 }
 
-/// Races a debtor's want against a release on the root.
+/// Races a debtor's request for credit against a release on the root.
 pub fn want_races_release<P: ModelPair>(name: &str) {
     check_each(
         name,

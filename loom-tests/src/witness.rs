@@ -27,8 +27,8 @@ pub struct Witness<L: ModelLock> {
 struct Visit<M> {
     mode: M,
     is_over: bool,
-    /// Written by this visit and read by later ones. The witness itself does not synchronize these
-    /// accesses.
+    /// A cell that this visit writes and later visits read, so that loom can detect missing
+    /// synchronization. The witness itself does not synchronize these accesses.
     trace: UnsafeCell<()>,
 }
 
@@ -52,12 +52,12 @@ impl<L: ModelLock> Witness<L> {
         let index = self.enter(mode);
         #[cfg(rm_loom)]
         tracing::trace!(?mode, "visit");
-        // Relaxed: only the lock under test may order these accesses.
+        // Use relaxed ordering, so that only the lock under test synchronizes the threads.
         self.steps.fetch_add(1, Ordering::Relaxed);
         self.visits()[index].is_over = true;
     }
 
-    /// Returns the number of visits so far.
+    /// Returns how many times the critical section has been entered.
     pub fn visited(&self) -> usize {
         self.visits().len()
     }

@@ -1,4 +1,4 @@
-//! Conversion of a guard from one mode to another.
+//! Mode conversion for held locks.
 
 use core::fmt;
 use core::future::Future;
@@ -48,8 +48,8 @@ impl<'a, R: ResourceRef<DlmType>> Convert<'a, R> {
         self.timeout(deadline.saturating_duration_since(Instant::now()))
     }
 
-    /// Adds the guard to a lock transaction, unless it was acquired as part of one. A conversion
-    /// waits on behalf of its guard's transaction.
+    /// Adds the guard to a lock transaction, unless the guard was acquired as part of one. Deadlock
+    /// detection then treats the conversion as a wait by that transaction.
     pub fn transaction(mut self, of: &Transaction) -> Self {
         self.change.set_transaction(of);
         self

@@ -7,11 +7,11 @@
 //!
 //! # Durability
 //!
-//! Counters live in memory. They survive a clean restart or a drain of their server. If a server
-//! crashes, or a node is lost while it has the credit, calls fail with [`CounterError::Doubtful`]
-//! until [`set`](Counter::set), [`at_least`](Counter::at_least) or [`delete`](Counter::delete) is
-//! called. A crashed server also forgets which names were in use, so new names fail in the same
-//! way.
+//! Counters live in memory. They survive if their server is restarted cleanly or drained. If a
+//! server crashes, or a node is lost while it has the credit, calls fail with
+//! [`CounterError::Doubtful`] until [`set`](Counter::set), [`at_least`](Counter::at_least) or
+//! [`delete`](Counter::delete) is called. A crashed server also forgets which names were in use, so
+//! new names fail in the same way.
 //!
 //! For a number that survives crashes, use the `add` step of an object transaction, or a
 //! [`Sequence`](rm_types::Sequence) if gaps are acceptable.
@@ -348,8 +348,8 @@ impl Counter {
 
     /// Raises the counter to at least `number` and returns the resulting value.
     ///
-    /// This also clears the possibly stale state. The caller thereby asserts that the counter never
-    /// exceeded the larger of `number` and its last known value.
+    /// This also clears the possibly stale state. By calling this method, you assert that the
+    /// counter never exceeded the larger of `number` and its last known value.
     ///
     /// # Errors
     ///
@@ -375,7 +375,7 @@ impl Counter {
         resource.map(|resource| resource.key().as_bytes())
     }
 
-    /// Returns the underlying resource, for example to inspect its ledger.
+    /// Returns the underlying resource, for example to inspect its credit accounting.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<CounterType>> {
         self.resource.as_ref().ok()
@@ -415,7 +415,7 @@ impl Counter {
         Ok(())
     }
 
-    /// Returns the counter's value as seen through the hold `pen`.
+    /// Returns the counter's current number. `pen` is the caller's hold on the counter's credit.
     fn known(&self, pen: &Pen<'_>) -> Result<u128, CounterError> {
         let value = pen.value().map_err(AcquireError::SessionLost)?;
         self.number_in(value.as_deref())

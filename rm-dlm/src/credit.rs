@@ -25,8 +25,8 @@ use crate::mode::{Mode, PROTECTED_READ};
 pub struct Shares {
     /// Shares of pool A. Every mode except NL takes at least one.
     pub a: u64,
-    /// Shares of pool B, which has a compatibility class. CW and PR take one share, and PW and EX
-    /// take all of them.
+    /// Shares of pool B, whose holders must all be in the same compatibility class. CW and PR take
+    /// one share, and PW and EX take all of them.
     pub b: u64,
 }
 
@@ -92,8 +92,8 @@ impl Credit for Shares {
         }
     }
 
-    /// Returns `true` if the two amounts together exceed the capital. Ignores compatibility
-    /// classes.
+    /// Returns `true` if the two amounts together exceed the lock's total credit. Ignores
+    /// compatibility classes.
     fn conflicts(&self, other: &Self, capital: &Self) -> bool {
         let fits = self.join(other).is_some_and(|both| capital.covers(&both));
         !self.is_empty() && !other.is_empty() && !fits
@@ -127,7 +127,8 @@ fn read(bytes: &[u8]) -> Result<(Shares, &[u8]), Malformed> {
     Ok((Shares { a, b }, rest))
 }
 
-/// A request level, which consists of shares and an optional compatibility class for pool B.
+/// The amount of credit that a request asks for. It consists of shares and an optional
+/// compatibility class for pool B.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Level {
     shares: Shares,
@@ -202,9 +203,9 @@ pub struct DlmType {
 
 impl DlmType {
     /// Creates a type with the given number of shares in each pool, which limits the number of
-    /// concurrent holders. All nodes must use the same capital.
+    /// concurrent holders. All nodes must use the same numbers.
     ///
-    /// Intended for tests, where a small capital reduces the state space.
+    /// Intended for tests, where few shares reduce the state space.
     #[must_use]
     pub const fn with_shares(capital: Shares) -> Self {
         Self { capital }
@@ -246,8 +247,9 @@ impl ResourceType for DlmType {
         self.capital
     }
 
-    /// Only PW and EX conflict with themselves, and changing the compatibility class of B requires
-    /// all of B.
+    /// Returns `true` if the loan includes enough shares for PW or EX, the only modes that conflict
+    /// with themselves. This also covers changing pool B's compatibility class, which requires all
+    /// of B.
     fn may_tick(loan: &Shares, capital: &Shares) -> bool {
         loan.conflicts(loan, capital)
     }

@@ -6,7 +6,7 @@ use rm_core::runtime::Domain;
 use crate::counter::CounterType;
 use crate::credit::DlmType;
 
-/// Returns a domain that is the root of every lock and counter.
+/// Returns a standalone domain that grants every lock and counter itself.
 #[must_use]
 pub fn domain() -> Domain {
     let domain = rm_core::doc::domain().with_type(DlmType::default());

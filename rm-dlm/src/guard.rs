@@ -1,4 +1,4 @@
-//! Guards, which hold a lock in one mode until they are dropped or lost.
+//! Lock guards. A guard holds a lock in one mode until the guard is dropped or the lock is lost.
 
 use core::future::Future;
 use core::pin::Pin;
@@ -140,8 +140,8 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
             self.mode = to;
             return Ok(());
         }
-        // The remaining share of B needs the new mode's compatibility class. That requires a
-        // conversion, but no other holder can block it.
+        // The remaining share of pool B must switch to the new mode's compatibility class. That
+        // requires a conversion, but no other holder can block it.
         let mut convert = self.try_convert(to);
         let mut cx = Context::from_waker(Waker::noop());
         match Pin::new(&mut convert).poll(&mut cx) {
@@ -209,7 +209,8 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         self.held.known_value().map_err(AcquireError::SessionLost)
     }
 
-    /// Reads the value by briefly acquiring one share of B in the compatibility class of `mode`.
+    /// Reads the value by briefly acquiring one share of pool B in the compatibility class of
+    /// `mode`.
     async fn peek_value(&self, mode: Mode) -> Result<Option<Arc<Value>>, AcquireError> {
         let any = Level::new(Shares { a: 0, b: 1 }, mode.compatibility_class());
         let resource: &Resource<DlmType> = self.held.resource();
@@ -256,13 +257,13 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
     }
 
     /// Returns how long the guard stays valid if its lease is not renewed. Returns zero if the
-    /// guard was lost, and `None` in the root's own process, where there is no lease.
+    /// guard was lost, and `None` in the server's own process, where there is no lease.
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {
         self.held.valid_for()
     }
 
-    /// Returns `true` if this node knows of a request that this guard blocks.
+    /// Returns `true` if this guard is known to be blocking another request.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
         self.held.is_wanted()

@@ -115,7 +115,7 @@ impl DlmLock {
         resource.map(|resource| resource.key().as_bytes())
     }
 
-    /// Returns the underlying resource, for example to inspect its ledger.
+    /// Returns the underlying resource, for example to inspect its credit accounting.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<DlmType>> {
         self.resource.as_ref().ok()

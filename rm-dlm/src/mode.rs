@@ -91,7 +91,7 @@ impl Mode {
         !matches!(self, Self::Nl | Self::Cr)
     }
 
-    /// Returns the shares of `capital` that this mode takes.
+    /// Returns the shares that this mode takes. `capital` is the lock's total credit.
     #[must_use]
     pub const fn shares(self, capital: &Shares) -> Shares {
         match self {
@@ -119,13 +119,13 @@ impl Mode {
         self.compatibility_class()
     }
 
-    /// Returns the mode that requests exactly `level`, if there is one.
+    /// Returns the mode that requests exactly the credit in `level`, if there is one.
     pub(crate) fn of(level: &Level, capital: &Shares) -> Option<Self> {
         let mut all = Self::ALL.into_iter();
         all.find(|mode| mode.level(capital) == *level)
     }
 
-    /// Returns the request level for this mode, given the lock's capital.
+    /// Returns the amount of credit that this mode requests. `capital` is the lock's total credit.
     #[must_use]
     pub const fn level(self, capital: &Shares) -> Level {
         Level::new(self.shares(capital), self.compatibility_class())
@@ -161,8 +161,8 @@ mod tests {
     use crate::credit::DlmType;
     use rm_core::credit::Credit as _;
 
-    /// Two modes are compatible if the capital covers both and their compatibility classes do not
-    /// differ.
+    /// Two modes are compatible if there are enough shares for both, and they are not in different
+    /// compatibility classes.
     #[test]
     fn share_arithmetic_matches_classic_compatibility_table() {
         let capital = DlmType::default().shares();

@@ -26,10 +26,11 @@ pub const SOCKET_VARIABLE: &str = "RM_DLM_SOCKET";
 
 /// The packet with which a process asks to be killed when the locks of a connection are lost.
 ///
-/// The process sends it on the socket for calls, with two descriptors: a socket for the [`Answer`],
-/// and a kill switch. The answer has its own socket because a parent or a child may be waiting for
-/// another answer on the shared one. Send this only to an agent that reports [`ACCEPTS_REGISTER`],
-/// because other agents close the connection.
+/// The process sends this packet on the call socket, with two descriptors: a socket for the
+/// [`Answer`], and a kill switch through which the agent can kill the process. The answer has its
+/// own socket because a parent or child process may be waiting for another answer on the shared
+/// one. Send this only to an agent that reports [`ACCEPTS_REGISTER`], because other agents close
+/// the connection.
 pub const REGISTER: &[u8] = &[9];
 /// The bit in the result of [`Request::Attach`] that is set if the agent accepts [`REGISTER`].
 pub const ACCEPTS_REGISTER: u64 = 1;
@@ -401,7 +402,8 @@ mod tests {
             assert_eq!(Request::decode(&packet[..len]), None, "{len} bytes");
         }
         assert_eq!(Request::decode(&[&packet[..], &[0]].concat()), None);
-        // The name's length follows the request type, flags, mode and lock ID.
+        // Byte 13 is the length of the name. It comes after the request type, flags, mode and lock
+        // ID.
         let mut wrong = packet;
         wrong[13] = 65;
         assert_eq!(Request::decode(&wrong), None);

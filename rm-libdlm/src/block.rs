@@ -51,8 +51,8 @@ impl Lksb {
     }
 }
 
-/// A sentinel address that means "no status block". Zero cannot be used, because the daemon
-/// interprets it as the previous call's block.
+/// A sentinel address that means "no status block". Zero cannot be used, because the daemon takes
+/// it to mean "reuse the previous call's block".
 pub(crate) const NO_BLOCK: u64 = 1;
 
 /// An optional pointer to a status block.
@@ -147,7 +147,8 @@ impl StatusBlock {
             let mut bytes = [0; VALUE_BYTES];
             let value = notice.value.as_slice();
             bytes[..value.len()].copy_from_slice(value);
-            // SAFETY: the daemon sends a value only for calls that use it: see `value`.
+            // SAFETY: the daemon sends a value only for calls that use the value block, and those
+            // calls must supply a 32-byte buffer (see `value`).
             unsafe { buffer.cast::<[u8; VALUE_BYTES]>().write_unaligned(bytes) }
         }
         // Order the writes for programs that poll the status without a lock.
@@ -156,12 +157,12 @@ impl StatusBlock {
     }
 }
 
-/// Converts a program's pointer to the integer that the daemon stores.
+/// Converts a pointer from the C program to the integer that the daemon stores.
 pub(crate) fn address(of: *const c_void) -> u64 {
     of.expose_provenance() as u64
 }
 
-/// A program's callback and its argument.
+/// A callback of the C program, and its argument.
 #[derive(Debug)]
 pub(crate) struct Routine {
     code: u64,

@@ -14,14 +14,14 @@ use crate::handles;
 use crate::packet::{Callback, Lock, NAME_MAX, Name, Request, Unlock};
 use crate::space::{EINPROG, EUNLOCK, OpenSpace, PendingStatus};
 
-/// The flags that the library itself interprets.
+/// The flags that this library interprets itself, rather than only passing them to the agent.
 pub(crate) const CANCEL: u32 = 0x2;
 const CONVERT: u32 = 0x4;
 pub(crate) const VALBLK: u32 = 0x8;
 pub(crate) const IVVALBLK: u32 = 0x20;
 const ORPHAN: u32 = 0x4000;
 const FORCEUNLOCK: u32 = 0x2_0000;
-/// Makes a call wait for its outcome. The library implements it, so the agent never sees it.
+/// Makes a call wait for its outcome. This library implements the flag, so the agent never sees it.
 pub(crate) const WAIT: u32 = 0x8000_0000;
 
 /// Converts a result to a C return value, setting `errno` on failure.
@@ -46,7 +46,7 @@ pub(crate) fn handle(opened: Result<usize, Errno>) -> *mut c_void {
     }
 }
 
-/// Returns the lockspace of a handle that this process is about to use.
+/// Returns the lockspace for `handle`, after registering this process with the agent if necessary.
 pub(crate) fn find(handle: *mut c_void) -> Result<Arc<OpenSpace>, Errno> {
     handles::find(handle.addr()).and_then(supervised)
 }
@@ -109,7 +109,7 @@ pub(crate) unsafe fn lock(
     let waits = call.flags & WAIT != 0;
     call.flags &= !WAIT;
     if waits {
-        // As in libdlm, the wait replaces the completion routine.
+        // As in the original libdlm, a blocking call does not run the completion callback.
         call.callback.completion = 0;
         space.prepare_to_wait()?;
     }
@@ -165,8 +165,8 @@ pub(crate) unsafe fn unlock(
     }
     let is_plain = flags & (CANCEL | FORCEUNLOCK) == 0;
     let mut own = Lksb::of(number);
-    // A blocking unlock needs a status block. A cancel or forced unlock uses the block of the call
-    // that it interrupts.
+    // A blocking unlock needs a status block. A cancel or forced unlock does not, because it uses
+    // the block of the call that it interrupts.
     let lksb = if lksb.is_null() && is_plain && waits {
         (&raw mut own).cast()
     } else {
@@ -209,7 +209,8 @@ pub(crate) unsafe fn unlock(
     } else if flags & CANCEL != 0 {
         wait(&space, block, &[EINPROG])
     } else {
-        // An unread grant may arrive first.
+        // Also wait through status 0, because an earlier grant may be delivered before the unlock
+        // completes.
         wait(&space, block, &[EINPROG, 0])
     }
 }

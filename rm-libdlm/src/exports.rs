@@ -30,11 +30,11 @@ use crate::space::EUNLOCK;
 
 /// Makes creating a lockspace fail if it already exists.
 const NEWEXCL: u32 = 0x8;
-/// The other lockspace flags (`NODIR`, `TIMEWARN` and `FS`), which only tune the kernel's
-/// internals.
+/// The other lockspace flags (`NODIR`, `TIMEWARN` and `FS`). They only tune the kernel's lock
+/// manager, so they are accepted and ignored.
 const KERNEL_TUNING: u32 = 0x7;
-/// The kernel interface version reported to programs. It is not 6.0.1, for which LVM enables a bug
-/// workaround.
+/// The kernel interface version reported to programs. Version 6.0.1 is avoided, because it makes
+/// LVM enable a bug workaround.
 const KERNEL: [u32; 3] = [6, 0, 2];
 
 /// Requests a lock asynchronously.
@@ -133,7 +133,8 @@ pub unsafe extern "C" fn dlm_ls_unlock_wait(
 /// Cancels a request that the program has found to be deadlocked.
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_ls_deadlock_cancel(ls: *mut c_void, lkid: u32, flags: u32) -> c_int {
-    // A canceled request never writes the value block, so the flags for it change nothing.
+    // A canceled request never writes the value block, so the value block flags are accepted but
+    // have no effect.
     if flags & !(CANCEL | VALBLK | IVVALBLK) != 0 {
         return answer(Err(Errno::INVAL));
     }
@@ -225,7 +226,8 @@ pub unsafe extern "C" fn dlm_release_lockspace(
         Ok(Request::Leave(Leave { is_forced, name }))
     });
     let left = leave.and_then(|leave| match handles::find(ls.addr()) {
-        // On the shared connection, the request would also release the other process's locks.
+        // A parent or child process shares this connection, and leaving through it would also
+        // release that process's locks. Use a new connection instead.
         Ok(space) if handles::is_shared(ls.addr()) => {
             let path = space.path().to_owned();
             drop(space);

@@ -1,9 +1,9 @@
-//! The table of open lockspaces, and what happens to it in a forked child.
+//! The table of open lockspaces, including fork handling.
 //!
-//! A child inherits the sockets of every open lockspace and may keep using them, as it may with the
-//! kernel's lock manager. It does not inherit the threads that used them, so their mutexes may be
-//! locked forever. The child's first call therefore replaces each inherited [`OpenSpace`] with a
-//! new one for the same sockets.
+//! A forked child inherits the sockets of every open lockspace and may keep using them, as it can
+//! with the kernel's lock manager. The child does not inherit the parent's other threads, so any
+//! mutex that they held stays locked forever. The child's first call therefore replaces each
+//! inherited [`OpenSpace`] with a new one for the same sockets.
 
 #![expect(unsafe_code, reason = "fork handlers and inherited descriptors")]
 
@@ -23,7 +23,8 @@ use crate::space::OpenSpace;
 /// The name of the lockspace used by functions that take no handle.
 const DEFAULT: &[u8] = b"default";
 
-/// Never locked during a call to the agent, because `fork` waits for this mutex.
+/// The table of open lockspaces. It is never locked during a call to the agent, because `fork`
+/// waits for this mutex.
 static OPEN: Mutex<Handles> = Mutex::new(Handles {
     process: None,
     last: 0,
@@ -33,7 +34,7 @@ static OPEN: Mutex<Handles> = Mutex::new(Handles {
 });
 
 thread_local! {
-    /// The guard of [`OPEN`] while this thread forks.
+    /// Holds the mutex guard of [`OPEN`] while this thread is forking.
     static FORKING: RefCell<Option<MutexGuard<'static, Handles>>> = const { RefCell::new(None) };
 }
 
@@ -43,7 +44,8 @@ struct Handles {
     /// The process that created the entries of `spaces`.
     process: Option<Pid>,
     last: usize,
-    /// Handles up to this one may also be open in another process.
+    /// The last handle issued before the most recent fork. Handles up to this one may also be open
+    /// in another process.
     last_before_fork: usize,
     default: Option<usize>,
     spaces: BTreeMap<usize, Arc<OpenSpace>>,
@@ -54,8 +56,9 @@ impl Handles {
     fn inherit(&mut self) {
         self.last_before_fork = self.last;
         for space in self.spaces.values_mut() {
-            // SAFETY: the descriptors stay open while their lockspace is in the table. Their
-            // former owner is leaked below and cannot be closed, so it never closes them.
+            // SAFETY: the descriptors stay open while their lockspace is in the table. The
+            // `OpenSpace` that owned them is leaked below and becomes unreachable, so it never
+            // closes them.
             let sockets = space.fds().map(|fd| unsafe { OwnedFd::from_raw_fd(fd) });
             let own = space.inherit(sockets);
             mem::forget(mem::replace(space, Arc::new(own)));
@@ -69,7 +72,8 @@ fn lock_table() -> MutexGuard<'static, Handles> {
 
 /// Locks the table, and makes sure that its entries belong to this process.
 fn handles() -> MutexGuard<'static, Handles> {
-    // Not a `Once`, which a fork could leave running forever. Relaxed: it publishes nothing.
+    // Use a flag, because a `Once` could stay locked forever after a fork. Relaxed ordering is
+    // enough, because the flag publishes no data.
     static HAS_FORK_HANDLERS: AtomicBool = AtomicBool::new(false);
     if !HAS_FORK_HANDLERS.swap(true, Ordering::Relaxed) {
         // SAFETY: the handlers take no arguments and do not unwind. The C library removes them if
@@ -96,12 +100,14 @@ extern "C" fn in_parent() {
 
 extern "C" fn in_child() {
     if let Ok(Some(mut handles)) = FORKING.try_with(RefCell::take) {
-        // In a new PID namespace, the child may have the same ID as its parent.
+        // Clear the ID explicitly, because a child in a new PID namespace may have the same ID as
+        // its parent.
         handles.process = None;
     }
 }
 
-/// Opens a lockspace and returns its handle. `how` is as in [`crate::packet::Open`].
+/// Opens a lockspace and returns its handle. `how` is the open mode described in
+/// [`crate::packet::Open`].
 pub(crate) fn open(name: &[u8], how: u32) -> Result<usize, Errno> {
     let space = Arc::new(OpenSpace::open(name, how)?);
     let mut handles = handles();
@@ -135,7 +141,7 @@ pub(crate) fn close_default() -> Result<(), Errno> {
     default.map_or(Ok(()), close)
 }
 
-/// Returns the lockspace of a handle.
+/// Returns the lockspace that `handle` refers to.
 pub(crate) fn find(handle: usize) -> Result<Arc<OpenSpace>, Errno> {
     let space = handles().spaces.get(&handle).cloned();
     space.ok_or(Errno::NOTCONN)
@@ -144,7 +150,8 @@ pub(crate) fn find(handle: usize) -> Result<Arc<OpenSpace>, Errno> {
 /// Returns the lockspace whose notices arrive on `fd`.
 pub(crate) fn find_by_notices(fd: RawFd) -> Result<Arc<OpenSpace>, Errno> {
     let handles = handles();
-    // Newest first: a child that closed all inherited descriptors reuses their numbers.
+    // Search the newest first, because a child that closed its inherited descriptors may have
+    // reused their numbers.
     let mut spaces = handles.spaces.values().rev();
     let found = spaces.find(|space| space.fd() == fd);
     found.cloned().ok_or(Errno::BADF)

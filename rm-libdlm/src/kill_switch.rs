@@ -1,8 +1,10 @@
-//! A descriptor with which an unprivileged agent can kill this process when its locks are lost.
+//! A kill switch, which lets an unprivileged agent kill this process when the process loses its
+//! locks.
 //!
-//! The kernel sends `SIGKILL` when a datagram arrives on one end of a socket pair, and checks the
-//! permissions of the process that set this up. The agent gets the other end. Closing either end
-//! sends no signal, so the process survives an agent that exits.
+//! The switch is a socket pair. This process configures one end so that the kernel sends it
+//! `SIGKILL` when a datagram arrives, and gives the other end to the agent. The kernel checks this
+//! process's permissions, not the agent's. Closing either end sends no signal, so the process
+//! survives if the agent exits.
 
 #![expect(unsafe_code, reason = "rustix does not wrap these fcntl commands")]
 
@@ -16,7 +18,7 @@ use rustix::process::getpid;
 /// The `fcntl` command that selects the signal for `O_ASYNC`. The `libc` crate does not define it.
 const F_SETSIG: c_int = 10;
 
-/// Returns the end that this process keeps open, and the end for the agent.
+/// Creates a kill switch. Returns the end that this process keeps open, and the end for the agent.
 pub(crate) fn create() -> Result<(OwnedFd, OwnedFd), Errno> {
     let flags = SocketFlags::CLOEXEC;
     let (own, agents) = socketpair(AddressFamily::UNIX, SocketType::DGRAM, flags, None)?;

@@ -35,15 +35,16 @@ pub(crate) struct OpenSpace {
     /// The path of the agent's socket.
     path: PathBuf,
     process: Pid,
-    /// Whether another process opened the lockspace.
+    /// Whether the lockspace was opened by an ancestor process and inherited through `fork`.
     is_inherited: bool,
     /// Whether the agent accepts [`REGISTER`].
     can_register: bool,
-    /// Written only while `calls` is locked.
+    /// Whether this process has registered with the agent. Written only while `calls` is locked.
     is_registered: AtomicBool,
-    /// `None` after the lockspace was closed.
+    /// The call socket, or `None` after the lockspace was closed.
     calls: Mutex<Option<CallSocket>>,
-    /// The descriptor in `calls`, for a forked child, which cannot lock that mutex.
+    /// A copy of the descriptor in `calls`. A forked child uses it because it cannot safely lock
+    /// that mutex.
     calls_fd: RawFd,
     notices: OwnedFd,
     /// Guards access to status blocks. It is held for a whole call, so that a completion cannot be
@@ -55,7 +56,8 @@ pub(crate) struct OpenSpace {
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// The socket for calls. The agent releases the locks when the last process closes it.
+/// The socket on which calls are sent to the agent. The agent releases the locks when the last
+/// process closes this socket.
 #[derive(Debug)]
 struct CallSocket {
     socket: OwnedFd,
@@ -63,16 +65,18 @@ struct CallSocket {
     kill_switch: Option<OwnedFd>,
 }
 
-/// The right to read notices, held by one thread at a time.
+/// Tracks which thread may read notices. Only one thread reads at a time.
 #[derive(Debug, Default)]
 struct ReadTurn {
     is_taken: bool,
     /// The dispatch thread, if the program started one. Only that thread then reads notices, so
     /// callbacks run sequentially.
     dispatcher: Option<ThreadId>,
-    /// Whether notices have ended, because the daemon disconnected or the lockspace was closed.
+    /// Whether no more notices will arrive, because the daemon disconnected or the lockspace was
+    /// closed.
     is_over: bool,
-    /// An event that wakes the reader when the lockspace is closed. Created by the first wait.
+    /// An `eventfd` that wakes the reading thread when the lockspace is closed. It is created by
+    /// the first wait.
     closed: Option<Arc<OwnedFd>>,
 }
 
@@ -132,7 +136,8 @@ fn register(calls: &OwnedFd) -> Result<OwnedFd, Errno> {
         &[agents_reply.as_fd(), agents_switch.as_fd()],
     )?;
     drop((agents_reply, agents_switch));
-    // A concurrent fork may keep `agents_reply` open, so also watch for a hangup of the agent.
+    // A concurrent fork may keep `agents_reply` open, so also watch the call socket in case the
+    // agent disconnects.
     let mut fds = [
         PollFd::new(&reply, PollFlags::IN),
         PollFd::new(calls, PollFlags::empty()),
@@ -204,7 +209,7 @@ fn status(code: Option<Code>) -> c_int {
 }
 
 impl OpenSpace {
-    /// Opens a lockspace. `how` is as in [`Open`].
+    /// Opens a lockspace. `how` is the open mode described in [`Open`].
     pub(crate) fn open(name: &[u8], how: u32) -> Result<Self, Errno> {
         let name = crate::packet::Name::new(name).ok_or(Errno::NAMETOOLONG)?;
         let path = agent_path();
@@ -222,7 +227,7 @@ impl OpenSpace {
         })
     }
 
-    /// Creates a forked child's state for the `sockets` of this lockspace.
+    /// Creates a fresh copy of this lockspace for a forked child, using the inherited `sockets`.
     pub(crate) fn inherit(&self, sockets: [OwnedFd; 2]) -> Self {
         Self {
             is_inherited: true,
@@ -269,7 +274,7 @@ impl OpenSpace {
         let mut turn = lock(&self.turn);
         turn.is_over = true;
         if let Some(closed) = &turn.closed {
-            // Adding 1 to an event fails only if its counter overflows.
+            // Adding 1 to an `eventfd` fails only if its counter overflows.
             let _ = rustix::io::write(closed, &1_u64.to_ne_bytes());
         }
         drop(turn);
@@ -284,11 +289,11 @@ impl OpenSpace {
         *lock(&self.calls) = None;
     }
 
-    /// Makes sure that the agent will kill this process when the locks are lost.
+    /// Registers this process with the agent, so that the agent can kill it if its locks are lost.
     ///
     /// Only the first successful call in each process contacts the agent.
     pub(crate) fn supervise(&self) -> Result<(), Errno> {
-        // Relaxed: the flag publishes no data.
+        // Relaxed is enough, because the flag publishes no data.
         let is_registered = || self.is_registered.load(Ordering::Relaxed);
         if !self.can_register || is_registered() {
             return Ok(());
@@ -305,7 +310,8 @@ impl OpenSpace {
                 Ok(())
             }
             Err(error) if self.is_inherited => Err(error),
-            // The agent knows the opening process, and refuses its locks if it cannot kill it.
+            // Ignore the failure. The agent already knows the process that opened the lockspace,
+            // and refuses to grant it locks if the agent cannot kill it.
             Err(_) => Ok(()),
         }
     }
@@ -327,8 +333,8 @@ impl OpenSpace {
         self.notices.as_raw_fd()
     }
 
-    /// Allocates the descriptor that a wait needs, so that the wait itself cannot fail for lack of
-    /// one after the agent has accepted a call.
+    /// Creates the `eventfd` that waiting needs. Doing this in advance ensures that a wait cannot
+    /// run out of descriptors after the agent has accepted the call.
     pub(crate) fn prepare_to_wait(&self) -> Result<(), Errno> {
         lock(&self.turn).closed_event().map(drop)
     }

@@ -1,4 +1,4 @@
-//! Tracking of commit decisions whose write reported a failure but may still have reached the disk.
+//! Tracking of in-doubt commits, where the disk write reported a failure but may have succeeded.
 
 use std::collections::BTreeSet;
 
@@ -9,13 +9,14 @@ use crate::message::Say;
 ///
 /// After a failed write, storage shows the old state, but the server may find the new state after a
 /// restart. The outcome of these transactions is unknown until the process restarts, or until a
-/// later write is synced and overwrites the failed one. Meanwhile the driver reports no outcome for
-/// them.
+/// later write is synced and overwrites the failed one. Until then, the server reports no outcome
+/// for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct InDoubt(BTreeSet<TransactionId>);
 
 impl InDoubt {
-    /// Records that the write that would commit these transactions failed with an unknown result.
+    /// Records that the write committing these transactions reported a failure, so their outcome is
+    /// unknown.
     pub fn on_failed_write(&mut self, committed: impl IntoIterator<Item = TransactionId>) {
         self.0.extend(committed);
     }
@@ -32,8 +33,8 @@ impl InDoubt {
         self.0.contains(&transaction)
     }
 
-    /// Returns `true` if a server that cannot write may answer the message `say` from its stored
-    /// state.
+    /// Returns `true` if a server that cannot write to its disk may still answer the given message
+    /// from its stored state.
     ///
     /// Answering a participant's query needs no write. However, no query is answered while any
     /// outcome is unknown, because each answer also implies that all earlier attempts have

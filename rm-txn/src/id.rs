@@ -9,7 +9,7 @@ use thiserror::Error;
 /// Maximum length of a key in bytes.
 pub const KEY_BYTES_MAX: usize = 255;
 
-/// The version of an object, which is the version of the last transaction that changed it.
+/// The version of an object. It equals the version of the last transaction that changed the object.
 ///
 /// Versions only increase, even if an object is deleted and created again. Version 0 means that the
 /// object does not exist.
@@ -44,7 +44,7 @@ pub struct TransactionId {
     reason = "each field is part of the wire format"
 )]
 pub struct Attempt {
-    /// The coordinator's incarnation, which increases at each start.
+    /// The coordinator's incarnation number, which increases each time the coordinator starts.
     pub run: u64,
     /// The sequence number within that incarnation.
     pub number: u64,

@@ -23,15 +23,16 @@
 //!
 //! A refused attempt is followed by an *ordered* attempt, which locks one server at a time in the
 //! order of the server IDs and waits in each queue. A transaction therefore waits only for
-//! transactions that wait at a later server or are further ahead in the same queues, so no cycle
-//! can form. At most one attempt per transaction is refused because of a lock conflict.
+//! transactions that are ahead of it, either at a later server or earlier in the same queue. As a
+//! result, no cycle can form. At most one attempt per transaction is refused because of a lock
+//! conflict.
 //!
 //! # Confirmation
 //!
-//! For a fenced transaction, the coordinator asks the client for confirmation after every server
-//! has locked the objects. The client then checks that it still holds its distributed locks. A
-//! later holder of those locks therefore finds the objects locked or already changed, and never
-//! sees them change afterward.
+//! A fenced transaction is one that runs under distributed locks. For such a transaction, the
+//! coordinator asks the client for confirmation after every server has locked the objects. The
+//! client then checks that it still holds its distributed locks. A later holder of those locks
+//! therefore finds the objects locked or already changed, and never sees them change afterward.
 //!
 //! # Examples
 //!

@@ -50,7 +50,7 @@ struct LockRequest {
 /// The holders and waiters that block a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ObjectBlockers<O> {
-    /// The owners that hold one of the requested objects.
+    /// The owners that hold a conflicting lock on one of the requested objects.
     pub(crate) holders: BTreeSet<O>,
     /// Whether another request is queued for one of the requested objects.
     pub(crate) is_queued: bool,

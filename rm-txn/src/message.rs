@@ -1,5 +1,5 @@
-//! The messages between object servers, and the effects that the state machine asks its driver to
-//! execute.
+//! The messages that object servers exchange, and the effects that the state machine returns for
+//! its caller to execute.
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ pub struct Message {
     pub transaction: TransactionId,
     /// The attempt that the message belongs to.
     pub attempt: Attempt,
-    /// In a message from a coordinator, a low-water mark: all of the coordinator's attempts below
-    /// this one have ended at the recipient.
+    /// A low-water mark for attempts. In a message from a coordinator, it means that all of the
+    /// coordinator's earlier attempts have ended at the recipient.
     pub over: Attempt,
     /// The message body.
     pub say: Say,
@@ -41,24 +41,25 @@ pub enum Say {
         /// the lock queues.
         is_in_order: bool,
     },
-    /// The participant has locked the objects and stored the part on disk.
+    /// The participant has locked the objects and stored its part of the transaction on disk.
     Locked {
-        /// An upper bound for the versions of the part's objects.
+        /// An upper bound on the current versions of the objects that the participant locked.
         version: Version,
-        /// The results of the part's `Read` and `Add` steps.
+        /// The results of the participant's `Read` and `Add` steps.
         seen: Vec<Seen>,
     },
-    /// The participant reports that the part is waiting in a lock queue.
+    /// The participant reports that its part of the transaction is waiting in a lock queue.
     Queued {
         /// The blocking transaction, or `None` if the blocker is a reader.
         by: Option<TransactionId>,
     },
-    /// The participant locked nothing, because the part is blocked and may not wait.
+    /// The participant locked nothing, because its part of the transaction is blocked and is not
+    /// allowed to wait.
     Busy {
         /// The blocking transaction, or `None` if the blocker is a reader.
         by: Option<TransactionId>,
     },
-    /// The participant refuses the part.
+    /// The participant refuses its part of the transaction.
     Refused(Refusal),
     /// The coordinator has committed the transaction, and the participant must apply its part.
     Commit {
@@ -74,8 +75,8 @@ pub enum Say {
     Ask,
 }
 
-/// An action that the driver must execute. Effects must be executed in order, and only after all
-/// preceding writes are on disk.
+/// An action that the state machine's caller must execute. Effects must be executed in order, and
+/// only after all preceding writes are on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_enums,
@@ -102,7 +103,8 @@ pub enum Effect {
         token: u64,
         /// The requested objects, or a refusal if their values are too large.
         seen: Result<Vec<Seen>, Refusal>,
-        /// The server's [last deletion](crate::Storage::last_deletion) at the time of the read.
+        /// The version of the server's [last deletion](crate::Storage::last_deletion) at the time
+        /// of the read.
         last_deletion: Version,
     },
     /// Ask the client to confirm an attempt that has locked all of its objects.

@@ -10,8 +10,8 @@ use crate::transaction::{Outcome, Refusal};
 ///
 /// **Size limit.** When the table is full, the refusal with the lowest timestamp is discarded. From
 /// then on, an unknown transaction is executed only if its timestamp is higher than the discarded
-/// one. Discarding by timestamp rather than by arrival keeps the refusals of a client whose clock
-/// is ahead. Discarding those would lock out every client with a correct clock.
+/// one. Evicting by timestamp rather than by arrival order matters if one client's clock is ahead.
+/// Discarding that client's refusals would lock out every client with a correct clock.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Refusals {
     known: BTreeMap<TransactionId, Refusal>,

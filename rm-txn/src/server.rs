@@ -31,7 +31,7 @@ pub use self::view::{PendingView, Role};
 pub struct ObjectServer {
     id: ServerId,
     limits: Limits,
-    /// The number of this server's next attempt as a coordinator.
+    /// The ID of the next attempt that this server will coordinate.
     next: Attempt,
     /// The highest version that any object at this server has ever had.
     version: Version,
@@ -40,11 +40,11 @@ pub struct ObjectServer {
     running: BTreeMap<TransactionId, Running>,
     /// The committed transactions that some participants have not acknowledged yet.
     commits: BTreeMap<Attempt, CommitRecord>,
-    /// The attempts in `running` and `commits`, with one entry for each server at which the attempt
-    /// has not ended yet.
+    /// The unfinished attempts in `running` and `commits`. Each attempt has one entry per server at
+    /// which it has not ended yet.
     open: BTreeSet<(ServerId, Attempt)>,
-    /// The parts of transactions that other servers coordinate, and this server's own parts that
-    /// are committed but not applied yet.
+    /// This server's parts of transactions that other servers coordinate. Also contains its parts
+    /// of its own transactions while they are committed but not yet applied.
     guests: BTreeMap<PartId, Guest>,
     /// An index of the completed parts in `guests`, by coordinator and attempt.
     done: BTreeSet<(ServerId, Attempt, TransactionId)>,
@@ -128,7 +128,7 @@ pub enum Input {
         /// The message.
         message: Message,
     },
-    /// The result of a check that returned [`Checked::Later`].
+    /// The result of a storage check that was deferred with [`Checked::Later`].
     Checked {
         /// The part that was checked.
         id: PartId,
@@ -142,7 +142,7 @@ pub enum Input {
     Applied(PartId),
 }
 
-/// A message that must be resent until it is answered.
+/// Identifies a message that must be resent until it is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[expect(clippy::exhaustive_enums, reason = "a driver only passes it back")]
 pub enum Reminder {
@@ -154,7 +154,7 @@ pub enum Reminder {
     Ask(PartId, Attempt),
 }
 
-/// An owner of object locks, which is either a transaction's part or a read.
+/// An owner of object locks, which is either one part of a transaction or a read request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum Locker {
     Part(PartId),
@@ -348,9 +348,9 @@ impl ObjectServer {
         Effect::Send { to, message }
     }
 
-    /// Returns the lowest attempt coordinated here that may still be open at `server`. It is
-    /// tracked per server, so that one unresponsive server does not keep the others from discarding
-    /// their records.
+    /// Returns the oldest of this coordinator's attempts that may still be unfinished at `server`.
+    /// This is tracked per server, so that one unresponsive server does not keep the others from
+    /// discarding their records.
     fn over_at(&self, server: ServerId) -> Attempt {
         let mut open = self.open.range((server, Attempt::default())..);
         let first = open.next().filter(|(to, _)| *to == server);
@@ -376,8 +376,8 @@ impl<S: Storage> ServerTransition<'_, S> {
         self.server.granted.extend(granted);
     }
 
-    /// Processes the parts and reads that hold all of their locks, until the total size of the
-    /// loaded values exceeds the limit.
+    /// Processes the transaction parts and reads that have acquired all of their locks. Stops once
+    /// the total size of the loaded values exceeds the limit.
     fn use_locks(&mut self) {
         while self.loaded.get() <= self.server.limits.read_bytes_max
             && let Some(owner) = self.server.granted.pop()
@@ -425,8 +425,8 @@ impl<S: Storage> ServerTransition<'_, S> {
         .collect()
     }
 
-    /// Evaluates a transaction's part while its objects are locked. Returns the part to store, and
-    /// the values to report.
+    /// Evaluates one part of a transaction while its objects are locked. Returns the part with its
+    /// additions resolved, and the values to report.
     fn evaluate(&self, part: &Arc<Part>) -> Result<(Arc<Part>, Vec<Seen>), Refusal> {
         let reads = part.steps.iter();
         let reads = reads.filter(|step| step.operation == Operation::Read);
@@ -443,8 +443,8 @@ impl<S: Storage> ServerTransition<'_, S> {
         Ok((resolved, seen))
     }
 
-    /// Checks a part's conditions while its objects are locked. Returns `None` if the storage
-    /// reports its result later.
+    /// Checks the conditions of a transaction part while its objects are locked. Returns `None` if
+    /// the storage defers its check.
     fn check(
         &mut self,
         (id, attempt): (PartId, Attempt),

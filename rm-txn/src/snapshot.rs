@@ -11,7 +11,8 @@ use crate::id::Version;
 pub struct ReadRound {
     /// The version of each object. An absent object has version 0.
     pub versions: Vec<Version>,
-    /// The server's [last deletion](crate::Storage::last_deletion), if the server reports it.
+    /// The version of the server's [last deletion](crate::Storage::last_deletion), if the server
+    /// reports it.
     pub last_deletion: Option<Version>,
 }
 

@@ -1,4 +1,4 @@
-//! The storage interface of the object server's state machine.
+//! The interface through which an object server's state machine accesses storage.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ pub trait Storage {
     /// Returns the value of an object, or `None` if it does not exist.
     fn value(&self, key: &Key) -> Option<Value>;
 
-    /// Returns an upper bound for the versions of all deletions. The bound never decreases.
+    /// Returns an upper bound on the version of any transaction that deleted an object. The bound
+    /// never decreases.
     fn last_deletion(&self) -> Version;
 
     /// Checks whether the storage can apply the part's changes. The objects are locked during the
@@ -39,10 +40,11 @@ pub trait Storage {
     fn apply(&mut self, id: PartId, version: Version) -> Applied;
 
     /// Records the commit of a transaction that this server coordinates, and applies this server's
-    /// own part. `sums`, the results of the `Add` steps, must be stored with the outcome.
+    /// own part. `sums` contains the results of the `Add` steps, and must be stored with the
+    /// outcome.
     fn commit(&mut self, record: &CommitRecord, own: &Part, sums: &[Seen]) -> Applied;
 
-    /// Marks a part as done after the changes that were deferred with [`Applied::Later`] have been
+    /// Marks a transaction part as done, once its deferred changes ([`Applied::Later`]) have been
     /// applied.
     fn settle(&mut self, id: PartId);
 
@@ -50,8 +52,8 @@ pub trait Storage {
     /// commit record can be deleted.
     fn strike(&mut self, attempt: Attempt, owed: &BTreeSet<ServerId>);
 
-    /// Deletes the completed parts of `coordinator` with attempts below `over`, and records that
-    /// those attempts have ended.
+    /// Records that all attempts of `coordinator` before `over` have ended, and deletes their
+    /// completed transaction parts.
     fn pass(&mut self, coordinator: ServerId, over: Attempt);
 }
 
@@ -59,7 +61,7 @@ pub trait Storage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "these are all possible states")]
 pub enum Known {
-    /// The transaction committed with this version and these results of its `Add` steps.
+    /// The transaction committed. Contains its version and the results of its `Add` steps.
     Committed(Version, Vec<Seen>),
     /// The transaction is so old that its outcome may have been discarded.
     Forgotten,
@@ -130,7 +132,7 @@ pub enum PartState {
     Done,
 }
 
-/// The records from which an object server's state machine starts.
+/// The stored records from which an object server rebuilds its state at startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "storage must persist each field")]
 pub struct Records {

@@ -1,4 +1,4 @@
-//! Evaluation of the `Add` steps in a transaction's part, once its objects are locked.
+//! Evaluation of a transaction's `Add` steps, which happens once their objects are locked.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

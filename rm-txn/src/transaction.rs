@@ -1,4 +1,4 @@
-//! The steps of a transaction at each object server, and its possible outcomes.
+//! Transaction requests, their steps at each object server, and their possible outcomes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,8 +57,8 @@ impl Operation {
         match self {
             Self::Read | Self::Expect(_) => false,
             Self::Put(_) | Self::Delete | Self::Add(_) => true,
-            // If the lock's high-water mark already equals this token, it is only read, so that
-            // transactions with the same token do not wait for each other.
+            // If the lock's high-water mark already equals this token, the step only reads the
+            // mark. Transactions with the same token therefore do not wait for each other.
             Self::Fence(token) => version < *token && is_writer(*token),
         }
     }
@@ -116,8 +116,8 @@ impl Part {
         modes.into_iter().collect()
     }
 
-    /// Checks the part's conditions against the current versions. `locks` are the locks that the
-    /// part holds.
+    /// Checks the part's conditions against the current object versions. `locks` lists the locks
+    /// that the part holds.
     pub(crate) fn check(
         &self,
         server: ServerId,
@@ -142,8 +142,8 @@ impl Part {
                         mark: now,
                     });
                 }
-                // The lock's high-water mark was deleted after the part requested only a shared
-                // lock on it. Writing the high-water mark now would conflict with other readers.
+                // This part took only a shared lock on the fencing high-water mark, and the mark
+                // has since been deleted. Writing the mark now would conflict with other readers.
                 Operation::Fence(token) if is_writer(*token) && *token > now => {
                     let lock = (key, ObjectMode::Exclusive);
                     if locks.binary_search(&lock).is_err() {
@@ -239,7 +239,8 @@ pub enum Refusal {
         /// The object's current version.
         version: Version,
     },
-    /// The lock that fences the transaction has since been acquired by another holder.
+    /// The transaction's fencing token is stale, because another holder has since acquired the
+    /// distributed lock.
     #[error("the lock of {key} has been taken since, with token {mark}")]
     Fenced {
         /// The object server that refused the transaction.

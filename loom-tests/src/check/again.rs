@@ -7,7 +7,7 @@ use std::path::Path;
 pub(super) fn command(engine: &str, name: &str) -> String {
     let package = env::var("CARGO_PKG_NAME").unwrap_or_default();
     let program = env::current_exe().unwrap_or_default();
-    // `TARGET/PROFILE/deps/PROGRAM`
+    // The executable's path has the form `TARGET/PROFILE/deps/PROGRAM`.
     let profile = program.parent().and_then(Path::parent);
     let (Some(profile), Some(target)) = (profile, profile.and_then(Path::parent)) else {
         return format!("cargo xtask {engine} {name}");

@@ -82,7 +82,7 @@ pub fn explore(name: &str, limits: Limits, model: impl Fn() + Send + Sync + 'sta
     let counter = Arc::clone(&count);
     let started = Instant::now();
     builder.check(move || {
-        // Relaxed: read only after the run.
+        // Relaxed is enough, because the count is read only after the run.
         counter.fetch_add(1, Ordering::Relaxed);
         steps::begin_execution();
         model();

@@ -30,8 +30,8 @@ const SCHEDULES: usize = 1_000;
 /// The bug depth that PCT targets, which is one more than the number of priority changes per
 /// schedule.
 const DEPTH: usize = 3;
-/// The stack size of each model thread. Shuttle's default is too small for an owner and its
-/// invariant checks.
+/// The stack size of each model thread. Shuttle's default is too small for the `Owner` state
+/// machine and its invariant checks.
 const STACK_BYTES: usize = 1 << 18;
 
 /// The limits of one run.
@@ -123,7 +123,7 @@ fn run<M: Fn() + Send + Sync + 'static>(
     Runner::new(scheduler, config).run(move || model())
 }
 
-/// One schedule of one case.
+/// A schedule that the user asked to replay, and the index of its case.
 #[derive(Debug)]
 pub(super) struct Asked {
     pub(super) case: usize,
@@ -145,7 +145,7 @@ pub(super) fn asked_for(name: &str) -> Option<Asked> {
     })
 }
 
-/// Builds the command that replays a failure from the output of the model's process.
+/// Parses the output of a failed model process, and builds the command that replays the failure.
 pub(super) fn again(name: &str, said: &str) -> String {
     let mut case = None;
     let mut schedule = None;

@@ -62,7 +62,8 @@ pub(super) fn begin_case(case: usize) {
                 .expect("no other tracing subscriber should be installed in a model's process");
         }
     });
-    // Relaxed, here and below: the engine runs all of a model's threads on one OS thread.
+    // Relaxed is enough here and below, because loom runs all of a model's threads on one OS
+    // thread.
     EXECUTION.store(0, Ordering::Relaxed);
     CASE_NUMBER.store(case as u64, Ordering::Relaxed);
 }
@@ -187,7 +188,7 @@ impl Visit for Said {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         match field.name() {
             "message" => self.message = format!("{value:?}"),
-            // `Ref<..>(7)` and `Id(1)`.
+            // Extract the number from debug output such as `Ref<..>(7)` or `Id(1)`.
             "state" | "thread" => {
                 let text = format!("{value:?}");
                 let number = text.rsplit('(').next().unwrap_or_default();

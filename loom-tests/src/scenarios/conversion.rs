@@ -1,4 +1,5 @@
-//! Conversion scenarios. A conversion must never release the hold temporarily or wait forever.
+//! Scenarios that convert a held lock to another mode. A conversion must neither release the lock
+//! temporarily nor wait forever.
 
 use std::sync::Arc;
 
@@ -52,8 +53,8 @@ pub fn upgrade_given_up_races_grant<L: Converts>(held: L::Mode, other: L::Mode, 
     lock.assert_idle();
 }
 
-/// Races two holders' upgrades that block each other. If one is refused and releases its hold, the
-/// other must succeed.
+/// Races two upgrades that block each other. If one upgrade is refused and its holder releases the
+/// lock, the other upgrade must succeed.
 ///
 /// # Panics
 ///

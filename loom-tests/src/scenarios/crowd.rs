@@ -1,6 +1,7 @@
 //! Scenarios with many threads. They are too large for loom and run only under shuttle.
 //!
-//! The schedule is the only source of randomness, so it is enough to replay a failure.
+//! The thread schedule is the only source of randomness, so replaying the schedule reproduces a
+//! failure.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -9,7 +9,7 @@ use crate::engine::{join, thread};
 use crate::lock::{Guard, Mode, ModelLock as _, ModelPair};
 use crate::witness::Witness;
 
-/// Races a recall of the debtor's cached credit against two cached acquisitions on the debtor. The
+/// Races a recall of the debtor's cached credit against two acquisitions from that cache. The
 /// root's request must be granted, and the holds must never overlap.
 ///
 /// # Panics
@@ -44,8 +44,8 @@ pub fn recall_races_release<P: ModelPair>(held: Mode<P>, asked: Mode<P>) {
     });
 }
 
-/// Races the debtor's want against a release on the root. The debtor's request must be woken and
-/// granted.
+/// Races the debtor's request for credit against a release on the root. The debtor's request must
+/// be woken and granted.
 ///
 /// # Panics
 ///

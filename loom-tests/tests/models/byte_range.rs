@@ -6,7 +6,7 @@ use rm_types::byte_range::{ByteRangeType, RangeCredit};
 
 rm_loom::models! { mod regions for resource Regions }
 
-/// The regions of a file.
+/// A file with a byte-range lock, as the resource under test.
 #[derive(Clone, Copy, Debug)]
 struct Regions;
 

@@ -1,9 +1,9 @@
 //! Models that race fast-path acquisitions, which use an atomic word instead of the resource mutex,
 //! against operations that close the fast path.
 //!
-//! The standard suite also covers the fast path (`gated::` in `rw_lock.rs`). These models cover
-//! what a race between two modes cannot: closing and reopening, per-thread shards, lease expiry,
-//! shared holds, and fencing tokens issued without the mutex.
+//! The standard suite also covers the fast path (see the `gated` module in `rw_lock.rs`). These
+//! models cover what a race between two modes cannot: closing and reopening the fast path,
+//! per-thread shards, lease expiry, shared holds, and fencing tokens issued without the mutex.
 
 use std::sync::{Arc, Mutex};
 
@@ -20,11 +20,11 @@ use rm_loom::witness::Witness;
 type FastPathState = Local<FastPathRw>;
 type FastPathWitness = Arc<Witness<FastPathState>>;
 
-/// Enough fast-path acquisitions to make a model take the resource mutex and reevaluate the fast
-/// path.
+/// The number of fast-path acquisitions that is enough, in a model, to make a thread take the
+/// resource mutex and reevaluate the fast path.
 const HEATING: usize = 5;
 
-/// Returns a lock whose fast path is open, and its witness.
+/// Returns a lock with an open fast path, and a checker for its critical sections.
 fn open() -> (FastPathState, FastPathWitness) {
     let fast_path = FastPathState::new();
     drop(
@@ -367,7 +367,7 @@ fn write_if_free(fast_path: &FastPathState, witness: &FastPathWitness, tokens: &
     }
 }
 
-/// Returns a pair whose debtor caches all the credit and has an open fast path.
+/// Returns a pair of nodes in which the debtor has cached all the credit and has an open fast path.
 fn borrowed() -> Pair<FastPathRw> {
     let pair = Pair::default();
     drop(pair.debtor_holds(Write));

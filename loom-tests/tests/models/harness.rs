@@ -92,7 +92,7 @@ mod loom {
             let (other, inside) = (Arc::clone(&turn), Arc::clone(&witness));
             let thread = thread::spawn(move || {
                 inside.visit(RwMode::Write);
-                // Relaxed: this is the deliberate bug.
+                // The relaxed ordering is the deliberate bug.
                 other.store(1, Ordering::Relaxed);
             });
             if turn.load(Ordering::Acquire) == 1 {
@@ -150,7 +150,8 @@ mod shuttle {
     }
 }
 
-// Loom first detects the unsynchronized visits, whereas shuttle detects the overlapping ones.
+// The expected message differs by engine. Loom first detects the unsynchronized accesses, whereas
+// shuttle detects the overlapping critical sections.
 #[test]
 #[cfg_attr(rm_loom, should_panic(expected = "Causality violation"))]
 #[cfg_attr(

@@ -1,5 +1,5 @@
-//! Models of idle resources being compacted and reactivated. Every request must reach the same
-//! owner, with its state intact.
+//! Models in which idle resources are compacted and then used again. Every request must reach the
+//! same `Owner`, and that owner's state must be intact.
 //!
 //! In each model, the debtor caches credit for the lock `x`, which is not currently in use.
 
@@ -13,16 +13,16 @@ use rm_loom::pair::{DEBTOR, LEASE_END, ROOT};
 use rm_loom::rw::RwMode::Write;
 use rm_loom::rw::{RwNode, RwPair};
 
-/// Returns a pair whose debtor caches all the credit in a compact cell. The next sweep moves the
-/// cell's ledger to the shard.
+/// Returns a pair of nodes in which the debtor has cached all the credit in a compact ledger. The
+/// next sweep moves that ledger from the resource's cell to its table shard.
 fn used_once() -> RwPair {
     let pair = RwPair::default();
     drop(pair.debtor_holds(Write));
     pair
 }
 
-/// Returns a pair whose debtor caches all the credit in an active ledger, which the next sweep
-/// compacts.
+/// Returns a pair of nodes in which the debtor has cached all the credit in a full-size ledger. The
+/// next sweep compacts that ledger.
 fn drowsy() -> RwPair {
     let pair = used_once();
     // A second use expands the compact ledger.
@@ -38,7 +38,7 @@ fn drowsy() -> RwPair {
     pair
 }
 
-/// Returns a pair whose ledgers are compacted on both nodes.
+/// Returns a pair of nodes that have both compacted their ledgers.
 fn resting() -> RwPair {
     let pair = drowsy();
     for node in [&pair.root, &pair.debtor] {

@@ -8,7 +8,7 @@ use rm_loom::rw::RwMode::{Read, Write};
 use rm_loom::rw::{RwHeld, RwPair};
 use rm_rwlock::{AcquireError, LostReason};
 
-/// Returns a pair and a read hold on its debtor.
+/// Returns a pair of nodes, and a read hold on the debtor node.
 fn holding() -> (RwPair, RwHeld) {
     let pair = RwPair::default();
     let held = pair.debtor_holds(Read);

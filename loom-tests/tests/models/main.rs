@@ -1,5 +1,5 @@
-//! This project's models. They share one test executable, because each executable has to compile
-//! the core's generic code again.
+//! This project's loom and shuttle models. They share one test executable, because every additional
+//! executable would compile the generic code of `rm-core` again.
 
 #![cfg(any(rm_loom, rm_shuttle))]
 

@@ -77,7 +77,8 @@ fn requests_alone_do_not_expose_race() {
     suite::exclusion_of_two::<RacyLock>("racy_lock::requests_alone_do_not_expose_race");
 }
 
-// Loom first detects the unsynchronized visits, whereas shuttle detects the overlapping ones.
+// The expected message differs by engine. Loom first detects the unsynchronized accesses, whereas
+// shuttle detects the overlapping critical sections.
 #[test]
 #[cfg_attr(rm_loom, should_panic(expected = "Causality violation"))]
 #[cfg_attr(

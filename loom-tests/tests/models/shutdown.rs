@@ -19,8 +19,8 @@ fn shut_down_gracefully(node: &RwNode) -> GracefulShutdown {
     domain.shut_down_gracefully(Scope::Everything, Duration::from_secs(1))
 }
 
-/// Gracefully shuts down `node` while another thread requests its lock. The flag is a `std` atomic
-/// because only assertions use it.
+/// Gracefully shuts down `node` while another thread requests the lock. The `is_complete` flag is a
+/// `std` atomic, because only assertions use it.
 fn acquires_during_shutdown(node: &RwNode) {
     let is_complete = Arc::new(AtomicBool::new(false));
     let (other, is_over) = (node.clone(), Arc::clone(&is_complete));

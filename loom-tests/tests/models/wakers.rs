@@ -70,7 +70,7 @@ fn a_waker_may_use_the_lock_when_its_slot_is_freed() {
                 let lost = pin!(first.lost());
                 assert!(lost.poll(&mut cx).is_pending());
             }
-            // The slot now holds the last reference to the waker.
+            // The lock's waiter slot now holds the last reference to the waker.
             drop(waker);
             let other = model.clone();
             let thread = thread::spawn(move || drop(read(&other)));

@@ -1,4 +1,5 @@
-//! Lock and unlock calls, and their argument validation, which is the first of a call's two phases.
+//! Lock and unlock calls. This module validates their arguments, which is the first of a call's two
+//! phases.
 
 use core::fmt;
 use core::num::NonZero;
@@ -43,11 +44,11 @@ bitflags! {
         const EXPEDITE = 0x400;
         /// With [`NOQUEUE`](Self::NOQUEUE), still send blocking notices to the conflicting holders.
         const NOQUEUEBAST = 0x800;
-        /// Overtake waiting requests that are older by at most the node's `priority_max`. A waiting
-        /// conversion is overtaken only if it converts from NL.
+        /// Overtake waiting requests, unless they are older than this request by more than the
+        /// node's `priority_max`. A waiting conversion is overtaken only if it converts from NL.
         const HEADQUE = 0x1000;
-        /// Like [`HEADQUE`](Self::HEADQUE), but also overtake waiting requests that have either
-        /// flag.
+        /// Like [`HEADQUE`](Self::HEADQUE), but also overtake waiting requests that themselves have
+        /// `HEADQUE` or `NOORDER` set.
         const NOORDER = 0x2000;
         /// Adopt an orphan lock.
         const ORPHAN = 0x4000;
@@ -142,8 +143,8 @@ impl Call {
         self
     }
 
-    /// Adds the lock to a lock transaction. A number identifies the same transaction for all owners
-    /// on this host. Zero means no transaction.
+    /// Adds the lock to the lock transaction with this number. All owners on this host that use the
+    /// same number share one transaction. Zero means no transaction.
     #[must_use]
     pub const fn transaction(mut self, number: u64) -> Self {
         self.transaction = number;
@@ -215,7 +216,7 @@ impl Call {
     }
 }
 
-/// A validated call, in the form that the driver uses.
+/// A validated call, in the form that the lock's driver task uses.
 #[derive(Clone, Debug)]
 pub(super) struct ValidCall {
     pub(super) mode: Mode,

@@ -1,8 +1,9 @@
-//! Detection of the other nodes in a lockspace.
+//! The census, which detects whether other nodes are in a lockspace.
 //!
 //! Every node in the lockspace holds CR on the lock `NAME/hosts`, so a node is alone if it can
-//! convert that lock to EX. It keeps EX for as long as it relies on being alone. A joining node
-//! waits for CR, so its join cannot complete until that node has noticed it or lost its lease.
+//! convert that lock to EX. The node keeps EX for as long as it relies on being alone. A joining
+//! node waits for CR, so the join cannot complete until the lone node has noticed it or has lost
+//! its lease.
 
 use core::future::{Future as _, poll_fn};
 use core::pin::pin;
@@ -18,21 +19,24 @@ use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
 
-/// The label of the hold. Earlier versions set no label and do not keep EX while they are alone.
+/// The label that members set on their `NAME/hosts` lock. Earlier versions set no label and do not
+/// keep EX while they are alone.
 const LABEL: &str = "lockspace member";
-/// How long a census waits to replace a hold that was lost.
+/// How long a census waits to reacquire the `NAME/hosts` lock after it was lost.
 const REACQUIRE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// This node's hold on the lock that counts the nodes of a lockspace.
+/// This node's hold on `NAME/hosts`, the lock through which the nodes of a lockspace detect each
+/// other.
 #[derive(Debug)]
 pub(super) struct CensusHold {
     lock: DlmLock,
-    /// `None` while a [`Census`] has the guard.
+    /// The lock guard. It is `None` while a [`Census`] has taken it.
     guard: Mutex<Option<OwnedGuard>>,
 }
 
 impl CensusHold {
-    /// Acquires the hold. This waits for a node that relies on being alone.
+    /// Acquires `lock` in CR mode. This waits while another node holds EX because it relies on
+    /// being alone.
     pub(super) async fn acquire(lock: DlmLock) -> Result<Self, AcquireError> {
         let guard = lock.lock_owned(Mode::Cr).label(LABEL).await?;
         let guard = Mutex::new(Some(guard));
@@ -105,10 +109,11 @@ impl Census<'_> {
         self.others_have_noticed
     }
 
-    /// Waits until the result may have changed, because a node wants to join, a node has
-    /// [announced](super::Manager::announce_leave) that it left, or this node's lease has ended.
+    /// Waits until the result may be out of date. That happens when a node wants to join, a node
+    /// [announces](super::Manager::announce_leave) that it has left, or this node's lease ends.
     ///
-    /// A node that crashes announces nothing, so also repeat the census periodically. Cancel safe.
+    /// A node that crashes announces nothing, so also repeat the census periodically. This method
+    /// is cancel safe.
     pub async fn outdated(&self) {
         let changed = self.changes.exceeds(self.seen);
         let Some(guard) = &self.guard else {

@@ -33,7 +33,7 @@ pub(super) async fn drive(lock: Arc<Lock>, request: ValidCall, label: String) {
         .unless_stopped(ask(lock.resource(), &request, &label))
         .await;
     let mut guard = match asked.unwrap_or(Err(Status::Cancelled)) {
-        // Another incarnation of the lockspace may have begun.
+        // This node's membership has ended, and the lockspace may since have been recreated.
         Ok(_) | Err(Status::Cancelled) if !lock.is_in_space() => {
             return lock.decided(StepOutcome::of(None, Status::NotConnected));
         }

@@ -1,4 +1,4 @@
-//! A counter of events that tasks can wait on, in any runtime.
+//! An event counter that tasks can wait on. It works with any async runtime.
 
 use core::future::poll_fn;
 use core::task::{Poll, Waker};
@@ -35,7 +35,7 @@ impl EventCount {
         waiters.into_iter().for_each(Waker::wake);
     }
 
-    /// Waits until the count is above `seen`. Cancel safe.
+    /// Waits until the count is above `seen`. This method is cancel safe.
     pub(super) async fn exceeds(&self, seen: u64) {
         poll_fn(|cx| {
             let mut state = self.state();

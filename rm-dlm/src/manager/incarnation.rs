@@ -52,7 +52,7 @@ pub enum JoinError {
 pub(super) struct Presence {
     guard: Arc<OwnedGuard>,
     census: CensusHold,
-    /// Counts the requests for EX by which other nodes announce that they join or have left.
+    /// Counts the EX requests with which other nodes announce that they are joining or have left.
     changes: Arc<EventCount>,
     departure: Arc<Mutex<LeaveSignal>>,
 }
@@ -67,7 +67,8 @@ struct LeaveSignal {
 impl Presence {
     /// Joins the lockspace and determines its incarnation.
     ///
-    /// The caller must run the returned task, which completes when the presence is dropped or lost.
+    /// The caller must run the returned task, which completes when this value is dropped or the
+    /// membership is lost.
     pub(super) async fn enter(
         lock: DlmLock,
         census: DlmLock,
@@ -120,7 +121,8 @@ impl Drop for Presence {
     }
 }
 
-/// Sends the nodes in a lockspace a blocking notice, which makes them repeat their census.
+/// Sends a blocking notice to every node in the lockspace, which makes each one check again whether
+/// it is alone.
 pub(super) async fn announce(lock: &DlmLock) {
     drop(lock.lock(Mode::Ex).timeout(TELL).await);
 }

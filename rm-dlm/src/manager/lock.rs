@@ -1,4 +1,5 @@
-//! A lock's shared state, which connects the owner's calls to the driver through the state machine.
+//! The shared state of one lock. The owner's calls update its state machine, and the driver task
+//! reads its work from there.
 
 use core::future::{Future, poll_fn};
 use core::pin::pin;
@@ -18,7 +19,7 @@ use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
 
-/// One lock of an owner.
+/// A lock that one owner holds or has requested.
 #[derive(Debug)]
 pub(super) struct Lock {
     id: LockId,
@@ -29,7 +30,7 @@ pub(super) struct Lock {
     state: Mutex<LockState>,
 }
 
-/// The state that the owner and the driver of a lock share.
+/// The state shared by a lock's owner and its driver task.
 #[derive(Debug)]
 struct LockState {
     machine: LockMachine,
@@ -37,11 +38,11 @@ struct LockState {
     owner: Weak<LockOwner>,
     /// The driver's waker, while the driver is waiting.
     driver: Option<Waker>,
-    /// Whether the loss of the lock has been counted.
+    /// Whether the loss of the lock has been added to the loss counters.
     is_loss_recorded: bool,
 }
 
-/// The result of one driver step.
+/// The result of one step (a request, conversion or release) of the lock's driver task.
 #[derive(Debug)]
 pub(super) struct StepOutcome {
     /// The mode now held, or `None` if the lock is not held.
@@ -51,7 +52,7 @@ pub(super) struct StepOutcome {
     pub(super) value: Option<Arc<Value>>,
 }
 
-/// An event for the driver of a held lock.
+/// An event that the driver task of a held lock must handle.
 pub(super) enum LockEvent {
     Work(Work),
     /// The lock blocks a request for this mode.
@@ -118,7 +119,8 @@ impl Lock {
         }
     }
 
-    /// Counts this lock as lost with its lockspace, and wakes the driver to end it.
+    /// Records that this lock was lost along with its lockspace, and wakes the driver to release
+    /// it.
     pub(super) fn space_lost(&self) {
         self.record_loss();
         self.tell(|_| ());

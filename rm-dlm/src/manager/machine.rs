@@ -21,7 +21,7 @@ use crate::mode::Mode;
 #[derive(Debug)]
 pub(super) struct LockMachine {
     phase: LockPhase,
-    /// The next step of the driver.
+    /// The next step for the driver task to perform.
     work: Option<Work>,
     /// A request to interrupt the driver's current step.
     stop: Option<Stop>,
@@ -41,7 +41,7 @@ enum LockPhase {
     Over,
 }
 
-/// A step of the driver.
+/// A step for the lock's driver task to perform.
 #[derive(Debug)]
 pub(super) enum Work {
     Convert(ValidCall),
@@ -229,8 +229,8 @@ impl LockMachine {
 
     /// Records the end of a driver step. `mode` is the mode now held, if any.
     ///
-    /// Returns the status to report to the owner. Returns `None` if a forced release is still to
-    /// run, whose completion covers both calls.
+    /// Returns the status to report to the owner. Returns `None` if a forced release has yet to
+    /// run, because the completion of that release covers both calls.
     pub(super) fn decided(&mut self, mode: Option<Mode>, status: Status) -> Option<Status> {
         let stop = self.stop.take();
         let status = match stop {

@@ -21,8 +21,8 @@
 //! never both.
 //!
 //! **Notices.** A grant is queued before any blocking notice for that grant. Each lock has at most
-//! one queued blocking notice, which carries the strongest requested mode. The queue of an owner
-//! that never reads it therefore grows only with the number of calls. Calls fail once the owner
+//! one queued blocking notice, which carries the strongest requested mode. If an owner never reads
+//! its queue, the queue therefore grows only with the number of calls. Calls fail once the owner
 //! reaches [`LOCKS_MAX`].
 //!
 //! **Value blocks.** With [`Flags::VALBLK`], the mode change determines whether a call reads or

@@ -20,7 +20,7 @@ pub enum Notice {
     Blocking {
         /// The lock.
         lock: LockId,
-        /// The strongest mode that a blocked request is known to want.
+        /// The strongest mode known to be requested by a blocked waiter.
         mode: Mode,
         /// The callback data from the lock's last call.
         callback: Callback,
@@ -111,7 +111,7 @@ bitflags! {
 #[derive(Debug, Default)]
 pub(super) struct NoticeQueue {
     notices: VecDeque<Notice>,
-    /// The strongest mode of each blocking notice in the queue.
+    /// For each lock with a queued blocking notice, the strongest mode requested so far.
     blocking: BTreeMap<LockId, Mode>,
 }
 

@@ -27,11 +27,11 @@ pub struct Session {
     owner: Arc<LockOwner>,
 }
 
-/// The state that the clones of a session and the drivers of its locks share.
+/// The state shared by all clones of a session and by the driver tasks of its locks.
 #[derive(Debug)]
 pub(super) struct LockOwner {
     space: Arc<Space>,
-    /// The owner's process ID, or 0 for a group.
+    /// The owner's process ID, or 0 if the owner is a group of processes.
     process: u32,
     state: Mutex<LockOwnerState>,
     /// Counts the locks that were lost while this owner held them.
@@ -46,11 +46,11 @@ struct LockOwnerState {
     readers: Vec<Waker>,
 }
 
-/// A lock that belongs to an owner or is an orphan.
+/// A reference to a lock, held by its owner or by the list of orphan locks.
 #[derive(Clone, Debug)]
 pub(super) struct Owned {
     pub(super) lock: Arc<Lock>,
-    /// Keeps this lock in the lockspace's lock count.
+    /// A token that keeps this lock included in the lockspace's lock count.
     _count: Arc<()>,
 }
 
@@ -175,8 +175,8 @@ impl Session {
         self.owner.losses.get() > 0
     }
 
-    /// Waits until [`has_lost_a_lock`](Self::has_lost_a_lock) is `true`, without taking a notice
-    /// from the queue. Cancel safe.
+    /// Waits until [`has_lost_a_lock`](Self::has_lost_a_lock) returns `true`, without taking a
+    /// notice from the queue. This method is cancel safe.
     pub async fn lock_lost(&self) {
         self.owner.losses.exceeds(0).await;
     }
@@ -184,8 +184,8 @@ impl Session {
     /// Returns how long the lockspace and all locks of the session stay valid if no lease is
     /// renewed, or `None` if no lease limits them. Returns zero once a lock has been lost.
     ///
-    /// A result above `exact_within` may be a lower bound, which is cheaper than visiting each
-    /// lock.
+    /// If the result exceeds `exact_within`, it may be only a lower bound. This avoids the cost of
+    /// checking every lock.
     #[must_use]
     pub fn valid_for(&self, exact_within: Duration) -> Option<Duration> {
         let owner = &self.owner;
@@ -193,7 +193,7 @@ impl Session {
             return Some(Duration::ZERO);
         }
         let valid_for = owner.space.valid_with(exact_within, || owner.locks());
-        // A lock that was lost during the scan is no longer part of the result.
+        // Check again, because the result omits any lock that was lost during the scan.
         if self.has_lost_a_lock() {
             return Some(Duration::ZERO);
         }

@@ -27,7 +27,7 @@ use crate::mode::Mode;
 /// full name human-readable.
 const SLASH: u8 = b'/';
 
-/// A background task that the manager needs to have spawned.
+/// A background task that the manager asks its caller to spawn.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The manager of one node's lockspaces. See the [module documentation](crate::manager) for an
@@ -69,8 +69,8 @@ impl ManagerHost {
         self.live_spaces().flat_map(|space| space.all_locks())
     }
 
-    /// Returns the shortest validity of all of the node's leases if that is above `exact_within`.
-    /// Otherwise returns `exact()`, which can ignore the leases that cover no lock of interest.
+    /// Returns the shortest remaining time of any of the node's leases if it exceeds
+    /// `exact_within`. Otherwise returns `exact()`, which may ignore irrelevant leases.
     fn valid_for(
         &self,
         exact_within: Duration,
@@ -241,11 +241,11 @@ impl Manager {
         Ok(())
     }
 
-    /// Notifies the other nodes of a lockspace that this node has left it, so that their
-    /// [`Census`] is outdated immediately. Takes up to 100 ms.
+    /// Tells the other nodes in a lockspace that this node has left, so that their [`Census`]
+    /// immediately becomes outdated. Takes up to 100 ms.
     ///
-    /// Call this after [`leave`](Self::leave), when the handles and sessions of the lockspace have
-    /// been dropped. Cancel safe.
+    /// Call this after [`leave`](Self::leave), once the lockspace's handles and sessions have been
+    /// dropped. This method is cancel safe.
     pub async fn announce_leave(&self, name: impl AsRef<[u8]>) {
         let lock = DlmLock::new(&self.node.domain, [name.as_ref(), b"/"].concat());
         incarnation::announce(&lock).await;
@@ -260,8 +260,8 @@ impl Manager {
     /// Returns how long all held locks stay valid if no lease is renewed, or `None` if no lease
     /// limits them.
     ///
-    /// A result above `exact_within` may be a lower bound, which is cheaper than visiting each
-    /// lock.
+    /// If the result exceeds `exact_within`, it may be only a lower bound. This avoids the cost of
+    /// checking every lock.
     #[must_use]
     pub fn valid_for(&self, exact_within: Duration) -> Option<Duration> {
         let exact = || shortest_validity(self.node.locks());
@@ -280,10 +280,10 @@ impl Manager {
     }
 }
 
-/// Returns the shortest validity among `locks`.
+/// Returns the shortest time for which any of `locks` remains valid.
 ///
-/// Stops at the first expired lock. Visiting an expired lock processes its loss, and doing that for
-/// many locks would delay the caller's reaction beyond the end of the lease.
+/// Stops at the first expired lock. Checking an expired lock also processes its loss. Doing that
+/// for many locks would delay the caller's reaction until after the lease has ended.
 fn shortest_validity(locks: impl IntoIterator<Item = Arc<Lock>>) -> Option<Duration> {
     let mut shortest = None;
     for left in locks.into_iter().filter_map(|lock| lock.valid_for()) {
@@ -384,14 +384,14 @@ impl Lockspace {
     /// Checks whether other nodes are in the lockspace. If there are none, no node can complete a
     /// join until the result is dropped.
     ///
-    /// While a census exists, any other census of this node reports that it is not alone. Cancel
-    /// safe.
+    /// While one census exists, any concurrent census on this node reports that the node is not
+    /// alone. This method is cancel safe.
     pub async fn census(&self) -> Census<'_> {
         self.space.presence.census().await
     }
 
-    /// Waits until this node's hold on the lockspace expires or is revoked, and returns the reason.
-    /// All of the node's locks in the lockspace are lost then, including orphans.
+    /// Waits until this node's membership in the lockspace expires or is revoked, and returns the
+    /// reason. All of the node's locks in the lockspace are then lost, including orphans.
     pub async fn lost(&self) -> LostReason {
         self.space.presence.guard().lost().await
     }
@@ -465,8 +465,8 @@ impl Space {
         Arc::strong_count(&self.count) - 1
     }
 
-    /// Returns `true` if this node is still in the lockspace. Otherwise another incarnation may
-    /// have started, and locks in this one provide no exclusion.
+    /// Returns `true` if this node is still a member. Otherwise the lockspace may have been
+    /// recreated, and locks in this older incarnation no longer exclude other nodes.
     pub(super) fn is_valid(&self) -> bool {
         self.presence.guard().is_valid()
     }
@@ -495,9 +495,9 @@ impl Space {
         self.ids().used.values().filter_map(Weak::upgrade).collect()
     }
 
-    /// Ends all locks and requests as lost if this node is no longer in the lockspace.
+    /// Marks all locks and requests as lost if this node is no longer in the lockspace.
     ///
-    /// Their names belong to this incarnation, so they exclude no node that starts the next one.
+    /// Lock names include the incarnation, so old locks cannot block a recreated lockspace.
     fn propagate_loss(&self) {
         if !self.is_valid() {
             for lock in self.all_locks() {
@@ -586,7 +586,7 @@ impl Space {
 
     /// Releases the orphan locks of `process`, or of all processes if `process` is 0.
     pub(super) fn purge(&self, process: u32) {
-        // A purge that follows the loss of the lockspace must not hide that orphans were lost.
+        // If the lockspace was lost, record its orphans as lost before purging them.
         self.propagate_loss();
         let is_of = |orphan: &mut OrphanLock| process == 0 || orphan.process == process;
         let purged: Vec<_> = self.orphans().extract_if(.., is_of).collect();

@@ -1,7 +1,7 @@
 //! A host's lock transactions, indexed by application-assigned numbers.
 //!
 //! A number identifies the same transaction in all programs on the host. The mapping outlives the
-//! transaction's locks, so a deadlock victim keeps its age when it retries.
+//! transaction's locks, so a transaction that retries after a deadlock keeps its original age.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;

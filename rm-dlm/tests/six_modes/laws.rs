@@ -1,4 +1,5 @@
-//! Checks the credit and resource type laws on six-mode shares with a small capital.
+//! Checks that six-mode shares obey the algebraic laws for credit and resource types, using a small
+//! number of shares.
 
 use proptest::prelude::{Strategy as _, any};
 use rm_core::testing::laws::{BrokenLaw, LawSettings, check_credit, check_type};

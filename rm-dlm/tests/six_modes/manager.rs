@@ -1,5 +1,5 @@
-//! Single-node tests of the classic interface, covering calls, notices, value blocks, orphan locks
-//! and lockspaces.
+//! Single-node tests of the classic lock manager interface, covering calls, notices, value blocks,
+//! orphan locks and lockspaces.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use rm_dlm::{DlmLock, Mode};
 
 mod values;
 
-/// A timeout that only a hung test reaches.
+/// A timeout so long that it expires only if a test hangs.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn manager() -> Manager {

@@ -213,7 +213,8 @@ fn writer_tokens_increase() {
     }
 }
 
-/// The guard cannot revert, because other holders may have acquired the new mode by then.
+/// The guard cannot revert to its old mode, because other holders may already have acquired the
+/// lock in the new mode.
 #[test]
 fn granted_class_change_persists_when_future_is_dropped() {
     let lock = lock();

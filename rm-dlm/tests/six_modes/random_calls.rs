@@ -1,6 +1,6 @@
-//! A randomized test of the classic interface. Every call must complete exactly once, conflicting
-//! locks must never overlap, and no locks may remain at the end. A failing run prints its seed for
-//! reproduction.
+//! A randomized test of the classic lock manager interface. Every call must complete exactly once,
+//! conflicting locks must never overlap, and no locks may remain at the end. A failing run prints
+//! its seed for reproduction.
 
 use std::collections::BTreeMap;
 
@@ -21,9 +21,9 @@ const LOCKS: usize = 16;
 #[derive(Clone, Copy, Debug)]
 struct Known {
     name: usize,
-    /// The mode that the lock is known to hold at a minimum.
+    /// The weakest mode in which the lock may currently be held.
     holds: Mode,
-    /// The requested mode, until the completion is read.
+    /// The requested mode. It is `Some` until the owner reads the request's completion.
     asks: Option<Mode>,
     /// Whether the owner has released the lock and not yet read the completion.
     is_forced: bool,
@@ -94,7 +94,7 @@ impl Storm {
                 assert!(known.is_forced, "unlocked without an unlock call");
                 self.locks.remove(&done.lock);
             }
-            // The lock is being released, and that completion is still to come.
+            // The lock is being released, and the completion of that release is still to come.
             _ if known.is_forced => {}
             Status::Granted => {
                 let mode = known.asks.expect("a request should be pending");

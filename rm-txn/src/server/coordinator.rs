@@ -22,10 +22,10 @@ pub(super) struct Running {
     asked: BTreeSet<ServerId>,
     /// The servers that have granted all locks, with the version and the values that each reported.
     pub(super) locked: BTreeMap<ServerId, (Version, Vec<Seen>)>,
-    /// The coordinator's own part, with each `Add` replaced by its result. Set once the part's
-    /// objects are locked.
+    /// The coordinator's own part of the transaction, with each `Add` replaced by its result. It is
+    /// set once the part's objects are locked.
     own: Option<Arc<Part>>,
-    /// The most recent blocking transaction.
+    /// The transaction that most recently blocked this one.
     pub(super) behind: Option<TransactionId>,
 }
 
@@ -34,7 +34,7 @@ impl Running {
         self.locked.len() == self.request.parts.len()
     }
 
-    /// Returns the servers that have not yet granted the locks that were requested from them.
+    /// Returns the servers that were asked for locks and have not granted them yet.
     pub(super) fn unanswered(&self) -> impl Iterator<Item = ServerId> {
         let asked = self.asked.iter().copied();
         asked.filter(|server| !self.locked.contains_key(server))
@@ -173,7 +173,7 @@ impl<S: Storage> ServerTransition<'_, S> {
         });
     }
 
-    /// Begins an attempt.
+    /// Begins a new attempt to commit the transaction.
     fn begin(&mut self, request: Arc<Request>, is_in_order: bool) {
         let transaction = request.id;
         let attempt = self.server.next;
@@ -319,8 +319,8 @@ impl<S: Storage> ServerTransition<'_, S> {
             self.tell(transaction, Outcome::Read(seen));
         } else {
             self.server.version = version;
-            // Keep only the results of `Add` steps, which have no version yet. Values that a
-            // writing transaction reads are not reported.
+            // Keep only the results of `Add` steps, which have no version yet. A transaction that
+            // writes does not report the values that it read.
             seen.retain(|seen| seen.version == 0 && seen.value.is_some());
             seen.iter_mut().for_each(|sum| sum.version = version);
             applied = self

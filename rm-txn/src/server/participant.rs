@@ -122,9 +122,9 @@ impl<S: Storage> ServerTransition<'_, S> {
         self.ask(Locker::Part(id), wanted);
     }
 
-    /// Returns the first blocker of a new part, and whether the part may wait even though its
-    /// transaction holds locks at other servers. The part may wait if all holders are only applying
-    /// their changes and no other request is queued. Returns `None` if nothing blocks the part.
+    /// Returns the first blocker of a new transaction part, or `None` if nothing blocks it. Also
+    /// returns whether the part may wait even though its transaction holds locks at other servers.
+    /// It may wait if all holders are only applying their changes and no other request is queued.
     fn first_blocker(&self, wanted: &Wanted) -> Option<(Option<TransactionId>, bool)> {
         let blockers = self.server.locks.blockers(wanted);
         let first = blockers.first?;

@@ -23,7 +23,7 @@ pub struct PendingView {
     pub keys: Vec<Key>,
     /// The servers that have not responded yet.
     pub waits_for: BTreeSet<ServerId>,
-    /// The most recent blocking transaction.
+    /// The transaction that most recently blocked this one.
     pub behind: Option<TransactionId>,
     /// The label that the client set, or an empty string if this server does not know it.
     pub label: Arc<str>,

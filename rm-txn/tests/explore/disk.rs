@@ -11,7 +11,8 @@ use rm_txn::{
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Disk {
     id: Option<ServerId>,
-    /// The transactions that changed objects on this disk, in order.
+    /// The transactions that have changed objects on this disk, in the order in which they were
+    /// applied.
     pub(crate) log: Vec<TransactionId>,
     objects: BTreeMap<Key, (Version, Option<Value>)>,
     parts: BTreeMap<PartId, (Attempt, PartState)>,

@@ -1,6 +1,6 @@
-//! Explores every interleaving of a few transactions. Servers crash between any two steps, with or
-//! without losing the messages that they sent. Messages are lost, duplicated and reordered, and
-//! clients withdraw their transactions.
+//! A model checker that explores every interleaving of a few transactions. Servers crash between
+//! any two steps, with or without losing the messages that they sent. Messages are lost, duplicated
+//! and reordered, and clients withdraw their transactions.
 //!
 //! In every state, the explorer checks that:
 //!
@@ -261,8 +261,8 @@ fn two_conflicting_transactions_with_slow_storage() {
     });
 }
 
-/// A transaction that holds one object may wait for the third transaction's changes to the other
-/// object to be applied, but only if no other request is queued.
+/// A transaction that has locked one object may wait for the other while a third transaction's
+/// changes are being applied to it. This is allowed only if no other request is queued.
 #[test]
 fn two_conflicting_transactions_behind_a_third_with_slow_storage() {
     explore(&Scenario {
@@ -328,7 +328,8 @@ fn write_skew_is_prevented() {
     });
 }
 
-/// A record moves from one server to the other and back, so a reader can find it at neither server.
+/// A record moves from one server to the other and back, so an inconsistent reader could miss it at
+/// both servers.
 #[test]
 fn a_snapshot_is_consistent_while_objects_are_created_and_deleted() {
     let moves = |from, to| (0, vec![(from, Does::Delete), (to, Does::Write)]);

@@ -1,4 +1,5 @@
-//! The model of a few object servers, their clients and a reader, with all possible next steps.
+//! A model of a few object servers, their clients and a reader. It enumerates all possible next
+//! steps from each state.
 
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher as _};
@@ -34,7 +35,7 @@ pub(crate) struct Budget {
     pub(crate) failed_writes: u8,
 }
 
-/// The action of a transaction on the object at one server.
+/// The operation that a transaction performs on a server's object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Does {
     Write,
@@ -45,7 +46,7 @@ pub(crate) enum Does {
     Expect,
 }
 
-/// A transaction's coordinator and its action at each server.
+/// A transaction plan, which consists of the coordinator's index and the operation at each server.
 pub(crate) type Plan = (usize, Vec<(usize, Does)>);
 
 #[derive(Clone, Debug, Default)]
@@ -99,8 +100,8 @@ pub(crate) struct World {
     net: Vec<(u128, Rc<Envelope>)>,
     told: Vec<Told>,
     left: Budget,
-    /// The reads that the snapshot reader has made, each with the length of the server's log at
-    /// that time.
+    /// The reads that the snapshot reader has made. Each is paired with the number of changes that
+    /// the server had applied at that time.
     seen: Vec<(usize, ReadRound)>,
     handover: Handover,
     attempts: u64,

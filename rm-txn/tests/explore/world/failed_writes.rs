@@ -1,4 +1,4 @@
-//! A write that is reported as failed although it reached the disk.
+//! A model of a disk write that reaches the disk but is reported as failed.
 //!
 //! The server then sees the old contents and cannot write. Either a later write succeeds and
 //! overwrites the failed one, or the process restarts and finds the failed write complete.
@@ -33,7 +33,7 @@ impl World {
         self.change(server, |node| node.disk = before);
         self.restart(server);
         self.change(server, |node| {
-            // The next incarnation cannot be recorded, and the server resends nothing.
+            // The server cannot record a new incarnation number on disk, so it resends nothing.
             node.reminders.clear();
             node.failed = Some(FailedWrite { written, in_doubt });
         });

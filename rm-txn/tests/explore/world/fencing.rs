@@ -1,8 +1,8 @@
 //! A model in which transaction 0 runs under a distributed lock that may pass to another client
 //! (the successor) at any moment.
 //!
-//! The successor only reads, so it raises no fencing high-water mark. It must never see an object
-//! change.
+//! The successor only reads, so it does not raise any fencing high-water mark. An object must never
+//! change after the successor has read it.
 
 use rm_txn::{Attempt, Input};
 
@@ -16,7 +16,8 @@ pub(super) struct Handover {
     /// The attempts that the client has confirmed. Each confirmation may arrive at any later time.
     confirmed: Vec<Attempt>,
     has_successor: bool,
-    /// The first server that the successor read, and the number of changes that it saw there.
+    /// The server that the successor read first, and the number of changes that had been applied
+    /// there.
     seen: Option<(usize, usize)>,
 }
 
@@ -72,7 +73,7 @@ impl World {
         }
     }
 
-    /// Reports a write of the first holder that took effect after the successor's read.
+    /// Returns an error message if the first holder's write took effect after the successor's read.
     pub(super) fn late_write(&self) -> Option<String> {
         let (server, seen) = self.handover.seen?;
         let later = self.nodes[server].1.disk.log.get(seen..)?;
