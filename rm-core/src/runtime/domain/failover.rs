@@ -165,7 +165,7 @@ impl<T: ResourceType> LenderTable for Table<T> {
         let opening = opening.ok().filter(|opening| opening.is_sound(&capital));
         let is_readable = opening.is_some();
         let opening = opening.unwrap_or_else(|| {
-            tracing::warn!(kind = T::NAME, resource = %key, "cannot read a ledger received in a handover");
+            tracing::warn!(target: "rm_core::runtime::lending", kind = T::NAME, resource = %key, "cannot read a ledger received in a handover");
             Opening::unknown(unknown, capital)
         });
         let debtors: Vec<_> = opening.loans.iter().map(|loan| loan.peer).collect();
