@@ -37,8 +37,8 @@ pub fn load() -> io::Result<f64> {
 #[derive(Clone, Copy, Debug)]
 pub struct CpuTimes {
     all: u64,
-    /// Time during which the hypervisor ran something else although this virtual machine had work.
-    /// The load average does not include it.
+    /// Steal time, during which this virtual machine had work but the hypervisor ran something
+    /// else. The load average does not include it.
     stolen: u64,
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// The functions of the C library that allocate.
+/// The C library's allocation functions.
 const ALLOCATORS: [&str; 4] = ["malloc", "calloc", "realloc", "posix_memalign"];
 
 /// Event counts by function name or system call name.

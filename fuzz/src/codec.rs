@@ -92,7 +92,7 @@ fn check_round_trip(packet: &Packet) {
     let mut bytes = BytesMut::new();
     match codec.encode(packet, &mut bytes) {
         Ok(()) => {}
-        // The input used a more compact encoding than ours.
+        // The packet fit in a frame only because the input used a more compact encoding than ours.
         Err(FrameError::TooLarge { .. }) => return,
         Err(error) => panic!("{packet:?} was decoded but cannot be encoded: {error}"),
     }
@@ -105,8 +105,8 @@ fn check_round_trip(packet: &Packet) {
     );
 }
 
-/// Returns `false` for queries, commands and responses from a later version. They decode as
-/// `Unknown` and are never encoded.
+/// Returns `false` for queries, commands and responses from a later protocol version. They decode
+/// as `Unknown` and are never encoded.
 const fn can_be_sent(body: &Body) -> bool {
     use rm_core::command::{Action, Command, Outcome};
     use rm_core::inspect::{Answer, Query};

@@ -1,10 +1,10 @@
-//! The owner fuzz target: a root with two honest debtors and one hostile debtor, all sharing one
+//! The fuzz target for `Owner`. A root, two honest debtors and one hostile debtor share one
 //! read-write lock. The fuzzer controls message delivery.
 //!
 //! Honest messages arrive in order, as they do over a session. The hostile peer's messages are
-//! generated from the input and may reuse other nodes' loan IDs and request orders. When the root
-//! reports a protocol violation, the hostile peer's loan is reclaimed as if its lease had expired,
-//! and a new hostile peer replaces it.
+//! generated from the input and may reuse the loan IDs and ordering keys of other nodes. When the
+//! root reports a protocol violation, the hostile peer's loan is reclaimed as if its lease had
+//! expired, and a new hostile peer replaces it.
 //!
 //! **Invariants.** After every step:
 //!
@@ -35,19 +35,19 @@ use rm_rwlock::{RwCredit, RwLockType};
 
 use crate::hostile::{self, RwMessage};
 
-/// Number of shares, kept small so that they run out.
+/// Number of read shares in the lock. It is small so that the shares run out.
 const SHARES: u64 = 4;
 
 /// Maximum number of steps. Longer runs find nothing new.
 const STEPS_MAX: usize = 400;
 
-/// Maximum number of honest requests. More find nothing new.
+/// Maximum number of requests by honest nodes. More requests find no new bugs.
 const REQUESTS_MAX: usize = 24;
 
-/// The root's peer ID at its debtors.
+/// The peer ID by which the debtors know the root.
 const ROOT: PeerId = PeerId(0);
 
-/// The first hostile peer; the honest ones are 1 and 2.
+/// The peer ID of the first hostile peer. The honest debtors have the IDs 1 and 2.
 const FIRST_HOSTILE: u64 = 10;
 
 /// Runs the scenario encoded in `bytes`.

@@ -1,5 +1,5 @@
-//! Generates a hostile peer's messages from fuzzer input. The messages are well formed, and their
-//! numbers are small, valid for another node, or at the limits of their range.
+//! Generates a hostile peer's messages from fuzzer input. The messages are well formed. The numbers
+//! in them are small, belong to another node, or lie at the limits of their range.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -119,8 +119,8 @@ pub(crate) fn number(bytes: &mut Unstructured<'_>) -> Result<u64> {
     })
 }
 
-/// Generates a request order that may collide with an honest node's, because both use node IDs 0
-/// to 3.
+/// Generates the ordering key of a request. The key may collide with that of an honest node's
+/// request, because both use node IDs 0 to 3.
 pub(crate) fn order(bytes: &mut Unstructured<'_>) -> Result<Order> {
     Ok(Order {
         class: if bytes.ratio(1, 4)? {

@@ -25,7 +25,7 @@ mod hostile;
 /// A fuzz target's name and entry point.
 pub type Target = (&'static str, fn(&[u8]));
 
-/// All targets, named like their corpus directories and binaries.
+/// All fuzz targets. Each has the same name as its corpus directory and its binary.
 pub const TARGETS: [Target; 4] = [
     ("codec", codec::run),
     ("engine", engine::run),

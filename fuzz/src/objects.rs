@@ -1,4 +1,4 @@
-//! The object protocol's part of the [`codec`](crate::codec) target.
+//! The part of the [`codec`](crate::codec) fuzz target that covers the object protocol.
 //!
 //! Each input is read twice: as a stream of frames, and as the body of one frame. The second form
 //! lets the fuzzer change a message without having to correct the lengths around it.
@@ -7,10 +7,10 @@ use bytes::BytesMut;
 use rm_net::objects::raw::pb::said::Body;
 use rm_net::objects::raw::{decode, encode, validate};
 
-/// The key of the field `Packet.said`.
+/// The encoded protobuf key (field number and wire type) of `Packet.said`.
 const SAID_KEY: [u8; 2] = [0x9a, 0x02];
 
-/// Reads `stream` whole, and in two pieces that are split at `cut`.
+/// Decodes `stream` twice: once whole, and once in two pieces that are split at `cut`.
 ///
 /// # Panics
 /// Panics if the split changes the result, or if a message changes when it is written and read.
@@ -42,7 +42,7 @@ fn read<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Body>, Option<St
     (messages, None)
 }
 
-/// Wraps the encoding of a `Said` in a packet and a frame.
+/// Wraps an encoded `Said` (an object protocol message) in a packet and a frame.
 fn framed(said: &[u8]) -> Vec<u8> {
     let said = &said[..said.len().min((1 << 14) - 1)];
     let [high, low] = u16::try_from(said.len())

@@ -2,9 +2,10 @@
 //! that break.
 //!
 //! **Invariants.** Items are delivered once, in sequence order, and never after the session has
-//! terminated. Whatever a debtor receives, its lease validity never extends more than the maximum
-//! lease past its last renewal request. A terminated session never becomes valid again. A creditor
-//! reclaims nothing before the promised lease expires, unless the debtor disconnects explicitly.
+//! terminated. No message can make a debtor's lease valid for longer than the maximum lease
+//! duration after its last renewal request. A terminated session never becomes valid again. A
+//! creditor reclaims nothing before the promised lease expires, unless the debtor disconnects
+//! explicitly.
 
 use core::time::Duration;
 
@@ -27,7 +28,7 @@ use crate::hostile;
 /// Maximum number of steps. Longer runs find nothing new.
 const STEPS_MAX: usize = 300;
 
-/// A small window that fills up quickly.
+/// A flow control window that is small enough to fill up quickly.
 const WINDOW: Window = Window {
     items: 8,
     bytes: 4_096,
@@ -203,8 +204,8 @@ fn creditor(bytes: &mut Unstructured<'_>) -> Result<()> {
     let mut fx = SessionEffects::new();
     // The session under test. Other sessions are ignored.
     let mut watched: Option<(PeerId, CreditorSession, Delivered)> = None;
-    // A debtor measures its lease from when it sent the renewal, which is before the renewal
-    // arrives here.
+    // The time at which the last renewal arrived. A debtor measures its lease from when it sent the
+    // renewal, which is earlier.
     let mut asked = now;
     let mut promised = now;
     for peer in 0..STEPS_MAX as u64 {

@@ -1,4 +1,5 @@
-//! Runs work for later steps in the background, on the CPU time that earlier steps leave idle.
+//! Prepares later steps of the test suite in the background, using the CPU time that earlier steps
+//! leave idle.
 //!
 //! Models, simulations and the fuzzer each need a separate build that takes minutes, and their
 //! tests are CPU-bound. Tests with real servers mostly wait. The CPU-bound work therefore runs
@@ -23,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A background job.
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// A build. Failures are reported by the step that needs it.
+    /// A build. If it fails, the step that needs the build reports the error.
     Build(Cargo),
     /// The tests of the named step.
     Tests(String, Cargo),
@@ -64,8 +65,8 @@ impl Ahead {
         ahead
     }
 
-    /// Returns the outcome of a step's tests, waiting if they are running. If they have not
-    /// started, cancels them and returns `None`.
+    /// Returns the outcome of a step's background tests, waiting for them if they are running. If
+    /// the tests have not started, cancels them and returns `None`.
     pub(crate) fn outcome(&self, step: &str) -> Option<Outcome> {
         loop {
             let mut state = lock(&self.0);
@@ -117,7 +118,7 @@ fn next(state: &Mutex<State>, folder: &Path) -> bool {
             Some(Job::Tests(step, cargo)) => {
                 let log = folder.join(format!("{step}.log"));
                 let _ = fs::create_dir_all(folder);
-                // If the log cannot be created, leave the tests to their own step.
+                // If the log cannot be created, skip this job. The step will run the tests itself.
                 let Ok(file) = File::create(&log) else {
                     return true;
                 };

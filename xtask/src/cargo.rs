@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::report::{LineCounter, Report, Tally};
 use crate::workspace::Workspace;
 
-/// A command that has not run yet, either cargo or a program that cargo built.
+/// A command that is ready to run. It invokes either cargo or another program.
 #[derive(Debug)]
 pub(crate) struct Cargo {
     command: Command,
@@ -46,8 +46,9 @@ impl Cargo {
         Self::started_in(folder, &cargo, "cargo", args)
     }
 
-    /// Runs `cargo build SELECTION`, and creates a command that runs the program `name` with `args`
-    /// in the root of `workspace`. Other selected programs are built into the same directory.
+    /// Runs `cargo build SELECTION`, and returns a command that runs the built program `name` with
+    /// `args` in the root of `workspace`. Other selected programs are built into the same
+    /// directory.
     ///
     /// # Errors
     ///
@@ -147,8 +148,9 @@ impl Cargo {
         self
     }
 
-    /// Appends compiler flags to the inherited `RUSTFLAGS` and builds in `target`. Changed flags
-    /// rebuild everything, so they must not share the normal build directory.
+    /// Appends compiler flags to the inherited `RUSTFLAGS` and builds in the directory `target`.
+    /// Changing the flags rebuilds everything, so such a build must not use the normal build
+    /// directory.
     pub(crate) fn flags(mut self, flags: &str, target: &Path) -> Self {
         // The encoded variable would take precedence over `RUSTFLAGS`.
         self.command.env_remove("CARGO_ENCODED_RUSTFLAGS");

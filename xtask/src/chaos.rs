@@ -1,7 +1,7 @@
-//! `cargo xtask chaos`: runs real server and client processes under faults. The build enables the
-//! exploration profile's assertions, so each owner checks its ledger after every input.
+//! `cargo xtask chaos`: runs real server and client processes under injected faults. The build has
+//! assertions enabled, so each owner checks its ledger after every input.
 //!
-//! The program is `rm-chaos` (`tests/chaos`), which receives all other arguments unchanged. It
+//! The task runs `rm-chaos` (`tests/chaos`) and passes any extra arguments on unchanged. `rm-chaos`
 //! looks for `rmd` and `rmctl` in its own directory, so all three are built together.
 
 use std::ffi::OsString;
@@ -49,16 +49,17 @@ const OPTIMIZED: [&str; 14] = [
     "rmctl",
 ];
 
-/// The default length of a run, which the suite uses for the cluster.
+/// The default length of a run, in minutes. The test suite uses it for the cluster run.
 ///
-/// Both runs of the suite are long enough for every kind of fault. A test of the schedule in
-/// `rm-chaos` checks that for these lengths.
+/// Both the cluster run and the standalone run are long enough to include every kind of fault. A
+/// test of the fault schedule in `rm-chaos` verifies this for both lengths.
 const MINUTES: &str = "2.1";
 
-/// The length of the suite's run with a standalone server.
+/// The length of the test suite's standalone run, in minutes.
 const STANDALONE_MINUTES: &str = "1.1";
 
-/// The other arguments of that run. Without etcd, a shorter lease is safe on a loaded machine.
+/// The other arguments for the standalone run. Without etcd, a shorter lease is safe even on a
+/// loaded machine.
 const STANDALONE: [&str; 4] = ["--coordinator", "standalone", "--lease-ms", "2000"];
 
 impl Default for Options {

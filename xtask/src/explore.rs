@@ -44,7 +44,7 @@ pub(crate) const SIMULATIONS: [&str; 10] = [
     "simulate",
 ];
 
-/// The options of the searches.
+/// Options for `cargo xtask explore`.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct Options {
     /// Add the larger clusters, which take minutes

@@ -48,7 +48,7 @@ const FLAGS: &str = "-Cpasses=sancov-module \
     -Cllvm-args=-simplifycfg-branch-fold-threshold=0 \
     --cfg fuzzing";
 
-/// The options of the fuzzer.
+/// Options for `cargo xtask fuzz`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
     /// Fuzz these only [default: codec, engine, session, texts]
@@ -199,8 +199,8 @@ fn fuzz(
     Ok(())
 }
 
-/// Replaces the corpus with a small set of inputs that preserves nearly all coverage. If there are
-/// too many, keeps the longest, which cover the most.
+/// Replaces the corpus with a small set of inputs that preserves nearly all coverage. If the set is
+/// still too large, keeps the longest inputs, which cover the most code.
 fn keep(program: &Path, kept: &PathBuf, found: &PathBuf) -> Result<(), String> {
     let smaller = kept.with_extension("new");
     let io = |error: std::io::Error| format!("cannot write {}: {error}", smaller.display());

@@ -9,13 +9,14 @@ use crate::cargo::Cargo;
 use crate::report::Report;
 use crate::workspace::Workspace;
 
-/// Preemption bound in CI. A bound of 2 finds most bugs, and 3 has found every seeded one.
+/// The preemption bound in CI. A bound of 2 finds most bugs, and 3 has found every deliberately
+/// seeded bug.
 const PREEMPTIONS: u8 = 3;
 
 /// The profile for all models: optimized, with assertions.
 const PROFILE: &str = "models";
 
-/// The options of loom.
+/// Options for `cargo xtask loom`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
     /// Explore interleavings with up to N preemptions
@@ -38,7 +39,7 @@ impl Default for Options {
     }
 }
 
-/// The options for runs under random schedules.
+/// Options for `cargo xtask shuttle`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RandomOptions {
     /// Run N random schedules for each case of each model
@@ -48,7 +49,7 @@ pub(crate) struct RandomOptions {
     filter: Option<String>,
 }
 
-/// Schedules per case in CI. The whole run takes half a minute.
+/// Number of random schedules per test case in CI. The whole run takes half a minute.
 const SCHEDULES: u32 = 1_000;
 
 impl Default for RandomOptions {

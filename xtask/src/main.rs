@@ -119,8 +119,8 @@ fn main() -> ExitCode {
 
 fn run(task: Task) -> Result<ExitCode, String> {
     let mut workspace = Workspace::locate()?;
-    // A suite builds everything once, which is slower with incremental compilation. Other tasks
-    // rebuild after small changes.
+    // A test suite builds everything once, which is slower with incremental compilation. Other
+    // tasks typically rebuild after small changes, where incremental compilation helps.
     workspace.is_incremental = !matches!(task, Task::Test(_) | Task::Verify { .. });
     let mut report = Report::default();
     match task {

@@ -40,7 +40,8 @@ const TESTS: [(&str, &[&str]); 4] = [
             "--lib", "--", "--skip", "credit", "--skip", "fencing", "--skip", "leaked",
         ],
     ),
-    // Making the fast path hot takes many thousands of acquires, which is too slow in Miri.
+    // Skip the tests of per-thread counters. The fast path switches to them only after many
+    // thousands of acquires, which is too slow in Miri.
     (
         "rm-core",
         &[
@@ -58,7 +59,7 @@ const TESTS: [(&str, &[&str]); 4] = [
     ("rm-core", &["--lib", "--", "runtime"]),
 ];
 
-/// The options of Miri.
+/// Options for `cargo xtask miri`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
     /// Try each test under N seeds

@@ -7,8 +7,8 @@
 //! affects.
 //!
 //! A mutant is *caught* if the patched tree builds and its test fails. It is *stale* if it does not
-//! apply or compile, and it has *survived* if its test passes. Stale and surviving mutants fail the
-//! run, as does a test that fails without any patch.
+//! apply or compile, and it has *survived* if its test passes. The run fails if a mutant is stale
+//! or survives, or if a test fails without any patch.
 
 mod lookup;
 mod patch;
@@ -27,8 +27,8 @@ use crate::workspace::Workspace;
 use patch::{Patch, Test};
 use tree::Tree;
 
-/// Checks that every mutant (or every one named) is well-formed, names an existing test and
-/// applies.
+/// Checks that each mutant in `names` is well-formed, names an existing test and applies cleanly.
+/// Checks all mutants if `names` is empty.
 pub(crate) fn check(workspace: &Workspace, names: &[String]) -> Result<(), String> {
     let patches = patch::load(&folder(workspace), names)?;
     require_tests(workspace, &patches)?;
@@ -58,7 +58,8 @@ pub(crate) fn check(workspace: &Workspace, names: &[String]) -> Result<(), Strin
     }
 }
 
-/// Applies each mutant (or each one named) in a copy of the tree and requires its test to fail.
+/// Applies each mutant in `names` to a copy of the tree and requires its test to fail. Runs all
+/// mutants if `names` is empty.
 pub(crate) fn run(workspace: &Workspace, names: &[String]) -> Result<(), String> {
     let patches = patch::load(&folder(workspace), names)?;
     require_tests(workspace, &patches)?;
@@ -118,7 +119,7 @@ fn folder(workspace: &Workspace) -> PathBuf {
     workspace.root().join("tests").join("mutants")
 }
 
-/// The verdict on a mutant.
+/// The result of testing a mutant.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Verdict {
     /// The mutant builds, and its test fails.

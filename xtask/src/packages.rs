@@ -24,11 +24,11 @@ pub(crate) struct Package {
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) name: String,
-    /// Such as `lib`, `bin`, `test` or `example`.
+    /// The kind of target, such as `lib`, `bin`, `test` or `example`.
     pub(crate) kind: String,
     /// The target's root source file.
     pub(crate) source: PathBuf,
-    /// Whether a plain `cargo test` runs it.
+    /// Whether a plain `cargo test` runs this target.
     pub(crate) is_tested: bool,
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn all(workspace: &Workspace) -> Result<Vec<Package>, String> {
     packages.ok_or_else(|| "cargo metadata has an unexpected package format".into())
 }
 
-/// Runs `packaging/check`. Without `dpkg-deb` the Debian package is left out, but not in CI.
+/// Runs `packaging/check`. If `dpkg-deb` is missing, the Debian package is skipped, except in CI.
 pub(crate) fn check(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     let mut parts = vec!["readme", "path", "git", "crates"];
     let asked = Command::new("dpkg-deb").arg("--version").output();

@@ -15,7 +15,8 @@ use crate::workspace::Workspace;
 /// The branch that changes are merged into.
 const TRUNK: &str = "main";
 
-/// Directories whose tests `cargo xtask test` also skips, with the command that runs them.
+/// Directories whose tests are skipped both here and by `cargo xtask test`. Each entry includes the
+/// command that runs those tests.
 const ELSEWHERE: [(&str, &str); 3] = [
     ("loom-tests", "cargo xtask loom"),
     (
@@ -69,7 +70,8 @@ pub(crate) fn run(workspace: &Workspace) -> Result<ExitCode, String> {
     let mut stages = Stages::default();
     stages.add("fmt", |report| suite::fmt(workspace, report));
     stages.add("clippy", |report| {
-        // No test selection covers examples or shared test support code.
+        // The selected tests never include examples or shared test support code, so lint all
+        // targets if such a file has changed.
         let is_beside_src = |file: &String| {
             file.ends_with(".rs") && (!file.contains("/src/") || file.starts_with("tests/support/"))
         };
@@ -110,8 +112,8 @@ pub(crate) fn git(root: &Path, args: &[&str]) -> Result<Vec<String>, String> {
     Ok(text.lines().map(str::to_owned).collect())
 }
 
-/// Returns the packages that contain `files`. Documents are assigned to xtask, which tests the
-/// commands in them.
+/// Returns the packages that contain `files`. Documentation files are assigned to xtask, whose
+/// tests check the documented commands.
 fn changed_packages<'p>(
     root: &Path,
     packages: &'p [Package],
@@ -132,8 +134,8 @@ fn changed_packages<'p>(
 }
 
 /// Returns the cargo arguments that select the tests of `packages`. `--lib` cannot be limited to
-/// one package, so it selects the unit tests of every library, including the dependents of the
-/// change.
+/// one package, so it selects the unit tests of every library, including those that depend on the
+/// changed code.
 fn tests_of<'p>(packages: &[&'p Package], files: &[String]) -> Vec<&'p str> {
     let targets = packages.iter().flat_map(|package| {
         package.targets.iter().filter(|target| {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::load::Load;
 use crate::report::Report;
 
-/// The work of a stage.
+/// The function that a stage runs.
 type Work<'a> = Box<dyn FnOnce(&mut Report) -> Result<(), String> + 'a>;
 
 /// An ordered list of named stages.
@@ -25,7 +25,7 @@ impl<'a> Stages<'a> {
     }
 
     /// Runs the stages and prints the summary. Stops at the first failure, because later stages
-    /// would mostly repeat it.
+    /// would mostly fail for the same reason.
     pub(crate) fn run(self, mut report: Report) -> ExitCode {
         let count = self.0.len();
         let mut lines: Vec<Line> = Vec::new();

@@ -16,8 +16,9 @@ use crate::stages::Stages;
 use crate::workspace::Workspace;
 use crate::{chaos, explore, fuzz, loom, mutants, packages, proto, test_programs};
 
-/// The packages that `test` builds. This excludes those that pull in browsers, databases and
-/// telemetry, and the models, which are empty without their `cfg` flags.
+/// The packages that `cargo xtask test` builds. This excludes the packages that pull in browsers,
+/// databases and telemetry. It also excludes the loom models, which are empty without their `cfg`
+/// flags.
 ///
 /// Cargo rebuilds a crate for each feature set, and the features depend on the selected packages.
 /// Every step therefore uses this selection where possible.
@@ -31,7 +32,8 @@ pub(crate) const PACKAGES: [&str; 7] = [
     "rm-loom",
 ];
 
-/// The packages that `test` leaves out, and the clients of other lock services.
+/// Cargo arguments that select the browser and integration tests, which `cargo xtask test` leaves
+/// out, and the clients of other lock services.
 const OTHERS: [&str; 8] = [
     "--package",
     "rm-browser",
@@ -51,12 +53,12 @@ const EVERYTHING: [&str; 3] = [
     "rm-peers/services,rm-public-api/integrations",
 ];
 
-/// The test target for the resource type verifier. It instantiates so many types that optimizing
-/// costs more time than it saves.
+/// The test target for the resource type verifier. It instantiates so many types that an optimized
+/// build costs more time than it saves.
 const TYPE_CHECK: &str = "verify";
 
-/// All targets of `PACKAGES`, including binaries that no test uses, except the tests that a plain
-/// `cargo test` skips.
+/// Cargo arguments that select all targets of `PACKAGES`, including binaries that no test uses.
+/// They do not select the tests that a plain `cargo test` skips.
 pub(crate) const ALL_TARGETS: [&str; 3] = [
     "--all-targets",
     "--features",
@@ -141,7 +143,7 @@ pub(crate) enum Suite {
     All,
 }
 
-/// The step selection. Both commands accept every step.
+/// Options that select the steps to run. Both `test` and `verify` accept every step.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
     /// Run these steps only (comma-separated; `--list` names them)
@@ -172,7 +174,7 @@ impl Suite {
         match self {
             Self::Test => step <= Step::Sample,
             Self::Verify => step > Step::Sample,
-            // The full loom step includes the sample.
+            // The full loom step already runs the sample models.
             Self::All => step != Step::Sample,
         }
     }
@@ -251,9 +253,9 @@ pub(crate) fn tests_named<'a>(names: &[&'a str]) -> Vec<&'a str> {
     names.iter().flat_map(|name| ["--test", *name]).collect()
 }
 
-/// Returns the command that runs the named test targets of `PACKAGES`. It also runs the binaries'
-/// few unit tests. Cargo ignores a package with no selected target, which would change its
-/// dependencies' features and force a rebuild.
+/// Returns the command that runs the named test targets of `PACKAGES`. The command also runs the
+/// few unit tests of the binaries, so that their packages have a selected target. Otherwise cargo
+/// would ignore those packages, change the features of their dependencies, and rebuild.
 fn chosen_tests(workspace: &Workspace, names: &[&str]) -> Cargo {
     tests_of(
         workspace,

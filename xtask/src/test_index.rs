@@ -1,4 +1,4 @@
-//! Lookup of test functions in source files, without building them.
+//! Finds test functions by scanning source files, without building them.
 
 use std::fs;
 use std::path::Path;

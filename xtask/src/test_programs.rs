@@ -16,11 +16,12 @@ use crate::cargo::Cargo;
 use crate::report::Report;
 use crate::workspace::Workspace;
 
-/// Number of binaries that run concurrently. It is small because each uses one thread per CPU and
-/// the tests are timing-sensitive.
+/// Number of test binaries that run concurrently. The number is small because each binary uses one
+/// thread per CPU and the tests are timing-sensitive.
 const LANES: usize = 2;
 
-/// Time after which a binary may be hung. Its partial output is then printed to identify the test.
+/// Time after which a test binary is suspected of hanging. Its partial output is then printed to
+/// identify the test.
 const SLOW: Duration = Duration::from_secs(180);
 
 /// A test program that cargo has built.

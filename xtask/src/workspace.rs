@@ -28,8 +28,8 @@ impl Workspace {
                     manifest.display()
                 )
             })?;
-        // Cargo resolves a relative path against its working directory, and the tasks run cargo in
-        // the root.
+        // Make the path absolute, because cargo resolves a relative path against its working
+        // directory, and the tasks run cargo in the workspace root.
         let target = match env::var_os("CARGO_TARGET_DIR") {
             Some(folder) => {
                 std::path::absolute(folder).map_err(|error| format!("CARGO_TARGET_DIR: {error}"))?

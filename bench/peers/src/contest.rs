@@ -1,5 +1,5 @@
-//! The benchmark's contestants, each with a recipe, a server and clients. The [`Contestant`] trait
-//! lets them run in turn.
+//! The benchmark's contestants. Each consists of a recipe (a way to build a lock on a service), a
+//! server and clients. The [`Contestant`] trait lets one loop run them all.
 
 use std::fmt;
 use std::mem;
@@ -17,13 +17,14 @@ use crate::server::{Data, Product, Server};
 use crate::workload::{CLIENTS, Round, Sample, Workload, hold};
 use crate::zookeeper::ZooKeeper;
 
-/// Interval between measurements of a client's retained memory while it is still shrinking. Our
-/// client compacts idle locks gradually.
+/// Interval between measurements of the memory that a client retains. The measurement is repeated
+/// while the memory is still shrinking, because our client compacts idle locks gradually.
 const SETTLE: Duration = Duration::from_secs(2);
-/// Maximum number of such measurements.
+/// Maximum number of times to repeat the measurement of a client's retained memory.
 const SETTLING: u32 = 20;
 
-/// A locking recipe for a product. The variants are in table order.
+/// A way to build a lock on one of the compared services. The variants are in the order of the
+/// result table's columns.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Recipe {
     Ours,
@@ -62,7 +63,7 @@ impl Recipe {
         }
     }
 
-    /// Returns the title of the recipe's column.
+    /// Returns the title of the recipe's column in the result table.
     pub(crate) const fn title(self) -> &'static str {
         match self {
             Self::Ours => "ours",
@@ -147,7 +148,7 @@ pub(crate) struct Footprint {
     pub(crate) locks: usize,
     pub(crate) server: u64,
     pub(crate) client: u64,
-    /// Memory that the client retains after releasing all locks. Our client caches them.
+    /// Memory that the client retains after releasing all locks. Our client caches released locks.
     pub(crate) kept: u64,
 }
 
@@ -167,7 +168,7 @@ impl Footprint {
 
 type Turn<'a, T> = Pin<Box<dyn Future<Output = Result<T, String>> + 'a>>;
 
-/// A recipe with a running server and connected clients.
+/// A lock implementation under test, with its running server and connected clients.
 pub(crate) trait Contestant: fmt::Debug {
     fn recipe(&self) -> Recipe;
 

@@ -10,7 +10,7 @@ use crate::peer::Mode;
 
 const WRITER: u64 = 1 << 63;
 
-/// The holder state of a fixed number of locks.
+/// A checker that tracks the current holders of a fixed number of locks.
 #[derive(Debug)]
 pub(crate) struct ExclusionChecker {
     words: Vec<AtomicU64>,
@@ -29,8 +29,8 @@ impl ExclusionChecker {
     ///
     /// Fails if another client holds the lock in a conflicting mode.
     pub(crate) fn enter(&self, lock: usize, mode: Mode) -> Result<(), String> {
-        // `SeqCst` orders at least as strongly as any lock under test. It costs no more than weaker
-        // orderings on the machines that run this benchmark.
+        // `SeqCst` provides at least the ordering of any lock under test. It costs no more than
+        // weaker orderings on the machines that run this benchmark.
         let before = match mode {
             Mode::Read => self.words[lock].fetch_add(1, Ordering::SeqCst) & WRITER,
             Mode::Write => self.words[lock].fetch_or(WRITER, Ordering::SeqCst),

@@ -21,7 +21,7 @@ pub(crate) struct Machine {
     kernel: String,
     /// Median time to write and sync 4 KiB on the file system that the servers use.
     sync: Duration,
-    /// Median round-trip time from a blocking thread to an echo thread.
+    /// Median round-trip time between a thread that uses blocking I/O and an echo thread.
     echo: Duration,
     /// Median round-trip time of a Redis `PING`.
     ping: Option<Duration>,

@@ -6,14 +6,15 @@
 //! cargo xtask peers --only redis --seconds 1
 //! ```
 //!
-//! docs/reference/performance.md has the results, the recipes and their sources. The `peer` module defines the
-//! client interface, which `ours`, `etcd`, `redis`, `zookeeper` and `postgres` implement with one
-//! or two recipes each. `workload` defines the workloads, and `exclusion` checks mutual exclusion.
-//! `server` starts the servers, `contest` combines these parts, and `results` prints the results.
+//! docs/reference/performance.md has the results, the recipes and their sources. The `peer` module
+//! defines the client interface, which `ours`, `etcd`, `redis`, `zookeeper` and `postgres`
+//! implement with one or two recipes each. `workload` defines the workloads, and `exclusion` checks
+//! mutual exclusion. `server` starts the servers, `contest` combines these parts, and `results`
+//! prints the results.
 //!
-//! Peers alternate round by round, so that background load affects them equally. The median round
-//! is reported. All servers stay up throughout, so each is warm when its turn comes and idle
-//! otherwise.
+//! The compared services (the *peers*) take turns round by round, so that background load affects
+//! them equally. The median round is reported. All servers stay up throughout, so each is warm when
+//! it is measured and idle otherwise.
 
 mod contest;
 mod etcd;
@@ -45,15 +46,15 @@ use crate::results::{Entry, Results, Series};
 use crate::server::Product;
 use crate::workload::{Round, Workload};
 
-/// Counts the clients' allocations. Counting costs a few nanoseconds per allocation, so it affects
-/// only peers that allocate.
+/// An allocator that counts the clients' allocations. Counting costs a few nanoseconds per
+/// allocation, so it slows down only the clients that allocate.
 #[global_allocator]
 static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
 
 /// Number of unmeasured warm-up rounds per workload.
 const WARM_UP: u32 = 1;
 
-/// Compare the lock services that are installed with this one.
+/// Compare this lock service with the other lock services installed on this machine.
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask peers")]
 struct Options {
@@ -158,7 +159,8 @@ async fn run(options: &Options) -> Result<(), String> {
         for &recipe in &results.recipes {
             match footprint(recipe, options.locks as usize).await {
                 Ok(footprint) => results.footprints.push((recipe, footprint)),
-                // Keep the other results, which are complete by now.
+                // Continue, so that the other results, which are already complete, are still
+                // printed.
                 Err(why) => eprintln!("cannot measure the memory of {}: {why}", recipe.title()),
             }
         }
@@ -178,7 +180,7 @@ async fn footprint(recipe: Recipe, locks: usize) -> Result<Footprint, String> {
     recipe.enter().await?.hold(locks).await
 }
 
-/// Starts every selected peer that is installed, and prints installation hints for the missing
+/// Starts every selected service that is installed, and prints installation hints for the missing
 /// ones.
 async fn gather(options: &Options) -> Result<Vec<Box<dyn Contestant>>, String> {
     let is_asked = |product: Product| {

@@ -1,5 +1,5 @@
-//! This project's peer: a TCP client of `rmd`. Releasing a lock is a local operation, because the
-//! credit stays cached.
+//! The benchmark client for this project's lock service: a TCP client of `rmd`. Releasing a lock is
+//! a local operation, because the client keeps the lock's credit cached.
 
 use rm_net::Client;
 use rm_rwlock::{ReadGuard, RwLock, WriteGuard};

@@ -1,8 +1,8 @@
 //! The common lock service interface that the workloads use.
 //!
 //! A [`Peer`] is one client of a service, with its own connections and its own session. Workloads
-//! are generic over it, so all services run the very same code, and the compiler sees each of them
-//! as it would in a user's program.
+//! are generic over this trait, so all services run the same code, and the compiler optimizes each
+//! client as it would in a user's program.
 //!
 //! The workloads never cancel a pending request, because most recipes leave state behind on
 //! cancellation, each in its own way.

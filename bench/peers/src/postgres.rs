@@ -10,7 +10,7 @@ use tokio_postgres::{Config, NoTls, Statement};
 
 use crate::peer::{Mode, Peer, failed};
 
-/// One session.
+/// A PostgreSQL session with prepared statements for acquiring and releasing advisory locks.
 #[derive(Debug)]
 pub(crate) struct Postgres {
     client: tokio_postgres::Client,

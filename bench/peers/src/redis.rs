@@ -4,8 +4,8 @@
 //! **Read-write.** A lock is a hash that stores the mode and one field per holder. The server runs
 //! each script atomically. A blocked client subscribes to the lock's channel and retries when a
 //! release is published or the lock's TTL expires. There is no queue, so the lock is not fair. Two
-//! simplifications favor Redis. Unlike in Redisson, readers have no separate key with its own TTL.
-//! The TTL is also longer than any run, so locks are never renewed.
+//! simplifications favor Redis. First, readers have no separate key with its own TTL, as they do in
+//! Redisson. Second, the TTL is longer than any run, so locks are never renewed.
 //!
 //! **Exclusive.** The client creates a key if it does not exist. Otherwise it sleeps for 0.1 s, as
 //! `redis-py` does, and retries.
@@ -80,7 +80,7 @@ static DELETE: LazyLock<Script> = LazyLock::new(|| {
     )
 });
 
-/// A client's command connection and the counter that names its holds.
+/// A client's command connection, and a counter that gives each acquire a unique holder ID.
 #[derive(Debug)]
 struct Session {
     connection: MultiplexedConnection,

@@ -34,8 +34,8 @@ pub(crate) struct Results {
 }
 
 impl Series {
-    /// Returns the median wait if waits were recorded, and otherwise the median round, in
-    /// nanoseconds.
+    /// Returns the median wait time in nanoseconds. If no waits were recorded, returns the median
+    /// of the rounds' times per operation.
     fn median(&self) -> f64 {
         let waits = self.waits();
         if waits.is_empty() {
@@ -65,7 +65,7 @@ impl Series {
         median(self.samples.iter().map(each).collect())
     }
 
-    /// Formats the table cell, without the ratio.
+    /// Formats the table cell, without the ratio to our own result.
     fn cell(&self) -> String {
         let median = time(self.median());
         match (self.longest(), self.starved()) {
@@ -88,7 +88,8 @@ impl Results {
         all
     }
 
-    /// Returns the time of `series` divided by ours. A ratio above 1 means that ours is faster.
+    /// Returns the median time of `series` divided by that of our lock. A ratio above 1 means that
+    /// our lock is faster.
     fn ratio(&self, series: &Series) -> Option<f64> {
         let ours = self.of(Recipe::Ours, series.workload)?;
         Some(series.median() / ours.median())
@@ -119,8 +120,8 @@ impl Results {
         lines.join("\n")
     }
 
-    /// Formats the row for the total CPU time of a first use. A service that polls trades CPU time
-    /// for latency.
+    /// Formats the table row that shows the total CPU time for acquiring a lock for the first time.
+    /// The row matters because a service that polls trades CPU time for latency.
     fn cpu_time(&self) -> Option<String> {
         let of = |recipe| self.of(recipe, Workload::FirstUse);
         let ours = of(Recipe::Ours)?.cpu_nanos();

@@ -14,7 +14,7 @@ use crate::peer::{Mode, Peer};
 use crate::workload::{CLIENTS, Round, Workload};
 use clap::ValueEnum as _;
 
-/// A short round that still exercises every kind of handover.
+/// A benchmark round that is short but still exercises every way of passing a lock between clients.
 const ROUND: Round = Round {
     duration: Duration::from_millis(100),
     number: 0,
@@ -76,7 +76,8 @@ async fn postgres_advisory_locks_pass_all_workloads() {
     all_workloads(Recipe::Postgres).await;
 }
 
-/// An in-process server is enough to test the recipe. Other crates test the daemon itself.
+/// Uses an in-process server, which is enough to test the client code. Other crates test the
+/// daemon.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn our_lock_passes_all_workloads() {
     let dir = tempfile::tempdir().expect("a directory");

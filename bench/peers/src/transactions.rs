@@ -1,5 +1,5 @@
-//! `cargo xtask bench transactions`: compares durable, atomic updates of two values with PostgreSQL
-//! and etcd.
+//! `cargo xtask bench transactions`: measures durable, atomic updates of two values in `rmd`,
+//! PostgreSQL and etcd.
 //!
 //! **One server.** `rmd` runs a transaction on two objects at one object server. PostgreSQL runs
 //! one statement that updates two rows. etcd runs a transaction with two puts.
@@ -33,7 +33,8 @@ use crate::server::{Data, Product, Server};
 /// Number of concurrent clients in the throughput measurement.
 const CLIENTS: usize = 64;
 
-/// A configuration that updates two values. The variants are in table order.
+/// A service, and the number of its servers over which the two updated values are spread. The
+/// variants are in the order of the result table's rows.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Way {
     Ours,
@@ -138,7 +139,7 @@ impl Way {
     }
 }
 
-/// A configuration with its servers and measurements.
+/// A benchmarked configuration with its servers, clients and measurements.
 struct Contestant {
     way: Way,
     writers: Vec<Arc<Writer>>,
@@ -183,7 +184,7 @@ async fn work(writer: &Writer, duration: Duration) -> Result<Vec<f64>, String> {
     Ok(waits)
 }
 
-/// A client and its two values.
+/// A client and the two values that it updates.
 enum Writer {
     Ours(Ours),
     Postgres(Rows),
@@ -222,7 +223,8 @@ struct Ours {
 
 impl Ours {
     async fn connect(servers: &[Server], number: usize) -> Result<Self, String> {
-        // Only the last server knows the other's address, so it coordinates the transaction.
+        // Only the last server knows the other's address, so the last one coordinates the
+        // transaction.
         let [first, .., last] = servers else {
             return Self::connect_to([&servers[0]; 2], number).await;
         };

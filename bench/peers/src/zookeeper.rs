@@ -14,7 +14,7 @@ const ROOT: &str = "/locks";
 const READ: &str = "__READ__";
 const WRITE: &str = "__WRIT__";
 
-/// One session.
+/// A ZooKeeper client with its own session.
 #[derive(Debug)]
 pub(crate) struct ZooKeeper {
     client: Client,
@@ -102,7 +102,8 @@ async fn make(client: &Client, path: &str) -> Result<(), String> {
 
 /// Returns the request that blocks `own`, if any.
 fn blocking(mut requests: Vec<String>, own: &str, mode: Mode) -> Result<Option<String>, String> {
-    // The sequence number follows the kind and has a fixed width, so it sorts as a string.
+    // The sequence number is the last part of the name and has a fixed width, so comparing it as a
+    // string gives numeric order.
     requests.sort_by(|one, other| number(one).cmp(number(other)));
     let place = requests.iter().position(|request| request == own);
     let place =

@@ -1,4 +1,5 @@
-//! Benchmarks ten thousand clients of one lock: their idle cost, and the time to serve them all.
+//! Benchmarks ten thousand clients that share one lock. Measures the CPU use while they are idle,
+//! and the time to serve them all.
 //!
 //! ```text
 //! cargo xtask bench crowd
@@ -91,7 +92,8 @@ async fn row(clients: usize, lease: Duration) -> String {
     let idle = tokio::task::spawn_blocking(move || {
         said.next().expect("connected").expect("a line");
         let before = process_cpu_time();
-        // One lease period contains a whole number of renewals per client, regardless of phase.
+        // Measure for exactly one lease period. Each client then renews a fixed number of times, no
+        // matter when the measurement starts.
         std::thread::sleep(lease);
         let idle = process_cpu_time() - before;
         writeln!(go, "go").expect("the child is reading its input");

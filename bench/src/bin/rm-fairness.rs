@@ -12,8 +12,8 @@
 //! wait counts with its duration up to that point. Random values come from fixed seeds, but OS
 //! scheduling varies.
 //!
-//! The flood's hold and pause times are random, from 25 to 75 ms. With fixed times, all readers
-//! would synchronize behind the first writer and stop overlapping.
+//! The contending processes hold the lock and pause for random times, from 25 to 75 ms. With fixed
+//! times, all readers would synchronize behind the first writer and stop overlapping.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -35,7 +35,8 @@ const TURNS: usize = 100;
 const TIME: Duration = Duration::from_secs(30);
 const HOLD: Duration = Duration::from_millis(50);
 
-/// A scenario: the flood's configuration and the measured process's lock mode.
+/// A scenario: the number and behavior of the contending processes, and the lock mode of the
+/// measured process.
 struct Scenario {
     what: &'static str,
     flood: (u64, Mode, Pace),
@@ -99,7 +100,7 @@ impl Word for Mode {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pace {
-    /// The measured process: a short hold followed by a pause.
+    /// The pace of the measured process, which holds the lock briefly and then pauses.
     Between,
     HalfOfTheTime,
     WithoutAGap,
@@ -135,7 +136,7 @@ enum Lock {
 }
 
 impl Lock {
-    /// `place` is the endpoint of a server, or the path of a file.
+    /// Opens the lock at `place`, which is a server endpoint or a file path.
     fn open(kind: Kind, place: &str) -> Self {
         if kind != Kind::Ours {
             let file = File::options().read(true).write(true).open(place);
@@ -206,7 +207,7 @@ fn play(args: &[String]) {
     loop {
         let (hold, pause) = pace.draw(&mut random);
         let waited = lock.take(mode, hold);
-        // Flood processes print their waits too, because one line per acquire is cheap.
+        // The contending processes print their waits too, because one line per acquire is cheap.
         println!("{}", waited.as_micros());
         thread::sleep(pause);
         println!("{ASKS}");
@@ -257,7 +258,7 @@ impl Process {
     }
 }
 
-/// The first argument, which selects child mode.
+/// The first argument of a child process, which makes this program run as a child.
 const PART: &str = "__part";
 
 fn word<W: Word + PartialEq>(value: W) -> &'static str {
@@ -265,7 +266,8 @@ fn word<W: Word + PartialEq>(value: W) -> &'static str {
     known.expect("every value has a name").0
 }
 
-/// Returns the measured process's waits in ascending order, and whether it ran out of time.
+/// Returns the waits of the measured process in ascending order, and whether that process ran out
+/// of time.
 fn measure(scenario: &Scenario, kind: Kind, place: &str) -> (Vec<Duration>, bool) {
     let (count, mode, pace) = scenario.flood;
     let flood: Vec<_> = (0..count)

@@ -30,11 +30,11 @@ static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
 const MANY: usize = 10_000;
 /// Number of locks per node.
 const LOCKS: usize = 100_000;
-/// Number of sweeps needed to visit every lock twice.
+/// Number of sweeps (periodic passes that compact idle locks) needed to visit every lock twice.
 const SWEEPS: usize = 16;
 const PEER: PeerId = PeerId(1);
 
-/// Targets, in bytes.
+/// Target memory use per lock, in bytes.
 const AT_ROOT: usize = 200;
 const AT_CLIENT: usize = 300;
 
@@ -128,8 +128,8 @@ enum Handles {
     Kept,
 }
 
-/// Returns a node's bytes per lock, when recently used and when idle. Each lock is created by one
-/// message. The handles themselves are not counted.
+/// Returns the bytes that a node uses per lock, first just after use and then when idle. Each lock
+/// is created by one message. The lock handles themselves are not counted.
 fn node(role: Role, made_by: impl Fn(usize) -> Message<Opaque>, handles: Handles) -> [usize; 2] {
     let settings = DomainSettings::new("here", Settings::default());
     let host = Arc::new(FakeHost::discarding(Time::from_nanos(1)));
@@ -171,7 +171,7 @@ fn order(number: usize) -> Order {
     }
 }
 
-/// Builds a debtor's request for one share.
+/// Builds a debtor's request for one read share of a lock.
 fn want(number: usize) -> Message<Opaque> {
     Message::Want(Want {
         order: order(number),
@@ -183,7 +183,7 @@ fn want(number: usize) -> Message<Opaque> {
     })
 }
 
-/// Builds the creditor's grant of one share.
+/// Builds the creditor's grant of one read share of a lock.
 fn grant(number: usize) -> Message<Opaque> {
     Message::Grant(Grant {
         loan: LoanId {

@@ -4,9 +4,9 @@
 //! cargo xtask scale
 //! ```
 //!
-//! docs/reference/performance.md has the tables and explains the columns. Message and hop counts come from a
-//! simulation, so they are the same on every machine. The last table uses wall-clock time to show
-//! how one owner's work grows with its debtors.
+//! docs/reference/performance.md has the tables and explains the columns. Message and hop counts
+//! come from a simulation, so they are the same on every machine. The last table uses wall-clock
+//! time to show how the work of one node grows with the number of its debtors.
 
 use std::time::{Duration, Instant};
 
@@ -23,13 +23,14 @@ const ARITIES: [usize; 5] = [0, 2, 8, 32, 100];
 /// Number of rounds for each of two alternating writers.
 const TURNS: u64 = 50;
 
-/// The fixed policy that lends a fraction of the spare credit.
+/// The grant policy that lends a fixed fraction of the spare credit.
 const SLICE: Policy = Policy::slice(16);
 
-/// Number of requests that arrive while a writer is collecting credit.
+/// Number of read requests that arrive while a writer is waiting for the lock's credit to be
+/// returned.
 const LATE: u32 = 100;
 
-/// Longer than any acquire takes.
+/// A pause that is longer than any acquire takes.
 const PAUSE: Duration = Duration::from_secs(1);
 
 fn main() {
@@ -102,7 +103,7 @@ fn reading(tree: &Tree) -> Duration {
     PAUSE / 10 * tree.len() as u32
 }
 
-/// Every node reads once.
+/// Returns a workload in which every node acquires a read lock once.
 fn one_read_each(tree: &Tree) -> Clients<RwLockType> {
     Clients::everywhere()
         .asking(|_| RwCredit::READ)
@@ -110,8 +111,9 @@ fn one_read_each(tree: &Tree) -> Clients<RwLockType> {
         .rounds(1)
 }
 
-/// Every node reads once and caches a share, and then the last node writes. One reader holds the
-/// lock for a long time, during which `late` more readers request it at the same node.
+/// Simulates a write by the last node after every node has cached a read share. If `late` is not
+/// zero, one reader delays the write by holding the lock for a long time, and `late` more readers
+/// request the lock at the same node in the meantime.
 fn over_caches(tree: &Tree, late: u32) -> Report<RwCredit> {
     let quiet = 3 * reading(tree);
     let write = Clients::at(tree.len() - 1)
@@ -127,14 +129,15 @@ fn over_caches(tree: &Tree, late: u32) -> Report<RwCredit> {
     let begin = DurationRange::between(quiet + 3 * PAUSE, quiet + 9 * PAUSE);
     let readers = read().each(late).starting(begin);
     let clients = [one_read_each(tree), write, holder, readers];
-    // A flat root would run out of credit if it lent slices, and a deep tree would forward every
-    // request if it lent single shares.
+    // In a flat tree, the root would run out of credit if it lent a fraction to each debtor. In a
+    // deep tree, every request would be forwarded to the root if nodes lent single shares.
     let is_flat = tree.depth(tree.len() - 1) == 1;
     let policy = if is_flat { Policy::Exact } else { SLICE };
     run(tree, policy, clients)
 }
 
-/// The last node and the node farthest from it write alternately, after one initial write each.
+/// Simulates alternating writes by the last node and the node farthest from it, after one initial
+/// write by each.
 fn taking_turns(tree: &Tree) -> Report<RwCredit> {
     let last = tree.len() - 1;
     let other = (1..last).max_by_key(|&node| tree.distance(node, last));

@@ -1,21 +1,24 @@
-//! A client process that repeatedly acquires locks and records what it observes.
+//! A client process that repeatedly acquires locks and records what it observes. One acquire, hold
+//! and release is called a *turn*.
 //!
-//! A **worker** uses the registers that the locks guard. Its *busy* tasks hold a volume for a
-//! moment, its *keepers* hold an archive for about a lease, and its *visitors* wait for the locks
-//! of listeners and shells. A *careful* holder polls its guard. A *careless* holder checks it once,
-//! so after a pause it presents an old token to the register.
+//! A **worker** uses the registers (counter files) that the locks guard. Its *busy* tasks hold a
+//! volume lock briefly, and its *keepers* hold an archive lock for about one lease period. Its
+//! *visitors* wait for the locks of listeners and shells. A *careful* holder polls its guard. A
+//! *careless* holder checks the guard only once, so after a pause it presents a stale fencing token
+//! to the register.
 //!
-//! A **listener** holds locks for several leases and only awaits `lost()` or `wanted()`. Any other
-//! call on a resource delivers a pending loss as a side effect and would hide a missing wake-up, so
-//! a listener is a separate process with one task per lock. The periodic sweep of a busy client
-//! also delivers losses, so only `rmctl hold`, which is idle, shows a wake-up that never comes.
+//! A **listener** holds locks for several lease periods and only awaits `lost()` or `wanted()`. Any
+//! other call on a resource delivers a pending loss notification as a side effect, which would hide
+//! a missing wake-up. A listener is therefore a separate process with one task per lock. The
+//! periodic sweep of a busy client also delivers these notifications, so only `rmctl hold`, which
+//! is idle, can reveal a wake-up that never comes.
 //!
 //! A **shell** takes its locks by running `rmctl`: see [`shell`].
 //!
 //! All random choices are determined by the seed, but the timing of grants is not.
 //!
-//! **Shutdown.** When its standard input is closed, the process finishes its current turns and
-//! disconnects from the server. It may be paused or killed at any time.
+//! **Shutdown.** When its standard input is closed, the process finishes its current lock
+//! operations and disconnects from the server. The process may be paused or killed at any time.
 
 mod behavior;
 pub(crate) mod shell;
@@ -39,12 +42,12 @@ use crate::locks::lock_name;
 use crate::record::{Event, Interface, Mode, Recorder, now, variant};
 use crate::register::{Answer, Register};
 
-/// Number of private locks that a process reads once and keeps cached, so that it has many loans to
-/// return and claim after a fault.
+/// Number of private locks that a process reads once and keeps cached. After a fault, the process
+/// then has many loans to return or to claim from a new server.
 const CACHED: usize = 2_000;
 /// The pause after a failed attempt to connect.
 const RECONNECT: Duration = Duration::from_millis(50);
-/// Interval at which a careful holder checks its guard.
+/// Interval at which a careful holder checks that its guard is still valid.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The arguments of a client process.
 #[derive(Clone, Debug, clap::Args)]
@@ -69,13 +72,14 @@ pub(crate) struct ClientArgs {
     /// The kind of client
     #[arg(long, value_enum, default_value_t = Role::Worker)]
     role: Role,
-    /// The number of a watched lock to hold or, as a worker, to visit; may be repeated
+    /// The index of a watched lock, which a listener or shell holds and a worker contends for; may
+    /// be repeated
     #[arg(long)]
     watched: Vec<usize>,
-    /// The program that a shell runs
+    /// The path of the rmctl program that a shell client runs
     #[arg(long, default_value = "rmctl")]
     rmctl: PathBuf,
-    /// Percentage of turns in which the holder checks its guard only once
+    /// Percentage of acquires after which the holder checks its guard only once
     #[arg(long, default_value_t = CARELESS_HOLDERS)]
     careless: u32,
     /// Keep using a lock after it is lost
@@ -91,7 +95,7 @@ enum Role {
     Shell,
 }
 
-/// The file extension of a process's record.
+/// The extension of the file in which a process records its events.
 pub(crate) const RECORD: &str = "record";
 
 fn record_path(args: &ClientArgs) -> PathBuf {
@@ -104,13 +108,14 @@ fn record_path(args: &ClientArgs) -> PathBuf {
 struct Shared {
     args: ClientArgs,
     recorder: Recorder,
-    /// The connection of a worker or a listener. A shell has none.
+    /// The connection of a worker or listener process. A shell process has none, because it runs
+    /// `rmctl`.
     client: Option<Client>,
-    /// The counter that numbers the turns.
+    /// The counter that gives each turn (one acquire, hold and release) its number.
     turns: AtomicU64,
 }
 
-/// One task.
+/// One task of a client process, which acquires locks in a loop.
 struct Worker {
     shared: Arc<Shared>,
     behavior: Behavior,
@@ -261,7 +266,7 @@ impl Worker {
         self.record(now(), turn, Event::Failed { cause });
     }
 
-    /// Runs the rest of a turn, starting from the result of the acquire.
+    /// Handles the result of an acquire. If the lock was granted, uses and then releases it.
     async fn use_guard<M, R>(&self, turn: Turn, answer: Result<Guard<M, R>, AcquireError>)
     where
         M: GuardMode,
@@ -295,7 +300,8 @@ impl Worker {
         self.give_back(turn, guard).await;
     }
 
-    /// Holds a lock without touching its guard, except through the turn's notification.
+    /// Holds a lock and waits only for `lost()` or `wanted()`, as `turn` specifies. Makes no other
+    /// use of the guard until the release.
     async fn listen<M, R>(&self, turn: Turn, guard: Guard<M, R>)
     where
         M: GuardMode,
@@ -349,7 +355,8 @@ impl Worker {
         self.record(now(), turn, Event::Lost { cause });
     }
 
-    /// Makes the turn's first register access. Returns `None` if the register rejects the token.
+    /// Accesses the lock's register (the file that it guards) for the first time after the grant.
+    /// Returns `None` if the register rejects the fencing token.
     async fn enter<M, R>(&self, turn: Turn, guard: &Guard<M, R>) -> Option<u64>
     where
         M: GuardMode,
@@ -366,8 +373,8 @@ impl Worker {
         }
     }
 
-    /// Makes the turn's last register access. A reader reads again, so that the checker can compare
-    /// both values.
+    /// Accesses the lock's register for the last time before the release. A writer increments the
+    /// count. A reader reads it again, so that the checker can compare both values.
     async fn leave<M, R>(&self, turn: Turn, guard: &Guard<M, R>, count: u64)
     where
         M: GuardMode,
@@ -408,8 +415,8 @@ impl Worker {
         let answer = done
             .expect("no step panics")
             .expect("the register is accessible");
-        // Read the clock last. A holder that is valid at this time was also valid during the
-        // access.
+        // Read the clock after the access. A holder that is valid at this time was also valid
+        // during the access.
         let at = now();
         match answer {
             Answer::Count(count) => {
@@ -423,7 +430,8 @@ impl Worker {
         }
     }
 
-    /// Holds the lock for the planned time. Returns `false` if a careful holder detects a loss.
+    /// Holds the lock for the planned time. Returns `false` if the holder polls its guard and finds
+    /// that the lock is lost.
     async fn dwell<M, R>(&self, turn: Turn, guard: &Guard<M, R>) -> bool
     where
         M: GuardMode,
@@ -463,12 +471,12 @@ impl Worker {
     }
 }
 
-/// Returns the name of a process in records and registers.
+/// Returns the name that identifies a process in record and register files.
 fn process_name(name: &str, run: u32) -> String {
     format!("{name}.{run}")
 }
 
-/// Returns the name of a writer in a register.
+/// Returns the name that identifies a writer in a register file.
 pub(crate) fn writer_of(process: &str, op: u64) -> String {
     format!("{process}/{op}")
 }

@@ -1,7 +1,7 @@
 //! Starts the processes of a run and applies faults to them.
 //!
-//! A process that exits on its own is a violation. The only exception is a server that
-//! exits because its disk has failed. The run starts such a server again once the disk works.
+//! A process that exits on its own counts as a violation. The only exception is a server that exits
+//! because its disk has failed. Such a server is restarted once the disk works again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::process::ExitStatusExt as _;
@@ -21,7 +21,7 @@ use crate::process::Process;
 
 /// Timeout for a process to become ready or to exit. It allows for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// Extra time that a restarting process gets to exit after its fault has ended.
+/// Extra time that a process gets to exit at the end of a restart fault.
 const EXIT_GRACE: Duration = Duration::from_secs(2);
 /// A substring of the line that `rmd` prints once it is listening, whether standalone or as a
 /// member.
@@ -279,7 +279,7 @@ impl Cluster {
         format!("unix:{}", self.settings.dir.join("agent.sock").display())
     }
 
-    /// Returns the addresses from which the process at `participant` borrows.
+    /// Returns the addresses of the servers or the agent that `participant` connects to.
     fn endpoints(&self, participant: Participant) -> Vec<String> {
         if participant.uses_agent() {
             return vec![self.agent_address()];
@@ -338,7 +338,8 @@ impl Cluster {
         words
     }
 
-    /// Returns the process's listen address, given its readiness line.
+    /// Returns the listen address of a process, given the line that it printed when it became
+    /// ready.
     fn listens(&self, participant: Participant, line: &str) -> Option<String> {
         match participant.group() {
             Group::Etcd => self.network.listen_address(participant).ok(),
@@ -380,7 +381,8 @@ impl Cluster {
             None if within == TIMEOUT => self
                 .violations
                 .push(format!("{participant} did not stop within {within:?}")),
-            // The process was killed after a short timeout, which is an ordinary fault here.
+            // The process was killed because it did not exit within the short timeout of a restart
+            // fault. That is just another injected fault, not a violation.
             None => {}
         }
     }

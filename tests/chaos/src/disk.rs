@@ -20,7 +20,7 @@ pub(crate) enum DiskFault {
     ReadOnly,
     /// Every sync reports a failure, although the data was written.
     Sync,
-    /// The sync of a directory reports a failure, although the rename before it has happened.
+    /// Syncing a directory reports a failure, although the preceding rename took effect.
     DirectorySync,
 }
 
@@ -32,7 +32,8 @@ pub(crate) struct Disks {
 }
 
 impl Disks {
-    /// Compiles the library into `dir`, the directory of the run, which must be a canonical path.
+    /// Compiles the fault injection library into the run's directory `dir`, which must be a
+    /// canonical path.
     pub(crate) async fn new(dir: &Path) -> Result<Self, String> {
         let (source, library) = (dir.join("disk_faults.c"), dir.join("disk_faults.so"));
         let failed = |cause: &dyn Display| format!("cannot compile {}: {cause}", source.display());
@@ -49,7 +50,8 @@ impl Disks {
         Ok(Self { dir, library })
     }
 
-    /// Makes the data directory of `server` subject to faults in the process of `command`.
+    /// Configures `command` to preload the library, so that faults can be injected into the data
+    /// directory of `server`.
     pub(crate) fn attach(&self, server: Participant, command: &mut Command) {
         command.env("LD_PRELOAD", &self.library);
         command.env("FAULTY_DIR", data_dir(&self.dir, server));
@@ -88,7 +90,8 @@ pub(crate) fn data_dir(dir: &Path, server: Participant) -> PathBuf {
     dir.join(format!("{server}.data"))
 }
 
-/// Returns the names of the system calls of `server` that disk faults made fail, one per failure.
+/// Returns the name of each system call that failed in `server` because of an injected disk fault.
+/// A name appears once per failure.
 pub(crate) fn failed_calls(dir: &Path, server: Participant) -> Vec<String> {
     // The file exists only if a call has failed.
     let log = fs::read_to_string(data_dir(dir, server).with_extension("data.failures"));
@@ -112,7 +115,8 @@ mod tests {
 
     const SERVER: Participant = Participant::Server(1);
 
-    /// Runs steps like those of a server under `fault`, and returns the names of those that work.
+    /// Runs file operations like those of a server while `fault` is active. Returns the names of
+    /// the operations that succeed.
     async fn working_steps(fault: Option<DiskFault>) -> String {
         let dir = tempfile::tempdir().expect("a directory");
         let dir = dir.path().canonicalize().expect("a path");

@@ -1,7 +1,7 @@
 //! The servers' coordinator: a real single-member `etcd` with its data on disk.
 //!
 //! One member is enough, because the servers assume only that etcd is linearizable and may be
-//! unavailable. It is killed, paused and partitioned like any other process.
+//! unavailable. The etcd process is killed, paused and partitioned like any other.
 
 use std::path::{Path, PathBuf};
 

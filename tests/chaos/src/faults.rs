@@ -14,7 +14,8 @@ pub(crate) struct Fault {
     pub(crate) lasts: Duration,
     pub(crate) kind: Kind,
     pub(crate) participant: Participant,
-    /// The other end of the affected link, or `None` for all other participants.
+    /// The other end of the affected link. `None` means that the links to all other participants
+    /// are affected.
     pub(crate) other: Option<Participant>,
 }
 
@@ -48,9 +49,9 @@ pub(crate) enum Way {
 /// The kinds of fault that the network supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Abilities {
-    /// Whether it can isolate a client or partition any two participants.
+    /// Whether the network can isolate a client or partition any two participants.
     pub(crate) any_link: bool,
-    /// Whether it can delay packets.
+    /// Whether the network can delay packets.
     pub(crate) slow: bool,
 }
 
@@ -68,7 +69,7 @@ impl Fault {
         }
     }
 
-    /// Returns `true` if both faults act on one process or one disk, and less than `gap` apart.
+    /// Returns `true` if both faults act on the same process or disk and are less than `gap` apart.
     pub(crate) fn excludes(&self, other: &Self, gap: Duration) -> bool {
         let on_process = self.acts_on_process() && other.acts_on_process();
         let on_disk = matches!((self.kind, other.kind), (Kind::Disk(_), Kind::Disk(_)));

@@ -1,8 +1,8 @@
 //! Heartbeats, which measure how long a client process was able to run.
 //!
 //! Each client appends the time to a file, sleeps for [`INTERVAL`], and repeats. A process that is
-//! paused, dead or starved of CPU time does not beat. The judge therefore counts heartbeats instead
-//! of seconds when it decides whether a process had enough time to react.
+//! paused, dead or starved of CPU time writes no heartbeats. The checker therefore counts
+//! heartbeats instead of seconds when it decides whether a process had enough time to react.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,7 +14,7 @@ use crate::record::{Nanos, now};
 
 /// The minimum time between two heartbeats.
 pub(crate) const INTERVAL: Duration = Duration::from_millis(50);
-/// The extension of a heartbeat file, which is otherwise named like the record of its process.
+/// The extension of a heartbeat file. The rest of the name matches the process's record file.
 const EXTENSION: &str = "heartbeats";
 
 /// Starts a task that records heartbeats next to `record` until the process ends.

@@ -10,10 +10,10 @@
 //!   queuing and does not count.
 //!
 //! **Validity of a hold.** A hold is valid until its release if the guard was still valid then. If
-//! its lease expired, it is valid until the last deadline that the guard reported, because the
-//! holder could rely on that deadline even while paused. If it was lost for another reason, or its
-//! process was killed, it is valid until it was last observed to be valid. A hold that was never
-//! observed to be valid is ignored.
+//! the lease expired, the hold is valid until the last deadline that the guard reported, because
+//! the holder could rely on that deadline even while paused. If the lock was lost for another
+//! reason, or the process was killed, the hold is valid until the last successful validity check. A
+//! hold that was never observed to be valid is ignored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,21 +26,21 @@ use rm_rwlock::{RwCredit, RwLockType};
 use crate::notifications::end_by_exit_code;
 use crate::record::{Event, Interface, Line, Mode, Nanos};
 
-/// Maximum wait after all faults have ended, in leases, excluding the holds of older requests. It
-/// allows one lease for a partitioned holder, one for the grace period after a server failure, and
-/// the rest for a busy machine.
+/// Maximum wait after all faults have ended, in lease periods. Time during which older requests
+/// held the lock does not count. The limit allows one period for a partitioned holder, one for the
+/// grace period after a server failure, and the rest for a busy machine.
 pub(crate) const WAIT_LEASES: u32 = 6;
 /// The loss reason that a guard reports when its lease expires.
 const LEASE_EXPIRED: &str = "LeaseExpired";
-/// All the credit of a lock.
+/// The credit that a writer holds, which is all the credit of the lock.
 const WRITE: RwCredit = RwLockType::with_shares(SHARES).write();
 
 /// The start times of a run's phases.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Phases {
-    /// Faults begin.
+    /// The time at which fault injection begins.
     pub(crate) broken: Nanos,
-    /// All faults are over.
+    /// The time at which all faults have ended.
     pub(crate) healed: Nanos,
     pub(crate) ended: Nanos,
 }
@@ -56,7 +56,8 @@ pub(crate) struct Turn {
     pub(crate) asked: Nanos,
     pub(crate) interface: Interface,
     pub(crate) outcome: Outcome,
-    /// The exit code of `rmctl`, if the turn ran it to its end.
+    /// The exit code of `rmctl`, if the lock was requested through `rmctl` and it ran to
+    /// completion.
     pub(crate) exit: Option<i32>,
 }
 
@@ -72,7 +73,7 @@ pub(crate) enum Outcome {
     Granted(Hold),
 }
 
-/// A lock that was held.
+/// The history of a granted lock, from the grant to its release or loss.
 #[derive(Clone, Debug)]
 pub(crate) struct Hold {
     pub(crate) granted: Nanos,
@@ -81,20 +82,20 @@ pub(crate) struct Hold {
     /// time.
     seen_valid: Option<(Nanos, Nanos)>,
     pub(crate) end: End,
-    /// The register's responses with their times.
+    /// The responses of the register (the file that the lock guards), each with its time.
     pub(crate) register: Vec<(Nanos, Event)>,
     /// The time at which `wanted()` first reported a waiting request.
     pub(crate) wanted: Option<Nanos>,
-    /// The times at which the command of `rmctl lock` was running.
+    /// The times at which the command under `rmctl lock` reported that it was running.
     pub(crate) running: Vec<Nanos>,
-    /// The time at which the command of `rmctl lock` reached its end.
+    /// The time at which the command under `rmctl lock` finished.
     pub(crate) finished: Option<Nanos>,
 }
 
 /// The end of a hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// Its process was killed.
+    /// The hold has no recorded end, because the holder's process was killed.
     Open,
     Released(Nanos),
     Lost {
@@ -173,7 +174,7 @@ impl Hold {
     }
 }
 
-/// Builds the turns of one process from its record.
+/// Groups the recorded events of one process into turns, one for each lock request.
 ///
 /// # Errors
 ///
@@ -207,7 +208,7 @@ pub(crate) fn turns(process: &str, lines: Vec<Line>) -> Result<Vec<Turn>, String
     Ok(turns.into_values().collect())
 }
 
-/// Applies an event to a turn. Returns `None` if the event is invalid in the turn's state.
+/// Applies an event to `turn`. Returns `None` if the event is invalid in the turn's current state.
 fn on_event(turn: &mut Turn, at: Nanos, event: Event) -> Option<()> {
     turn.outcome = match (&mut turn.outcome, event) {
         (Outcome::Open, Event::Uses { interface }) => {
@@ -267,7 +268,7 @@ fn on_use(hold: &mut Hold, at: Nanos, event: Event) -> Option<()> {
     Some(())
 }
 
-/// Returns all safety violations in the turns of a run.
+/// Returns all safety violations in the recorded requests and holds of a run.
 pub(crate) fn judge(turns: &[Turn]) -> Vec<String> {
     let mut violations = Vec::new();
     if let Err(violation) = check(|_| WRITE, &records(turns)) {
@@ -280,7 +281,7 @@ pub(crate) fn judge(turns: &[Turn]) -> Vec<String> {
     violations
 }
 
-/// Checks that every client was served, and in time, after all faults ended.
+/// Checks that every client was served within the time limit after all faults ended.
 pub(crate) fn judge_healing(
     turns: &[Turn],
     clients: &[String],
@@ -307,7 +308,7 @@ pub(crate) fn judge_healing(
     violations
 }
 
-/// Converts turns into input for the history checker.
+/// Converts the recorded requests and holds into input for the history checker.
 fn records(turns: &[Turn]) -> Vec<Record<RwCredit>> {
     let mut records = Vec::new();
     for turn in turns {
@@ -317,7 +318,7 @@ fn records(turns: &[Turn]) -> Vec<Record<RwCredit>> {
                 request: turn.op,
                 resource: Arc::clone(&turn.lock),
                 at,
-                // All processes read one clock.
+                // All processes read the same clock.
                 uncertainty: 0,
                 what,
             });
@@ -364,7 +365,8 @@ fn judge_tokens(turns: &[Turn], violations: &mut Vec<String>) {
     }
 }
 
-/// Checks that the register did not reject a holder that still considered itself valid.
+/// Checks that the register did not reject the fencing token of a holder that still considered its
+/// lock valid.
 fn judge_register_rejections(turn: &Turn, violations: &mut Vec<String>) {
     let Some(hold) = turn.hold() else {
         return;
@@ -403,7 +405,7 @@ fn judge_waits(turns: &[Turn], phases: Phases, lease: Duration, violations: &mut
     }
 }
 
-/// Returns how much of the wait the lock was held by older requests.
+/// Returns how long older requests held the lock while `turn` was waiting.
 fn held_by_older(turn: &Turn, turns: &[Turn], waited: Nanos) -> Nanos {
     let until = turn.asked + waited;
     let older = turns

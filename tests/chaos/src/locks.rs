@@ -1,21 +1,22 @@
 //! The locks of a run, which are numbered from zero, and the clients that use them.
 //!
-//! Workers share the *volumes* and the *archives*. Each *watched* lock belongs to one listener or
-//! shell, which holds it nearly all the time, and has one worker as its *visitor*, which nearly
-//! always waits for it. If the holder loses the lock, a conflicting grant therefore follows.
+//! Workers share the *volume* and *archive* locks. Each *watched* lock belongs to one listener or
+//! shell, which holds it nearly all the time. One worker, the lock's *visitor*, is nearly always
+//! waiting for it. If the holder loses the lock, a conflicting grant therefore follows.
 
 use std::ops::Range;
 
 use crate::participant::{Group, Layout, Participant};
 
-/// The number of locks that are wanted all the time.
+/// The number of volume locks, which are always contended.
 pub(crate) const VOLUMES: usize = 6;
-/// The number of locks that workers hold for about a lease. Few workers wait for each other here.
+/// The number of archive locks, which workers hold for about one lease period. They are rarely
+/// contended.
 pub(crate) const ARCHIVES: usize = 16;
-/// The number of locks of a client that connects directly: enough that some move between any two of
-/// three servers.
+/// The number of watched locks for each listener or shell that connects directly. It is large
+/// enough that, with three servers, some of the locks move between any two of them.
 const WATCHED_DIRECTLY: usize = 30;
-/// The number of locks of a client that uses the agent.
+/// The number of watched locks for each listener or shell that connects through the agent.
 const WATCHED_THROUGH_AGENT: usize = 9;
 
 /// Returns the name of a lock.
@@ -29,7 +30,8 @@ pub(crate) fn lock_name(index: usize) -> String {
     }
 }
 
-/// Returns the watched locks that `client` holds or, if it is a worker, visits.
+/// Returns the watched locks of `client`. A listener or shell holds these locks, and a worker
+/// contends for them.
 pub(crate) fn watched_by(client: Participant, layout: &Layout) -> Vec<usize> {
     let first = VOLUMES + ARCHIVES;
     let mut owned: Range<usize> = first..first;

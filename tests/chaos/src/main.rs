@@ -74,7 +74,7 @@ enum Part {
     /// Acquire locks and record the results until standard input is closed
     #[command(hide = true)]
     Client(client::ClientArgs),
-    /// Run under `rmctl lock`, and record for how long
+    /// Run as the command under `rmctl lock`, and record how long it runs
     #[command(hide = true)]
     Command(client::shell::CommandArgs),
     /// Execute a program that is killed when its parent exits

@@ -7,8 +7,8 @@
 //! * The exit code of `rmctl` agrees with what happened to the lock and to the command.
 //!
 //! A paused or starved process cannot react, so delays are measured in
-//! [heartbeats](crate::heartbeat). The record of a grant can be late for the same reason, so
-//! fencing tokens, not times, decide which of two holders is the successor.
+//! [heartbeats](crate::heartbeat). A grant can be recorded late for the same reason, so the order
+//! of two holders is decided by their fencing tokens and not by the recorded times.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,30 +17,32 @@ use crate::heartbeat::{self, Heartbeats};
 use crate::history::{End, Hold, Outcome, Phases, Turn};
 use crate::record::{Interface, Mode, Nanos};
 
-/// The exit code of a command that ran to its end. `rmctl` has no such code of its own.
+/// The exit code of a command that ran to completion. `rmctl` itself never uses this code.
 pub(crate) const COMMAND_EXIT: u8 = 7;
-/// The exit code of `rmctl` after a loss.
+/// The exit code of `rmctl` after it has lost the lock.
 const EXIT_LOST: i32 = 113;
 /// The exit codes of `rmctl` if the lock stays busy, and if no server is available.
 const EXITS_NOT_GRANTED: [i32; 2] = [1, 75];
 
-/// The number of heartbeats for which a holder may outlast the grant to its successor.
+/// Maximum number of heartbeats for which a holder may keep using a lock after it was granted to
+/// the next holder.
 ///
-/// The loss is detected by another thread or process than the one that beats, and a loaded machine
-/// can delay one more than the other.
+/// The thread or process that detects the loss is not the one that writes the heartbeats, and a
+/// loaded machine can delay one more than the other.
 const LATE_BEATS_MAX: usize = 10;
-/// The number of leases after the healing until all sessions count as healthy.
+/// The number of lease periods from the end of the faults until all sessions count as healthy.
 const SETTLING_LEASES: u32 = 3;
 
 /// The result of checking a rule.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    /// The number of turns to which the rule applied.
+    /// The number of lock requests to which the rule applied.
     pub(crate) checked: usize,
     pub(crate) violations: Vec<String>,
 }
 
-/// Checks that holders were notified of their loss, and commands had ended, before the next grant.
+/// Checks that, before a lock was granted again, its previous holder had been notified of the loss
+/// or the holder's command had ended.
 pub(crate) fn judge_losses(turns: &[Turn], heartbeats: &Heartbeats) -> Findings {
     let mut findings = Findings::default();
     for_each_hold(turns, |turn, hold, same_lock| {
@@ -76,11 +78,11 @@ pub(crate) fn judge_losses(turns: &[Turn], heartbeats: &Heartbeats) -> Findings 
     findings
 }
 
-/// Counts the heartbeats for which a command ran after `from`.
+/// Counts the heartbeats during which the command under `rmctl lock` was running after `from`.
 ///
-/// A paused `rmctl` cannot end its command, so the heartbeats of its shell count, which is paused
-/// with it. A killed `rmctl` must take its command with it, so after the shell's last heartbeat the
-/// command's own count.
+/// A paused `rmctl` cannot stop its command. The count therefore uses the heartbeats of the shell,
+/// which is paused together with `rmctl`. If `rmctl` is killed, its command must die too, so the
+/// command's own heartbeats are counted after the shell's last one.
 fn command_beats(turn: &Turn, hold: &Hold, from: Nanos, heartbeats: &Heartbeats) -> usize {
     let until = hold.running.last().copied().unwrap_or_default();
     let orphaned = heartbeats.last(&turn.process).max(from);
@@ -88,7 +90,8 @@ fn command_beats(turn: &Turn, hold: &Hold, from: Nanos, heartbeats: &Heartbeats)
     heartbeats.between(&turn.process, from, until) + own
 }
 
-/// Checks that `wanted()` completed before another client had waited for a lease on healthy links.
+/// Checks that `wanted()` completed before another client had waited for one lease period while the
+/// network was healthy.
 pub(crate) fn judge_wanted(
     turns: &[Turn],
     heartbeats: &Heartbeats,
@@ -102,7 +105,8 @@ pub(crate) fn judge_wanted(
         if turn.interface != Interface::Wanted {
             return;
         }
-        // The time for which both processes ran while `waiter` waited for this hold, up to `until`.
+        // Computes how long both processes were running while `waiter` waited for this hold, up to
+        // `until`.
         let waited = |waiter: &Turn, until: Nanos| {
             let from = healthy.max(hold.granted).max(waiter.asked);
             let until = until
@@ -130,8 +134,8 @@ pub(crate) fn judge_wanted(
 
 /// Checks the exit codes of `rmctl` against its output and the progress of its command.
 ///
-/// An exit code that reports success also ends the hold as valid, so the check of mutual exclusion
-/// finds an `rmctl` that conceals a loss.
+/// A successful exit code also marks the hold as valid to its end. If `rmctl` conceals the loss of
+/// a lock, the mutual exclusion check therefore detects it.
 pub(crate) fn judge_exits(turns: &[Turn]) -> Findings {
     let mut findings = Findings::default();
     for turn in turns {
@@ -170,7 +174,8 @@ pub(crate) fn judge_exits(turns: &[Turn]) -> Findings {
     findings
 }
 
-/// Ends the hold of an `rmctl lock` according to its exit code.
+/// Records whether the lock of an `rmctl lock` process was released or lost, based on its exit
+/// code.
 pub(crate) fn end_by_exit_code(hold: &mut Hold, at: Nanos, code: i32) {
     if code == EXIT_LOST {
         let cause = "ExitCode".to_owned();
@@ -182,7 +187,8 @@ pub(crate) fn end_by_exit_code(hold: &mut Hold, at: Nanos, code: i32) {
     }
 }
 
-/// Calls `visit` with each granted turn, its hold, and all turns of the same lock.
+/// Calls `visit` for each granted request, passing the request, its hold, and all requests for the
+/// same lock.
 fn for_each_hold<'a>(turns: &'a [Turn], mut visit: impl FnMut(&'a Turn, &'a Hold, &[&'a Turn])) {
     let mut by_lock: BTreeMap<&str, Vec<&Turn>> = BTreeMap::new();
     for turn in turns {
@@ -195,7 +201,7 @@ fn for_each_hold<'a>(turns: &'a [Turn], mut visit: impl FnMut(&'a Turn, &'a Hold
     }
 }
 
-/// Returns `true` if two turns of one lock are different and exclude each other.
+/// Returns `true` if two requests for the same lock are distinct and their modes conflict.
 fn conflict(one: &Turn, other: &Turn) -> bool {
     !std::ptr::eq(one, other) && (one.mode == Mode::Write || other.mode == Mode::Write)
 }

@@ -2,11 +2,12 @@
 
 use std::fmt::{self, Display, Formatter};
 
-/// The listener that connects to the servers directly.
+/// The listener client that connects directly to the servers, without the agent.
 pub(crate) const DIRECT_LISTENER: Participant = Participant::Listener(1);
-/// The shell whose commands connect to the servers directly.
+/// The shell client whose `rmctl` commands connect directly to the servers, without the agent.
 pub(crate) const DIRECT_SHELL: Participant = Participant::Shell(1);
-/// The listeners and shells of every run. The second of each uses the agent.
+/// The listener and shell clients of every run. The second listener and the second shell connect
+/// through the agent.
 const LISTENERS_AND_SHELLS: [Participant; 4] = [
     DIRECT_LISTENER,
     Participant::Listener(2),
@@ -19,15 +20,16 @@ const WORKERS_PER_AGENT_USER: usize = 5;
 /// One process of the run, and its position in the network. Numbers start at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Participant {
-    /// An `rmd`.
+    /// An `rmd` server.
     Server(usize),
-    /// A worker: a client that takes locks and uses the registers that they guard.
+    /// A worker, which is a client that takes locks and accesses the register files that they
+    /// guard.
     Client(usize),
     /// A client that holds locks for a long time and only awaits notifications.
     Listener(usize),
     /// A client that runs `rmctl hold` and `rmctl lock`.
     Shell(usize),
-    /// An `rmd --agent`.
+    /// An `rmd --agent` process.
     Agent,
     /// The `etcd` that coordinates the servers.
     Etcd,
@@ -55,8 +57,8 @@ impl Participant {
 
     /// Returns `true` for a server with a data directory.
     ///
-    /// Every second member has none, so that after a restart it must wait for the eviction of its
-    /// previous process.
+    /// Every other server has no data directory. After a restart, such a server must wait until its
+    /// previous process has been evicted from the cluster.
     pub(crate) const fn has_disk(self) -> bool {
         matches!(self, Self::Server(number) if number % 2 == 1)
     }
@@ -104,11 +106,11 @@ pub(crate) enum Coordinator {
     Etcd,
 }
 
-/// The numbers of servers and clients.
+/// The numbers of servers and clients in a run, and the servers' coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     pub(crate) servers: usize,
-    /// The number of workers. Listeners and shells are additional.
+    /// The number of worker clients. This does not include the listeners and shells.
     pub(crate) clients: usize,
     pub(crate) coordinator: Coordinator,
 }

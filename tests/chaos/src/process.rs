@@ -25,7 +25,7 @@ use tokio::time::timeout;
 #[derive(Debug)]
 pub(crate) struct Process {
     child: Child,
-    /// A client runs for as long as this is open.
+    /// The process's standard input. A client process runs until this pipe is closed.
     stdin: Option<ChildStdin>,
     /// The output line that signaled readiness, or `None` until then.
     ready: watch::Receiver<Option<String>>,
@@ -79,7 +79,8 @@ impl Process {
         self.ready.clone()
     }
 
-    /// Sends a signal to the process and its group, which for a shell includes every `rmctl`.
+    /// Sends a signal to the whole process group. For a shell client, the group includes every
+    /// `rmctl` that it started.
     pub(crate) fn signal(&self, signal: Signal) {
         if let Some(group) = id_of(&self.child) {
             // The process may have just ended.
@@ -124,7 +125,8 @@ pub(crate) fn send(child: &Child, signal: Signal) {
     }
 }
 
-/// Returns the ID of `child` until it has been waited for. The ID cannot be reused before that.
+/// Returns the process ID of `child`, or `None` once it has been reaped. The ID cannot be reused
+/// before that.
 fn id_of(child: &Child) -> Option<Pid> {
     Pid::from_raw(child.id()?.cast_signed())
 }

@@ -12,8 +12,8 @@
 //! comparable.
 //!
 //! **Timestamps** are taken conservatively. The clock is read after a grant, and before a validity
-//! check or a release, so the holder certainly had the lock at the recorded time. It is read after
-//! a register access, so a holder that is valid later was also valid during the access.
+//! check or a release, so the holder certainly had the lock at the recorded time. The clock is read
+//! after a register access, so a holder that is valid later was also valid during the access.
 
 use std::fmt::{self, Display, Formatter};
 use std::fs::{File, OpenOptions};
@@ -42,15 +42,16 @@ pub(crate) enum Mode {
 /// The way in which a holder learns what happens to its lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Interface {
-    /// Calls to `is_valid()` and `valid_for()`.
+    /// The holder polls `is_valid()` and `valid_for()`.
     Polling,
-    /// Only `Guard::lost()`.
+    /// The holder only awaits `Guard::lost()`.
     Lost,
-    /// Only `Guard::wanted()`, which also reports a loss.
+    /// The holder only awaits `Guard::wanted()`, which also reports a loss.
     Wanted,
-    /// The output and the exit code of `rmctl hold`.
+    /// The holder reads the output and the exit code of `rmctl hold`.
     RmctlHold,
-    /// The signals and the exit code of `rmctl lock`.
+    /// The holder relies on the signals that `rmctl lock` sends to its command, and on its exit
+    /// code.
     RmctlLock,
 }
 
@@ -63,7 +64,7 @@ impl Interface {
         Self::RmctlLock,
     ];
 
-    /// Returns the name for reports.
+    /// Returns the name used for this interface in reports.
     pub(crate) const fn describe(self) -> &'static str {
         match self {
             Self::Polling => "is_valid()",
@@ -74,7 +75,7 @@ impl Interface {
         }
     }
 
-    /// Returns the name in records.
+    /// Returns the name used for this interface in record files.
     const fn word(self) -> &'static str {
         match self {
             Self::Polling => "polling",
@@ -90,17 +91,19 @@ impl Interface {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Line {
     pub(crate) at: Nanos,
-    /// The turn number, or 0 for none.
+    /// The number of the turn (one acquire, hold and release) that the event belongs to, or 0 for
+    /// none.
     pub(crate) op: u64,
     pub(crate) event: Event,
 }
 
-/// An event in a turn.
+/// An event that occurs while a lock is requested, held or released.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     /// The lock was requested.
     Asked { lock: String, mode: Mode },
-    /// The turn uses this interface. Without this event, it polls.
+    /// The holder learns of a loss through this interface. If this event is absent, the holder
+    /// polls.
     Uses { interface: Interface },
     /// The lock was granted with this fencing token.
     Granted { token: u64 },
@@ -111,9 +114,9 @@ pub(crate) enum Event {
     Valid { left: Nanos },
     /// A writer presented its token to the register and read the count.
     Opened { count: u64 },
-    /// A writer wrote the count.
+    /// A writer wrote the count to the register.
     Wrote { count: u64 },
-    /// A reader read the count.
+    /// A reader read the count from the register.
     Read { count: u64 },
     /// The register rejected the token, because it had seen the newer token `mark`.
     Refused { mark: u64 },
@@ -123,11 +126,12 @@ pub(crate) enum Event {
     Lost { cause: String },
     /// `wanted()` reported a waiting request.
     Wanted,
-    /// The command of `rmctl lock` is running.
+    /// The command under `rmctl lock` is running.
     Running,
-    /// The command of `rmctl lock` has run to its end.
+    /// The command under `rmctl lock` has run to completion.
     Finished,
-    /// `rmctl` exited with this code, or was killed by the signal with the negated number.
+    /// `rmctl` exited with this code. A negative code is the negated number of the signal that
+    /// killed it.
     Exited { code: i32 },
 }
 

@@ -4,13 +4,13 @@
 //! the last line holds the current state and the checker can replay all of them. Each step is
 //! validated and written under `flock`.
 //!
-//! **A writer** first *opens* the register: it presents its token, which becomes the high-water
-//! mark, and reads the count. Later it *writes* the count plus one. Older tokens are rejected from
-//! the moment of opening. If the mark rose only at the write, an older holder could resume between
-//! the newer holder's read and write, and its update would be accepted and then lost.
+//! **A writer** first *opens* the register: it presents its token and reads the count. The token
+//! becomes the high-water mark, and older tokens are rejected from then on. Later the writer
+//! *writes* the count plus one. If the mark rose only at the write, an older holder could resume
+//! between the newer holder's read and write, and its update would be accepted and then lost.
 //!
-//! **A reader** presents its token but does not raise the mark, because concurrent readers may have
-//! different tokens.
+//! **A reader** presents its token but does not raise the high-water mark, because concurrent
+//! readers may have different tokens.
 
 use std::fmt::{self, Display, Formatter};
 use std::fs::{File, OpenOptions};
@@ -23,7 +23,7 @@ use rustix::fs::{FlockOperation, flock};
 /// Length of a line in bytes, including the newline. A writer's name is truncated to fit.
 const LINE_BYTES: usize = 96;
 
-/// A register.
+/// A counter file that is guarded by a lock and rejects stale fencing tokens.
 #[derive(Clone, Debug)]
 pub(crate) struct Register {
     path: PathBuf,
@@ -32,23 +32,23 @@ pub(crate) struct Register {
 /// The result of a register access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// The count, after the step.
+    /// The access was accepted, and the register now holds this count.
     Count(u64),
-    /// The register has seen this newer token.
+    /// The access was rejected, because the register has seen the newer token `mark`.
     Refused { mark: u64 },
 }
 
-/// A step that was accepted.
+/// One line of a register, which records an accepted access by a writer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) token: u64,
     pub(crate) count: u64,
     pub(crate) step: Step,
-    /// The writer's process and turn.
+    /// The writer's process name and request number.
     pub(crate) writer: String,
 }
 
-/// A step of a writer.
+/// The kind of access that a writer makes to a register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Opened,
@@ -56,7 +56,7 @@ pub(crate) enum Step {
 }
 
 impl Register {
-    /// Returns the register of a lock. The file need not exist yet.
+    /// Returns the register that `lock` guards. The file need not exist yet.
     pub(crate) fn of(dir: &Path, lock: &str) -> Self {
         let path = dir.join(format!("{lock}.register"));
         Self { path }
@@ -67,12 +67,12 @@ impl Register {
         self.step(token, writer, Step::Opened, |count| count)
     }
 
-    /// Writes the count as a writer.
+    /// Presents a writer's token and stores `count`.
     pub(crate) fn write(&self, token: u64, writer: &str, count: u64) -> io::Result<Answer> {
         self.step(token, writer, Step::Wrote, |_| count)
     }
 
-    /// Reads the count as a reader.
+    /// Presents a reader's token and reads the count.
     pub(crate) fn read(&self, token: u64) -> io::Result<Answer> {
         let mut file = self.locked(FlockOperation::LockShared)?;
         Ok(match last(&mut file)? {
@@ -82,7 +82,7 @@ impl Register {
         })
     }
 
-    /// Returns all accepted steps in order. The register must no longer be in use.
+    /// Returns all accepted accesses by writers, in order. The register must no longer be in use.
     pub(crate) fn history(&self) -> Result<Vec<Entry>, String> {
         let text = match std::fs::read_to_string(&self.path) {
             Ok(text) => text,

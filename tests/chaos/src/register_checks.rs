@@ -1,4 +1,5 @@
-//! Checks the registers and compares them with the clients' records.
+//! Checks the registers (the counter files that the locks guard) and compares them with the
+//! clients' records.
 //!
 //! * A register's tokens are odd, never decrease, and are unique per writer.
 //! * No update is lost. Each write increments the count that its writer read on opening, and no
@@ -17,7 +18,8 @@ use crate::history::Turn;
 use crate::record::{Event, Mode};
 use crate::register::{Entry, Step};
 
-/// Returns all violations in the register of `lock`. `turns` covers all clients and locks.
+/// Returns all violations in the register file that `lock` guards. `turns` holds the requests of
+/// all clients for all locks.
 pub(crate) fn judge(lock: &str, entries: &[Entry], turns: &[Turn]) -> Vec<String> {
     let mut violations = Vec::new();
     let mut before = Entry {
@@ -37,7 +39,7 @@ pub(crate) fn judge(lock: &str, entries: &[Entry], turns: &[Turn]) -> Vec<String
     violations
 }
 
-/// Returns the violation, if any, in the step from `before` to `entry`.
+/// Returns the violation, if any, between the consecutive register entries `before` and `entry`.
 fn step_violation(before: &Entry, entry: &Entry) -> Option<String> {
     let Entry {
         token,
@@ -159,7 +161,7 @@ mod tests {
         }
     }
 
-    /// Builds one granted write turn for each client.
+    /// Builds one granted write request for each client.
     fn granted(tokens: &[(&str, u64)]) -> Vec<Turn> {
         let turn = |&(name, token): &(&str, u64)| {
             let asked = Event::Asked {
@@ -238,7 +240,7 @@ mod tests {
         assert!(found[0].contains("missing from the register"), "{found:?}");
     }
 
-    /// Builds the turn of a reader that read `volume-1` twice.
+    /// Builds the history of a reader that read the register of `volume-1` twice during one hold.
     fn read_twice(token: u64, first: u64, second: u64) -> Vec<Turn> {
         let text = format!(
             "10 1 asked volume-1 read\n20 1 granted {token}\n21 1 valid 100\n22 1 read {first}\n30 1 read {second}\n31 1 released"

@@ -16,21 +16,21 @@ const SHOWN_MAX: usize = 20;
 #[derive(Debug, Default)]
 pub(crate) struct Judgment {
     pub(crate) violations: Vec<String>,
-    /// The number of cases to which each rule for notifications applied.
+    /// The number of cases to which each notification rule applied.
     pub(crate) checked: BTreeMap<&'static str, u64>,
     /// The number of failures that disk faults caused, by system call.
     pub(crate) failed_disk_calls: BTreeMap<String, u64>,
 }
 
 impl Judgment {
-    /// Adds the findings of a rule that applies to `cases`.
+    /// Adds the findings of one rule. `cases` describes the cases that the rule applies to.
     pub(crate) fn add(&mut self, cases: &'static str, findings: Findings) {
         self.checked.insert(cases, findings.checked as u64);
         self.violations.extend(findings.violations);
     }
 }
 
-/// The report with which a run ends.
+/// The report that is printed at the end of a run.
 #[derive(Debug)]
 pub(crate) struct Report {
     pub(crate) network: &'static str,
@@ -46,12 +46,12 @@ struct Counts {
     turns: u64,
     reads: u64,
     writes: u64,
-    /// Turns that started a new client process.
+    /// Number of requests that started a new `rmctl` process.
     short_lived: u64,
     register_writes: u64,
     /// Register accesses that were rejected for a stale token.
     refused: u64,
-    /// Holds whose process was killed.
+    /// Number of locks whose holder was killed while holding them.
     killed: u64,
     failed: BTreeMap<String, u64>,
     lost: BTreeMap<String, u64>,

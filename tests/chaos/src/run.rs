@@ -36,8 +36,8 @@ use crate::{disk, notifications, register_checks};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How late a step of the schedule may be before the rest of the schedule is postponed.
 const LATENESS_MAX: Duration = Duration::from_millis(300);
-/// Length of the healed phase, in leases. It lets every client get a grant even after the longest
-/// allowed wait.
+/// Length of the healed phase, which follows the faults, in lease periods. It lets every client get
+/// a grant even after the longest allowed wait.
 const HEALED_LEASES: u32 = 9;
 /// Maximum total number of client and server processes.
 const PROCESSES_MAX: usize = 100;
@@ -181,7 +181,8 @@ pub(crate) async fn run(args: RunArgs) -> Result<ExitCode, String> {
     is_good.map(|_| ExitCode::FAILURE)
 }
 
-/// Runs the cluster and returns the clients' turns, the phase times and the check results.
+/// Runs the cluster. Returns the clients' requests, the start times of the phases, and the check
+/// results.
 async fn run_and_check(
     settings: Settings,
     network: Network,
@@ -199,7 +200,7 @@ async fn run_and_check(
     Ok((turns, phases, judgment))
 }
 
-/// Runs the fault phase and the healed phase.
+/// Injects the scheduled faults, and then runs the healed phase, which has no faults.
 async fn live(
     cluster: &mut Cluster,
     faults: &[Fault],
@@ -268,7 +269,7 @@ fn program(dir: Option<&Path>, name: &str) -> Result<PathBuf, String> {
     ))
 }
 
-/// Reads the turns and the heartbeats of all client processes.
+/// Reads the recorded requests and the heartbeats of all client processes.
 fn read_records(dir: &Path) -> Result<(Vec<Turn>, Heartbeats), String> {
     let mut heartbeats = Heartbeats::default();
     let failed = |error| format!("cannot read {}: {error}", dir.display());
@@ -321,7 +322,7 @@ fn judge(
     Ok(judgment)
 }
 
-/// Runs the checks on records and registers that do not need the phase times.
+/// Checks the record and register files against the rules that do not depend on the phase times.
 fn judge_records(turns: &[Turn], heartbeats: &Heartbeats, dir: &Path) -> Result<Judgment, String> {
     let mut judgment = Judgment {
         violations: history::judge(turns),

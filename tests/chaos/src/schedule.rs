@@ -1,9 +1,9 @@
 //! The fault schedule, which is derived from the seed and the layout.
 //!
 //! The scenarios that the layout allows are dealt from a shuffled deck. Most are a single fault,
-//! which lasts either a fraction of a lease or more than one. The others combine faults in a way
-//! that a short run would rarely produce at random. Scenarios overlap, but two faults never act on
-//! one process or one disk at the same time.
+//! which lasts either a fraction of a lease period or more than a whole one. The others combine
+//! faults in a way that a short run would rarely produce at random. Scenarios overlap, but two
+//! faults never act on the same process or disk at the same time.
 //!
 //! If a run is too short for the whole deck, the gaps between scenarios shrink until it fits.
 
@@ -24,9 +24,10 @@ const GAP: Range<u32> = 300..1_100;
 const SHORT: Range<u32> = 150..600;
 /// The length of a long fault.
 const LONG: Range<u32> = 1_100..2_000;
-/// The minimum time between two faults of one process or disk.
+/// The minimum time between two faults on the same process or disk.
 const RECOVERY: u32 = 100;
-/// The percentages of [`GAP`] that are tried, in this order, until the whole deck fits.
+/// Scale factors for [`GAP`], in percent. They are tried in this order until every scenario fits
+/// into the run.
 const PACES: [u32; 8] = [100, 90, 80, 70, 60, 50, 40, 30];
 
 /// A single fault, or a fixed combination of faults.
@@ -37,8 +38,9 @@ pub(crate) enum Scenario {
     RestartOnBadDisk(DiskFault),
     /// The link between two members is cut, and then a third member is killed.
     MemberCutThenKill,
-    /// Holders lose their sessions with one member, and then another member is killed. They cannot
-    /// claim the locks that move to the first member, and no message tells them of the loss.
+    /// Lock holders lose their sessions with one member, and then a second member is killed. Some
+    /// of its locks move to the first member, where the holders cannot claim them. No message
+    /// notifies the holders of the loss.
     ClientCutThenKill,
     /// A client arrives while the disk of a standalone server is read-only, and is cut off. The
     /// server then crashes and restarts on the repaired disk, which has no record of that client.
@@ -48,14 +50,14 @@ pub(crate) enum Scenario {
 /// All faults of a run.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Schedule {
-    /// The faults, in the order in which they begin. Some end after the faulty phase.
+    /// The faults, in the order in which they begin. Some end after the fault phase.
     pub(crate) faults: Vec<Fault>,
     /// The number of occurrences of each scenario that the layout allows, which may be zero.
     pub(crate) counts: BTreeMap<Scenario, u64>,
 }
 
 impl Schedule {
-    /// Plans a faulty phase of the given `length`.
+    /// Plans a fault phase of the given `length`.
     pub(crate) fn plan(
         seed: u64,
         layout: &Layout,
@@ -84,7 +86,8 @@ impl Schedule {
     }
 }
 
-/// Returns each scenario as often as it occurs in one deal.
+/// Returns the deck of scenarios to shuffle. A scenario that should occur more often appears
+/// several times.
 fn deck(layout: &Layout, abilities: Abilities) -> Vec<Scenario> {
     use DiskFault::{DirectorySync, IoError, ReadOnly, Sync};
     use Group::{Agent, Client, Etcd, Server};
@@ -118,7 +121,8 @@ fn deck(layout: &Layout, abilities: Abilities) -> Vec<Scenario> {
             kinds.push(Kind::CutApart(Server, Etcd, Way::Both));
             kinds.push(Kind::CutApart(Server, Etcd, Way::Out));
         }
-        // A member writes only when it registers; a standalone server writes for every client.
+        // A cluster member writes to its disk only when it registers, whereas a standalone server
+        // writes for every client.
         Coordinator::Standalone => {
             kinds.extend([Kind::Disk(IoError), Kind::Disk(ReadOnly)]);
             deck.extend(abilities.any_link.then_some(Scenario::UnrecordedClient));
@@ -160,7 +164,8 @@ impl Planner {
             let scenario = hand.pop().expect("no deck is empty");
             let faults = self.participant(scenario);
             let end = last_end(&faults);
-            // The healing may shorten a single fault, but a combination must run to its end.
+            // The end of the fault phase may cut a single fault short, but a combination of faults
+            // must run to completion.
             let is_single = matches!(scenario, Scenario::Single(_));
             if self.at > last_start || (!is_single && end > length) {
                 continue;
@@ -218,17 +223,19 @@ impl Planner {
                 self.cut(0..2_500, servers[0], servers[1]),
                 self.fault(300..2_500, Kind::Kill(Server), servers[2]),
             ],
-            // The sessions expire before the kill. The fault then lasts until the new root has
-            // waited out the leases and granted the locks again.
+            // The sessions expire before the kill. The fault then lasts until the server that takes
+            // over the locks has waited for the old leases to expire and has granted the locks
+            // again.
             Scenario::ClientCutThenKill => vec![
                 self.cut(0..3_700, DIRECT_LISTENER, servers[0]),
                 self.cut(0..3_700, DIRECT_SHELL, servers[0]),
                 self.cut(0..3_700, Participant::Agent, servers[0]),
                 self.fault(1_300..3_700, Kind::Kill(Server), servers[1]),
             ],
-            // A recorded client that is gone makes the server wait a whole lease after the restart,
-            // which protects the unrecorded client too. So the short-lived clients stop first, and
-            // the server has time to forget the clients of earlier faults before the disk fails.
+            // If a client that is recorded on disk does not return after the restart, the server
+            // waits for a whole lease period. That wait would protect the unrecorded client too.
+            // The short-lived clients therefore stop first, and the server gets time to forget the
+            // clients of earlier faults before the disk fails.
             Scenario::UnrecordedClient => vec![
                 self.fault(0..3_600, Kind::Restart(Client), DIRECT_SHELL),
                 self.fault(0..2_100, Kind::Restart(Client), DIRECT_LISTENER),
@@ -306,8 +313,8 @@ fn last_end(faults: &[Fault]) -> Duration {
 }
 
 impl Scenario {
-    /// Returns `true` if no other scenario may overlap this one, because almost any other fault
-    /// would hide the defects that it exposes.
+    /// Returns `true` if this scenario must not overlap with another, because almost any other
+    /// fault would hide the defects that this scenario exposes.
     const fn runs_alone(self) -> bool {
         matches!(self, Self::ClientCutThenKill | Self::UnrecordedClient)
     }

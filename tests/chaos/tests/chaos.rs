@@ -1,8 +1,8 @@
 //! End-to-end tests of the chaos checker with two `rm-chaos` client processes. One is paused during
 //! a write until the other has written.
 //!
-//! Only the affected turn varies between runs. A paused process's record cannot change, so it shows
-//! reliably whether the process was paused while holding a lock.
+//! Runs differ only in which write is paused. The record of a paused process cannot change, so it
+//! shows reliably whether the process was paused while holding a lock.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -61,8 +61,9 @@ impl Client {
         whole.lines().map(words).collect()
     }
 
-    /// Returns the volume whose register the client has opened but not yet written. Volumes are
-    /// always contended, so the other client will request it.
+    /// Returns the volume lock under which the client is in the middle of a write: it has opened
+    /// the register file but not yet written to it. Volume locks are always contended, so the other
+    /// client will request this lock.
     fn writes(&self) -> Option<String> {
         let lines = self.lines();
         let open = |line: &&Vec<String>| line[2] == "opened";
@@ -115,8 +116,8 @@ fn wait_until_stopped(process: u32) {
     });
 }
 
-/// Makes one client write with a stale token. Returns its record, whether the checks passed, and
-/// the checker's output.
+/// Makes one client write with a stale fencing token. Returns that client's record, whether the
+/// checks passed, and the checker's output.
 async fn judged(more: &[&str]) -> (String, bool, String) {
     let dir = tempfile::tempdir().expect("a directory");
     let builder = Node::builder().listen("127.0.0.1:0").lease(LEASE);

@@ -1,4 +1,4 @@
-//! The step `alone`: clippy on each library crate and each feature in isolation.
+//! The `alone` step, which runs clippy on each library crate and each feature in isolation.
 //!
 //! In a build of the whole workspace, every crate gets the features that any other crate enables.
 //! That hides missing feature declarations, and code that is unused without a feature.
@@ -19,7 +19,8 @@ const LIBRARIES: [&str; 7] = [
     "rm-wire",
 ];
 
-/// Keeps cargo from compiling indirect dependencies again for each feature set.
+/// Cargo arguments that select `rm-feature-floor`. That package fixes the features of indirect
+/// dependencies, so cargo does not recompile them for each feature set.
 const FLOOR: [&str; 2] = ["--package", "rm-feature-floor"];
 
 /// Features of `rm-net` that already enable `cli`.
@@ -35,9 +36,10 @@ pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), Stri
         let features = package.map(|package| &package.features);
         features.ok_or_else(|| format!("package {name} was not found"))
     };
-    // rm-net forwards every feature of rm-node and rm-cli and adds no dependency. Clippy lints the
-    // workspace crates below the selected one, so each run covers all three. `--no-deps` would
-    // change clippy's arguments and so invalidate the crates that are already checked.
+    // rm-net forwards every feature of rm-node and rm-cli and adds no dependency. Clippy also lints
+    // the workspace crates that the selected crate depends on, so each run covers all three.
+    // `--no-deps` would change clippy's arguments and invalidate the results for crates that were
+    // already checked.
     let of_cli = features("rm-cli")?.iter();
     let of_cli = of_cli.filter(|name| !WITH_CLI.contains(&name.as_str()));
     let sets = [String::new()].into_iter();

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::workspace::Workspace;
 
-/// Maximum number of non-empty lines in a page that only points to its replacement.
+/// Maximum number of non-empty lines in a stub page, which only links to the page that replaced it.
 const POINTER_LINES_MAX: usize = 3;
 
 /// Returns all files below `directory`, except build output and hidden directories.

@@ -53,7 +53,8 @@ fn every_promise_names_tests_that_exist() {
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
-/// Checks a page whose only promise has the cell `tests`, against a workspace with one file.
+/// Checks a test page that lists one promise, with `tests` in its second column. The simulated
+/// workspace contains a single source file.
 fn problems_of(tests: &str) -> Vec<String> {
     let header = HEADER_ROWS.join("\n");
     let page = format!("## Page\n{header}\n| Safe. | {tests} |\nText.\n");

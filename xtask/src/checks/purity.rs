@@ -1,9 +1,9 @@
-//! Checks which crates the core, the lock types and a lean client may depend on.
+//! Checks that the core, the lock type crates and a minimal client depend only on allowed crates.
 //!
 //! The core performs no I/O. This is enforced by keeping runtimes, sockets, clocks and random
 //! number generators out of its dependencies. `rm-core/clippy.toml` forbids the standard library's
-//! clocks and hash maps. Code that runs under loom has a second reason: the models cannot see
-//! synchronization inside a dependency.
+//! clocks and hash maps. There is a second reason to restrict code that runs under loom: the models
+//! cannot see synchronization inside a dependency.
 
 use std::collections::BTreeSet;
 
@@ -27,8 +27,9 @@ const CORE: [&str; 19] = [
     "hashbrown",
     "once_cell",
     "pin-project-lite",
-    // The runtime reads its fork counter, which never changes while a process runs. Without the
-    // feature `path`, which would link `rustix` and fail this check, the crate does no I/O.
+    // The runtime reads this crate's fork counter, which never changes while a process runs. The
+    // crate does no I/O unless its `path` feature is enabled, which would link `rustix` and fail
+    // this check.
     "rm-process",
     "sha2",
     "slab",
@@ -40,8 +41,8 @@ const CORE: [&str; 19] = [
     "xxhash-rust",
 ];
 
-/// The crates restricted to that list. A lock type may depend on the core but not on the network
-/// layer.
+/// The crates whose dependencies are restricted to the list in `CORE`. A lock type crate may depend
+/// on the core but not on the network layer.
 const PURE: [&str; 5] = ["rm-core", "rm-rwlock", "rm-types", "rm-dlm", "rm-txn"];
 
 /// Additional allowed dependencies, as (crate, dependency) pairs.
@@ -50,16 +51,16 @@ const EXTRA_LINKS: [(&str, &str); 3] = [
     ("rm-dlm", "bitflags"),
     // `rm-dlm` shares its request builder with the other lock types.
     ("rm-dlm", "rm-types"),
-    // Only tokio's locks are used, not its runtime. They track access to the data of a `Guarded`.
-    // No task ever waits on them, so the models have nothing to check.
+    // Only tokio's locks are used, not its runtime. The locks track access to the data in a
+    // `Guarded`. No task ever waits on them, so the loom models have nothing to check.
     ("rm-rwlock", "tokio"),
 ];
 
-/// The crate that a lean client depends on, with `default-features = false`.
+/// The crate that a minimal client depends on, with `default-features = false`.
 const LEAN_CLIENT: &str = "rm-net";
 
-/// The crates that a lean client links in addition to [`CORE`]. Any other dependency belongs behind
-/// a feature.
+/// The crates that a minimal client links in addition to [`CORE`]. Any other dependency belongs
+/// behind a feature.
 const LEAN: [&str; 24] = [
     "bitflags",
     "bytes",
@@ -87,7 +88,7 @@ const LEAN: [&str; 24] = [
     "zmij",
 ];
 
-/// Fails if a pure crate or a lean client links a crate that is not on its list.
+/// Fails if one of the `PURE` crates or a minimal client links a crate that is not allowed for it.
 pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
     let mut problems = Vec::new();
     for package in PURE.into_iter().chain([LEAN_CLIENT]) {
@@ -124,8 +125,8 @@ pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
     ))
 }
 
-/// Returns the crate names from `cargo tree` output with one unindented `name vVERSION ..` per
-/// line.
+/// Returns the crate names in the output of `cargo tree`. Each line must have the form
+/// `name vVERSION ..`, without indentation.
 fn names(tree: &str) -> BTreeSet<&str> {
     tree.lines()
         .filter_map(|line| line.split_whitespace().next())

@@ -1,4 +1,4 @@
-//! The limits on the length of a Rust file and on the number of Rust files in a folder.
+//! Checks the length of each Rust file and the number of Rust files in each folder.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +12,8 @@ const LINES_MAX: usize = 600;
 /// Maximum number of files directly in a folder.
 const FILES_MAX: usize = 22;
 
-/// The folder without a limit. Its files all implement one type.
+/// The only folder that is exempt from the file limit, because all its files implement the same
+/// type.
 const OWNER: &str = "rm-core/src/owner";
 
 /// Fails with a list of the files and folders that exceed a limit.

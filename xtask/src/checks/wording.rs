@@ -1,4 +1,4 @@
-//! Checks of the project's text: retired words and spelling.
+//! Checks source files and documentation for retired words and spelling mistakes.
 //!
 //! `xtask/retired-words.txt` holds patterns for words that the style guide replaces with standard
 //! terms. Aliases and released names still contain some of them, so
@@ -16,7 +16,8 @@ use crate::workspace::Workspace;
 const PATTERNS: &str = "xtask/retired-words.txt";
 const ALLOWED: &str = "xtask/retired-words-allowed.txt";
 
-/// The files that are checked. Generated files repeat a schema or a released API.
+/// The files to check. Generated files are excluded, because they mirror a schema or a released
+/// API.
 const FILES: [&str; 6] = [
     "--",
     "*.rs",
@@ -40,7 +41,8 @@ pub(crate) fn retired_words(workspace: &Workspace) -> Result<(), String> {
     Err(errors.join("\n       "))
 }
 
-/// Runs the spell checker `typos`. CI requires the program, and other runs report its absence.
+/// Runs the spell checker `typos`. If it is not installed, this fails in CI and is reported as
+/// skipped elsewhere.
 pub(crate) fn spelling(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     let is_installed = Cargo::installed(workspace, "typos", ["--version"]).succeeds();
     if is_installed || env::var_os("CI").is_some() {

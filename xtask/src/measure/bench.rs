@@ -22,7 +22,7 @@ pub(crate) enum Part {
     Footprint,
     /// Latency of a client's locks, both cached and over the network
     Network,
-    /// Time that a host agent saves short-lived processes, and TLS overhead
+    /// Speedup of short-lived processes that use a host agent, and TLS overhead
     Agent,
     /// Six-mode locks from Rust and C, compared with published kernel DLM figures
     Dlm,
@@ -84,8 +84,8 @@ impl Part {
 const NO_VALGRIND: &str =
     "instructions per operation, as valgrind is missing (on Debian: apt-get install valgrind)";
 
-/// Runs the given benchmarks. If none is given, runs all except the profile, which takes longer
-/// than all the others, and the transactions, which need the client libraries of other services.
+/// Runs the given benchmarks. If none is given, runs all except two: `Profile` takes longer than
+/// all the others, and `Transactions` needs the client libraries of other services.
 pub(crate) fn run(
     workspace: &Workspace,
     parts: &[Part],
@@ -115,7 +115,7 @@ pub(crate) fn check_instructions(workspace: &Workspace, report: &mut Report) -> 
     alone(workspace, "rm-bench", &["check-instructions"])?.run(report)
 }
 
-/// Returns the command that builds the instruction counter.
+/// Returns the command that builds the benchmark program that counts instructions.
 pub(crate) fn build_instructions(workspace: &Workspace) -> Cargo {
     Cargo::new(workspace, [&["build"], &selection("rm-bench")[..]].concat())
 }
@@ -129,8 +129,8 @@ fn alone(workspace: &Workspace, name: &str, args: &[&str]) -> Result<Cargo, Stri
     Cargo::program(workspace, &selection(name), name, args)
 }
 
-/// Builds a benchmark together with `rmd` and `rmctl`, which it may start. All such benchmarks
-/// select the same packages and features, so their dependencies are built once.
+/// Builds a benchmark together with `rmd` and `rmctl`, which the benchmark may start. All such
+/// benchmarks select the same packages and features, so their dependencies are built once.
 fn build_with_rmd(workspace: &Workspace, name: &str, args: &[&str]) -> Result<Cargo, String> {
     let packages = [
         "--release",
@@ -140,7 +140,7 @@ fn build_with_rmd(workspace: &Workspace, name: &str, args: &[&str]) -> Result<Ca
         "rm-cli",
         "--features",
         "rm-bench/network,rm-bench/simulation",
-        // A profile of the server needs the names of its functions.
+        // Keep the symbols, because profiling the server needs function names.
         "--config",
         "profile.release.package.rm-cli.strip=false",
     ];

@@ -1,7 +1,8 @@
-//! `cargo xtask peers`: compares this lock service with the installed ones, in release mode.
+//! `cargo xtask peers`: compares this lock service with the other lock services installed on this
+//! machine, in release mode.
 //!
-//! The program is `rm-peers`, which receives all other arguments unchanged. It expects `rmd` in its
-//! own directory.
+//! The task runs `rm-peers` and passes any extra arguments on unchanged. `rm-peers` expects `rmd`
+//! in its own directory.
 
 use std::ffi::{OsStr, OsString};
 
@@ -9,7 +10,7 @@ use crate::cargo::Cargo;
 use crate::report::Report;
 use crate::workspace::Workspace;
 
-/// The options of the comparison.
+/// Options for `cargo xtask peers`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
     /// Compare with these peers only (comma-separated: etcd, redis, zookeeper, postgres)

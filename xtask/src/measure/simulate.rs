@@ -8,7 +8,7 @@ use crate::cargo::Cargo;
 use crate::report::Report;
 use crate::workspace::Workspace;
 
-/// The options of the simulations.
+/// Options for `cargo xtask simulate`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
     /// Number of schedules of each kind

@@ -21,7 +21,7 @@ const VALUE_FLAGS: [&str; 6] = [
 
 /// Checks that the package and the target of `test` exist, and that its filter selects a test.
 ///
-/// Only the last segment of a filter such as `module::name` is compared.
+/// For a filter such as `module::name`, only the last segment is compared with the test names.
 pub(super) fn check(test: &Test, packages: &[Package]) -> Result<(), String> {
     let args = test.run();
     let (names, args) = match &args[..] {
@@ -56,7 +56,7 @@ fn package<'a>(name: &str, packages: &'a [Package]) -> Result<&'a Package, Strin
     found.ok_or_else(|| format!("there is no package `{name}`"))
 }
 
-/// Returns the tests of the target that the arguments of `cargo test` select.
+/// Returns the names of the tests in the target that the `cargo test` arguments `args` select.
 fn tests_of_target(args: &[&str], packages: &[Package]) -> Result<Vec<String>, String> {
     let name = value_of(args, &["-p", "--package"]).ok_or("name a package with `-p`")?;
     let package = package(name, packages)?;
@@ -77,7 +77,7 @@ fn tests_of_target(args: &[&str], packages: &[Package]) -> Result<Vec<String>, S
     if let Some(folder) = source.parent().filter(|_| source.ends_with("main.rs")) {
         return tests_under(folder);
     }
-    // The modules of `NAME.rs` are in the folder `NAME`, if it has any.
+    // Any submodules of `NAME.rs` are in the folder `NAME`.
     let modules = tests_under(&source.with_extension(""))?;
     Ok([tests_under(source)?, modules].concat())
 }

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// One seeded mutant.
+/// A mutant, which is a patch that deliberately introduces one bug.
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) struct Patch {
     /// The file's name without `.patch`.
@@ -19,7 +19,7 @@ pub(crate) struct Patch {
 pub(crate) struct Header {
     /// What the patch breaks, in a sentence.
     pub(crate) what: String,
-    /// The test that must fail, as arguments of cargo.
+    /// The cargo arguments that run the test that must fail.
     pub(crate) caught_by: Test,
     /// The protocol or code rule that the patch violates.
     pub(crate) rule: String,
@@ -33,8 +33,8 @@ pub(crate) struct Test {
 }
 
 impl Test {
-    /// The commands that a mutant may name. Both support `--no-run`, which distinguishes a mutant
-    /// that no longer compiles from one that is caught.
+    /// The cargo subcommands that a mutant may name. Both support `--no-run`. A separate build is
+    /// needed to distinguish a mutant that no longer compiles from one that its test catches.
     const TASKS: [&[&str]; 2] = [&["test"], &["xtask", "loom"]];
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {
@@ -107,12 +107,13 @@ impl Header {
     }
 }
 
-/// Reads the mutants in `folder` by name: those in `names`, or all of them when it is empty.
+/// Reads the mutants in `folder`, sorted by name. Returns only those in `names`, or all of them if
+/// `names` is empty.
 ///
 /// # Errors
 ///
-/// Fails if a file is malformed, a name is unknown, or the folder has no mutants. An empty check
-/// would pass vacuously.
+/// Fails if a file is malformed, a name is unknown, or the folder has no mutants. Without any
+/// mutants, the check would pass without testing anything.
 pub(crate) fn load(folder: &Path, names: &[String]) -> Result<Vec<Patch>, String> {
     let mut patches = Vec::new();
     for path in patch_files(folder)? {

@@ -39,7 +39,7 @@ impl Tree {
         let mut wanted = BTreeSet::new();
         for file in self.source_files()? {
             let (from, to) = (self.source.join(&file), self.root.join(&file));
-            // Tracked files that were deleted are listed as well.
+            // Git also lists tracked files that have been deleted.
             if from.is_file() {
                 copy_if_different(&from, &to).map_err(|error| failed(&from, error))?;
                 wanted.insert(to);
@@ -111,7 +111,7 @@ fn copy_if_different(from: &Path, to: &Path) -> io::Result<()> {
     fs::copy(from, to).map(drop)
 }
 
-/// Removes every file under `root` that is not wanted.
+/// Removes every file under `root` that is not in `wanted`.
 fn remove_others(root: &Path, wanted: &BTreeSet<PathBuf>) -> io::Result<()> {
     let mut folders = vec![root.to_owned()];
     while let Some(folder) = folders.pop() {

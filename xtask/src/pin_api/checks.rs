@@ -1,4 +1,5 @@
-//! The checks for each kind of public item. Each check is one self-contained line of Rust.
+//! Generates compile-time checks for each kind of public item. Each check is one self-contained
+//! line of Rust.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +8,7 @@ use serde_json::Value;
 use super::index::{Index, is_hidden, list, tagged, text};
 use super::syntax::{Generics, Printer, angled};
 
-/// Returns the checks for the paths that start with the crate `name`.
+/// Returns the checks for all public paths in the crate `name`.
 pub(super) fn of_crate(index: &Index, name: &str) -> Vec<String> {
     let prefix = format!("{name}::");
     let mut checks = Checks::default();
@@ -21,7 +22,8 @@ pub(super) fn of_crate(index: &Index, name: &str) -> Vec<String> {
             checks.item(printer, path, index.item(*id));
         }
     }
-    // The first release called the module `front`. Its `path!` lines cover that name.
+    // The `runtime` module was called `front` in the first release. That release's `path!` lines
+    // already check the old name.
     let lines = checks.lines.into_iter();
     let lines = lines.map(|line| line.replace("rm_core::front::", "rm_core::runtime::"));
     let paths = index.paths.iter().filter(|path| path.starts_with(&prefix));
@@ -36,7 +38,7 @@ struct Checks {
 }
 
 impl Checks {
-    /// Adds a check. If none could be printed, reports that the item is not fully pinned.
+    /// Adds a check. If `check` is `None`, prints a warning that `member` is not covered.
     fn add(&mut self, owner: &str, member: &Value, check: Option<String>) {
         match check {
             Some(check) => self.lines.push(check),
@@ -63,7 +65,7 @@ impl Checks {
         }
     }
 
-    /// Pins the public fields of a struct or the variants of an enum.
+    /// Adds checks for the public fields of a struct or the variants of an enum.
     fn shape(&mut self, printer: Printer<'_>, path: &str, definition: &Value) {
         let this = format!(
             "{path}{}",
@@ -117,7 +119,8 @@ impl Checks {
         }
     }
 
-    /// Pins inherent methods and constants, and trait implementations including auto traits.
+    /// Adds checks for inherent methods and constants, and for trait implementations, including
+    /// auto traits.
     fn implementations(
         &mut self,
         printer: Printer<'_>,
@@ -178,7 +181,7 @@ fn generics_of(printer: Printer<'_>, definition: &Value, block: &Value) -> Optio
 /// Returns the check for a function, a constant or an associated type that `name` refers to.
 fn value(printer: Printer<'_>, outer: &Generics, name: &str, item: &Value) -> Option<String> {
     let (kind, inner) = tagged(&item["inner"]);
-    // The compiler infers a type that cannot be written here.
+    // If a type cannot be written here, use `_` and let the compiler infer it.
     let annotation = |ty| printer.ty(ty).filter(|ty| !ty.contains("impl "));
     let annotation = |ty| annotation(ty).unwrap_or_else(|| "_".into());
     let generics = printer.generics(outer, &inner["generics"])?;
@@ -188,7 +191,7 @@ fn value(printer: Printer<'_>, outer: &Generics, name: &str, item: &Value) -> Op
     }
     if kind != "function" {
         let body = match tagged(&inner["type"]) {
-            // Lists such as `ALL` may grow.
+            // Check arrays as slices, because lists such as `ALL` may grow.
             ("array", array) => format!("let _: &[{}] = &{name};", annotation(&array["type"])),
             _ => format!("let _: {} = {name};", annotation(&inner["type"])),
         };
@@ -223,7 +226,7 @@ fn check(qualifier: &str, generics: &Generics, parameters: &str, body: &str) -> 
     format!("check!({qualifier}{head} {{ {body} }});")
 }
 
-/// Prints the signature of a check's function.
+/// Formats the signature of the function that contains a check.
 fn head(generics: &Generics, parameters: &str, result: &str) -> String {
     let declared = angled(&[&generics.lifetimes[..], &generics.parameters].concat());
     let mut head = format!("fn f{declared}({parameters}) {result}");
@@ -255,7 +258,7 @@ fn fields<'a>(printer: Printer<'a>, kind: &Value) -> Vec<&'a Value> {
     }
 }
 
-/// Returns the items with these IDs that are neither private nor hidden.
+/// Looks up the items in `ids`, and returns those that are neither private nor hidden.
 fn visible<'a>(printer: Printer<'a>, ids: &Value) -> Vec<&'a Value> {
     let items = list(ids).iter();
     let items = items.map(|id| printer.index.local(printer.krate, id));

@@ -1,4 +1,4 @@
-//! The public paths in rustdoc's JSON output, followed through re-exports between crates.
+//! An index of the public paths in rustdoc's JSON output. It follows re-exports between crates.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
@@ -8,11 +8,11 @@ use serde_json::Value;
 
 use super::CRATES;
 
-/// The version of rustdoc's unstable JSON format that this module reads: that of Rust 1.95.
+/// The version of rustdoc's unstable JSON format that this module reads. Rust 1.95 produces it.
 const FORMAT_VERSION: u64 = 57;
 
-/// Paths for which docs/reference/compatibility.md promises no interface, although a release documented them. As
-/// with hidden items, only their names are pinned.
+/// Paths that a release documented but that docs/reference/compatibility.md excludes from the
+/// stable API. As with hidden items, the generated checks cover only their names.
 const UNPROMISED: [&str; 14] = [
     "rm_core::book",
     "rm_core::cluster",
@@ -41,11 +41,12 @@ pub(super) struct ItemId {
 #[derive(Debug, Default)]
 pub(super) struct Index {
     crates: Vec<Value>,
-    /// Items by the kind and path of their definition, which is how other crates refer to them.
+    /// Items, keyed by the kind and path of their definition. Other crates refer to an item this
+    /// way.
     definitions: BTreeMap<String, ItemId>,
     /// Every public path.
     pub(super) paths: Vec<String>,
-    /// The shortest path of each item whose interface is promised.
+    /// The shortest path of each item that is part of the stable API.
     pub(super) promised: BTreeMap<ItemId, String>,
 }
 
@@ -64,8 +65,8 @@ impl Index {
                 roots.insert(name.to_owned(), root);
             }
         }
-        // With `--cfg rm_loom`, the other crates expose test internals, so only their types are
-        // named and none of their paths is pinned.
+        // Record the public paths of the crates in `CRATES`. The other crates are loaded only to
+        // resolve references to their items.
         let mut visited = BTreeSet::new();
         for name in CRATES {
             if let Some(root) = roots.get(name) {
@@ -124,7 +125,8 @@ impl Index {
         }
     }
 
-    /// Returns the name of each child of a module, the item it resolves to, and if it is hidden.
+    /// Returns the children of a module. Each entry has the child's name, the item it resolves to,
+    /// and whether it is hidden.
     fn children(&self, module: ItemId) -> Vec<(String, Option<ItemId>, bool)> {
         let mut children = Vec::new();
         let items = &self.item(module)["inner"]["module"]["items"];
@@ -155,13 +157,14 @@ impl Index {
         &self.crates[krate]["index"][id.to_string()]
     }
 
-    /// Returns the segments of the path at which an item of any crate is defined.
+    /// Returns the segments of the path where an item is defined. The item may belong to any crate.
     pub(super) fn defined_at(&self, krate: usize, id: &Value) -> Vec<&str> {
         let summary = &self.crates[krate]["paths"][id.to_string()];
         list(&summary["path"]).iter().map(text).collect()
     }
 
-    /// Finds the definition of an item that `krate` mentions, if it belongs to this workspace.
+    /// Finds the definition of an item that `krate` mentions, if the item belongs to this
+    /// workspace.
     pub(super) fn resolve(&self, krate: usize, id: &Value) -> Option<ItemId> {
         if self.local(krate, id)["crate_id"] == 0 {
             return id.as_u64().map(|id| ItemId { krate, id });

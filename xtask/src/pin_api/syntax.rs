@@ -1,12 +1,13 @@
 //! A printer that turns the types and bounds in rustdoc's JSON output back into Rust.
 //!
-//! Each function returns `None` if its input mentions an item that has no promised path.
+//! Each function returns `None` if its input mentions an item that is not part of the stable API.
 
 use serde_json::Value;
 
 use super::index::{Index, list, tagged, text};
 
-/// Third-party items that the public API names: the defining crate, the item, and its module.
+/// Third-party items that appear in the public API. Each entry has the defining crate, the item's
+/// name, and the module that exports it.
 const FOREIGN: [(&str, &str, &str); 8] = [
     ("http", "Request", "http"),
     ("http", "Response", "http"),
@@ -83,7 +84,8 @@ impl Printer<'_> {
             "qualified_path" => {
                 let owner = self.ty(&inner["self_type"])?;
                 let name = format!("{}{}", text(&inner["name"]), self.args(&inner["args"])?);
-                // The source has `T::Name`, and rustdoc omits the trait's arguments.
+                // If the source has `T::Name`, rustdoc omits the trait's arguments, so keep the
+                // short form.
                 if inner["trait"]["path"] == "" && !owner.contains("::") {
                     format!("{owner}::{name}")
                 } else {

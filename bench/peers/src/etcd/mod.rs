@@ -4,9 +4,9 @@
 //! Both recipes create one key per request under the session's lease, and order requests by the
 //! creation revision of their keys.
 //!
-//! **Read-write.** A writer waits until the key preceding its own is deleted, and a reader waits
-//! for the last preceding writer's key. Each then checks again. An acquire therefore costs a
-//! transaction that creates the key and a range query.
+//! **Read-write.** A writer waits until the key preceding its own is deleted. A reader waits until
+//! the last preceding writer's key is deleted. Both then check again. An acquire therefore costs
+//! one transaction, which creates the key, and one range query.
 //!
 //! **Exclusive.** The transaction that creates the key also reads the oldest key, so an uncontended
 //! acquire is one request. The key is named after the session, so a session can have only one

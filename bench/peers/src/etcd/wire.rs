@@ -104,7 +104,8 @@ pub(super) struct Compare {
     pub(super) target: i32,
     #[prost(bytes = "bytes", tag = "3")]
     pub(super) key: Bytes,
-    /// Optional so that zero is encoded, because etcd declares this field in a `oneof`.
+    /// The creation revision to compare with. etcd declares this field in a `oneof`, so it must be
+    /// an `Option` for zero to be encoded.
     #[prost(int64, optional, tag = "5")]
     pub(super) create_revision: Option<i64>,
 }

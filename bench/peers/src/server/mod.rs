@@ -127,7 +127,8 @@ impl Product {
                 let mut all = words(&["-h", "127.0.0.1", "-p", &number]);
                 all.extend(words(&["-c", "unix_socket_directories=", "-D"]));
                 all.push(path("data"));
-                // Capacity for 100,000 locks. The default is about 6,400.
+                // Make the lock table large enough for 100,000 locks. The default holds about
+                // 6,400.
                 all.extend(words(&["-c", "max_locks_per_transaction=2048"]));
                 all
             }
@@ -346,8 +347,8 @@ fn etcd(dir: &Path, port: u16) -> Vec<OsString> {
     all
 }
 
-/// Creates PostgreSQL's data directory. PostgreSQL refuses to run as root, so under root the
-/// directory is owned by user [`NOBODY`].
+/// Creates PostgreSQL's data directory. PostgreSQL refuses to run as root, so if this program runs
+/// as root, the directory is given to the user [`NOBODY`].
 fn make_cluster(dir: &Path) -> Result<(), String> {
     let user = User::NotRoot;
     if user.changes() {
@@ -386,7 +387,7 @@ fn newest_postgres() -> Option<PathBuf> {
     programs.max().map(|(_, program)| program)
 }
 
-/// Returns ZooKeeper's class path. Its jar references the other required jars.
+/// Returns ZooKeeper's class path. The ZooKeeper jar references the other required jars.
 fn class_path() -> Option<OsString> {
     let packaged = Path::new("/usr/share/java/zookeeper.jar");
     let packaged = || packaged.is_file().then(|| packaged.into());

@@ -1,5 +1,4 @@
-//! Workloads in which a client acquires locks for the first time, so that cached credit does not
-//! help.
+//! Workloads in which a client acquires locks for the first time, so that its cache does not help.
 //!
 //! No lock is requested concurrently here, so mutual exclusion is not checked.
 
@@ -13,7 +12,8 @@ use super::timer::LoopTimer;
 use super::{Round, Sample, average};
 use crate::peer::{Mode, Peer};
 
-/// Number of locks that the first client uses before the second client is timed on them.
+/// Number of locks per batch. The first client uses each lock of a batch, and then the second
+/// client is timed while it acquires the same locks.
 const BATCH_SIZE: u64 = 32;
 
 /// Acquires previously unused locks from `at_a_time` concurrent tasks.
@@ -44,7 +44,7 @@ pub(super) async fn first_use<P: Peer>(
     Ok(sample)
 }
 
-/// Times `other` on locks that `one` used last.
+/// Measures how long the client `other` takes to acquire locks that the client `one` used last.
 pub(super) async fn elsewhere<P: Peer>(
     one: &Arc<P>,
     other: &Arc<P>,

@@ -4,10 +4,10 @@
 //! noted, one task. The result is the time for one acquire and release, with an empty critical
 //! section.
 //!
-//! For a single client on a single lock, the result is the median over time slices of 0.2 ms or one
-//! operation, because most such slices are unaffected by background load. Other workloads report
-//! the mean. They mix local operations with ones that involve other nodes, and a median would
-//! reflect only one kind.
+//! For a single client on a single lock, the run is divided into time slices of 0.2 ms or one
+//! operation. The result is their median, because most slices are unaffected by background load.
+//! Other workloads report the mean. They mix local operations with ones that involve other nodes,
+//! and a median would reflect only one kind.
 //!
 //! After each iteration, a task yields if its cooperative scheduling budget is exhausted, as it
 //! would in a real program. Otherwise a loop of local acquires would monopolize its thread.
@@ -38,7 +38,7 @@ pub(crate) use self::hold::hold;
 /// Number of clients that the largest workload needs.
 pub(crate) const CLIENTS: usize = 9;
 
-/// A workload. The variants are in table order.
+/// A benchmark workload. The variants are in the order of the result table's rows.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Workload {
     /// One client repeatedly acquires the same write lock
@@ -148,7 +148,7 @@ struct Stage {
     checker: ExclusionChecker,
     start: Barrier,
     duration: Duration,
-    /// The last client that held the write lock. `changes` counts the handovers.
+    /// The last client that held the write lock. `changes` counts how often the holder has changed.
     last: AtomicUsize,
     changes: AtomicU64,
 }
@@ -256,7 +256,7 @@ async fn ping_pong<P: Peer>(clients: &[Arc<P>], round: Round) -> Result<Sample, 
     }
     let sample = average(tasks).await?;
     let changes = stage.changes.load(Ordering::Relaxed);
-    // All tasks ran for the whole round.
+    // Divide the length of the round, because all tasks ran for the whole round.
     let nanos = round.duration.as_nanos() as f64 / changes.max(1) as f64;
     Ok(Sample { nanos, ..sample })
 }

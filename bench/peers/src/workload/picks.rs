@@ -13,7 +13,7 @@ pub(super) struct Pick {
     pub(super) mode: Mode,
 }
 
-/// The distribution from which picks are drawn.
+/// The distribution from which a client draws its locks and lock modes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mix {
     pub(super) locks: usize,

@@ -1,7 +1,7 @@
 //! A TCP proxy that adds a fixed latency in each direction.
 //!
-//! Unlike the proxy in `rm-test-support`, this one uses threads, because tokio's timers cannot
-//! resolve fractions of a millisecond, and it keeps reading while earlier data is delayed.
+//! The proxy in `rm-test-support` uses tokio, whose timers cannot resolve fractions of a
+//! millisecond. This proxy uses threads instead, and keeps reading while earlier data is delayed.
 //! Connecting costs no round trip here, which favors clients that connect often.
 
 use std::io::{self, Read as _, Write as _};

@@ -1,4 +1,5 @@
-//! Measures how much time a host agent saves short-lived processes, and the overhead of TLS.
+//! Measures the overhead of TLS, and how much faster short-lived processes acquire locks through an
+//! agent on their host.
 //!
 //! The connection methods alternate after every operation, so that background load affects them
 //! equally. The median of each is printed. The `delay` module simulates network latency.

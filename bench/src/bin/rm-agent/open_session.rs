@@ -1,5 +1,5 @@
-//! Measures TLS overhead on an open session, both for operations that send packets and for cached
-//! ones that do not.
+//! Measures TLS overhead on an open session, both for acquires that contact the server and for
+//! acquires that are served from the cache.
 
 use std::time::{Duration, Instant};
 

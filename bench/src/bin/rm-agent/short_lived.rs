@@ -1,5 +1,5 @@
-//! Measures short-lived processes that connect, acquire one read lock and exit. Each connects
-//! either directly to the server or through an agent that has the credit cached.
+//! Measures short-lived processes that connect, acquire one read lock and exit. Each process
+//! connects either directly to the server or through an agent that has already cached the lock.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};

@@ -17,7 +17,8 @@ use crate::workload::Workload;
 /// The argument that makes this program run only one loop.
 pub(crate) const REPEAT: &str = "repeat";
 
-/// The two loop lengths. The short loop accounts for lazy initialization.
+/// The lengths of the short and the long loop. The short loop's count includes any lazy
+/// initialization, so the subtraction removes that cost.
 const SHORT: u64 = 1_000;
 const LONG: u64 = 11_000;
 
@@ -51,7 +52,7 @@ const CEILINGS: [(Workload, Cost); 2] = [
 #[derive(Clone, Copy, Debug)]
 struct Cost {
     instructions: f64,
-    /// Number of these instructions that are atomic exchanges.
+    /// Number of instructions that are atomic exchanges.
     exchanges: f64,
 }
 
@@ -94,8 +95,8 @@ pub(crate) fn check() -> Result<(), String> {
             "a cached {what}: {:.1} instructions (at most {}), {:.1} atomic exchanges (at most {})",
             cost.instructions, ceiling.instructions, cost.exchanges, ceiling.exchanges
         );
-        // The fast path is occasionally closed and reopened, so the average is slightly above an
-        // integer.
+        // The lock occasionally disables and re-enables its fast path, so the average number of
+        // exchanges is slightly above an integer.
         if cost.instructions > ceiling.instructions || cost.exchanges > ceiling.exchanges + 0.5 {
             return Err(format!(
                 "a cached {what} exceeds its cost limit; optimize it, or raise the limit in \
@@ -171,7 +172,7 @@ impl Scale {
     }
 }
 
-/// The counts of a whole run.
+/// The instruction and atomic exchange counts of a whole callgrind run.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) instructions: u64,

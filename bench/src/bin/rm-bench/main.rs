@@ -1,5 +1,5 @@
-//! Benchmarks a lock with locally cached credit against in-process locks, and measures how costs
-//! scale.
+//! Compares our lock, when it is cached locally, with in-process locks. Also measures how costs
+//! grow with the load.
 //!
 //! ```text
 //! cargo xtask bench local           nanoseconds, and ratios
@@ -7,8 +7,8 @@
 //! cargo xtask bench growth          with many tasks, sessions, locks and members
 //! ```
 //!
-//! docs/reference/performance.md describes the method. `subject` defines the locks and `workload` the
-//! operations. `times` and `instructions` are the two ways to measure them.
+//! docs/reference/performance.md describes the method. `subject` defines the locks and `workload`
+//! the operations. `times` and `instructions` are the two ways to measure them.
 
 mod growth;
 mod instructions;

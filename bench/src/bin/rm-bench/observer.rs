@@ -19,7 +19,7 @@ pub(crate) struct Counts(AtomicU64);
 impl Counts {
     /// Creates an observer and installs a global subscriber at level INFO.
     pub(crate) fn listen() -> Arc<Self> {
-        // An earlier lookup of the lock by name may have installed one already.
+        // An earlier call may already have installed the subscriber.
         let _ = tracing::subscriber::set_global_default(Listener);
         Arc::default()
     }

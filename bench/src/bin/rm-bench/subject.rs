@@ -66,8 +66,8 @@ impl<S: Subject> Lock for S {
 /// The names of all locks, ours first.
 pub(crate) const NAMES: [&str; 5] = ["ours", "tokio", "async-lock", "parking_lot", "std"];
 
-/// The name of our lock with an INFO subscriber and a counting observer. It must run in a separate
-/// process.
+/// The name under which our lock runs with an INFO-level subscriber and a counting observer. This
+/// variant must run in a separate process, because the subscriber is global.
 pub(crate) const WATCHED: &str = "ours-watched";
 
 /// Creates the lock called `name`.
@@ -113,7 +113,7 @@ impl Subject for Ours {
         drop(self.0.write().await.expect("granted"));
     }
 
-    /// Bypasses the fast path, so the owner creates a separate hold.
+    /// Bypasses the fast path, so that the lock's owner records the read as a separate hold.
     async fn read_by_mutex(&self) {
         let resource = self.0.resource().expect("the name is valid");
         let ask = Ask::new(RwCredit::READ);
@@ -180,7 +180,8 @@ impl Subject for std::sync::RwLock<()> {
     }
 }
 
-/// The host of a standalone node. It provides only a clock and an optional observer.
+/// The `Host` implementation for a standalone node. It provides only a clock and an optional
+/// observer.
 #[derive(Debug)]
 struct Alone {
     start: Instant,

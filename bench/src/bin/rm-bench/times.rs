@@ -4,8 +4,9 @@
 //! in rounds shorter than a scheduler time slice, and the median round is reported. Most rounds are
 //! not interrupted, and longer slowdowns affect adjacent rounds equally, so the ratios are stable.
 //!
-//! Contending threads must overlap, so their rounds last longer than thread startup. Each thread
-//! needs its own core. On a busy machine they run sequentially, and the results mean little.
+//! Contending threads must overlap, so multi-threaded rounds last longer than thread startup. Each
+//! thread needs its own core. On a busy machine the threads run sequentially, and the results mean
+//! little.
 
 use std::thread::available_parallelism;
 

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use crate::subject::Subject;
 
-/// In a mixed workload, one of this many operations is a write.
+/// In a mixed workload, one in every `MIXED` operations is a write.
 const MIXED: u64 = 20;
 
 /// The operation that a thread repeats.
@@ -19,9 +19,9 @@ pub(crate) enum Workload {
     Write,
     /// Reads that bypass the fast path.
     ReadByMutex,
-    /// An upgradable read that becomes a write.
+    /// An upgradable read that is then upgraded to a write.
     Upgrade,
-    /// 95 reads to 5 writes.
+    /// A mix of 95% reads and 5% writes.
     Mixed,
 }
 

@@ -5,8 +5,9 @@
 //! ```
 //!
 //! For each lock count, a client holds that many read locks and a member is killed. The benchmark
-//! measures the time until requests for that member's locks are served again. docs/reference/performance.md
-//! has the results and explains the columns. `rmd` must be in the same directory as this program.
+//! measures the time until requests for that member's locks are served again.
+//! docs/reference/performance.md has the results and explains the columns. `rmd` must be in the
+//! same directory as this program.
 
 mod probes;
 mod servers;
@@ -22,7 +23,7 @@ use tokio::task::JoinSet;
 use crate::probes::{CachedUse, Turns};
 use crate::servers::{Servers, VICTIM};
 
-/// Number of probe requests of each kind for the killed root's locks.
+/// Number of probe requests of each kind for the locks that the killed member managed.
 const PROBES: usize = 100;
 /// Number of tasks that acquire the initial locks.
 const TAKERS: usize = 64;
@@ -63,8 +64,8 @@ async fn row(locks: usize, lease: Duration) -> Result<String, String> {
     let untrusted = servers.client("newcomer").await?;
     let idle = servers.load_while(tokio::time::sleep(CALM)).await;
     let guards = take(&holder, locks).await?;
-    // Other clients request half of the sample. The other half is only read from the holder's
-    // cache.
+    // Take a sample of the locks that the victim manages. Other clients request half of the sample,
+    // and the holder reads the other half from its cache.
     let dead = servers::names_of(&holder, VICTIM, "lock", 0..locks);
     let (asked, used): (Vec<_>, Vec<_>) = sample(dead).partition(|(index, _)| index % 2 == 0);
     let use_of_cached = CachedUse::start(&holder, used.iter().map(|(_, name)| name));

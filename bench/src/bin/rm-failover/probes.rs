@@ -105,8 +105,8 @@ impl Shared {
     }
 }
 
-/// A task that writes locks of a surviving root. Two clients alternate on each lock, so every
-/// acquire involves the root.
+/// A task that acquires write locks whose root (the member that manages them) is not killed. Two
+/// clients alternate on each lock, so every acquire involves the root.
 pub(crate) struct Turns {
     is_over: Arc<AtomicBool>,
     task: tokio::task::JoinHandle<Result<Spread, String>>,
@@ -147,7 +147,7 @@ impl Turns {
     }
 }
 
-/// Returns the time until the client has a view without `member`.
+/// Returns the time until the client's view of the cluster no longer contains `member`.
 pub(crate) async fn view_without(client: &Client, member: &str, since: Instant) -> Duration {
     loop {
         let view = client.domain().view();
@@ -159,7 +159,8 @@ pub(crate) async fn view_without(client: &Client, member: &str, since: Instant) 
     }
 }
 
-/// Returns the times until each lock could be read alongside its current holder.
+/// Read-locks each of `names` alongside its current reader, and returns the times from `since`
+/// until the grants.
 ///
 /// # Errors
 ///
@@ -180,7 +181,7 @@ pub(crate) async fn reads(
     spread(tasks).await
 }
 
-/// Returns the times until each lock could be acquired for writing.
+/// Write-locks each of `names`, and returns the times from `since` until the grants.
 ///
 /// # Errors
 ///

@@ -1,4 +1,4 @@
-//! Three daemon processes and their etcd. All are stopped on drop.
+//! Three `rmd` processes and the etcd that coordinates them. All are stopped on drop.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -37,7 +37,7 @@ impl Servers {
         Ok(Self { etcd, members })
     }
 
-    /// Connects a client and waits until its view contains all members.
+    /// Connects a client and waits until its view of the cluster contains all members.
     pub(crate) async fn client(&self, name: &str) -> Result<Client, String> {
         let began = Instant::now();
         loop {
@@ -93,7 +93,8 @@ pub(crate) fn name(kind: &str, number: usize) -> String {
     format!("{kind}/{number}")
 }
 
-/// Returns the lock names whose root is `member` in the client's current view.
+/// Returns the names of the locks that `member` manages as their root, according to the client's
+/// current view of the cluster.
 pub(crate) fn names_of(
     client: &Client,
     member: &str,

@@ -22,7 +22,7 @@ use rm_bench::table;
 use crate::server::Server;
 use crate::work::Work;
 
-/// Target rate of batched grants per second and server CPU.
+/// Target number of batched grants per second of server CPU time.
 const GRANTS_PER_SECOND: f64 = 300_000.0;
 
 /// Number of rounds per workload. The median is reported.

@@ -12,11 +12,11 @@ use crate::work::runtime;
 
 const LOCKS: u64 = 100_000;
 
-/// Targets, in bytes.
+/// Target memory use per lock, in bytes.
 const AT_ROOT: u64 = 200;
 const AT_CLIENT: u64 = 300;
 
-/// Time within which all idle locks are compacted.
+/// How long to wait for all idle locks to be compacted.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
 fn print(what: &str, bytes: u64, target: u64) {
@@ -75,8 +75,8 @@ async fn measure(handles: Handles) -> Result<(u64, u64), String> {
             kept.push(lock);
         }
     }
-    // One sweep per second visits 256 locks in each of 64 shards, and each lock must be visited
-    // twice.
+    // A sweep runs once per second and visits 256 locks in each of 64 shards. A lock is compacted
+    // only after two visits.
     tokio::time::sleep(TIMEOUT).await;
     let each = |before: Usage, after: Usage| after.resident.saturating_sub(before.resident) / LOCKS;
     let result = (each(mine, Usage::now()), each(its, server.usage()?));

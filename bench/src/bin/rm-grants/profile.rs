@@ -23,7 +23,8 @@ pub(crate) const ARGUMENT: &str = "profile";
 const SHORT: u64 = 2_048;
 const LONG: u64 = 10_240;
 
-/// The key for the number of allocator calls in the map of per-function instruction counts.
+/// The key under which the number of allocator calls is stored. The same map otherwise holds the
+/// instruction count of each function.
 const ALLOCATIONS: &str = "allocations";
 
 /// Assigns functions to components by substrings of their names. The first match wins.
@@ -137,7 +138,7 @@ fn print_table<'a>(what: &str, rows: impl Iterator<Item = (&'a str, &'a Row)>, d
     println!();
 }
 
-/// Prints the functions with the highest self cost.
+/// Prints the functions that execute the most instructions, excluding their callees.
 fn print_functions(work: Work, counted: BTreeMap<String, f64>) {
     const SHOWN: usize = 25;
     let mut counted: Vec<_> = counted.into_iter().collect();

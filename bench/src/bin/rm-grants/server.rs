@@ -150,7 +150,7 @@ pub(crate) fn serve() -> Result<(), String> {
     std::process::exit(0)
 }
 
-/// The side of the benchmark, which determines its CPUs.
+/// A side of the benchmark, client or server. Each side runs on its own CPUs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     /// The clients use all CPUs except the server's.

@@ -15,13 +15,13 @@ const CLIENTS: u64 = 2;
 /// A workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Work {
-    /// Many tasks each read a sequence of unused locks.
+    /// Many concurrent tasks each acquire read locks that were never used before.
     Batched,
-    /// Many locks alternate between two clients concurrently.
+    /// Two clients pass many write locks back and forth concurrently.
     HandOversBatched,
-    /// One task reads a sequence of unused locks.
+    /// One task acquires read locks that were never used before, one after another.
     Single,
-    /// One lock alternates between two clients.
+    /// Two clients pass one write lock back and forth.
     HandOvers,
 }
 
@@ -146,7 +146,7 @@ async fn all(tasks: Vec<tokio::task::JoinHandle<Result<(), String>>>) -> Result<
     Ok(())
 }
 
-/// Reads a sequence of unused locks.
+/// Acquires and releases `count` read locks that were never used before.
 async fn read_fresh(client: Client, prefix: String, count: u64) -> Result<(), String> {
     for number in 0..count {
         let lock = client.rw_lock(format!("{prefix}/{number}"));

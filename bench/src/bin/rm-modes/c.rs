@@ -1,4 +1,4 @@
-//! Measures the operations from C, through `libdlm` and the local agent.
+//! Measures the lock operations from a C program, which uses `libdlm` and the local agent.
 
 use std::fs;
 use std::process::Command;

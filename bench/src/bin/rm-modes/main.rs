@@ -1,5 +1,5 @@
-//! Benchmarks six-mode locks on the five operations with published figures for the Linux kernel's
-//! lock manager. It measures them from Rust, and from C through `libdlm`.
+//! Benchmarks five operations on six-mode locks, both from Rust and from C through `libdlm`. The
+//! Linux kernel's lock manager has published figures for the same five operations.
 //!
 //! The kernel's figures come from different, much older hardware. They only indicate what was
 //! considered fast.

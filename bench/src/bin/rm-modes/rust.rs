@@ -1,4 +1,4 @@
-//! Measures the operations from Rust, with a client in this process.
+//! Measures the lock operations from Rust, with a client in this process.
 
 use std::time::{Duration, Instant};
 

@@ -1,13 +1,12 @@
-//! Measures locks whose credit is cached at a client under a lease, so that acquiring sends no
-//! packet. The baseline is tokio's in-process lock. `rm-bench` measures locks in the server's own
-//! process.
+//! Measures locks that a client has cached under a lease, so that acquiring them sends no packet.
+//! The baseline is tokio's in-process lock. `rm-bench` measures locks in the server's own process.
 
 use rm_net::{Client, Node};
 use rm_rwlock::RwLock;
 
 use crate::rounds::{ROUNDS, Rounds, line, timed};
 
-/// Operations per round. A round is shorter than a scheduler time slice, so most are not
+/// Operations per round. A round is shorter than a scheduler time slice, so most rounds are not
 /// interrupted.
 const OPERATIONS: u64 = 10_000;
 
@@ -33,7 +32,7 @@ async fn compare(ours: &RwLock) {
     let baseline = tokio::sync::RwLock::new(());
     let (mut read, mut read_beside) = (Rounds::default(), Rounds::default());
     let (mut write, mut write_beside) = (Rounds::default(), Rounds::default());
-    // Borrow all credit once. It stays cached afterwards.
+    // Acquire the write lock once to borrow all of the lock's credit, which then stays cached.
     drop(ours.write().await.expect("granted"));
     for _ in 0..ROUNDS {
         let spent = timed(async {

@@ -1,4 +1,5 @@
-//! The machine summary above the results: load average, raw round-trip time and Redis `PING` time.
+//! The machine summary that is printed above the results. It shows the load average, the raw
+//! round-trip time and the Redis `PING` time.
 
 use std::io::{self, BufRead as _, BufReader};
 use std::net::TcpListener;
@@ -18,7 +19,7 @@ pub(crate) fn line() -> String {
     format!("load {load}; raw round trip: {echo}; Redis PING: {ping}")
 }
 
-/// Starts a Redis on loopback, and times its `PING`.
+/// Starts a Redis server on loopback and measures the round-trip time of a `PING`.
 fn ping() -> io::Result<Duration> {
     let dir = tempfile::tempdir()?;
     let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;

@@ -1,7 +1,7 @@
 //! Benchmarks a client's locks against baselines measured in the same run.
 //!
-//! Machines are noisy and differ, so the meaningful result is the ratio to the baseline. The two
-//! sides of each pair alternate in short rounds, and the median round is printed.
+//! Machines differ and are noisy, so the meaningful result is the ratio to the baseline. Our lock
+//! and its baseline alternate in short rounds, and the median round is printed.
 //!
 //! ```text
 //! cargo xtask bench network

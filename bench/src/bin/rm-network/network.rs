@@ -14,7 +14,7 @@ use crate::rounds::{Rounds, alone, line, text, timed};
 /// Number of rounds, and of operations per round.
 const ROUNDS: usize = 11;
 const OPERATIONS: u64 = 1_000;
-/// Approximate size of a want or grant frame, in bytes.
+/// Approximate size in bytes of a frame that carries a lock request or a grant.
 const FRAME: usize = 90;
 
 pub(crate) async fn run() {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use rm_bench::stats;
 
-/// Number of rounds for each side of a pair.
+/// Number of rounds that our lock and its baseline each run.
 pub(crate) const ROUNDS: usize = 101;
 
 /// One workload's per-round times, in nanoseconds per operation.

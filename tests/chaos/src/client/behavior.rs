@@ -7,7 +7,7 @@ use super::{ClientArgs, Role, Worker};
 use crate::locks::{ARCHIVES, VOLUMES};
 use crate::record::{Interface, Mode};
 
-/// The tasks of a worker, in addition to its visitors.
+/// The tasks that every worker process runs, in addition to its `Visitor` tasks.
 const TASKS: [Behavior; 5] = [
     Behavior::Busy,
     Behavior::Busy,
@@ -15,24 +15,25 @@ const TASKS: [Behavior; 5] = [
     Behavior::Keeper,
     Behavior::Keeper,
 ];
-// The following constants are percentages of all turns.
+// The following constants are percentages of a task's lock requests.
 const BUSY_WRITES: u32 = 35;
 const KEEPER_WRITES: u32 = 60;
 pub(super) const CARELESS_HOLDERS: u32 = 50;
 const IMPATIENT_REQUESTS: u32 = 10;
-/// How long a volume is held, in milliseconds.
+/// How long a `Busy` task holds a lock, in milliseconds.
 const BUSY_HOLD_MS: std::ops::Range<u64> = 0..30;
-/// How long an archive is held, in percent of a lease.
+/// How long a `Keeper` task holds a lock, as a percentage of the lease duration.
 const KEEPER_HOLD_PERCENT: std::ops::Range<u32> = 40..120;
-/// How long a task rests between two turns.
+/// How long a task pauses before its next request, in milliseconds.
 const REST_MS: std::ops::Range<u64> = 10..80;
-/// How long a watched lock is held, in percent of a lease: long enough to span a failover, and
-/// shorter than the longest wait that the judge accepts.
+/// How long a `Watcher` task holds a lock, as a percentage of the lease duration. This is long
+/// enough to span a failover, and shorter than the longest wait that the checker accepts.
 const WATCHED_HOLD_PERCENT: std::ops::Range<u32> = 250..450;
-/// The longer pause of visitors and shell tasks, which would otherwise saturate the CPU.
+/// The longer pause, in milliseconds, for `Visitor` tasks and for tasks that run `rmctl`. These
+/// tasks would otherwise saturate the CPU.
 const LONG_REST_MS: std::ops::Range<u64> = 300..900;
-/// The normal request timeout, in leases. It exceeds the longest wait allowed after all faults have
-/// ended.
+/// The normal request timeout, in lease periods. It exceeds the longest wait that is allowed after
+/// all faults have ended.
 const TIMEOUT_LEASES: u32 = 7;
 
 /// The behavior of a task.
@@ -40,11 +41,11 @@ const TIMEOUT_LEASES: u32 = 7;
 pub(super) enum Behavior {
     Busy,
     Keeper,
-    /// Takes a watched lock for a moment.
+    /// Briefly takes a lock that a `Watcher` task usually holds.
     Visitor(usize),
-    /// Holds a watched lock for several leases.
+    /// Holds the given lock for several lease periods and waits for notifications about it.
     Watcher(usize, Interface),
-    /// Runs short commands under `rmctl lock` on the volumes.
+    /// Runs short commands under `rmctl lock`, using the heavily contended volume locks.
     Script,
 }
 
@@ -88,7 +89,7 @@ pub(super) fn behaviors(args: &ClientArgs) -> Vec<Behavior> {
 }
 
 impl Worker {
-    /// Returns the length of the pause before the next turn.
+    /// Returns the length of the pause before the task's next request.
     pub(super) fn draw_rest(&mut self) -> Duration {
         let rest = match self.behavior {
             Behavior::Busy | Behavior::Keeper => REST_MS,
@@ -98,13 +99,13 @@ impl Worker {
         Duration::from_millis(self.random.u64(rest))
     }
 
-    /// Plans the next turn at random.
+    /// Randomly plans the next turn (one acquire, hold and release).
     pub(super) fn draw(&mut self) -> Turn {
         let lease = Duration::from_millis(self.shared.args.lease_ms);
         let writes = match self.behavior {
             Behavior::Busy | Behavior::Script => BUSY_WRITES,
             Behavior::Keeper | Behavior::Watcher(..) => KEEPER_WRITES,
-            // A visitor must conflict with the holder.
+            // A visitor always writes, so that its request conflicts with the current holder.
             Behavior::Visitor(_) => 100,
         };
         let mode = if self.with_probability(writes) {
@@ -159,7 +160,7 @@ impl Worker {
         }
     }
 
-    /// Draws a volume. The n-th volume is drawn 1/n times as often as the first.
+    /// Picks a volume lock at random. The n-th volume is picked 1/n times as often as the first.
     fn draw_volume(&mut self) -> usize {
         let weight = |index: usize| 60 / (index + 1);
         let mut point = self.random.usize(0..(0..VOLUMES).map(weight).sum());

@@ -1,8 +1,9 @@
-//! The turns of a shell: a client that takes its locks by running the real `rmctl`.
+//! The shell client, which acquires its locks by running the real `rmctl`.
 //!
-//! Each turn is a new process with a new session, so these are also the short-lived clients of a
-//! run. The shell records the output of `rmctl hold` and all exit codes. The command of
-//! `rmctl lock` is this program again ([`run_command`]), and appends to the shell's record itself.
+//! Each acquire starts a new process with a new session, so shells also test short-lived clients.
+//! The shell records the output of `rmctl hold` and all exit codes. `rmctl lock` runs this same
+//! program as its command ([`run_command`]), and the command appends directly to the shell's
+//! record.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
@@ -21,12 +22,12 @@ use crate::notifications::COMMAND_EXIT;
 use crate::record::{Event, Mode, Recorder, now};
 use crate::{heartbeat, process};
 
-/// The arguments of the command of `rmctl lock`.
+/// The arguments of the command that runs under `rmctl lock`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct CommandArgs {
-    /// The record of the shell
+    /// The shell's record file, to which events are appended
     record: PathBuf,
-    /// The number of the turn
+    /// The number that identifies this acquire in the record
     op: u64,
     /// How long to run, in milliseconds
     run_ms: u64,
@@ -98,14 +99,14 @@ impl Worker {
         tokio::select! {
             () = self.record_exit(turn, &mut child) => {}
             () = stop_requested(self.stopped.clone()) => {
-                // The exit code then depends on where the signal arrives, so it is not recorded.
+                // The exit code depends on when the signal arrives, so it is not recorded.
                 process::send(&child, Signal::INT);
                 child.wait().await.expect("rmctl is a child");
             }
         }
     }
 
-    /// Returns the command that runs `rmctl` for a turn. The process dies with the shell.
+    /// Builds the `rmctl` command for `turn`. The `rmctl` process is killed when the shell dies.
     fn rmctl(&self, subcommand: &str, turn: Turn) -> Command {
         let args = &self.shared.args;
         let mut command = Command::new(this_program());
@@ -133,9 +134,9 @@ fn this_program() -> PathBuf {
     std::env::current_exe().expect("this program has a path")
 }
 
-/// Runs as the command of `rmctl lock`, and records for how long.
+/// Runs as the child command of `rmctl lock`, and records how long it was running.
 pub(crate) async fn run_command(args: CommandArgs) -> Result<ExitCode, String> {
-    // Every second command ignores SIGTERM, so that `rmctl` has to kill it.
+    // Every other command ignores SIGTERM, so that `rmctl` has to kill it.
     let ignored = (args.op % 2 == 1).then(|| signal(SignalKind::terminate()));
     let _ignored = ignored.transpose().map_err(|error| error.to_string())?;
     let recorder = Recorder::open(&args.record);

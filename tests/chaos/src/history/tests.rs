@@ -10,7 +10,7 @@ const PHASES: Phases = Phases {
     ended: 2_000,
 };
 
-/// Parses the turns of one process from record text.
+/// Parses the record text of one process into its requests and holds.
 fn recorded(process: &str, text: &str) -> Vec<Turn> {
     let lines = text
         .lines()
@@ -104,7 +104,7 @@ fn token_with_wrong_parity_is_detected() {
     assert_found(&[("a.1", &even)], "writer tokens must be odd");
 }
 
-/// A holder that is paused after its check at time 21 and resumes at 500.
+/// The record of a holder that is paused after its validity check at time 21 and resumes at 500.
 const SLEEPER: &str = "10 1 asked x write
     20 1 granted 3
     21 1 valid 100

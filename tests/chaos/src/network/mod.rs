@@ -49,7 +49,7 @@ pub(crate) enum Condition {
 pub(crate) struct Network {
     backend: Backend,
     layout: Layout,
-    /// Number of active faults that cut each link, and number that slow it down.
+    /// For each link, the number of active faults that cut it and the number that slow it down.
     faults: BTreeMap<Link, (u32, u32)>,
 }
 
@@ -102,8 +102,8 @@ impl Network {
         }
     }
 
-    /// Builds a command that runs `program` as `participant`. The process is killed when this one
-    /// dies.
+    /// Builds a command that runs `program` as `participant`. The new process is killed when the
+    /// current process dies.
     pub(crate) fn command(
         &self,
         participant: Participant,

@@ -7,9 +7,10 @@
 //! rmc<pid>-client-1   ..
 //! ```
 //!
-//! **Dropping packets** from A to B needs only A's neighbor table, where B's IP address is mapped
-//! to an unused MAC address. A's packets are then silently lost, even on established connections,
-//! while B's packets still arrive. This needs no kernel packet filter and no tool other than `ip`.
+//! **Dropping packets** from A to B needs only a change to A's neighbor table, which maps B's IP
+//! address to an unused MAC address. A's packets are then silently lost, even on established
+//! connections, while B's packets still arrive. This needs no kernel packet filter and no tool
+//! other than `ip`.
 //!
 //! The host's own network is untouched, so several runs can execute concurrently. The namespace
 //! names include the creator's PID, so that the next run can remove the leftovers of a killed run.

@@ -6,10 +6,11 @@
 //!              server i -> its own proxy -> etcd
 //! ```
 //!
-//! The sender of a connection is known only from the proxy that it uses. A server advertises one
-//! address, so all nodes share its proxy. It can be isolated from all of them together, but the
-//! only pair that can be partitioned is a server and etcd. An isolated server's outgoing
-//! connections still work. Namespaces are more realistic, so this network is only a fallback.
+//! The sender of a connection can be identified only by the proxy that it uses. A server advertises
+//! one address, so all nodes share that server's proxy. The server can therefore be isolated from
+//! all nodes together, but the only pair that can be partitioned is a server and etcd. An isolated
+//! server's outgoing connections still work. Namespaces are more realistic, so this network is only
+//! a fallback.
 //!
 //! Data sent over a cut link is delivered when the fault ends, as TCP retransmission would do.
 //! While nothing listens behind a proxy, connections to it are closed immediately.
@@ -105,8 +106,8 @@ impl Proxies {
         }
     }
 
-    /// Applies the link conditions to every proxy. A shared proxy takes a condition only if all its
-    /// links have it.
+    /// Applies the link conditions to every proxy. A shared proxy is cut or slowed down only if all
+    /// the links that it carries are.
     pub(super) fn set(&self, condition: impl Fn(Link) -> Condition) {
         let participants = self.layout.participants();
         for route in &self.routes {
@@ -138,7 +139,7 @@ impl Route {
         Ok(Self { from, to, proxy })
     }
 
-    /// Sets the condition of the direction toward the destination (`up`) and of the reverse one.
+    /// Sets the condition of both directions: `up` toward the destination, and `down` back from it.
     fn set(&self, up: Condition, down: Condition) {
         let delay = |condition| match condition {
             Condition::Slow => DELAY,

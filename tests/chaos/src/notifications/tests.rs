@@ -1,4 +1,4 @@
-//! Tests of the rules for notifications and exit codes, on made-up histories.
+//! Tests the rules for notifications and exit codes on synthetic histories.
 //!
 //! Times in the records are in heartbeat intervals.
 
@@ -10,16 +10,17 @@ use crate::record::Line;
 
 const BEAT: Nanos = heartbeat::INTERVAL.as_nanos() as Nanos;
 const LEASE: Duration = Duration::from_nanos(20 * BEAT);
-/// The links count as healthy from 160 on.
+/// The phases of the test runs. With these times, the links count as healthy from time 160.
 const PHASES: Phases = Phases {
     broken: 0,
     healed: 100 * BEAT,
     ended: 300 * BEAT,
 };
-/// A process that runs all the time.
+/// An empty range of paused times, for a process that runs all the time.
 const ALWAYS: Range<Nanos> = 0..0;
 
-/// Judges the records of two processes. The first does not run during `stopped`.
+/// Checks the records of two processes and returns the violations. The first process does not run
+/// during `stopped`.
 fn judge(first: &str, stopped: Range<Nanos>, second: &str) -> Vec<String> {
     let mut turns = Vec::new();
     let mut heartbeats = Heartbeats::default();
@@ -51,14 +52,14 @@ fn assert_good(found: &[String]) {
     assert!(found.is_empty(), "{found:?}");
 }
 
-/// A writer that is granted the lock at 50.
+/// The record of a writer that is granted the lock at time 50.
 const SUCCESSOR: &str = "5 asked x write; 50 granted 5; 55 released";
 
 fn holder(interface: &str, rest: &str) -> String {
     format!("1 asked x write; 1 uses {interface}; 2 granted 3;{rest}")
 }
 
-/// Returns the lines of a command that runs from 2 to `until`.
+/// Returns the record lines of a command that runs from time 2 to `until`.
 fn running(until: Nanos) -> String {
     (2..=until).map(|at| format!("{at} running;")).collect()
 }
@@ -158,7 +159,7 @@ fn exit_code_must_match_the_events() {
     }
 }
 
-/// A writer that waits from 170 to 200.
+/// The record of a writer that waits from time 170 to 200.
 const WAITER: &str = "170 asked x write; 200 granted 5; 201 released";
 
 #[test]

@@ -1,4 +1,5 @@
-//! The check of imports: layers keep their order, and the modules of a folder form no cycle.
+//! Checks that no module imports from a higher layer, and that the modules in a folder have no
+//! import cycles.
 //!
 //! The order comes from the table under `# Layers` in the documentation of a root module, lowest
 //! layer first. A module may import from its own row and from earlier rows. Within every folder
@@ -18,7 +19,8 @@ use crate::workspace::Workspace;
 const CLI: &str = "rm-cli/src/lib.rs";
 const NODE: &str = "rm-net/node/src/lib.rs";
 
-/// The checked module trees: the root file, its module path, and whether it must have a table.
+/// The module trees to check. Each entry has the root file, its module path, and whether the file
+/// must document its layers in a table.
 const ROOTS: [(&str, &[&str], bool); 4] = [
     (CLI, &[], true),
     ("rm-core/src/runtime/mod.rs", &["runtime"], true),
@@ -26,8 +28,8 @@ const ROOTS: [(&str, &[&str], bool); 4] = [
     ("rm-net/wire/src/lib.rs", &[], false),
 ];
 
-/// The remaining cycles. Each entry has a root file, a parent module, and those of its children
-/// that can all reach each other. An entry must be removed when its cycle is broken.
+/// The import cycles that are still tolerated. Each entry has a root file, a parent module, and the
+/// child modules that form the cycle. An entry must be removed when its cycle is broken.
 const KNOWN_CYCLES: [(&str, &str); 9] = [
     (CLI, "rmctl::doctor: certificates probe"),
     (CLI, "rmctl::lock: acquire environment"),
@@ -47,7 +49,7 @@ const KNOWN_CYCLES: [(&str, &str); 9] = [
     (NODE, "upstream: cluster_sessions supervisor"),
 ];
 
-/// The modules of one tree, by their paths.
+/// The modules of one module tree, keyed by path.
 #[derive(Debug, Default)]
 struct Modules(BTreeMap<ItemPath, Source>);
 
@@ -116,12 +118,13 @@ impl Modules {
 
     /// Returns the module that `importer` depends on when it names `path`.
     fn target<'a>(&'a self, importer: &[String], mut path: &'a [String]) -> &'a [String] {
-        // The limit only guards against a `use` that refers to itself.
+        // The iteration limit only guards against a `use` that refers to itself.
         for _ in 0..8 {
             let mut lengths = (0..=path.len()).rev();
             let length = lengths.find(|length| self.0.contains_key(&path[..*length]));
             let (module, item) = path.split_at(length.unwrap_or(0));
-            // Only the re-exports of an ancestor hide a dependency between siblings.
+            // Follow only re-exports by an ancestor of the importer, because only those can hide a
+            // dependency between siblings.
             let ancestor = self.0.get(module).filter(|_| importer.starts_with(module));
             let mut bindings = ancestor.into_iter().flat_map(|source| &source.bindings);
             match bindings.find(|(name, _)| Some(name) == item.first()) {
@@ -132,13 +135,15 @@ impl Modules {
         path
     }
 
-    /// Returns each import between siblings: the two siblings, and the module that has the import.
+    /// Returns all imports between sibling modules. Each pair of siblings is mapped to the module
+    /// that contains the import.
     fn imports(&self) -> BTreeMap<(&[String], &[String]), &[String]> {
         let mut imports = BTreeMap::new();
         for (importer, source) in &self.0 {
             for path in &source.paths {
                 let target = self.target(importer, path);
-                // If neither path differs from the other, one module contains the other.
+                // If one path is a prefix of the other, one module contains the other and they are
+                // not siblings.
                 if let Some(at) = importer.iter().zip(target).position(|(a, b)| a != b) {
                     imports.insert((&importer[..=at], &target[..=at]), &importer[..]);
                 }
@@ -147,7 +152,7 @@ impl Modules {
         imports
     }
 
-    /// Compares the children of `root` and their imports with the table.
+    /// Checks the child modules of `root` and their imports against the table of layers.
     fn check_order(&self, root: &[String], layers: &BTreeMap<String, usize>) -> Vec<String> {
         let children = &self.0[root].children;
         let missing = children.iter().filter(|name| !layers.contains_key(*name));
@@ -168,7 +173,8 @@ impl Modules {
         errors
     }
 
-    /// Compares the import cycles with the `known` ones.
+    /// Returns an error for each import cycle that is not in `known`, and for each `known` cycle
+    /// that no longer exists.
     fn check_cycles(&self, known: &[&str]) -> Vec<String> {
         let imports = self.imports();
         let reachable = |start| {

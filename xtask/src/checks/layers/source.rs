@@ -22,7 +22,8 @@ impl Source {
         let tokens = tokens(text);
         let mut rest = &tokens[..];
         let mut source = Self::default();
-        // One entry per open brace: the name of the inline module that it opens, if any.
+        // One entry per unclosed brace. If the brace opens an inline module, the entry holds its
+        // name.
         let mut scopes: Vec<Option<&str>> = Vec::new();
         while let [first, after @ ..] = rest {
             rest = match rest {

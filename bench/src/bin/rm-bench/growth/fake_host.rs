@@ -1,5 +1,5 @@
-//! A fixture for domains without a network. It records outgoing messages, and its clock advances
-//! manually.
+//! A fixture for running a `Domain` without a network. The fake host records outgoing messages, and
+//! its clock advances only when the caller advances it.
 
 use core::time::Duration;
 use std::sync::Arc;

@@ -19,10 +19,10 @@ use rm_bench::table;
 use self::row::Row;
 use crate::instructions::Scale;
 
-/// The argument that makes this program run only one row's workload.
+/// The argument that makes this program run the workload of a single table row.
 pub(crate) const GROW: &str = "grow";
 
-/// The function pattern within which callgrind counts instructions.
+/// A pattern of function names. Callgrind counts instructions only inside matching functions.
 const COUNTED: &str = "*growth*measured*";
 
 /// Multiples of the base size.
@@ -78,7 +78,7 @@ pub(crate) fn check() -> Result<(), String> {
     }
 }
 
-/// Runs one row's workload. This is the entry point under valgrind.
+/// Runs the workload of one table row. This is the entry point under valgrind.
 ///
 /// # Errors
 ///

@@ -31,12 +31,13 @@ pub(super) enum Row {
     TimeOuts,
     /// Sessions wait for the same write lock, and each acquires it in turn.
     Writers,
-    /// Sessions wait to read a write-locked lock, and each acquires it.
+    /// Sessions wait to read a lock that is held for writing, and each then acquires it.
     Readers,
     /// A session that holds no locks becomes unresponsive, recovers and ends, while many locks are
     /// lent to other sessions.
     Event,
-    /// A member joins, takes over half of the locks, and reclaims them when the old leases expire.
+    /// A member joins the cluster, takes over half of the locks, and reclaims them when the old
+    /// leases expire.
     Member,
 }
 
@@ -71,7 +72,8 @@ impl Row {
         }
     }
 
-    /// Returns the divisor applied to n when counting instructions, which is fifty times slower.
+    /// Returns the factor by which the size n is reduced when counting instructions, because
+    /// counting makes the workload fifty times slower.
     pub(super) const fn reduced(self) -> usize {
         match self {
             Self::Event => 50,
@@ -79,8 +81,8 @@ impl Row {
         }
     }
 
-    /// Returns the maximum allowed exponent. Logarithmic factors and batching add a little to
-    /// linear growth.
+    /// Returns the maximum allowed growth exponent. The limits have a small margin for logarithmic
+    /// factors and batching.
     pub(super) const fn ceiling(self) -> f64 {
         match self {
             Self::Event => 0.2,
@@ -145,8 +147,8 @@ fn time_outs(count: usize) -> Duration {
     spent
 }
 
-/// One session holds the write lock while all others request the lock. Each returns its grant
-/// immediately.
+/// Measures the time to serve `count` sessions that request a lock while another session holds it
+/// for writing. Each session returns its grant immediately.
 fn sessions(count: usize, level: &RwCredit) -> Duration {
     let (domain, fake_host) = root("root");
     let deliver = |peer, item| domain.deliver(peer, item).expect("the message is valid");
