@@ -192,7 +192,7 @@ impl Client {
         Arc::clone(&self.objects)
     }
 
-    /// Checks whether the hold with `token` is live. Returns `None` if an old server refuses.
+    /// Checks if the lock is still held with `token`. Returns `None` if an old server refuses.
     #[cfg(feature = "txn")]
     pub(crate) async fn check_hold(
         &self,

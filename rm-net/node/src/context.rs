@@ -1,5 +1,5 @@
-//! The node context, which connects a node's domain to its sessions. It provides the clocks and
-//! routes messages from resources to peers.
+//! The node context, which connects a node's domain (its set of resources) to its sessions. The
+//! context provides the clocks and routes messages from resources to peers.
 //!
 //! **Write batching.** While a thread processes a packet (see [`NodeContext::gather`]), messages
 //! from resources to peers are only queued. Each affected peer is flushed once, after the packet
@@ -82,7 +82,7 @@ pub(crate) struct NodeContext {
     /// Runs the context's tasks.
     pub(crate) executor: Executor,
     pub(crate) incarnation: Incarnation,
-    /// The secret that proves this process incarnation's identity to creditors.
+    /// The secret with which this run of the process proves its identity to creditors.
     pub(crate) ticket: Ticket,
     pub(crate) node_state: Arc<SharedNodeState>,
     pub(crate) peers: PeerTable,
@@ -193,7 +193,8 @@ impl NodeContext {
         self.node_state.domain()
     }
 
-    /// Returns a handle to the domain. Like an application's handle, it keeps the domain in use.
+    /// Returns a handle to the domain. The handle keeps the domain alive, just as an application's
+    /// handle does.
     pub(crate) fn domain_in_use(&self) -> Option<Domain> {
         self.node_state.domain.get()?.upgrade_as_user()
     }
@@ -230,8 +231,8 @@ impl NodeContext {
             }
             true
         });
-        // A thread that is exiting defers nothing. Such a thread can still reach this code, because
-        // it may drop lock guards after the thread-local has been destroyed.
+        // Do not defer the flush if the thread is exiting. An exiting thread can reach this code by
+        // dropping lock guards after the thread-local has been destroyed.
         noted.unwrap_or(false)
     }
 
@@ -348,15 +349,15 @@ impl Host for NodeContext {
     fn queue(&self, to: PeerId, item: Item) {
         if let Some(peer) = self.peers.get(to) {
             if matches!(item.message, Message::Grant(_) | Message::Deny { .. }) {
-                // A grant or denial answers one of the peer's requests, so free that request's
-                // quota slots.
+                // A grant or denial completes one of the peer's requests, so stop counting that
+                // request against the quotas.
                 for wants in [&peer.wants, &self.wants] {
                     let mut wants = wants.lock().unpoisoned();
                     wants.give_back();
                 }
             }
             if let Message::Deny { why: Refusal::ShuttingDown, .. } = item.message
-                // Relaxed: a client that is denied just before the flag becomes visible retries.
+                // Relaxed: if a client is denied just before the flag becomes visible, it retries.
                 && self.has_successor.load(Ordering::Relaxed)
             {
                 return;

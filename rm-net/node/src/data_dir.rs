@@ -11,7 +11,8 @@
 //! * `lock` identifies the lock file. If the directory is a copy, the original may have granted
 //!   locks since, so the server trusts neither `lent` nor the list of borrowers.
 //!
-//! A server that stops cleanly also saves its [`ledgers`].
+//! A server that stops cleanly also saves its [`ledgers`], which hold each resource's counters,
+//! lock value and loans.
 //!
 //! A cluster member keeps other files in its directory ([`membership`]).
 
@@ -68,7 +69,8 @@ pub(crate) struct Store {
     /// The clients that may still hold loans from the previous process, or `None` if they are
     /// unknown.
     former_borrowers: Option<BTreeSet<Incarnation>>,
-    /// The ledgers that the previous process saved, until the server starts to use them.
+    /// The ledgers (per-resource state) that the previous process saved. They are kept here until
+    /// the server starts to use them.
     ledgers: Option<SavedLedgers>,
 }
 
@@ -92,7 +94,8 @@ struct StateFile {
     lock: Option<LockIdentity>,
 }
 
-/// The constraints that a starting server inherits from the servers that used its directory before.
+/// The constraints that a starting server inherits from earlier servers that used the same
+/// directory.
 #[derive(Default)]
 struct Inheritance {
     /// The highest epoch that may have been used.
@@ -197,12 +200,13 @@ impl Store {
         Ok((store, former.trusted))
     }
 
-    /// Takes the ledgers that the previous process saved, if they are current.
+    /// Takes the ledgers (per-resource state) that the previous process saved, if they are up to
+    /// date.
     pub(crate) const fn take_ledgers(&mut self) -> Option<SavedLedgers> {
         self.ledgers.take()
     }
 
-    /// Saves the ledgers of a server that has stopped granting. Blocks.
+    /// Saves the ledgers of a server that has stopped granting credit. This call blocks.
     pub(crate) fn save_ledgers(&self, saved: &SavedLedgers) {
         ledgers::save(&self.dir, SavedBy::Standalone, saved);
     }
@@ -239,7 +243,7 @@ impl Store {
         })
     }
 
-    /// Enters the next epoch, and syncs it before returning.
+    /// Advances to the next epoch, and syncs the new epoch to disk before returning.
     pub(crate) fn next_epoch(&mut self) -> io::Result<u32> {
         let next = self.state.epoch.checked_add(1);
         let epoch =
@@ -262,7 +266,8 @@ impl Store {
         let mut text = serde_json::to_vec(&state)?;
         text.push(b'\n');
         if let Err(error) = stage_private(&path, &text) {
-            // A full disk leaves the old file in place, so sessions that need no write still work.
+            // If the disk is full, the old file is still intact, so sessions that need no write can
+            // still be admitted.
             self.is_on_disk &= read(&path).is_ok_and(|there| there.as_ref() == Some(&self.state));
             return Err(error);
         }
@@ -329,7 +334,8 @@ impl LoanNotes {
         }
     }
 
-    /// Records that `incarnation` has claimed all its loans from the previous process.
+    /// Records that the client `incarnation` has reported all of the loans that it still holds from
+    /// the previous server process.
     pub(crate) fn on_claims_said(&mut self, incarnation: Incarnation) {
         if let Some(borrowers) = self.borrowers() {
             borrowers.on_claims_said(incarnation);

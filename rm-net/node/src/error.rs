@@ -126,8 +126,9 @@ pub enum StartError {
     System(#[from] io::Error),
 }
 
-/// Returns the first part of the advice for an unusable data directory. An error about the
-/// directory's contents already includes a remedy, so only a connecting word is returned for it.
+/// Returns the first part of the advice in the error message for an unusable data directory. If the
+/// error is about the directory's contents, it already includes a remedy, so this returns only the
+/// word "otherwise".
 fn remedy(source: &io::Error) -> &'static str {
     match source.kind() {
         io::ErrorKind::InvalidData => "otherwise ",

@@ -23,8 +23,8 @@
 //! replaced, so the content's token never exceeds the mark.
 //!
 //! For the same reason, a reader needs no lock. It reads the content first and the mark second. The
-//! mark only rises, so if it admits the reader's token, the mark at the time when the content was
-//! written would have admitted the token too.
+//! mark never decreases. If the current mark admits the reader's token, the mark that was in effect
+//! when the content was written would therefore have admitted it too.
 //!
 //! Writers never wait. If the file is locked, the write fails with [`FencedFileError::Busy`]. The
 //! distributed lock that issued the token already excludes other valid holders, so the competing
@@ -69,11 +69,11 @@ pub struct FencedFile {
     content: PathBuf,
     mark: PathBuf,
     lock: PathBuf,
-    /// The resolved directory, kept so that the paths in the other fields stay valid.
+    /// The resolved directory. It is kept alive so that the paths in the other fields stay valid.
     _dir: FixedPath,
 }
 
-/// The completed steps of a write. Each step has been synced to disk.
+/// The steps of a write. A step is reported after it has been synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WriteStep {
     Admitted,
@@ -122,7 +122,8 @@ impl FencedFile {
     /// Returns a [`FencedFileError`] if a holder with a later token has written, or if the content
     /// or the mark cannot be read.
     pub fn read(&self, token: u64) -> Result<Option<Vec<u8>>, FencedFileError> {
-        // Read the content before the high-water mark. See the module documentation.
+        // Read the content before the high-water mark (the highest token used so far). The module
+        // documentation explains why.
         let content = found(fs::read(&self.content)).map_err(at(&self.content))?;
         let admitted = self.mark()?.admit_read(token);
         admitted.map_err(|refused| self.refused(refused))?;

@@ -42,8 +42,9 @@ const STOPPING: Duration = Duration::from_secs(1);
 /// cluster member or a relay. Clones are cheap. The node runs until you call [`stop`](Self::stop),
 /// or drop the last clone and the last lock handle.
 ///
-/// A node is the root of its resources, which means that it owns all of their credit. A relay
-/// instead borrows the credit from a [creditor](NodeBuilder::creditor).
+/// A node is normally the *root* of its resources, which means that it owns all of their credit
+/// (the right to use them). A relay instead borrows the credit from a
+/// [creditor](NodeBuilder::creditor).
 ///
 /// # Threads
 ///
@@ -72,8 +73,8 @@ pub struct Node {
     addresses: Vec<Address>,
     /// The state of the sessions with the node's creditors, if it has any.
     phase: Option<watch::Receiver<ClientPhase>>,
-    /// The node's cluster membership, if any. On a member, `domain` belongs to the part that
-    /// borrows credit, not to the part that lends it.
+    /// The node's cluster membership, if any. A member has separate domains for borrowing and
+    /// lending, and the `domain` field holds the borrowing one.
     #[cfg(feature = "etcd")]
     member: Option<Arc<ClusterMember>>,
 }
@@ -316,11 +317,11 @@ impl Node {
             self.context.stopping.cancel();
         }
         let loans = self.totals().loans;
-        // Shut down before unlocking the directory, or this node and its successor could both grant
-        // locks.
+        // Shut down before unlocking the directory. Otherwise this node and its successor could
+        // both grant locks.
         self.domain.shut_down();
-        // Save the ledgers before the sessions end, because the ledgers refer to those sessions'
-        // debtors.
+        // Save the ledgers (the per-resource loan records) before the sessions end, because the
+        // ledgers refer to the debtors of those sessions.
         let ledgers = self.server.as_ref().and_then(|server| server.save());
         self.context.stopping.cancel();
         let Some(server) = &self.server else {
@@ -434,8 +435,8 @@ impl Node {
         }
     }
 
-    /// Closes the object database. This must happen before the directory is unlocked for a
-    /// successor.
+    /// Closes the object database. This must happen before the data directory is unlocked for the
+    /// next server process.
     async fn close_objects(&self) {
         #[cfg(feature = "objects")]
         if let Some(objects) = self.context.objects.get() {

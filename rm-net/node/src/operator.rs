@@ -63,7 +63,7 @@ pub struct Operator {
     session: DebtorSession,
     welcome: Option<Welcome>,
     next_id: u64,
-    /// Packets waiting to be sent outside the session's message sequence.
+    /// Out-of-band packets (queries and commands) that are waiting to be sent.
     aside: VecDeque<Body>,
     /// The epoch in the most recent packet from the server.
     epoch: u32,
@@ -162,8 +162,8 @@ impl Operator {
                     text: text.clone(),
                 });
             }
-            // Retrying cannot fix any of these errors, because undecodable input stays at the front
-            // of the buffer.
+            // Do not retry after any of these errors. Undecodable input would stay at the front of
+            // the buffer and fail again.
             if let Some(error) = failed {
                 return Err(ConnectError::Unreachable {
                     endpoints: self.address.clone(),

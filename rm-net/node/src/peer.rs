@@ -1,4 +1,4 @@
-//! The I/O driver for one session of this node, across its successive connections.
+//! The I/O driver for one session. A session may use several connections in succession.
 //!
 //! **Reading and writing.** A thread that has just queued a message writes it directly, without a
 //! task switch, as long as the socket accepts it. A writer task sends the remainder. The writer
@@ -83,7 +83,7 @@ struct SessionState {
     session: Session,
     /// The number of the current or most recent connection, or 0 before the first.
     connection: u64,
-    /// Whether messages were still unacknowledged when this side sent its `Bye`.
+    /// Whether any messages were still unacknowledged when this side sent its `Bye` packet.
     is_bye_early: bool,
 }
 
@@ -99,7 +99,7 @@ enum NextConnection {
 pub(crate) struct Peer {
     node_state: Arc<SharedNodeState>,
     pub(crate) id: PeerId,
-    /// The process incarnation that the peer announced.
+    /// The incarnation that the peer announced, which identifies one run of the peer's process.
     pub(crate) incarnation: Incarnation,
     /// The name that the peer announced.
     pub(crate) name: String,
@@ -115,8 +115,8 @@ pub(crate) struct Peer {
     aside: Mutex<VecDeque<Body>>,
     /// Set while the reader is processing input. The reader flushes when it has finished.
     is_reading: AtomicBool,
-    /// Set if the most recent grants arrived as a batch and no lease renewal has been answered
-    /// since. Writes are coalesced while this is set.
+    /// Set if the most recent grants arrived as a large batch and no lease renewal response has
+    /// arrived since. Writes are coalesced while this is set.
     had_batch: AtomicBool,
     lease: OnceLock<Arc<LeaseDeadline>>,
     /// Set if the send window overflowed. A message was then dropped, so the session is unusable.
@@ -131,8 +131,8 @@ pub(crate) struct Peer {
     pub(crate) commands: Arc<Semaphore>,
     /// One permit for each query from the peer that may be processed concurrently.
     pub(crate) queries: Arc<Semaphore>,
-    /// One permit for each hold check that may be in flight to the peer. The limit is needed
-    /// because the peer drops excess queries.
+    /// Limits the number of hold checks (queries about whether a lock is still held) in flight to
+    /// the peer. The limit is needed because the peer drops excess queries.
     pub(crate) hold_checks: Semaphore,
 }
 
@@ -190,9 +190,9 @@ impl Peer {
         }
     }
 
-    /// Asks this session to end because the same debtor process has opened a newer session. The
-    /// session's own task ends it. If another task did so, the termination could overtake messages
-    /// that the session's task has received but not yet delivered.
+    /// Requests the end of this session because the same debtor process has opened a newer one. The
+    /// session's own task ends the session. If another task did so, the termination could overtake
+    /// messages that were received but not yet delivered.
     pub(crate) fn supersede(&self) {
         // Release pairs with the acquire in `is_superseded`.
         self.is_superseded.store(true, Ordering::Release);
@@ -203,8 +203,8 @@ impl Peer {
         self.is_superseded.load(Ordering::Acquire)
     }
 
-    /// Asks this session with a debtor to end. The session's task sends a `Bye`, then waits for the
-    /// debtor to respond or for the debtor's lease to expire.
+    /// Requests the end of this session with a debtor. The session's task sends a `Bye` packet,
+    /// then waits for the debtor to respond or for the debtor's lease to expire.
     pub(crate) fn dismiss(&self) {
         // Release pairs with the acquire in `is_dismissed`.
         self.is_dismissed.store(true, Ordering::Release);
@@ -215,8 +215,8 @@ impl Peer {
         self.is_dismissed.load(Ordering::Acquire)
     }
 
-    /// Records that all claims to previously borrowed credit have been queued for the view of
-    /// `epoch`.
+    /// Records that this node has queued all of its claims (reports of the credit that it already
+    /// holds) for the view of `epoch`.
     pub(crate) fn say_claims(&self, epoch: u32) {
         self.state().session.say_claims(epoch);
     }
@@ -247,8 +247,8 @@ impl Peer {
 
     /// Processes all packets in `input`, then writes the responses.
     ///
-    /// A packet that belongs to a view that this node has not adopted yet is left in `held`, and
-    /// all later packets remain in `input`.
+    /// If a packet belongs to a cluster view that this node has not adopted yet, processing stops.
+    /// That packet is stored in `held`, and all later packets remain in `input`.
     fn on_input(
         &self,
         connection: &Arc<Connection>,
@@ -378,8 +378,8 @@ impl Peer {
         }
     }
 
-    /// Extends the lease on credit borrowed over this session to `deadline`, after the creditor has
-    /// answered a renewal.
+    /// Extends the lease to `deadline` after the creditor has answered a renewal. The lease covers
+    /// all credit borrowed over this session.
     pub(crate) fn extend_lease(&self, deadline: Time) -> Extended {
         if let Some(lease) = self.lease.get() {
             return if lease.extend(deadline) {
@@ -399,8 +399,8 @@ impl Peer {
         self.lease.get()
     }
 
-    /// Ends the session because a user of the borrowed credit saw the lease expire before a renewal
-    /// was answered.
+    /// Ends the session because local code observed the lease as expired before the renewal
+    /// response arrived.
     pub(crate) fn lapse(&self, handler: &mut dyn Handler) {
         self.act(tell(handler), |session, _, fx| session.lapse(fx));
     }
@@ -421,7 +421,7 @@ impl Peer {
     }
 
     /// Returns `true` if the creditor is currently unreachable, or has not yet been told that this
-    /// node has sent all of its claims.
+    /// node has finished reporting the credit that it holds.
     pub(crate) fn has_unsent_claims(&self) -> bool {
         self.state().session.has_unsent_claims()
     }
@@ -468,10 +468,11 @@ pub(crate) enum Extended {
 /// The result of processing a peer's input. An error describes the protocol violation.
 pub(crate) type ProtocolResult = Result<(), String>;
 
-/// The receiver of a session's messages and events: a server, or a client's supervisor.
+/// A handler for a session's messages and events. It is implemented by the server and by the
+/// client's supervisor.
 pub(crate) trait Handler: Send {
-    /// Called when the session gets its first or a new connection. [`Peer::say`] then uses that
-    /// connection.
+    /// Called whenever the session gets a new connection, including the first. [`Peer::say`] then
+    /// uses that connection.
     fn on_connection(&mut self) {}
 
     /// Called with the epoch and the clock readings of a packet, before its body is processed.
@@ -490,8 +491,8 @@ pub(crate) trait Handler: Send {
     fn on_violation(&mut self, _why: &str) {}
 }
 
-/// Returns a callback that delivers effects not caused by a packet. Such effects cannot be protocol
-/// violations, so the result is ignored.
+/// Returns a callback that passes locally caused effects to `handler`. These effects do not come
+/// from a packet, so they cannot be protocol violations, and the result is ignored.
 fn tell(handler: &mut dyn Handler) -> impl FnOnce(Time, &mut SessionEffects) {
     move |now, fx| drop(handler.on_effects(now, fx))
 }
@@ -512,9 +513,10 @@ const fn is_out_of_band(body: &Body) -> bool {
     )
 }
 
-/// Returns `true` if a packet can be processed before the view of its epoch is adopted. This is
-/// true of the view itself and of packets that precede any view. A debtor's `Bye` must wait,
-/// because it does not apply to resources that the new view has moved away from this node.
+/// Returns `true` if a packet can be processed before this node has adopted the cluster view for
+/// the packet's epoch. This applies to the view itself and to packets that precede any view. A
+/// debtor's `Bye` must wait, because it does not apply to resources that the new view has moved
+/// away from this node.
 const fn is_before_views(packet: &Packet, is_creditor: bool) -> bool {
     match packet.body {
         Body::View(_) | Body::Welcome(_) | Body::Gone { .. } | Body::Refuse { .. } => true,

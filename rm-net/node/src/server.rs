@@ -1,5 +1,4 @@
-//! The server, which handles the creditor's side of connections and manages the lifecycle of their
-//! sessions.
+//! The lock server, which acts as the creditor on incoming connections and manages their sessions.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
@@ -59,7 +58,8 @@ const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// The position of a listening node in the tree of creditors.
 #[derive(Debug)]
 pub(crate) enum TreePosition {
-    /// A member of a cluster, in which each resource has one root.
+    /// A cluster member. Each resource is assigned to one member, which is that resource's root
+    /// (its ultimate creditor).
     #[cfg(feature = "etcd")]
     Member {
         lender: Box<Lender>,
@@ -71,8 +71,8 @@ pub(crate) enum TreePosition {
         store: Box<Store>,
         lender: Box<Lender>,
     },
-    /// A relay, which borrows the credit that it lends. If the relay crashes, its own lease
-    /// protects its loans until they expire.
+    /// A relay, which borrows the credit that it lends. If the relay crashes, its creditor does not
+    /// reclaim that credit until the relay's lease expires, which protects the relay's own loans.
     Relay { creditor: String },
 }
 
@@ -83,20 +83,22 @@ pub(crate) struct ServerLimits {
     pub(crate) hello_timeout: Option<Duration>,
     /// Maximum number of waiting wants (requests for credit) across all sessions.
     pub(crate) wants_max: Option<u64>,
-    /// This process's own incarnation if the process takes no locks itself, and `None` otherwise.
+    /// The incarnation of this process if the process never takes locks itself, and `None`
+    /// otherwise.
     pub(crate) idle: Option<Incarnation>,
 }
 
-/// The server part of a listening node: the state that it needs in addition to its context.
+/// The state that a listening node needs, in addition to its `NodeContext`, to act as a server.
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(crate) context: Arc<NodeContext>,
     pub(crate) config: CreditorConfig,
     pub(crate) started: Time,
-    /// The lender, which tracks the resources for which this node is the root. `None` for a relay.
+    /// The lender, which tracks the resources for which this node is the root (the ultimate
+    /// creditor). `None` for a relay.
     lender: Option<Mutex<Lender>>,
-    /// A copy of the view that the lender has adopted, readable without waiting for the lender's
-    /// lock.
+    /// A copy of the cluster view that the lender has adopted. It can be read without waiting for
+    /// the lender's lock.
     adopted: Mutex<Option<Arc<View>>>,
     early_reports: Mutex<BTreeMap<RootId, Report>>,
     /// Notified when the lender has work to do.
@@ -144,8 +146,8 @@ pub(crate) struct Server {
     wrong_clocks: WrongClocks,
     /// Limits the number of concurrent queries that visit all resources.
     long_queries: Semaphore,
-    /// After a rule change, the deadline at which sessions are terminated if they have not returned
-    /// forbidden credit.
+    /// After a change to the access rules, the deadline by which debtors must return credit that is
+    /// now forbidden. The sessions of debtors that miss it are terminated.
     rules_settle_at: Mutex<Option<Time>>,
 }
 
@@ -275,8 +277,8 @@ impl Server {
         }
         self.context.peers.add(&peer);
         if self.check_access(&hello, &pending.identity).is_err() {
-            // The rules changed after admission. Enforcing them missed this peer, because it was
-            // not in the peer table yet.
+            // The access rules changed after this peer was admitted. The scan that enforces new
+            // rules missed the peer, because it was not in the peer table yet.
             peer.dismiss();
         }
         pending.hello = Some(hello);

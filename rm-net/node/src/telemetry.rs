@@ -1,12 +1,11 @@
 //! Client and node metrics, reported through the `metrics` facade to whichever recorder the
 //! application installs. Requires the `metrics` feature. See [`names`] for the list of metrics.
 //!
-//! Metrics are recorded in two ways, depending on their cost. The outcome of an uncached request
-//! and the time for which its lock is held are recorded as they happen. All other metrics are
-//! recorded only when the application calls `publish_metrics`, typically before a scrape. They come
-//! from counters that are maintained anyway (cache hits, recalls, lost locks) or from visiting each
-//! resource (the oldest holder). A cached acquisition therefore costs the same with or without
-//! metrics.
+//! Metrics are recorded in two ways, depending on their cost. For an uncached request, the outcome
+//! and the hold time are recorded immediately. All other metrics are recorded only when the
+//! application calls `publish_metrics`, typically before a scrape. They come from counters that are
+//! maintained anyway (cache hits, recalls, lost locks) or from visiting each resource (the oldest
+//! holder). A cached acquisition therefore costs the same with or without metrics.
 //!
 //! **Locks.** The recorder is external code, so it is never called while a resource lock is held.
 //! Concurrent calls to `publish_metrics` are serialized.

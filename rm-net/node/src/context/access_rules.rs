@@ -1,4 +1,4 @@
-//! A node's access rules, and whether callers must authenticate.
+//! Stores a node's access rules and whether callers must authenticate.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};

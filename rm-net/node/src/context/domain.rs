@@ -1,4 +1,4 @@
-//! Limits and startup of the domain of a client or node.
+//! Configures and creates the domain (the set of resources) of a client or node.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -22,8 +22,8 @@ pub(crate) const RELAY_WAIT: Duration = Duration::from_millis(1_500);
 #[cfg(feature = "txn")]
 pub(crate) const CLIENT_WAIT: Duration = Duration::from_secs(2);
 
-/// Asks the resource's creditor about a hold. Returns `None` if the creditor runs an earlier
-/// version and refuses the query.
+/// Asks the resource's creditor whether a lock is still held. Returns `None` if the creditor runs
+/// an earlier version and refuses the query.
 pub(crate) async fn ask_root(
     context: &NodeContext,
     domain: &Domain,
@@ -36,8 +36,8 @@ pub(crate) async fn ask_root(
     }
 }
 
-/// Asks `peer` about a hold. Returns `None` if the peer runs an earlier version and refuses the
-/// query.
+/// Asks `peer` whether a lock is still held. Returns `None` if the peer runs an earlier version and
+/// refuses the query.
 pub(crate) async fn ask(
     context: &NodeContext,
     peer: PeerId,

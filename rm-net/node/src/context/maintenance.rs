@@ -68,8 +68,8 @@ impl Service {
         let mut pause = SWEEP;
         let mut sweep_at = context.now().after(pause);
         loop {
-            // Do not hold the domain while sleeping, so that its memory is freed when its users
-            // drop it.
+            // Do not keep a strong reference to the domain while sleeping, so that the domain is
+            // freed when its users drop it.
             let Some(domain) = context.domain() else {
                 return;
             };

@@ -1,7 +1,7 @@
 //! The node state that is reported to operators, and the drain command that an operator may send.
 //!
-//! This state affects only the timing of the node's shutdown. The application that runs the node
-//! decides whether to shut it down.
+//! The only behavior that this state can affect is when the node shuts down. The application that
+//! runs the node decides whether to shut it down.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
@@ -15,7 +15,7 @@ use crate::data_dir::DataDirMonitor;
 
 /// Name of the status counter that is 1 if the server stores objects.
 pub const KEEPS_OBJECTS: &str = "keeps_objects";
-/// Name of the status counter that is 1 while the server's objects are suspended.
+/// Name of the status counter that is 1 while access to the server's objects is suspended.
 pub const OBJECTS_SUSPENDED: &str = "objects_suspended";
 
 /// A node's status information, counters and pending drain command, shared by all parts of the
@@ -25,7 +25,7 @@ pub(crate) struct OperatorState {
     /// State of the connection to the cluster coordinator, or `None` if the node has no
     /// coordinator.
     coordinator: Mutex<Option<CoordinatorView>>,
-    /// Number of views adopted since startup.
+    /// Number of cluster views adopted since startup.
     views: AtomicU64,
     /// Number of times that a lease on borrowed credit was in jeopardy (about to expire unrenewed).
     jeopardies: AtomicU64,

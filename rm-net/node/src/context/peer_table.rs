@@ -43,7 +43,8 @@ impl PeerTable {
         peers.get(&id).cloned()
     }
 
-    /// Returns the process incarnation that the peer announced.
+    /// Returns the incarnation that the peer announced, which identifies one run of the peer's
+    /// process.
     pub(crate) fn party(&self, id: PeerId) -> Option<Incarnation> {
         let peers = self.peers.read().unpoisoned();
         peers.get(&id).map(|peer| peer.incarnation)

@@ -1,4 +1,5 @@
-//! Queries to peers and their responses, which travel outside the session's message sequence.
+//! Tracks queries to peers and matches them with their responses. Both are sent out of band,
+//! outside the session's ordered message stream.
 
 use std::collections::HashMap;
 use std::sync::Mutex;

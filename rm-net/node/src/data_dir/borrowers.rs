@@ -1,7 +1,7 @@
-//! The list of borrowers in the data directory. It names the process incarnations that may hold
+//! The list of borrowers in the data directory. It identifies the client processes that may hold
 //! loans from this server.
 //!
-//! After a restart, the server reads the list and waits only until these borrowers have claimed
+//! After a restart, the server reads the list and waits only until these borrowers have reported
 //! their loans (see [`Borrowers`]). The list is a text file, and each change appends a line:
 //!
 //! ```text
@@ -14,8 +14,9 @@
 //! immediately preceding process created it during the current boot. Without a valid list, the next
 //! process waits a full lease.
 //!
-//! A list that cannot be written is removed or emptied. If that fails too, the next process may
-//! still trust the list, so no new borrower is admitted until one of these operations succeeds.
+//! If the list cannot be written, the file is removed or emptied. If that fails too, the next
+//! process might trust the outdated list, so no new borrower is admitted until one of these
+//! operations succeeds.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -55,20 +56,21 @@ enum ListFile {
     Open(File),
     /// There is no file, or an empty one.
     Absent,
-    /// A file may exist that can be neither updated nor removed.
+    /// An outdated file may exist, and attempts to update or remove it have failed.
     Stale,
 }
 
 impl BorrowerList {
-    /// Reads the list that the process with `epoch` wrote. Returns `None` unless the list is known
-    /// to be complete.
+    /// Reads the list that was written by the server process that ran in `epoch`. Returns `None`
+    /// unless the list is known to be complete.
     pub(super) fn read(
         dir: &Path,
         machine: Option<&str>,
         epoch: u32,
     ) -> Option<BTreeSet<Incarnation>> {
         let mut file = File::open(dir.join(LIST)).ok()?;
-        // The kernel may have dropped lines that it failed to write back. A sync reports that.
+        // The kernel may have dropped lines that it failed to write to disk. Syncing reports any
+        // such failure.
         file.sync_data().ok()?;
         let mut text = String::new();
         file.read_to_string(&mut text).ok()?;
@@ -139,7 +141,8 @@ impl BorrowerList {
         }
     }
 
-    /// Records that `incarnation` has claimed all its loans from the previous process.
+    /// Records that the client `incarnation` has reported all of the loans that it still holds from
+    /// the previous server process.
     pub(super) fn on_claims_said(&mut self, incarnation: Incarnation) {
         self.borrowers.on_claims_said(incarnation);
     }

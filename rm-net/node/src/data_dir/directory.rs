@@ -1,4 +1,4 @@
-//! The lock on a data directory, and the identity that distinguishes the directory from its copies.
+//! Locks a data directory, and detects whether the directory is a copy of another one.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -134,8 +134,8 @@ pub(crate) fn record_name(dir: &Path, name: &str) {
     }
 }
 
-/// Creates a private directory and syncs the entries that lead to it, so that it survives a power
-/// failure.
+/// Creates a private directory and syncs its parent directories, so that the new directory survives
+/// a power failure.
 fn create(dir: &Path) -> io::Result<()> {
     let missing = dir.ancestors().take_while(|it| !it.exists()).count();
     create_private_dir(dir)?;

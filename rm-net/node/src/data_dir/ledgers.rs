@@ -1,7 +1,8 @@
-//! The file in which a server that stops cleanly saves its ledgers, with counters and lock values.
+//! The file in which a server saves its ledgers on a clean stop. A ledger is the state of one
+//! resource, including its counters and lock value.
 //!
-//! Loading stale ledgers would make counters repeat numbers, so these measures ensure that the file
-//! is loaded at most once:
+//! Loading stale ledgers would make counters issue the same numbers twice. The following measures
+//! ensure that the file is loaded at most once:
 //!
 //! * A starting server empties and removes the file before it uses the content.
 //! * The file records its epoch. An older version that ignores the file still advances the epoch,
@@ -48,14 +49,14 @@ struct LedgersHeader {
     epoch: Option<u32>,
     lease_ms: u64,
     seal: SealIdentity,
-    /// Whether clients may still hold loans of resources that have no saved ledger.
+    /// Whether clients may still hold loans for resources that have no saved ledger.
     may_be_lent: bool,
-    /// The resource types whose resources may have lost their values if they have no saved ledger.
+    /// The resource types for which a missing ledger may mean that the resource's value was lost.
     /// `None` means all types.
     doubted_types: Option<Vec<u32>>,
 }
 
-/// The properties of a file that copying it does not preserve.
+/// File metadata that changes when a file is copied, used to detect copies.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 struct SealIdentity {
     inode: u64,

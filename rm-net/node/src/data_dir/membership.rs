@@ -85,7 +85,8 @@ fn read_registration(dir: &LockedDir) -> Result<Option<RegistrationFile>, StartE
     Ok(parsed.filter(|file| file.format == FORMAT))
 }
 
-/// Returns what the directory records about a cluster. `lease` is the configured lease.
+/// Returns the cluster information that is stored in the directory, if any. `lease` is the
+/// configured lease duration.
 pub(super) fn remembered(
     dir: &LockedDir,
     lease: Duration,
@@ -130,11 +131,12 @@ pub(crate) struct MemberDir {
     dir: LockedDir,
     /// The cluster information that was found in the directory when it was opened.
     pub(crate) remembered: Option<Remembered>,
-    /// The last epoch of a standalone server in this directory, or 0.
+    /// The last epoch used by a standalone server in this directory, or 0 if there was none.
     pub(crate) standalone_epoch: u32,
-    /// The registration of the previous process, if that process locked the same lock file.
+    /// The registration number of the previous process, if that process locked the same lock file.
     predecessor: Option<u64>,
-    /// Saved ledgers that are held only in memory and that the member is not currently using.
+    /// Ledgers (per-resource state) that are waiting in memory to be used by the member or written
+    /// back to disk.
     ledgers: Mutex<Option<SavedLedgers>>,
 }
 
@@ -146,15 +148,15 @@ impl Drop for MemberDir {
     }
 }
 
-/// Takes the ledgers with which a member starts. `standalone_epoch` is set if a standalone server
-/// was the last to use the directory.
+/// Takes the saved ledgers (per-resource state) that a member starts with. `standalone_epoch` is
+/// set if the directory was last used by a standalone server.
 fn first_ledgers(dir: &LockedDir, standalone_epoch: Option<u32>) -> Option<SavedLedgers> {
     let saved = ledgers::take(dir);
     let Some(epoch) = standalone_epoch else {
         return saved.and_then(|(by, saved)| (by == SavedBy::Member).then_some(saved));
     };
-    // A cluster that this member founds continues the standalone server's counters. If the counters
-    // were not saved, they are marked as possibly stale.
+    // If this member starts a new cluster, the cluster continues from the standalone server's
+    // counters. If the counters were not saved, they are marked as possibly stale.
     let lost = SavedLedgers {
         epoch: None,
         lease: Duration::ZERO,
@@ -206,8 +208,7 @@ impl MemberDir {
         })
     }
 
-    /// Returns `true` if the process that has the registration `reg` in `view` is known to have
-    /// exited.
+    /// Returns `true` if the process that is registered as `reg` in `view` is known to have exited.
     pub(crate) fn proves_death_of(&self, reg: u64, view: &SeenView) -> bool {
         // After a cluster reset, the same registration number may belong to another process.
         let is_same_cluster = matches!(
@@ -240,7 +241,7 @@ impl MemberDir {
         }
     }
 
-    /// Records the newest view and syncs it. Blocks.
+    /// Writes the newest cluster view to disk and syncs it. This call blocks.
     pub(crate) fn record_view(&self, seen: SeenView) -> io::Result<()> {
         let file = ClusterFile {
             format: FORMAT,
@@ -252,7 +253,7 @@ impl MemberDir {
         self.write(CLUSTER, &file)
     }
 
-    /// Records this process's registration and syncs it. Blocks.
+    /// Writes this process's registration number to disk and syncs it. This call blocks.
     pub(crate) fn record_registration(&self, reg: u64) -> io::Result<()> {
         let file = RegistrationFile {
             format: FORMAT,

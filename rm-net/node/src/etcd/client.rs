@@ -189,7 +189,8 @@ impl EtcdConnection {
         Ok(answer.count)
     }
 
-    /// Executes an etcd transaction. Records that it writes are attached to the etcd lease `lease`.
+    /// Executes an etcd transaction. Any member records that it writes are attached to the etcd
+    /// lease `lease`.
     pub(super) async fn transact(
         &self,
         transaction: &Transaction,

@@ -1,4 +1,4 @@
-//! Compaction of the cluster's key history in etcd. The last hour of history is retained.
+//! Compacts the history of the cluster's keys in etcd, keeping the last hour.
 //!
 //! Each member writes its record every second, and etcd keeps every revision until it is compacted.
 //! Without compaction, etcd fills up after a few weeks and rejects writes.
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rm_core::time::Time;
 
-/// Minimum age of the history that is compacted.
+/// How long history is kept before it is compacted.
 const RETENTION: Duration = Duration::from_secs(60 * 60);
 
 /// The compaction schedule.

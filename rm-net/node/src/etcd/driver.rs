@@ -9,8 +9,8 @@
 //!
 //! * Every command from the state machine gets a result. It is either etcd's response, or "unknown"
 //!   if the session ends first.
-//! * The state machine is notified of a session only after the watch is established, and of the
-//!   session's end before the next session begins.
+//! * The state machine learns of a session only after the watch is established. It learns that the
+//!   session has ended before the next session begins.
 //! * The [`BootClock`] is read after an input has arrived and before a request is sent.
 //!
 //! The driver stops when the handle is dropped, when the node has left the cluster, or when the
@@ -47,10 +47,11 @@ const REQUESTS_MAX: usize = 16;
 const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// Maximum pause between two rounds of connection attempts over all endpoints.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Minimum TTL of the etcd lease whose expiry deletes the record of a node that has stopped.
+/// Minimum TTL of the etcd lease that is attached to a node's record. When the node stops and the
+/// lease expires, etcd deletes the record.
 const CLEAN_UP_MIN: Duration = Duration::from_secs(60);
 
-/// The record with which a node registers.
+/// The information that a node publishes when it registers with the cluster.
 #[derive(Clone, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "constructed by the caller")]
 pub struct NodeRecord {
@@ -152,7 +153,7 @@ impl EtcdCoordinator {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "there are only two outcomes")]
 pub enum Departure {
-    /// The node has been removed from the view.
+    /// The node's removal from the cluster view was confirmed.
     Told,
     /// The departure was not confirmed. The other members will detect it when the node's heartbeats
     /// stop.
@@ -164,8 +165,8 @@ pub enum Departure {
 /// When the last clone is dropped, the node stops sending heartbeats, and the other members
 /// eventually remove it.
 ///
-/// Any future returned by this handle may be dropped at any time. The request may or may not have
-/// been submitted by then.
+/// All futures returned by this handle can be dropped at any time. In that case, the request may or
+/// may not have been submitted.
 #[derive(Clone, Debug)]
 pub struct EtcdHandle {
     requests: mpsc::Sender<DriverRequest>,
@@ -332,8 +333,8 @@ impl Core {
                 return false;
             }
             if has_new_view {
-                // Remove the view's origin, so that the view compares equal to the copies that
-                // other members send.
+                // Clear the view's `origin` field, so that the view compares equal to the copies
+                // that other members send.
                 state.view = (machine.view()).map(|view| Arc::new(view.clone().with_origin(None)));
                 state.seen = machine.seen_view();
                 let founding = state.view.iter().find(|view| view.is_founding());

@@ -1,4 +1,4 @@
-//! Diagnostic health checks of etcd, which cover versions, leadership and alarms.
+//! Health checks for etcd that report on its version, leader and alarms.
 
 use std::time::{Duration, Instant};
 

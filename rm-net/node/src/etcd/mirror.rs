@@ -18,7 +18,7 @@ use super::{CoordinatorError, value};
 
 const LOG_TARGET: &str = "rm_net::etcd::mirror";
 
-/// The mirror of one cluster's keys.
+/// A local copy of one cluster's keys in etcd.
 #[derive(Debug)]
 pub(super) struct Mirror {
     keys: KeyLayout,

@@ -17,7 +17,7 @@ pub struct State {
     /// The summary of `view` that a member records in its data directory.
     pub seen: Option<SeenView>,
     /// The first view of the cluster, if this node saw it. A member that adopts this view knows
-    /// that no earlier member can have lent any credit.
+    /// that there were no earlier members, and therefore no outstanding loans.
     pub founding: Option<Arc<View>>,
     /// The time until which this node's membership is valid (exclusive), according to the
     /// [`BootClock`](crate::sys::clock::BootClock). `None` if the node is not a member.
@@ -26,15 +26,15 @@ pub struct State {
     pub good_until: Option<Time>,
     /// Whether the coordinator can be reached.
     pub connected: bool,
-    /// This node's registration number. If the number changes, the ledgers that the node kept under
-    /// the previous registration are invalid.
+    /// This node's registration number. If the number changes, the loan records that the node kept
+    /// under the previous registration are invalid.
     pub reg: Option<u64>,
     /// Whether the node has left the cluster permanently.
     pub has_left: bool,
-    /// The registration of another member with the same name. This node waits for that registration
-    /// to end.
+    /// The registration number of another member that has the same name. This node cannot join
+    /// until that registration ends.
     pub waits_for: Option<u64>,
-    /// The most recent error, until it is resolved.
+    /// The most recent error, or `None` once it has been resolved.
     pub problem: Option<Arc<CoordinatorError>>,
     /// The address under which this node registers.
     pub(super) address: String,
@@ -42,7 +42,7 @@ pub struct State {
 
 impl State {
     /// Returns the state of a standalone server. The server is permanently the only member of
-    /// `view`, and its registration is the view's epoch.
+    /// `view`, and it uses the view's epoch as its registration number.
     #[must_use]
     pub fn standalone(view: View) -> Self {
         let reg = u64::from(view.epoch());

@@ -1,4 +1,4 @@
-//! Status reporting for operators, which covers etcd's reachability, the latest error and health
+//! Reports etcd's status to operators: whether it is reachable, the latest error, and any health
 //! warnings.
 //!
 //! This information is only diagnostic. Every endpoint is checked once per [`CHECK_EVERY`], whether

@@ -151,7 +151,7 @@ impl TransportExt for Transport {
 /// Internal methods of [`TlsConfig`](crate::TlsConfig).
 #[cfg(feature = "tls")]
 pub trait TlsConfigExt {
-    /// Logs the warnings about the loaded files, once for each load.
+    /// Logs any warnings about the loaded files. The warnings are logged only once per load.
     fn remark(&self);
 
     /// Returns the path of the private key if every user can read it.

@@ -28,7 +28,7 @@ pub use crate::context::operator_state::{KEEPS_OBJECTS, OBJECTS_SUSPENDED};
 pub use crate::server::clock_skew::WARNING as WRONG_CLOCK;
 pub use crate::server::fd_budget::{for_clients, is_short};
 
-// System services that the programs must use in the same way as the library.
+// System helpers that `rmd` and `rmctl` share with the library so that they behave the same way.
 pub use crate::address::is_loopback;
 pub use crate::sys::durable::sync_dir;
 pub use crate::sys::executor::available;

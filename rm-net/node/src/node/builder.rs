@@ -186,7 +186,7 @@ impl NodeBuilder {
     }
 
     /// Makes the node a member of a cluster that is coordinated through etcd. Each member is the
-    /// root of a share of the resources, and can lock any resource.
+    /// root (the responsible server) for a share of the resources, and can lock any resource.
     ///
     /// A [data directory](Self::data_dir) is recommended but not required. With one, a member that
     /// restarts after a crash does not have to wait for the other members to detect that its

@@ -122,7 +122,7 @@ impl Node {
         let ordered = self.context.operators.drain_ordered();
         match self.context.executor.process().confine(ordered).await {
             Some(within) => within,
-            // In a forked child, drain commands reach only the parent.
+            // A forked child never receives a drain command, because commands go to the parent.
             None => std::future::pending().await,
         }
     }

@@ -7,9 +7,9 @@
 //!                            └──> ClusterSessions: the borrower's sessions, also with the local lender
 //! ```
 //!
-//! The two parts fail independently. If the lender is evicted, its ledgers are discarded, its
+//! The two parts fail independently. If the lender is evicted, its loan records are discarded, its
 //! registration ends, and the coordinator registers the node again. The borrower keeps its credit
-//! and claims it from the new roots.
+//! and reports that credit to the resources' new roots.
 //!
 //! **Invariants.** A lender has exactly one registration, and adopts only views that contain that
 //! registration. Once its membership has expired, the lender answers no lease renewals and lends
@@ -87,7 +87,8 @@ pub(crate) struct ClusterMember {
     states: watch::Receiver<State>,
     registration: Mutex<Option<RegisteredLender>>,
     recording: watch::Sender<Recording>,
-    /// Set when the member is leaving and saving its ledgers, so that no new lender is started.
+    /// Set when the member is leaving and saving its per-resource state, so that no new lender is
+    /// started.
     is_retired: AtomicBool,
 }
 
@@ -222,14 +223,14 @@ impl ClusterMember {
                 tracing::warn!(target: LOG_TARGET, %view, "evicted: this node discards its ledgers and registers again");
                 self.end_registration();
             }
-            // Update the borrower after the lender. A debtor that learns of a view from its root
-            // server can then rely on that server having adopted the view.
+            // Update the borrower after the lender. This guarantees that when a debtor learns of a
+            // view from its root server, that server has already adopted the view.
             self.cluster.on_view(Arc::clone(view));
         }
     }
 
     /// Performs periodic checks. Requests a new epoch if a counter is about to be exhausted, and
-    /// tells the coordinator if this node's previous process incarnation is known to be dead.
+    /// tells the coordinator if this node's previous process is known to have exited.
     async fn maintain(&self, state: &State) {
         let needs_epoch = |registration: RegisteredLender| {
             registration.domain.needs_epoch() || registration.server.needs_epoch()

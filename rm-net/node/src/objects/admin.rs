@@ -38,19 +38,19 @@ pub use self::pending::{
 #[cfg(feature = "objects")]
 pub use super::server::offline::{OfflineError, Restore, RestoreReport, rename};
 
-/// Maximum size of an object's value in bytes.
+/// Maximum size of an object's value, in bytes.
 pub const VALUE_BYTES_MAX: usize = wire::VALUE_BYTES_MAX;
 
-/// How long to wait for the answer of an object server.
+/// How long to wait for an object server to respond.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The text that identifies the error message of a server that has no object database.
+/// A substring of the error message that a server returns if it has no object database.
 const KEEPS_NO_OBJECTS: &str = "this server keeps no objects";
 
 /// The answer from each server, or the reason why that server did not answer.
 type Answers = BTreeMap<String, Result<Answer, CommitError>>;
 
-/// A client for the administration of object servers. It needs no lock session.
+/// An administrative client for object servers. It does not need a lock session.
 ///
 /// Clones share their connections.
 #[derive(Clone, Debug)]
@@ -104,21 +104,22 @@ impl ObjectAdmin {
         Self { client }
     }
 
-    /// Starts an object transaction. A lock that fences the transaction is checked with a lock
-    /// service only if its hold [specifies that service](Hold::issued_by).
+    /// Starts an object transaction. If a lock fences the transaction, the client verifies that the
+    /// lock is still held only if the `Hold` [names the lock service](Hold::issued_by) to ask.
     pub fn transaction(&self) -> Transaction {
         Transaction::new(Arc::clone(&self.client))
     }
 
-    /// Creates a consistent read of `objects` at a single point in time.
+    /// Creates a request that reads `objects` at a single point in time.
     pub fn snapshot(&self, objects: Vec<Object>) -> Snapshot {
         Snapshot::new(Arc::clone(&self.client), objects)
     }
 
     /// Asks `coordinator` to abort transaction `id` unless it is already decided.
     ///
-    /// The outcome is reported to the caller that awaits the transaction. This request can be lost
-    /// or arrive before the transaction, so repeat the request until the transaction completes.
+    /// This method does not return the outcome; the task that awaits the transaction receives it.
+    /// The abort request can be lost or can arrive before the transaction, so repeat it until the
+    /// transaction completes.
     pub async fn withdraw(&self, coordinator: &str, id: TransactionId) {
         let query = Question::Withdraw(wire::id_out(id));
         let _ = self.client.ask_one(coordinator, query).await;
@@ -144,7 +145,7 @@ impl ObjectAdmin {
     /// # Errors
     /// Fails if no endpoint can be reached.
     pub async fn known_servers(&self) -> Result<Vec<String>, CommitError> {
-        // An empty read needs no permission.
+        // A read with no keys requires no permission.
         let query = Question::Read(pb::Keys::default());
         Ok(self.client.ask_all(query).await?.into_keys().collect())
     }
@@ -172,17 +173,18 @@ impl ObjectAdmin {
     }
 }
 
-/// Creates a hold whose token may come from a lock service that the client does not know.
+/// Creates a `Hold` whose fencing token may have been issued by a lock service other than the
+/// client's own.
 ///
-/// A transaction under such a hold is not refused merely because the client's lock service has no
-/// record of the token.
+/// A transaction that is fenced by such a hold is not refused merely because the client's lock
+/// service has no record of the token.
 #[must_use]
 pub fn hold_of_unknown_origin(type_id: TypeId, name: &[u8], token: u64) -> Hold {
     Hold::new(type_id, name, token).of_unknown_origin()
 }
 
-/// Checks with each hold's [issuer](Hold::issued_by) that the lock is still held. Waits until the
-/// deadline `until`, but for at least one second.
+/// Verifies that each lock in `holds` is still held, by asking the lock service that
+/// [issued](Hold::issued_by) it. Waits until the deadline `until`, but for at least one second.
 ///
 /// # Errors
 /// Returns [`CommitError::Fenced`] if a lock is lost, and another error if it cannot be checked.

@@ -71,7 +71,8 @@ pub(super) struct ObjectServerLink {
 /// The unanswered requests of one connection.
 #[derive(Debug)]
 struct OpenRequests {
-    /// The remaining request capacity that the server allows for this connection.
+    /// Flow-control semaphores, which track how many more requests the server allows on this
+    /// connection.
     lanes: RequestLanes,
     /// The open requests by number, or `None` once the connection has ended.
     askers: Mutex<Option<HashMap<u64, OpenRequest>>>,
@@ -80,8 +81,8 @@ struct OpenRequests {
 #[derive(Debug)]
 struct OpenRequest {
     answer: oneshot::Sender<Answer>,
-    /// The request's share of the connection's capacity. It is held until the answer arrives, even
-    /// if the caller has stopped waiting.
+    /// The request's flow-control permit. It is held until the answer arrives, even if the caller
+    /// has stopped waiting.
     _slot: Option<OwnedSemaphorePermit>,
 }
 
@@ -108,8 +109,8 @@ impl ObjectServerLink {
     pub(super) async fn reserve(&self, mut query: Question) -> Option<ReservedRequest> {
         let weight = RequestWeight::of(&query);
         if weight.lane == RequestLane::Control {
-            // Withdrawals and confirmations need no permit. Each belongs to a transaction, so the
-            // limit on transactions also bounds their number.
+            // Control requests (aborting a transaction or confirming its locks) need no permit.
+            // Each belongs to a transaction, so the limit on transactions also bounds their number.
             let slot = None;
             return Some(ReservedRequest {
                 question: query,
@@ -166,7 +167,7 @@ impl ObjectServerLink {
         Some(answered)
     }
 
-    /// Withdraws a transaction without waiting for the answer.
+    /// Asks the server to abort a transaction, without waiting for the answer.
     pub(super) fn withdraw(&self, id: TransactionId) {
         let (query, slot) = (Question::Withdraw(wire::id_out(id)), None);
         drop(self.enqueue(ReservedRequest {
@@ -181,7 +182,8 @@ impl ObjectServerLink {
 }
 
 impl OpenRequests {
-    /// Delivers the server's introduction and its answers until the connection ends.
+    /// Reads frames until the connection ends. Sends the server's introduction to `introduced`, and
+    /// passes each answer to the caller that is waiting for it.
     async fn deliver(
         &self,
         mut reader: FrameReader,
@@ -246,9 +248,9 @@ impl ObjectClient {
         }
     }
 
-    /// Handles a server that mistook a new transaction for an old one because this client's clock
-    /// is behind. Advances the client's timestamp to `stamp` for later transactions, and returns
-    /// the error to report.
+    /// Handles the case in which a server mistook a new transaction for an old one because this
+    /// client's clock is behind. Ensures that later transaction IDs have timestamps after `stamp`,
+    /// and returns the error to report.
     pub(super) fn behind(&self, node: &str, stamp: u64) -> CommitError {
         // `Relaxed` is enough, because the timestamp only has to be unique.
         self.stamp.fetch_max(stamp, Ordering::Relaxed);
@@ -325,7 +327,8 @@ impl ObjectClient {
         Err(CommitError::Unavailable { text })
     }
 
-    /// Returns `true` if at least one object server has responded and none of them knows `node`.
+    /// Returns `true` if at least one object server has responded and no responding server knows
+    /// `node`.
     pub(super) fn is_unknown_server(&self, node: &str) -> bool {
         let known = lock(&self.known);
         !known.addresses.is_empty() && !known.addresses.contains_key(node)

@@ -150,8 +150,8 @@ impl FrameReader {
     }
 }
 
-/// Writes the queued items to the socket while `read` handles incoming frames. When either side
-/// stops, closes the connection and returns the reason.
+/// Runs a connection: writes queued items to the socket while `read` handles incoming frames. When
+/// reading or writing stops, closes the connection and returns the reason.
 pub(crate) async fn converse<F: Future<Output = Result<(), String>>>(
     opened: WelcomedConnection,
     inlet: Inlet,
@@ -173,7 +173,7 @@ pub(crate) async fn converse<F: Future<Output = Result<(), String>>>(
 
 async fn read(stream: &Stream, input: &mut BytesMut) -> io::Result<usize> {
     loop {
-        // See `Stream::read_buf`.
+        // Yield to the runtime periodically. See `Stream::read_buf`.
         tokio::task::consume_budget().await;
         stream.readable().await?;
         match stream.try_read_buf(input, READ_BYTES) {

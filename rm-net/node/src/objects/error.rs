@@ -1,4 +1,4 @@
-//! The errors of object transactions and reads.
+//! Error types for object transactions and reads.
 
 use rm_txn::TransactionId;
 use thiserror::Error;
@@ -10,8 +10,8 @@ use crate::sys::executor::Executor;
 
 /// The reason why an object transaction or a read failed.
 ///
-/// With every variant except [`Unknown`](Self::Unknown), the transaction changed nothing. `Unknown`
-/// means that the transaction may or may not have committed.
+/// Every variant except [`Unknown`](Self::Unknown) guarantees that the transaction changed nothing.
+/// `Unknown` means that the transaction may or may not have committed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CommitError {
@@ -26,7 +26,7 @@ pub enum CommitError {
     /// A lock that fences the transaction is no longer held.
     #[error("{text}")]
     Fenced {
-        /// A newer fencing token or fencing counter value of the lock, or 0 if none is known.
+        /// The lock's more recent fencing token or fencing counter value, or 0 if none is known.
         mark: u64,
         /// A human-readable description.
         text: String,
@@ -47,7 +47,7 @@ pub enum CommitError {
         /// A human-readable description.
         text: String,
     },
-    /// An object server or its application rejected the transaction.
+    /// An object server, or an application that is embedded in it, rejected the transaction.
     #[error("{text}")]
     Rejected {
         /// The reason for the rejection.
@@ -88,7 +88,7 @@ pub enum CommitError {
 }
 
 impl CommitError {
-    /// Converts the error of [`Executor::run`].
+    /// Converts an error returned by [`Executor::run`].
     pub(crate) fn not_run(executor: &Executor, error: &std::io::Error) -> Self {
         if executor.process().is_current() {
             let text = error.to_string();
@@ -103,7 +103,8 @@ impl CommitError {
         Self::Invalid { text }
     }
 
-    /// Converts an object server's failure response for a transaction that changed nothing.
+    /// Converts an object server's failure response into an error. The transaction must be known to
+    /// have changed nothing.
     pub(crate) fn of(failure: pb::Failure) -> Self {
         use pb::failure::Code;
         let by = failure.by.as_ref().map(super::wire::id_in);

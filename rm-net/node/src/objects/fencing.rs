@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::error::CommitError;
 use crate::Client;
 
-/// Pause before a hold is checked again after the lock service gave no clear answer.
+/// How long to wait before checking a lock again when the lock service gave no definite answer.
 const RECHECK_PAUSE: Duration = Duration::from_millis(100);
 /// Minimum time allowed for checking the locks, so that even a transaction with a very short
 /// timeout can commit.
@@ -26,7 +26,7 @@ pub struct Hold {
     name: Vec<u8>,
     token: u64,
     issuer: Option<Client>,
-    /// Whether the token may come from a lock service that the client does not know.
+    /// Whether the token may have been issued by a lock service other than the client's own.
     is_origin_unknown: bool,
 }
 
@@ -43,15 +43,15 @@ impl Hold {
         }
     }
 
-    /// Creates a hold that identifies the lock acquisition that `guard` represents.
+    /// Creates a hold that identifies the lock acquisition represented by `guard`.
     #[must_use]
     pub fn of(guard: &impl Fenced) -> Self {
         let (type_id, name, token) = guard.fencing();
         Self::new(type_id, name.as_bytes(), token)
     }
 
-    /// Makes the transaction check this hold with the lock service of `client`, instead of the lock
-    /// service of the transaction's own client.
+    /// Makes the transaction verify this hold by asking the lock service that `client` is connected
+    /// to. By default, the transaction uses its own client.
     ///
     /// Use this if the locks and the objects are on unrelated servers.
     #[must_use]
@@ -86,8 +86,9 @@ impl Hold {
     /// Returns `true` if object servers record the highest fencing token (the high-water mark) for
     /// this lock.
     ///
-    /// A single mark per lock is correct only if the lock has one writer at a time. The writers of
-    /// two byte ranges, for example, are both valid although one has the lower token.
+    /// A single high-water mark per lock is correct only if the lock has one writer at a time. With
+    /// a byte-range lock, for example, writers of disjoint ranges are both valid even though one
+    /// has a lower token.
     pub(super) fn has_mark(&self) -> bool {
         #[cfg(feature = "dlm")]
         if self.type_id == rm_dlm::DlmType::ID {
@@ -98,8 +99,9 @@ impl Hold {
         self.type_id == rm_rwlock::RwLockType::ID
     }
 
-    /// Returns `true` if the hold must be checked with a lock service. The exception is a token of
-    /// unknown origin with epoch 0, which the application must have chosen itself.
+    /// Returns `true` if the hold must be checked with a lock service. The check is skipped only
+    /// for a token of unknown origin whose epoch (upper 32 bits) is 0, because the application must
+    /// have chosen such a token itself.
     pub(super) const fn needs_check(&self) -> bool {
         !self.is_origin_unknown || self.token >> 32 != 0
     }
@@ -107,7 +109,8 @@ impl Hold {
     /// Queries the lock service until it returns a definite answer.
     async fn confirm(self, client: Option<Client>, until: Instant) -> Result<(), CommitError> {
         let Some(client) = self.issuer.as_ref().or(client.as_ref()) else {
-            // Without a lock service, only the high-water marks protect the write.
+            // There is no lock service to ask, so the write is protected only by the object
+            // servers' high-water marks (the highest token seen for each lock).
             return Ok(());
         };
         let name = String::from_utf8_lossy(&self.name);
@@ -122,8 +125,8 @@ impl Hold {
         let asking = async {
             loop {
                 match client.check_hold(self.type_id, &key, self.token).await {
-                    // An older server may refuse the query. Then only the high-water marks protect
-                    // the write.
+                    // An older server may refuse the query. In that case, the write is protected
+                    // only by the object servers' high-water marks.
                     None | Some(HoldState::Live) => return Ok(()),
                     Some(HoldState::NotHeld) if self.is_origin_unknown => return Ok(()),
                     Some(HoldState::NotHeld) => return fenced(0, "is no longer held with"),

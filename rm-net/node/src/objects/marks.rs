@@ -14,8 +14,8 @@ use super::wire::pb::request::Question;
 use super::wire::pb::response::Answer;
 use crate::Client;
 
-/// The tag that follows [`MARK`] in a key that contains a type ID. A key without this tag belongs
-/// to a read-write lock.
+/// The tag that follows the [`MARK`] prefix if the key contains a resource type ID. A key without
+/// this tag belongs to a read-write lock.
 const TYPED: &[u8] = b"\xff\0t";
 /// Highest fencing token that an object server accepts. Real tokens would take thousands of years
 /// to reach this value.
@@ -115,8 +115,8 @@ impl Client {
         reset.await.map(drop)
     }
 
-    /// Raises the high-water marks of `holds` at the object servers `nodes`, without changing any
-    /// object.
+    /// Raises the high-water marks at the object servers `nodes` to the fencing tokens in `holds`,
+    /// without changing any object.
     ///
     /// Afterward, those servers refuse transactions from all earlier holders. This includes
     /// transactions that are not checked with the lock service, such as those from older client

@@ -64,7 +64,8 @@ pub use self::server::{Change, Participant, Rejected};
 pub use self::snapshot::Snapshot;
 pub use self::transaction::{Committed, Transaction};
 
-/// The key prefix of high-water marks. Clients cannot name an object with this prefix.
+/// The key prefix under which each lock's high-water mark (its highest fencing token) is stored.
+/// Clients cannot name an object with this prefix.
 pub(crate) const MARK: &[u8] = b"\0lock/";
 
 /// The name of an object, written as `NODE:KEY`.
@@ -98,8 +99,8 @@ pub enum BadObject {
         /// The invalid name.
         text: String,
     },
-    /// The key is reserved for a lock's high-water mark, which only transactions under that lock
-    /// can change.
+    /// The key is reserved for storing a lock's high-water mark (its highest fencing token). Only
+    /// transactions fenced by that lock can change it.
     #[error("an object's key cannot begin with a zero byte followed by 'lock/'")]
     Mark,
     /// The key is empty, or the name is too long.

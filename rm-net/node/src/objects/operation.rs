@@ -1,9 +1,10 @@
-//! Operations, which are named units of work on a set of entities, for use in control planes.
+//! Operations: named units of work that lock a set of entities. They are intended for control
+//! planes.
 //!
 //! An *entity* is a named lock, such as `vol/v0`. An operation locks either all of its entities or
 //! none. A conflicting operation is refused immediately, and the error names the running operation.
-//! An optional *journal* at an object server shows each operation's phase, and blocks the entities
-//! of an operation that did not finish.
+//! An optional *journal* at an object server records each operation's phase. If an operation does
+//! not finish, its journal entries block later operations on the same entities.
 
 mod begin;
 mod entry;
@@ -39,12 +40,12 @@ const LOG_TARGET: &str = "rm_net::objects::operation";
 /// Operation names and phase names are truncated to this many bytes.
 const NAME_BYTES_MAX: usize = 80;
 
-/// How long a retracted operation keeps its entities locked while it tries to undo its journal
-/// writes.
+/// How long a retracted (rolled back) operation keeps its entities locked while it tries to undo
+/// its journal writes.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long the attempts to undo the journal writes continue in the background after the entities
-/// are released.
+/// How long to keep trying to undo the journal writes in the background after the entities are
+/// released.
 const BACKGROUND_RESTORE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// The ID of an operation.
@@ -52,8 +53,9 @@ pub type OperationId = TransactionId;
 
 /// An operation that has begun.
 ///
-/// Dropping it releases its entities but leaves its journal entries in place, as a crash would. In
-/// a forked child, the operation counts as ended, and dropping it has no effect on the parent.
+/// Dropping an operation releases its entities but leaves its journal entries in place, as a crash
+/// would. In a forked child, the operation is treated as ended, and dropping it has no effect on
+/// the parent.
 #[derive(Debug)]
 #[must_use = "dropping it ends the operation"]
 pub struct Operation {
@@ -105,8 +107,8 @@ impl Operation {
                 .is_some_and(|locks| locks.guards().is_valid())
     }
 
-    /// Returns how long the operation may still work if its leases are not renewed, or `None` if
-    /// nothing limits it.
+    /// Returns how much longer the operation remains valid if its leases are not renewed, or `None`
+    /// if there is no limit.
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {
         if self.client.is_inherited() {
@@ -129,7 +131,7 @@ impl Operation {
             let mut is_open = watch::Receiver::clone(&self.is_open);
             // The sender is only dropped when the operation is over.
             let _ = is_open.wait_for(|is_open| !is_open).await;
-            // Waits until the watching task has released the entities.
+            // Wait until the background task has released the entities.
             drop(self.locks());
         };
         self.client.executor().process().confine(over).await;
@@ -237,8 +239,7 @@ impl Operation {
     ///
     /// Unlike [`finish`](Self::finish), this restores any journal entries that the operation
     /// replaced through [`after`](OperationRequest::after), and it works even if the operation has
-    /// already ended. After its first poll, the future can be dropped without interrupting the
-    /// retraction.
+    /// already ended. Once the future has been polled, dropping it does not interrupt the rollback.
     ///
     /// # Errors
     /// Fails if the journal cannot be written within 10 seconds. The entities are released anyway,

@@ -1,4 +1,4 @@
-//! The object protocol without a client, for tests and the fuzzer. Not part of the public API.
+//! Low-level access to the object protocol, for tests and the fuzzer. Not part of the public API.
 
 use bytes::BytesMut;
 
@@ -6,7 +6,7 @@ use super::wire::frame::weight::{self, RequestWeight};
 use super::wire::frame::{self, ObjectFrame};
 use super::wire::{self, Said};
 
-/// The messages of `proto/objects.proto`.
+/// The message types generated from `proto/objects.proto`.
 pub mod pb {
     pub use crate::objects::wire::generated::*;
 }
@@ -19,7 +19,7 @@ pub fn encode(said: Said, out: &mut BytesMut) {
 /// Removes the next complete message from `input`. Skips pings and oversized requests.
 ///
 /// # Errors
-/// Fails if the bytes would end a connection.
+/// Fails if the input is malformed in a way that would close a real connection.
 pub fn decode(input: &mut BytesMut) -> Result<Option<Said>, String> {
     while let Some(frame) = frame::next(input).map_err(|error| error.to_string())? {
         if let ObjectFrame::Said(said) = frame {

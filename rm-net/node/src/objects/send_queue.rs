@@ -4,9 +4,9 @@
 //! Waking a task is slower than writing to the socket. A sender therefore writes as much as the
 //! socket accepts, and the connection's task writes the rest.
 //!
-//! **Bounds.** An item whose request has already reserved capacity through flow control carries
-//! that permit (its *slot*) and is always accepted, so no answer is lost while the connection
-//! lasts. All other items share a limit in bytes.
+//! **Bounds.** If flow control has already reserved capacity for a request, the corresponding item
+//! carries that permit (in `slot`) and is always accepted. No answer is therefore lost while the
+//! connection is open. All other items count against a shared byte limit.
 
 use std::fmt::Debug;
 use std::io;
@@ -66,8 +66,8 @@ fn queued_bytes(said: &Said) -> usize {
 /// dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct SendQueue {
-    // Declared first, so that it is dropped before `wake_on_drop` wakes the task to check for
-    // closure.
+    // This field is declared first so that it is dropped before `wake_on_drop`. The woken task then
+    // sees that the channel is closed.
     queue: mpsc::UnboundedSender<SendItem>,
     /// The remaining capacity, in bytes, for items that carry no flow-control permit.
     capacity: Arc<Semaphore>,
@@ -188,8 +188,8 @@ impl Writer {
         let mut output = match self.output.try_lock() {
             Ok(output) => output,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            // The current writer may have checked the queue before this item arrived, so the task
-            // must check again.
+            // Another thread is writing and may have checked the queue before this item arrived, so
+            // the connection's task must check again.
             Err(TryLockError::WouldBlock) => return Ok(SendProgress::Blocked),
         };
         match &mut *output {

@@ -1,5 +1,4 @@
-//! The client side of an object transaction, which consists of a builder and the future that
-//! commits it.
+//! The client side of object transactions: a builder, and the future that commits the transaction.
 
 use std::collections::BTreeMap;
 use std::future::IntoFuture;
@@ -55,7 +54,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(10 * 60);
 ///
 /// # Cancel safety
 ///
-/// Dropping the future withdraws the transaction, unless it has already been decided. To find out
+/// Dropping the future aborts the transaction, unless it has already been decided. To find out
 /// which happened, save the [`id`](Self::id) first and query the outcome afterwards.
 #[derive(Debug)]
 #[must_use = "it does nothing until it is awaited"]
@@ -67,11 +66,12 @@ pub struct Transaction {
     /// that is written.
     coordinator: Option<Arc<str>>,
     is_impatient: bool,
-    /// The holds that fence the transaction, each with the key of its high-water mark.
+    /// The lock acquisitions that fence the transaction. Each is paired with the key under which
+    /// servers store that lock's highest token.
     locks: Vec<(Key, Hold)>,
     /// The client through which the fencing locks are checked. `None` for a snapshot.
     lock_client: Option<Client>,
-    /// The error to report if a lock's name is not valid as the key of a high-water mark.
+    /// The error to report if a fencing lock's name is empty or too long to be stored as a key.
     bad_lock: Option<CommitError>,
     /// Whether the operation passed to `under_operation` had already ended.
     is_operation_over: bool,
@@ -79,8 +79,9 @@ pub struct Transaction {
     label: Arc<str>,
 }
 
-// A transaction's only shared state is in its clients, whose mutexes ignore poisoning. The
-// `lock_client` field would remove these auto traits, and existing programs may rely on them.
+// These impls are explicit because the `lock_client` field would otherwise remove the auto traits,
+// and existing programs may rely on them. A transaction's only shared state is in its clients,
+// whose mutexes ignore poisoning.
 impl UnwindSafe for Transaction {}
 impl RefUnwindSafe for Transaction {}
 
@@ -96,7 +97,7 @@ pub struct Committed {
 
 /// The result of a transaction.
 pub(super) enum TransactionEnd {
-    /// The transaction committed, with the results of its `add` steps.
+    /// The transaction committed. Contains the results of its `add` steps.
     Committed(Committed, Vec<Seen>),
     Read(Vec<Seen>),
 }
@@ -191,14 +192,15 @@ impl Transaction {
         }
     }
 
-    /// Includes the server `node` in the transaction, so that the high-water marks at that server
-    /// are raised even if none of its objects change.
+    /// Includes the server `node` in the transaction, so that the server records the fencing tokens
+    /// even if none of its objects change.
     pub(super) fn fence_at(mut self, node: &str) -> Self {
         self.steps.entry(node.into()).or_default();
         self
     }
 
-    /// Deletes the high-water mark with this key at `node`.
+    /// Deletes a lock's high-water mark (its highest fencing token), which is stored under `key` at
+    /// `node`.
     pub(super) fn delete_mark(self, node: &str, key: Key) -> Self {
         let node = node.into();
         self.delete(&Object { node, key })
@@ -219,7 +221,8 @@ impl Transaction {
         self.under_hold(Hold::of(guard))
     }
 
-    /// Like [`under_guard`](Self::under_guard), for a lock that another process may hold.
+    /// Like [`under_guard`](Self::under_guard), but takes a `Hold`, so the lock may be held by
+    /// another process.
     pub fn under_hold(mut self, hold: Hold) -> Self {
         match marks::key_of(hold.type_id(), hold.name()) {
             Ok(key) => self.locks.push((key, hold)),

@@ -294,8 +294,8 @@ pub(crate) fn message_out((from, to): (ServerId, ServerId), message: &Message) -
     })
 }
 
-/// Returns a closure that builds the refusal to send if `message` cannot be decoded. The closure
-/// returns `None` unless the message is a lock request.
+/// Returns a closure that builds the refusal to send if `message` turns out to be invalid. The
+/// closure returns `None` unless the message is a lock request.
 pub(crate) fn refusal_of(
     message: &pb::Message,
 ) -> impl FnOnce(ServerId, ServerId, &BadFrame) -> Option<Said> + use<> {
@@ -313,8 +313,8 @@ pub(crate) fn refusal_of(
     }
 }
 
-/// Decodes a message and the identity of its recipient. Returns `None` for an unknown message from
-/// a later version.
+/// Decodes a message and the identity of its recipient. Returns `None` if the message is of an
+/// unknown kind, which a later release may send.
 pub(crate) fn message_in(message: pb::Message) -> Result<Option<(ServerId, Message)>, BadFrame> {
     use pb::message::Say as In;
     let behind = |behind: pb::Behind| behind.by.as_ref().map(id_in);

@@ -19,7 +19,7 @@ use crate::peer::connection_limiter::ConnectionPermit;
 use crate::peer::self_connections::{MadeConnection, SelfConnections};
 use crate::transport::Stream;
 
-/// How long a rejected peer is given to read the reason.
+/// How long to keep a rejected connection open so that the peer can read the reason.
 const LINGER: Duration = Duration::from_millis(300);
 
 /// A connection that is not attached to a session yet, with the data already read from it.
@@ -86,7 +86,7 @@ pub(crate) async fn send_and_close(stream: Stream, packet: Packet) {
 pub(crate) struct WriteBuffer {
     pub(crate) codec: PacketCodec,
     pub(crate) bytes: BytesMut,
-    /// The epoch of the last view sent over this connection.
+    /// The epoch of the last cluster view that was sent over this connection.
     pub(crate) told: u32,
 }
 

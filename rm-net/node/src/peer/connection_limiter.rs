@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A connection limiter with separate limits for callers that have no session yet and for
-/// established sessions.
+/// A connection limiter with two separate limits: one for new connections that have no session yet,
+/// and one for established sessions.
 #[derive(Debug)]
 pub(crate) struct ConnectionLimiter {
     of_callers: Arc<Semaphore>,
@@ -30,7 +30,7 @@ impl ConnectionLimiter {
         }
     }
 
-    /// Waits for a caller permit. Cancel safe.
+    /// Waits for a permit for a new connection that has no session yet. Cancel safe.
     pub(crate) async fn permit(&self) -> ConnectionPermit {
         let permit = Arc::clone(&self.of_callers).acquire_owned().await;
         ConnectionPermit {
@@ -41,8 +41,8 @@ impl ConnectionLimiter {
 }
 
 impl ConnectionPermit {
-    /// Exchanges the caller permit for a session permit. Keeps the caller permit if no session
-    /// permit is free, which happens while many connections are closing.
+    /// Exchanges the new-connection permit for a session permit. Keeps the original permit if no
+    /// session permit is free, which happens while many connections are closing.
     pub(crate) fn for_session(mut self) -> Self {
         if let Ok(permit) = Arc::clone(&self.of_sessions).try_acquire_owned() {
             self.permit = permit;

@@ -1,8 +1,7 @@
 //! The state that a node shares with its sessions: its epoch, view, membership and highest
 //! timestamp.
 //!
-//! Sessions need nothing else from their node, so the node refers to its sessions but not the other
-//! way around.
+//! Sessions need nothing else from their node, so they hold no reference to the node itself.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
@@ -27,9 +26,9 @@ pub(crate) struct SharedNodeState {
     adopted: watch::Sender<Option<u32>>,
     /// The view that is sent to debtors.
     view: RwLock<Option<Arc<View>>>,
-    /// Number of this node's upstream sessions that are currently suspending lease renewals for its
-    /// debtors. An upstream session is counted from when it ends until it is replaced, even though
-    /// the credit borrowed over it may still be valid.
+    /// Number of upstream sessions that have ended and have not been replaced yet. While this is
+    /// nonzero, the node does not renew its debtors' leases, even though the credit borrowed over
+    /// those sessions may still be valid.
     pub(crate) withheld: AtomicUsize,
     /// For a cluster member, the time in nanoseconds until which its membership is known to be
     /// valid.
@@ -84,7 +83,8 @@ impl SharedNodeState {
             .await;
     }
 
-    /// Sets the view that is sent to every debtor before any packet of its epoch.
+    /// Sets the current cluster view. Each debtor receives the view before any packet from the
+    /// view's epoch.
     pub(crate) fn set_view(&self, view: &Arc<View>) {
         let mut place = self.view.write().unpoisoned();
         *place = Some(Arc::clone(view));
@@ -108,8 +108,8 @@ impl SharedNodeState {
         }
     }
 
-    /// Returns the current membership state, which determines how debtors' renewals may be
-    /// answered.
+    /// Returns the current membership state, which determines whether and for how long this node
+    /// may renew its debtors' leases.
     pub(crate) fn membership(&self) -> Membership {
         // Acquire pairs with the release in `RenewalHold::withhold`.
         if self.withheld.load(Ordering::Acquire) > 0 {

@@ -1,9 +1,9 @@
-//! Caller roles. A caller announces its role with a prefix of its name, before it sends any
+//! Caller roles. A caller announces its role through a prefix in its name, before it sends any
 //! request.
 
-/// Prefix of the names of operator connections.
+/// The name prefix that identifies an operator's connection.
 pub(crate) const OPERATOR_PREFIX: &str = "operator@";
-/// Prefix of the names of connections to an object server.
+/// The name prefix that identifies a connection to an object server.
 #[cfg(feature = "txn")]
 pub(crate) const OBJECTS_PREFIX: &str = "objects@";
 

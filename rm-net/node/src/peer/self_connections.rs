@@ -11,8 +11,8 @@ use crate::transport::Stream;
 /// The local and remote addresses of this node's outgoing connections.
 ///
 /// If the node connects to itself, the accepted connection has the same pair of addresses. No other
-/// process's connection can have that pair. The node's secret ticket would not prove the origin,
-/// because every creditor knows the ticket.
+/// process's connection can have that pair. The node's ticket (the secret that it sends when
+/// connecting) would not prove the origin, because every creditor knows it.
 #[derive(Debug, Default)]
 pub(crate) struct SelfConnections {
     made: Mutex<BTreeSet<Ends>>,

@@ -35,8 +35,8 @@ const READ_BYTES: usize = 64 << 10;
 const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to wait for a creditor to receive a `Bye`.
 const BYE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to wait for the creditor to make progress if other messages precede the `Bye`. After
-/// this timeout, those messages may be lost.
+/// How long to wait for the creditor to make progress when other messages are queued ahead of the
+/// `Bye` packet. After this timeout, those messages may be lost.
 const DISCONNECT_STEP: Duration = Duration::from_secs(15);
 /// Maximum total duration of a disconnect from a creditor.
 pub(crate) const DISCONNECT_MAX: Duration = Duration::from_secs(60);
@@ -54,8 +54,8 @@ pub(crate) struct Reading {
     connection: Arc<Connection>,
     codec: PacketCodec,
     input: BytesMut,
-    /// A packet from a view that has not been adopted yet. Reading pauses until the view is
-    /// adopted.
+    /// A packet that belongs to a cluster view that this node has not adopted yet. Reading pauses
+    /// until the view is adopted.
     held: Option<Box<Packet>>,
 }
 
@@ -70,8 +70,8 @@ enum Close {
 }
 
 impl Peer {
-    /// Offers a new connection to the session, closing any earlier offered connection that is still
-    /// pending. If the session has ended, the peer is told so instead.
+    /// Offers a new connection to the session, and closes any previously offered connection that is
+    /// still pending. If the session has already ended, notifies the peer instead.
     pub(crate) fn offer(&self, pending: PendingConnection) {
         let mut next = self.next.lock().unpoisoned();
         let former = match &mut *next {
@@ -160,8 +160,8 @@ impl Peer {
             let hello = pending.hello.as_ref();
             resumed = state.session.resume(read_lease_clock(), hello, &mut fx);
             if resumed.is_ok() {
-                // Increment under the same lock, so that the response is not sent over the previous
-                // connection.
+                // Increment the connection number under the same lock, so that the response is not
+                // sent over the previous connection.
                 state.connection += 1;
             }
         });
@@ -301,7 +301,7 @@ impl Peer {
     /// Handles other tasks' requests to this session, before any further input is delivered. If the
     /// connection must be closed, returns the reason.
     fn check_requests(&self, handler: &mut dyn Handler) -> Option<Close> {
-        // The debtor has dropped this session.
+        // The debtor has abandoned this session and opened a newer one.
         if self.is_superseded() {
             self.on_superseded(handler);
             return Some(Close::Over);
@@ -381,13 +381,14 @@ impl Peer {
     /// Waits until the session's next timer is due.
     ///
     /// Timers stop while the machine is suspended. The [suspend detector](crate::sys::suspend)
-    /// wakes the session after a resume.
+    /// wakes the session when the machine resumes.
     async fn tick_due(&self, alarm: &mut Alarm) {
         let (next, is_busy) = {
             let session = &self.state().session;
             (session.next_tick(), session.has_unacknowledged())
         };
-        // A stale cached time only ends the sleep early, and the tick then reads the real clock.
+        // The cached time may be stale, but that only ends the sleep early. The tick then reads the
+        // real clock.
         let latest = if is_busy {
             recent().after(NAP)
         } else {

@@ -29,14 +29,14 @@ impl Alarm {
         }
     }
 
-    /// Clears the stored deadline so that the timer is set again. This is needed because timers
-    /// stop while the machine is suspended.
+    /// Clears the stored deadline, so that the next wait resets the timer. This is needed because
+    /// timers stop while the machine is suspended.
     pub(super) const fn unset(&mut self) {
         self.at = None;
     }
 
-    /// Waits until `due`, or until up to [`EARLY_MAX`] before it. Reads the clock only when it
-    /// resets the timer. Cancel safe.
+    /// Waits until `due`. May return up to [`EARLY_MAX`] early. Reads the clock only when it resets
+    /// the timer. Cancel safe.
     pub(super) async fn rings(&mut self, clock: impl FnOnce() -> Time, due: Time) {
         if self
             .at

@@ -1,5 +1,4 @@
-//! Writing to a peer, either directly from the thread that queued a message or from the writer
-//! task.
+//! Writes to a peer, either directly from the thread that queued a message or from the writer task.
 //!
 //! **Coalescing.** A batch of grants wakes many tasks, which then send their next requests one
 //! after another. One write per request would cost both sides more than the requests themselves.
@@ -30,8 +29,7 @@ const WRITE_BYTES: usize = 64 << 10;
 
 /// Number of in-flight items at which the peer is considered busy. A thread that queues another
 /// item then leaves it to the writer task, which batches it with items from other threads. The
-/// value is smaller than the batch handled by a peer that processes all of its input before
-/// responding.
+/// threshold is lower than the batch size of a peer that reads all of its input before responding.
 const BUSY: usize = 8;
 
 /// Minimum number of grants in one packet that counts as a batch.
@@ -94,8 +92,8 @@ impl Peer {
         }
     }
 
-    /// Writes the queued output, first waiting for any thread that is currently writing. The
-    /// process may exit after this call.
+    /// Writes the queued output, after waiting for any other thread to finish writing. Use this for
+    /// the last write before the process may exit.
     pub(crate) fn write_last(&self) {
         if let Some(connection) = self.connection() {
             let output = connection.output.lock();

@@ -5,7 +5,7 @@
 //! both in total and per identity. New callers can therefore connect no matter how many sessions
 //! another client has.
 //!
-//! If the node currently has no server, callers are told the reason.
+//! If the node is currently unable to serve, it tells each caller why.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +24,9 @@ const LOG_TARGET: &str = "rm_net::server::accept";
 /// Maximum number of concurrent connections without a session. Further connections wait to be
 /// accepted.
 const CALLERS_MAX: usize = 16_384;
-/// Maximum number of admitted connections. This allows one for each session, the same number of
-/// object server connections, and some that are closing or about to replace another.
+/// Maximum number of admitted connections. The limit allows one connection per session, an equal
+/// number of object server connections, and a margin for connections that are closing or being
+/// replaced.
 const CONNECTIONS_MAX: usize = 4 * SESSIONS_MAX + SESSIONS_MAX / 4;
 /// How long to wait before accepting again after an error, such as running out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);

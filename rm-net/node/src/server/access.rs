@@ -2,8 +2,8 @@
 //! rules before it takes effect.
 //!
 //! `rm-core` checks debtors' requests and claims through [`Host::allowance`]. This process's own
-//! borrowing is not checked. The socket addresses prove that a connection comes from this process.
-//! The process's secret ticket would not prove that, because every creditor knows the ticket.
+//! borrowing is not checked. Its connections are recognized by their socket addresses. Its ticket
+//! (the secret that it sends when connecting) would not be proof, because every creditor knows it.
 //!
 //! [`Host::allowance`]: rm_core::runtime::Host::allowance
 
@@ -22,8 +22,9 @@ use rm_process::Unpoisoned as _;
 use super::Server;
 use crate::peer::Peer;
 
-/// Number of lease periods within which a debtor must return credit that new rules forbid. A relay
-/// may need one period to wait for the leases of its own unresponsive debtors to expire.
+/// After the access rules change, the number of lease periods that a debtor has to return credit
+/// that is now forbidden. A relay may need one period to wait for the leases of its own
+/// unresponsive debtors to expire.
 const SETTLE_LEASES: u32 = 2;
 
 /// A caller's role under the access rules, used to decide which limits apply.
@@ -140,9 +141,9 @@ impl Server {
 
     /// Enforces changed rules, visiting every resource.
     ///
-    /// Debtors are asked to return credit that they are no longer allowed to have. Sessions of
-    /// identities that are no longer admitted end immediately. Sessions that fail to return the
-    /// credit end later.
+    /// Debtors are asked to return credit that they are no longer allowed to have. If an identity
+    /// may no longer connect, its sessions end immediately. Sessions that fail to return the credit
+    /// end later.
     pub(crate) fn enforce(&self) {
         if let Some(domain) = self.context.domain() {
             domain.enforce();

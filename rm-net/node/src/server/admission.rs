@@ -170,8 +170,8 @@ impl Server {
             node: NodeId::of_name(&hello.name),
             boot: hello.boot,
         };
-        // Operators are not listed as borrowers. They borrow nothing, so a server that takes over
-        // from this one would wait in vain for their claims.
+        // Do not list operators as borrowers. They borrow nothing, so a server that takes over from
+        // this one would wait in vain for them to report their credit.
         let borrows = !is_operator(&hello.name);
         if borrows && !self.announce(incarnation).await {
             self.on_no_session(incarnation);
@@ -212,8 +212,8 @@ impl Server {
                 Ok(Admitted::Resumes(hello, peer))
             }
             Ok(Admission::Succeeds { ends }) => {
-                // If the previous session is not in the peer table yet, it will notice before it
-                // starts that it was superseded.
+                // If the previous session is not in the peer table yet, it has not started. It
+                // checks whether it was superseded before it starts.
                 if let Some(former) = self.context.peers.get(ends) {
                     former.supersede();
                     former.over.cancelled().await;
@@ -264,9 +264,9 @@ impl Server {
                 .view_after(0)
                 .map_or_else(gone, Body::View));
         }
-        // Wait until the caller's view is adopted. The `Hello` may imply that an earlier session
-        // was dropped, and ending that session must not reclaim loans that the newer view has
-        // moved.
+        // Wait until this node has adopted the caller's view. The `Hello` may end an earlier
+        // session, and doing so must not reclaim loans that the newer view has moved to another
+        // member.
         if self.context.node_state.has_to_adopt(epoch) {
             let adopted = self.context.node_state.adopted(epoch);
             if tokio::time::timeout(self.hello_timeout, adopted)
@@ -355,7 +355,7 @@ fn gone() -> Body {
     }
 }
 
-/// Returns the refusal of a server that is temporarily not accepting sessions.
+/// Returns the refusal to send when the server is temporarily not accepting sessions.
 fn stopping(text: &str) -> Body {
     Body::Refuse {
         code: RefuseCode::Stopping,

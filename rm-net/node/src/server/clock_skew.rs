@@ -14,10 +14,10 @@ use rm_process::Unpoisoned as _;
 /// Prefix of every clock skew warning.
 pub const WARNING: &str = "the wall clock of ";
 
-/// Minimum lead that is reported. A clock that is ahead by less than this is harmless.
+/// A client's clock is reported if it is ahead by at least this much. A smaller offset is harmless.
 const AHEAD_MIN: Duration = Duration::from_secs(1);
-/// Minimum lag that is reported. A clock that appears to be behind by less than this may be
-/// correct, because packets can be delayed.
+/// A client's clock is reported if it is behind by at least this much. A smaller offset may be
+/// caused by packet delays.
 const BEHIND_MIN: Duration = Duration::from_secs(10);
 /// How long a client is remembered after its last renewal.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(300);

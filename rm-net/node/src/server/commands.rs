@@ -132,8 +132,8 @@ impl Server {
         }
     }
 
-    /// Returns the outcome to report if this node cannot permanently revoke the resource's loans,
-    /// or `None` if it can.
+    /// Returns `None` if this node is the resource's active root and can therefore revoke its
+    /// loans. Otherwise, returns the refusal or redirection to send to the operator.
     fn not_the_root_of(&self, type_id: TypeId, key: &ResourceKey) -> Option<Outcome> {
         let MembersView {
             role,

@@ -125,7 +125,7 @@ impl Server {
         Ok(())
     }
 
-    /// Records that a debtor has sent this server all of its claims to previously borrowed credit,
+    /// Records that a debtor has finished reporting the credit that it already holds (its claims),
     /// for the view of `epoch`.
     fn on_claims_said(self: &Arc<Self>, incarnation: Incarnation, epoch: u32) {
         let now = self.context.now();

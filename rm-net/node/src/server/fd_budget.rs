@@ -18,8 +18,8 @@ const LOG_TARGET: &str = "rm_net::server::files";
 /// the limit is reserved instead.
 const KEPT: u64 = 64;
 
-/// Returns the number of open files at which a server with a limit of `most` stops accepting
-/// clients.
+/// Returns the number of open files at which the server stops accepting clients, given a file
+/// descriptor limit of `most`.
 pub fn for_clients(most: u64) -> u64 {
     most - KEPT.min(most / 4)
 }

@@ -1,9 +1,9 @@
 //! Answers queries about whether a hold (an acquired lock, identified by its fencing token) is
 //! still live.
 //!
-//! The query travels up to the resource's root, and from there down along the current loans. If the
-//! root has closed the loan behind a hold, the hold is therefore not found, even if its holder has
-//! not noticed the loss.
+//! The query travels up to the resource's root server, and from there down to the debtors that
+//! currently have loans. If the root has revoked the loan that backs a hold, the hold is not found,
+//! even if its holder has not noticed the loss.
 
 use std::sync::Arc;
 

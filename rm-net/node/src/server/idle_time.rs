@@ -14,8 +14,8 @@ const QUIET: Duration = Duration::from_secs(10);
 pub(super) struct Quiet(Option<Time>);
 
 impl Quiet {
-    /// Returns `true` if the server has been idle long enough to record that on disk, after which
-    /// the next session has to wait for a disk write again. Call this once per second.
+    /// Returns `true` if the server has been idle long enough to record on disk that no lease is
+    /// outstanding. The next session must then wait for a disk write. Call this once per second.
     pub(super) fn has_lasted(&mut self, now: Time, has_sessions: bool) -> bool {
         if has_sessions {
             self.0 = None;

@@ -1,8 +1,8 @@
 //! The server's role as a cluster member. The server adopts views, exchanges reports with the other
 //! members, and tracks how long it may lend.
 //!
-//! [`Lender`] makes the decisions. This module supplies it with the sessions' leases, message
-//! delivery and the time.
+//! [`Lender`] makes the decisions. This module provides it with lease deadlines and the current
+//! time, and delivers its messages.
 //!
 //! The lender's lock is held while resources are visited, and is taken only when no other lock is
 //! held. No wakers run under the lock, because a member's lender has no local lock holders. (A
@@ -25,8 +25,9 @@ use rm_process::Unpoisoned as _;
 use super::Server;
 use crate::peer::Peer;
 
-/// How long a new session waits for another member to learn of its borrower. Within this time, a
-/// member that is unresponsive to all peers has been removed from the view or has a newer view.
+/// How long a new session waits for another member to acknowledge the new borrower. By then, a
+/// member that responds to none of its peers has either been removed from the view or has a newer
+/// view.
 const LIST_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Maximum interval between checks of the lender's deadline, because timers may stop while the
@@ -95,7 +96,8 @@ impl Server {
         }
     }
 
-    /// Stops granting and returns all ledgers, if this server is the only root.
+    /// Stops granting credit and returns all ledgers (the per-resource loan records), if this
+    /// server is the only root.
     pub(crate) fn save(&self) -> Option<SavedLedgers> {
         let mut lender = self.lender()?;
         lender.save(self.context.now(), &|peer| self.frozen(peer))
@@ -114,8 +116,8 @@ impl Server {
     /// Records that this node's membership is valid until `until`.
     pub(crate) fn on_good_until(&self, until: Time) {
         self.context.node_state.set_good_until(until);
-        // Flush renewal responses that were waiting for the extended membership. Do so before
-        // blocking on the lender's lock.
+        // Flush the lease renewal responses that were waiting for the membership to be extended. Do
+        // this before blocking on the lender's lock.
         for peer in self.context.peers.all() {
             peer.flush();
         }
@@ -146,8 +148,9 @@ impl Server {
         }
     }
 
-    /// Locks the stored reports for views that have not been adopted yet. There is at most one per
-    /// member, because a member sends the next part of its report only after an acknowledgment.
+    /// Locks the map of reports that arrived before their view was adopted. It holds at most one
+    /// report per member, because a member sends the next part of its report only after an
+    /// acknowledgment.
     fn early_reports(&self) -> MutexGuard<'_, BTreeMap<RootId, Report>> {
         let early = self.early_reports.lock();
         early.unpoisoned()
@@ -167,7 +170,8 @@ impl Server {
         }
     }
 
-    /// Handles a new connection from a debtor, which may be another member's borrower.
+    /// Handles a new connection from a debtor. If the debtor is another cluster member, notifies
+    /// the lender.
     pub(super) fn on_debtor_connected(&self, peer: &Peer) {
         let view = self.view();
         let members = view.iter().flat_map(|view| view.members());
@@ -198,16 +202,16 @@ impl Server {
         self.lender_changed.notify_one();
     }
 
-    /// Returns `true` if the members that take over from this one must know about a process
-    /// incarnation. The exception is this process, if it takes no locks. It dies together with the
-    /// member, so they would wait for its claims in vain.
+    /// Returns `true` if `incarnation` must be listed as a borrower for the members that may take
+    /// over from this one. This process is not listed if it takes no locks. It exits together with
+    /// the member, so the other members would wait in vain for it to report its credit.
     fn is_counted(&self, incarnation: Incarnation) -> bool {
         self.idle != Some(incarnation)
     }
 
-    /// Announces a process incarnation that is requesting a session, and waits until another member
-    /// knows of it. Members that later take over from this one can then rely on the list of
-    /// borrowers. Returns `false` on timeout.
+    /// Adds a process that is requesting a session to the list of borrowers, and waits until
+    /// another member has received the update. Members that later take over from this one can then
+    /// rely on the list. Returns `false` on timeout.
     pub(super) async fn announce(&self, incarnation: Incarnation) -> bool {
         if !self.is_counted(incarnation) {
             return true;
@@ -235,7 +239,7 @@ impl Server {
         tokio::time::timeout(LIST_TIMEOUT, is_listed).await.is_ok()
     }
 
-    /// Records that an announced process incarnation was given a session.
+    /// Records that a process passed to `announce` was given a session.
     pub(super) fn on_session(&self, incarnation: Incarnation) {
         if let Some(mut lender) = self.lender().filter(|_| self.is_counted(incarnation)) {
             lender.on_session(incarnation);
@@ -251,7 +255,7 @@ impl Server {
         }
     }
 
-    /// Records that an announced process incarnation was not given a session.
+    /// Records that a process passed to `announce` was refused a session.
     pub(super) fn on_no_session(&self, incarnation: Incarnation) {
         if let Some(mut lender) = self.lender().filter(|_| self.is_counted(incarnation)) {
             lender.on_borrower_refused(incarnation);

@@ -46,7 +46,8 @@ impl Server {
             return;
         };
         self.end_sessions_beyond_rules(&domain);
-        // A cluster member gets its epochs from the coordinator instead.
+        // Only a standalone server starts its own epochs. A cluster member gets them from the
+        // cluster coordinator.
         let is_ours = matches!(*self.notes(), LoanNotes::Disk(_));
         if is_ours && domain.needs_epoch() {
             let epoch = self.notes().next_epoch();

@@ -1,4 +1,4 @@
-//! The server's reports to operators about its cluster and its machine.
+//! Answers operators' queries about the cluster state and the health of this machine.
 
 use std::sync::Arc;
 use std::time::Duration;

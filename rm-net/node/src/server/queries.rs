@@ -1,4 +1,5 @@
-//! Answers queries from the server's own ledgers and from the responses of a resource's debtors.
+//! Answers operators' queries, using the server's own loan records and the responses of a
+//! resource's debtors.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -63,8 +64,8 @@ impl Server {
         answered.await.ok().flatten().unwrap_or(Answer::Unknown)
     }
 
-    /// Answers a query from the ledgers and the debtors' responses. If `asker` is `None`, the query
-    /// comes from this process, which may see everything.
+    /// Answers a query, using the local loan records and the debtors' responses. If `asker` is
+    /// `None`, the query comes from this process, which may see everything.
     pub(crate) async fn answer(self: &Arc<Self>, asker: Option<&Peer>, query: Query) -> Answer {
         let Some(domain) = self.context.domain() else {
             return Answer::Unknown;
@@ -167,7 +168,8 @@ impl Server {
     /// Adds the remaining lease time to the entries of disconnected debtors.
     fn note_leases(&self, view: &mut ResourceView, debtors: &[PeerId]) {
         let is_cache = |entry: &&mut Entry| entry.kind == EntryKind::Caches;
-        // Both lists are in ledger order and come from the same snapshot.
+        // Both lists come from the same snapshot of the resource's ledger and are in the same
+        // order.
         for (entry, &id) in view.entries.iter_mut().filter(is_cache).zip(debtors) {
             let peer = self.context.peers.get(id);
             if peer.is_none_or(|peer| !peer.is_connected()) {
@@ -259,8 +261,8 @@ impl PartialAnswer {
                 _ => None,
             };
             if let Some(&place) = known {
-                // The request also waits at the debtor, possibly behind requests that only the
-                // debtor reports.
+                // The same request is also queued at the debtor, where it may be waiting behind
+                // other requests that only the debtor knows about. Merge those in.
                 let known = &mut self.view.entries[place];
                 let news = entry.behind.into_iter().take(EDGES_MAX);
                 let news = news.filter(|order| !known.behind.contains(order));

@@ -1,9 +1,10 @@
 //! Limits on the number of wants (requests for credit) waiting at a server, per session and in
 //! total.
 //!
-//! **Invariant.** Every want, even a refused one, counts against both its session and the node.
-//! Every grant or denial decrements both counts (`NodeContext::queue`). A recount corrects for
-//! wants that disappear without a response ([`Quota`](rm_core::runtime::Quota)).
+//! **Invariant.** Every request for credit, even a refused one, counts against both its session's
+//! quota and the node's quota. Every grant or denial decrements both counts (`NodeContext::queue`).
+//! A recount corrects for requests that disappear without a response
+//! ([`Quota`](rm_core::runtime::Quota)).
 
 use std::sync::Mutex;
 

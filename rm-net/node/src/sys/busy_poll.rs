@@ -68,7 +68,8 @@ pub fn set_busy_poll(is_on: bool) {
     tracing::debug!(target: LOG_TARGET, is_on, "busy polling configured");
 }
 
-/// Records that this thread has read `count` credit messages from `socket`.
+/// Records that this thread has read `count` credit messages (such as lock requests or grants) from
+/// `socket`.
 pub(crate) fn note_messages(socket: &Arc<impl AsFd + 'static>, count: usize) {
     // Ignore the error, which means that the thread is exiting and no longer polls.
     let _ = POLLER.try_with(|poller| poller.borrow_mut().note(socket, count));
@@ -144,8 +145,8 @@ impl Poller {
 
 /// A token bucket for the time that a thread may spend on failed polls.
 ///
-/// The balance is stored as the time from which polling is allowed. The earlier that time, the
-/// larger the balance.
+/// Instead of a balance, the bucket stores the time from which polling is allowed. An earlier time
+/// represents a larger balance.
 #[derive(Debug)]
 struct PollBudget {
     allowed_from: Time,
@@ -173,8 +174,8 @@ impl PollBudget {
         true
     }
 
-    /// Accounts for a poll that took `spent`. A poll that overran the window because it lost the
-    /// CPU counts as failed, even if it then found data.
+    /// Updates the budget after a poll that lasted for `spent`. If the poll exceeded the window
+    /// because the thread was descheduled, it counts as failed even if it found data.
     fn settle(&mut self, spent: Duration) {
         self.allowed_from = if spent < WINDOW {
             before(self.allowed_from, WINDOW / 4 * WASTE_RATIO)

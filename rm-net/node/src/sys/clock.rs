@@ -1,4 +1,4 @@
-//! A node's two clocks and their permitted uses.
+//! The two clocks that a node uses, and what each may be used for.
 //!
 //! * [`BootClock`] measures elapsed time, including time spent suspended. Leases, deadlines and
 //!   ages depend on it. Its values are meaningless on other machines.
@@ -38,8 +38,8 @@ impl BootClock {
     /// Never blocks.
     #[must_use]
     pub fn now(self) -> Time {
-        // Read the clock first and the total suspended time second, so that a later reading never
-        // includes fewer suspensions.
+        // Read the clock first and the total suspended time second, so that a later call never
+        // counts less suspended time than an earlier one.
         let awake = nanos(CLOCK);
         Time::from_nanos(awake.saturating_add(suspended()))
     }
@@ -52,7 +52,7 @@ const RECENT_NANOS: u64 = 1_000_000;
 /// The cached time of a recent clock reading, in nanoseconds.
 static RECENT: AtomicU64 = AtomicU64::new(0);
 
-/// Reads the lease clock.
+/// Reads the clock that leases are measured with (`BootClock`), and updates the cached time.
 pub(crate) fn read_lease_clock() -> Time {
     let now = BootClock::new().now();
     // Relaxed: any recent value is acceptable. Writes are kept rare, because every thread on the

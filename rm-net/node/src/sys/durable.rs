@@ -1,8 +1,8 @@
 //! File locks and synced file replacement, shared by the data directory and fenced files.
 //!
-//! A failed sync may drop the data that it was meant to write, and syncing again then succeeds
-//! without writing anything. A caller therefore never repeats only the sync: it stages the file
-//! again and renames it again.
+//! A failed sync may discard the data that it was meant to write, and a second sync then succeeds
+//! without writing anything. After a failure, a caller must therefore rewrite the temporary file
+//! and rename it again, instead of repeating only the sync.
 
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -57,7 +57,8 @@ impl Drop for ExclusiveFlock {
     }
 }
 
-/// Writes and syncs `bytes` under the [`staged`] name of `path`. Leaves `path` itself unchanged.
+/// Writes `bytes` to the temporary file for `path` (see [`staged`]) and syncs it. Leaves `path`
+/// itself unchanged.
 pub(crate) fn stage(path: &Path, bytes: &[u8]) -> io::Result<()> {
     write_synced(File::create(staged(path))?, bytes)
 }

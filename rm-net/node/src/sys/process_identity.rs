@@ -1,5 +1,5 @@
-//! The identity of this process: its host name, and the secret ticket with which each incarnation
-//! proves its identity.
+//! The identity of this process: its host name, and the secret *ticket* with which each run of the
+//! process proves its identity.
 
 use rm_core::session::Ticket;
 
@@ -16,8 +16,8 @@ pub fn host_name() -> String {
     if name.is_empty() { "node".into() } else { name }
 }
 
-/// Returns a new secret ticket, from which the incarnation's boot ID is derived. Both are unique to
-/// the incarnation.
+/// Returns a new secret ticket for this run of the process. The boot ID is derived from the ticket,
+/// and both are unique to the run.
 pub(crate) fn fresh_ticket() -> Ticket {
     let mut ticket = Ticket::default();
     if getrandom::fill(&mut ticket.0).is_err() {

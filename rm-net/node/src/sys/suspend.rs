@@ -20,7 +20,8 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// is normal, because the clocks are read one after the other.
 const TOLERANCE: Duration = Duration::from_millis(50);
 
-/// A context that must be woken after a suspension, because its timers stopped.
+/// A component that must be woken when the machine resumes from suspend, because its timers were
+/// stopped.
 pub(crate) trait Suspendable: Send + Sync {
     /// Checks the lease clock and handles any expired deadlines.
     fn check_clock(&self);

@@ -74,7 +74,7 @@ pub const CACHED_TOTAL: Metric = Metric {
     help: "Requests that were served from the cache, without a message or a wait",
 };
 
-/// Recalls sent to debtors.
+/// The number of recalls (requests to return credit) sent to debtors.
 pub const RECALLS_SENT_TOTAL: Metric = Metric {
     name: "rm_recalls_sent_total",
     kind: Kind::Counter,
@@ -82,7 +82,7 @@ pub const RECALLS_SENT_TOTAL: Metric = Metric {
     help: "Recalls sent to debtors because another request needs their credit",
 };
 
-/// Recalls received from creditors.
+/// The number of recalls (requests to return credit) received from creditors.
 pub const RECALLS_RECEIVED_TOTAL: Metric = Metric {
     name: "rm_recalls_received_total",
     kind: Kind::Counter,
@@ -110,7 +110,7 @@ pub const PROBES_TOTAL: Metric = Metric {
 #[doc(hidden)]
 pub use self::PROBES_TOTAL as LOOKS_TOTAL;
 
-/// Holds that were lost.
+/// The number of held locks that were lost.
 pub const LOST_TOTAL: Metric = Metric {
     name: "rm_lock_lost_total",
     kind: Kind::Counter,
@@ -126,7 +126,7 @@ pub const JEOPARDIES_TOTAL: Metric = Metric {
     help: "Number of times that a lease on borrowed credit was about to expire without a renewal",
 };
 
-/// The age of the oldest hold.
+/// How long the longest-held lock has been held.
 pub const OLDEST_HOLD_SECONDS: Metric = Metric {
     name: "rm_lock_oldest_hold_seconds",
     kind: Kind::Gauge,
@@ -142,7 +142,7 @@ pub const OLDEST_WAIT_SECONDS: Metric = Metric {
     help: "Age of the oldest request waiting at this node; 0 if there is none",
 };
 
-/// The number of current holds.
+/// The number of locks that are currently held.
 pub const HOLDS: Metric = Metric {
     name: "rm_lock_holds",
     kind: Kind::Gauge,

@@ -1,5 +1,5 @@
-//! OpenTelemetry integration for request spans, for applications that use `tracing-opentelemetry`.
-//! Requires the `opentelemetry` feature.
+//! Connects the tracing spans of lock requests to OpenTelemetry, for applications that use
+//! `tracing-opentelemetry`. Requires the `opentelemetry` feature.
 
 use opentelemetry::trace::{
     SpanContext, SpanId, TraceContextExt as _, TraceFlags, TraceId, TraceState,

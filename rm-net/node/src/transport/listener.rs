@@ -1,4 +1,4 @@
-//! Listening sockets, and the setup of an accepted connection before its first packet.
+//! Listens on sockets, and sets up each accepted connection before its first packet is read.
 //!
 //! A server accepts from all of its sockets in round-robin order, so that a flood on one socket
 //! cannot starve another. The slow part, the TLS handshake, runs in each connection's own task.

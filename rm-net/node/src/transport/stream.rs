@@ -88,8 +88,8 @@ impl Stream {
         Some((plain(ends.0), plain(ends.1)))
     }
 
-    /// Returns a lower bound on the number of open file descriptors. This relies on a new
-    /// descriptor getting the lowest free number.
+    /// Returns a lower bound on the number of open file descriptors. This relies on the operating
+    /// system always assigning the lowest free descriptor number.
     pub(crate) fn open_files(&self) -> u64 {
         u64::try_from(self.as_fd().as_raw_fd()).unwrap_or(0)
     }
@@ -263,7 +263,7 @@ impl AsFd for Stream {
     }
 }
 
-/// A single read, which returns `WouldBlock` if it leaves the socket empty.
+/// A closure that performs one read and returns `WouldBlock` if no data remains in the socket.
 type Read<'a> = &'a mut dyn FnMut() -> io::Result<()>;
 
 /// Reads up to `room` bytes from a socket.

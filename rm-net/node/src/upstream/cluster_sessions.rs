@@ -1,10 +1,11 @@
-//! A borrower's sessions with its cluster, one for each member of the view.
+//! Manages a borrower's sessions with a cluster, one per member of the current view (the list of
+//! members).
 //!
 //! A client starts with a list of endpoints and no view. It opens a session with whichever server
 //! responds, and receives the view from that server. The initial session then becomes the regular
-//! session with that member. A relay has no view to send, so it becomes the sole creditor for all
-//! resources. The borrowing part of a cluster member has no endpoints and gets its view from that
-//! member.
+//! session with that member. If the server is a relay, it sends no view and becomes the sole
+//! creditor for all resources. The borrowing part of a cluster member has no endpoints and gets its
+//! view from that member.
 //!
 //! Views can arrive over any session. One task adopts them one at a time, and holds no lock while
 //! it visits resources and runs wakers. Packets from a newer epoch wait until their view has been
@@ -39,16 +40,17 @@ use crate::upstream::supervisor::{ATTEMPT, ClientPhase, Supervisor};
 
 const LOG_TARGET: &str = "rm_net::cluster_sessions";
 
-/// Initial pause without any session before the endpoints are asked for a view. All members may
-/// have been replaced by then, or a standalone server may have restarted. The pause doubles after
-/// each unsuccessful attempt.
+/// How long to wait, after losing all sessions, before asking the configured endpoints for a new
+/// view. All members may have been replaced by then, or a standalone server may have restarted. The
+/// pause doubles after each unsuccessful attempt.
 const ASK_AFTER_MIN: Duration = Duration::from_millis(50);
 /// Maximum pause between requests for a view.
 const ASK_AFTER_MAX: Duration = Duration::from_secs(2);
 
-/// Minimum timeout for a closing client to send all of its claims to borrowed credit.
+/// Minimum time that a closing client is given to send its claims (reports of the credit that it
+/// holds).
 const SETTLE_MIN: Duration = Duration::from_secs(5);
-/// How often to check whether all claims to borrowed credit have been sent.
+/// How often to check whether all claims (reports of held credit) have been sent.
 const SETTLED_EVERY: Duration = Duration::from_millis(20);
 
 /// How long to wait for endpoints to report which cluster they belong to.
@@ -64,9 +66,9 @@ pub(crate) struct ClusterSessions {
     endpoints: Vec<String>,
     /// The newest view received.
     newest: watch::Sender<Option<Arc<View>>>,
-    /// The borrower's overall connection phase.
+    /// The borrower's overall connection state.
     phase: watch::Sender<ClientPhase>,
-    /// The connection phase of each member's session.
+    /// The connection state of the session with each member.
     sessions: Mutex<BTreeMap<RootId, ClientPhase>>,
     /// The members with which this borrower keeps sessions. Each token is canceled when its member
     /// leaves the view.
@@ -75,7 +77,8 @@ pub(crate) struct ClusterSessions {
     below: Option<Arc<Server>>,
     /// For a cluster member, its lender, which exchanges reports with the other members.
     lender: Mutex<Option<Arc<Server>>>,
-    /// Set while a task keeps the domain alive until all claims have been sent.
+    /// Set while a task is keeping the domain alive so that the client can finish reporting the
+    /// credit that it holds.
     stays: AtomicBool,
 }
 
@@ -136,7 +139,7 @@ impl ClusterSessions {
         });
     }
 
-    /// Records the phase of the session with member `root`.
+    /// Records the connection state of the session with member `root`.
     pub(crate) fn note(&self, root: RootId, left: &CancellationToken, phase: ClientPhase) {
         let mut sessions = self.sessions();
         // `left` is canceled before the session is removed, so this check prevents reinserting it.
@@ -151,7 +154,7 @@ impl ClusterSessions {
         }
     }
 
-    /// Removes the phase of the session with a member that has left.
+    /// Forgets the connection state of a member that has left the cluster.
     fn forget(&self, root: RootId) {
         let mut sessions = self.sessions();
         sessions.remove(&root);
@@ -265,8 +268,9 @@ impl ClusterSessions {
         compared.unwrap_or(Ok(()))
     }
 
-    /// Waits until every creditor has received this node's claims, for at most half the lease or
-    /// [`SETTLE_MIN`], whichever is longer. Cancel safe.
+    /// Waits until every creditor has received this node's claims (reports of the credit that it
+    /// holds). Waits for at most half the lease or [`SETTLE_MIN`], whichever is longer. Cancel
+    /// safe.
     ///
     /// If a client exits without sending its claims while a server is down or has just joined, all
     /// other clients must wait until the exited client's lease expires.
@@ -292,8 +296,9 @@ impl ClusterSessions {
         self.context.has_session() && self.context.has_claimed()
     }
 
-    /// Keeps a client's domain alive until all claims have been sent, even if the application drops
-    /// the client earlier. Call this when the view changes or a connection breaks.
+    /// Keeps a client's domain alive until the client has reported all credit that it holds, even
+    /// if the application drops the client earlier. Call this when the view changes or a connection
+    /// breaks.
     pub(crate) fn stay_until_settled(self: &Arc<Self>) {
         // Relaxed: if the flag is already set, the task that set it is still waiting for the claims
         // to be sent.
@@ -308,8 +313,8 @@ impl ClusterSessions {
         });
     }
 
-    /// Waits until no session has been connected for the length of the next backoff pause. Cancel
-    /// safe.
+    /// Waits until all sessions have been disconnected for as long as the next backoff pause.
+    /// Cancel safe.
     async fn lost(&self, backoff: &mut Backoff) {
         let mut phase = self.phase.subscribe();
         let is_connected = |phase: &ClientPhase| matches!(phase, ClientPhase::Connected { .. });
@@ -430,7 +435,8 @@ impl Drop for EndOfSessions<'_> {
     }
 }
 
-/// Returns the borrower's overall phase, which is connected if any session is.
+/// Returns the borrower's overall connection state. The borrower counts as connected if any of its
+/// sessions is.
 fn overall(sessions: &BTreeMap<RootId, ClientPhase>) -> Option<ClientPhase> {
     let connected = |phase: &&ClientPhase| matches!(phase, ClientPhase::Connected { .. });
     let best = sessions.values().find(connected);

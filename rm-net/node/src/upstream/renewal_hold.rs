@@ -8,7 +8,7 @@ use crate::context::NodeContext;
 use crate::peer::Peer;
 
 /// A switch that suspends lease renewals for all debtors. Each upstream session has its own switch,
-/// which is on while that session cannot continue.
+/// which is turned on when that session can no longer continue.
 #[derive(Clone)]
 pub(crate) struct RenewalHold {
     context: Arc<NodeContext>,
@@ -23,7 +23,7 @@ impl RenewalHold {
         }
     }
 
-    /// Stops answering renewals.
+    /// Stops answering the debtors' lease renewals.
     pub(crate) fn withhold(&self) {
         if !self.withholds.swap(true, Ordering::AcqRel) {
             // Release pairs with the acquire in `membership`.
@@ -54,9 +54,9 @@ impl RenewalHold {
     /// Suspends renewals and ends the sessions of all current debtors. Each session ends when its
     /// debtor confirms or its lease expires.
     ///
-    /// Sessions that start later are not ended, because they cannot obtain a lease. Any session
-    /// that got a renewal before the suspension was already in the peer table, which is read after
-    /// the suspension.
+    /// Sessions that start later do not need to be ended, because they cannot obtain a lease. This
+    /// method reads the peer table after suspending renewals, so it sees every session that was
+    /// granted a renewal.
     pub(crate) fn dismiss_debtors(&self) -> DismissedDebtors {
         self.withhold();
         let mut debtors = self.context.peers.all();

@@ -4,12 +4,11 @@
 //! breaks. It also reconnects after half a lease without incoming traffic, because a middlebox may
 //! have dropped the connection. One [`Backoff`] paces all attempts.
 //!
-//! **Sessions.** A new session starts only after the previous one is terminated, because opening it
-//! tells the server that the previous one was dropped. A session cannot continue if the server has
-//! stopped or no longer knows it. The supervisor then waits until all locks are released or the
-//! lease expires, and opens the next session immediately if no lock is held. If the server stays
-//! unreachable for a while, other endpoints exist and no lock is held, the session is abandoned in
-//! the same way.
+//! **Sessions.** A new session starts only after the previous one is terminated, because opening a
+//! session tells the server that the previous one was dropped. A session cannot continue if the
+//! server has stopped or no longer knows it. The supervisor then opens the next session as soon as
+//! no lock is held or the lease has expired. It also abandons a session if the server stays
+//! unreachable for a while, provided that other endpoints exist and no lock is held.
 //!
 //! **Debtors.** A relay lends what it has borrowed. If its session cannot continue or it is asked
 //! to stop, it immediately asks its debtors to disconnect and grants no leases to new ones. While
@@ -65,7 +64,7 @@ const UNREACHABLE_MAX: Duration = Duration::from_secs(1);
 /// received all locally written values.
 const FINAL_RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The connection phase of a client.
+/// The connection state of a client.
 #[derive(Clone, Debug)]
 pub(crate) enum ClientPhase {
     /// The client has shut down.
@@ -83,8 +82,8 @@ pub(crate) enum ClientPhase {
 }
 
 impl ClientPhase {
-    /// Returns `true` if the connection attempt has a final result, so waiting for another phase is
-    /// pointless.
+    /// Returns `true` if the connection attempt has a final result, so there is no need to keep
+    /// waiting.
     pub(crate) fn is_decided(&self) -> bool {
         match self {
             Self::Closed | Self::Connected { .. } => true,
@@ -119,7 +118,7 @@ pub(crate) struct Supervisor {
     /// queries.
     server: Option<Arc<Server>>,
     cluster: Arc<ClusterSessions>,
-    /// Lets this supervisor suspend renewals for a relay's debtors.
+    /// A switch with which this supervisor suspends lease renewals for a relay's debtors.
     renewals: RenewalHold,
     /// The cluster member that this supervisor connects to. If `None`, it connects to whichever
     /// endpoint responds.
@@ -269,7 +268,7 @@ impl Supervisor {
         PendingConnection::dialed(&self.context.self_connections, stream)
     }
 
-    /// Creates the next session, named after its endpoint.
+    /// Creates the `Peer` for the next session, using the endpoint as its name.
     fn next_peer(&mut self, endpoint: &str) -> Arc<Peer> {
         self.sessions += 1;
         let context = &self.context;
@@ -304,7 +303,7 @@ impl Supervisor {
         left.is_some_and(CancellationToken::is_cancelled)
     }
 
-    /// Publishes the new phase and returns the previous one.
+    /// Publishes the new connection state and returns the previous one.
     fn set(&self, phase: ClientPhase) -> ClientPhase {
         set(&self.phase, &self.cluster, self.member.as_ref(), phase)
     }
@@ -344,7 +343,8 @@ impl Supervisor {
         self.context.peers.remove(peer.id);
         self.become_member(&events);
         if self.has_left() {
-            // The member is gone, so its session no longer needs to suspend renewals.
+            // The member has left the cluster, so there is no longer a reason to suspend the
+            // debtors' lease renewals.
             self.renewals.allow();
         } else if events.outcome != SessionOutcome::NeverEstablished {
             let departure = departure.unwrap_or_else(|| self.renewals.dismiss_debtors());
@@ -376,7 +376,7 @@ impl Supervisor {
     }
 
     /// Ends the session when the node is asked to stop, or when the session cannot continue and no
-    /// lock is held. In both cases the debtors are first asked to disconnect, and are recorded in
+    /// lock is held. In both cases, it first asks the debtors to disconnect and records them in
     /// `departure`. Never returns.
     async fn watch(
         &self,
@@ -469,8 +469,8 @@ fn more_significant(
     }
 }
 
-/// Waits until the session should be checked again. A connected session is checked only if it is
-/// ending.
+/// Waits until the session should be checked again. While the session is connected, it is checked
+/// only if `is_ending` is `true`.
 async fn recheck(seen: &mut watch::Receiver<Connectivity>, is_ending: bool) {
     if !is_ending {
         // This cannot fail, because the sender outlives the session.
@@ -479,7 +479,7 @@ async fn recheck(seen: &mut watch::Receiver<Connectivity>, is_ending: bool) {
     tokio::time::sleep(POLL_INTERVAL).await;
 }
 
-/// Publishes a session's new phase and returns the previous one.
+/// Publishes a session's new connection state and returns the previous one.
 fn set(
     own: &watch::Sender<ClientPhase>,
     cluster: &ClusterSessions,
@@ -492,7 +492,8 @@ fn set(
     own.send_replace(phase)
 }
 
-/// Creates the channel for the phase of one member's sessions. The initial phase is `Connecting`.
+/// Creates the channel that publishes the connection state for one member. The initial state is
+/// `Connecting`.
 fn own_phase() -> watch::Sender<ClientPhase> {
     let last = "no connection yet".into();
     let refused = None;

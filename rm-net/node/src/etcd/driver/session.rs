@@ -1,4 +1,4 @@
-//! One session with one etcd endpoint: its watch, and the transactions that are in flight.
+//! A session with one etcd endpoint, including its watch stream and its in-flight transactions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::etcd::client::{EtcdClient, EtcdConnection};
 use crate::etcd::generated::WatchResponse;
 use crate::etcd::mirror::Mirror;
 
-/// The result of a session's task.
+/// The result of a background task that the etcd session spawned.
 pub(super) enum TaskOutcome {
     Answer(u64, Result<Answer, CoordinatorError>),
     KeptAlive(Result<bool, CoordinatorError>),
@@ -123,7 +123,8 @@ impl EtcdSession {
         }
     }
 
-    /// Starts a compaction of etcd's history if one is due and this member is responsible for it.
+    /// Starts compacting etcd's history if a compaction is due and this member is responsible for
+    /// compactions.
     fn compact(&mut self, core: &mut Core) {
         let revision = self.mirror.snapshot().revision;
         let due = core.compaction.due(core.clock.now(), revision);

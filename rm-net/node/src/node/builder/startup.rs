@@ -176,7 +176,7 @@ impl NodeBuilder {
         let store = Box::new(store);
         let place = TreePosition::Root { store, lender };
         let server = Server::new(Arc::clone(&context), config, place, self.limits);
-        // No other node can become the root, so this membership never expires.
+        // No other node can take over from a standalone server, so its membership never expires.
         server.on_good_until(Time::from_nanos(u64::MAX));
         let _ = server.adopt(&view);
         context

@@ -1,5 +1,5 @@
-//! Shutdown of a cluster's last member, which saves its ledgers because no other member can take
-//! them over.
+//! Shuts down the last member of a cluster. That member saves its ledgers (per-resource state) to
+//! disk, because no other member can take them over.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -36,7 +36,8 @@ impl ClusterMember {
         }
     }
 
-    /// If the view has no other member, stops the lender and keeps its ledgers for saving.
+    /// If the view has no other member, stops the lender and retains its ledgers so that they can
+    /// be written to disk.
     pub(super) fn retire_if_last(&self) {
         let Some(registration) = self.registration() else {
             return;
@@ -49,8 +50,8 @@ impl ClusterMember {
         }
     }
 
-    /// Stops the lender and keeps its ledgers for saving, if the lender is the only root or has not
-    /// adopted a view yet.
+    /// Stops the lender and retains its ledgers so that they can be written to disk. Applies only
+    /// if the lender is the only root or has not adopted a view yet.
     pub(super) fn keep_ledgers(&self, registration: &RegisteredLender) {
         if let Some(dir) = &self.plan.dir
             && let Some(ledgers) = registration.server.save()

@@ -1,4 +1,4 @@
-//! The task that keeps a member's data directory up to date with the coordinator.
+//! The task that records a member's latest cluster view and registration in its data directory.
 //!
 //! A member grants nothing until the task has tried to record the member's first view. Later views
 //! are recorded in the background, so that a slow disk never delays a failover. Because the record
@@ -48,7 +48,8 @@ pub(super) async fn record(
             state.seen.map(|seen| (seen, state.reg))
         };
         if let Some((seen, reg)) = wanted.filter(|_| wanted != on_disk) {
-            // After an error, each file may have its old or its new content, so both are rewritten.
+            // After a failed write, each file may hold either its old or its new content, so the
+            // retry rewrites both files.
             let (old_view, old_reg) = on_disk.take().unzip();
             let view = Some(seen).filter(|_| old_view != Some(seen));
             let written = write(&dir, view, reg.filter(|_| old_reg != Some(reg))).await;

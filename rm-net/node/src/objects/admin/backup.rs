@@ -1,4 +1,4 @@
-//! The steps of an online backup of one object server.
+//! Client-side steps for backing up a running object server.
 
 use bytes::Bytes;
 use rm_txn::ServerId;
@@ -27,7 +27,7 @@ pub struct OpenBackup {
 pub enum SnapshotChunk {
     /// Rows of one table.
     Rows {
-        /// The number of this chunk.
+        /// The sequence number of this chunk.
         number: u64,
         /// The rows, in the format that `Restore::add_chunk` reads. Never empty.
         rows: Bytes,
@@ -40,8 +40,8 @@ pub enum SnapshotChunk {
 }
 
 impl ObjectAdmin {
-    /// Makes `node` open a snapshot and pause its commits until [`OpenBackup::resume`], but for at
-    /// most two seconds.
+    /// Asks the server `node` to open a snapshot and pause its commits. The pause lasts until
+    /// [`OpenBackup::resume`] is called, or for at most two seconds.
     ///
     /// # Errors
     /// See [`MaintenanceError`].

@@ -62,8 +62,9 @@ impl ObjectAdmin {
         })
     }
 
-    /// Makes the server `node` accept its current database as valid, even if the database is
-    /// outdated. The server logs `reason`. Returns `true` if access to the objects was suspended.
+    /// Tells the server `node` to accept its current database as valid, even if the database is
+    /// outdated. The server logs `reason`. Returns `true` if the server had suspended access to its
+    /// objects.
     ///
     /// # Errors
     /// See [`MaintenanceError`].
@@ -80,8 +81,8 @@ impl ObjectAdmin {
         }
     }
 
-    /// Makes the server `node` delete its records of the server `removed`, and log `reason`.
-    /// Returns `true` if there were any such records.
+    /// Tells the server `node` to delete its records about the server `removed`. The server logs
+    /// `reason`. Returns `true` if there were any such records.
     ///
     /// # Errors
     /// See [`MaintenanceError`].

@@ -1,4 +1,5 @@
-//! Inspection and editing of operation journals, and the two-step start of an operation.
+//! Methods for inspecting and editing operation journals, and for starting an operation in two
+//! steps (locking, then writing the journal).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use crate::objects::{BadObject, CommitError};
 /// The contents of the journals at all known servers.
 #[derive(Debug, Default)]
 pub struct JournalListing {
-    /// The journal slots, indexed by server name and then by entity.
+    /// The journal slots, indexed by server name and then by entity. A slot is the pair of objects
+    /// that stores one entity's journal entry.
     slots: BTreeMap<String, BTreeMap<Vec<u8>, JournalSlot>>,
     /// The servers whose journal could not be read completely, by name.
     pub errors: BTreeMap<String, ListingError>,
@@ -30,14 +32,14 @@ pub struct JournalListing {
 pub struct JournalItem<'a> {
     /// The server that stores the journal.
     pub journal: &'a str,
-    /// The entity that the entry belongs to.
+    /// The entity (the name of a lock) that the entry belongs to.
     pub entity: &'a [u8],
     /// The operation that wrote the entry.
     pub id: OperationId,
     /// The contents of the entry.
     pub entry: &'a JournalEntry,
-    /// The time since the operation began, in milliseconds. It includes any skew between the clock
-    /// of the operation's client and the local clock.
+    /// The time since the operation began, in milliseconds. It includes any clock skew between this
+    /// machine and the client that began the operation.
     pub age_ms: u64,
 }
 
@@ -67,7 +69,8 @@ impl JournalListing {
     }
 }
 
-/// The location of a running operation's journal entries, with the tokens that fence their updates.
+/// The location of a running operation's journal entries, and the fencing tokens needed to update
+/// them.
 #[derive(Debug)]
 pub struct OperationEntries {
     node: String,
@@ -131,8 +134,8 @@ impl ObjectAdmin {
     /// Records `phase` in the journal entries of a running operation.
     ///
     /// # Errors
-    /// Returns [`CommitError::Fenced`] if an entry is missing or an entity has had a later holder,
-    /// and otherwise the error of the object transaction.
+    /// Returns [`CommitError::Fenced`] if an entry is missing or another client has since locked
+    /// one of the entities. Other errors come from the underlying object transaction.
     pub async fn set_phase(
         &self,
         entries: &OperationEntries,
@@ -152,8 +155,8 @@ impl ObjectAdmin {
             .await
     }
 
-    /// Removes the entries of operation `id` that appear in `listing`. The object transactions that
-    /// remove them carry `reason` in their label. Returns the number of entities that had an entry.
+    /// Removes the entries of operation `id` that appear in `listing`, and includes `reason` in the
+    /// label of each removing transaction. Returns the number of entities that had an entry.
     ///
     /// # Errors
     /// Fails if a journal cannot be updated. Entries that were removed before then stay removed.

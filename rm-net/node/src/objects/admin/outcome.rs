@@ -43,8 +43,9 @@ impl ObjectAdmin {
         self.client.outcome(id, Some(coordinator)).await
     }
 
-    /// Returns the outcome of transaction `id` according to all servers. `entries` are the
-    /// transaction's entries in [`pending`](Self::pending), each with the name of its server.
+    /// Returns the outcome of transaction `id` after querying all servers. `entries` contains the
+    /// results of [`pending`](Self::pending) for this transaction, each paired with the name of the
+    /// reporting server.
     ///
     /// # Errors
     /// Fails if no endpoint can be reached.
@@ -56,8 +57,8 @@ impl ObjectAdmin {
         let outcome = self.client.outcome(id, None).await?;
         let mut entries = entries.iter().map(|(_, entry)| entry);
         let prepared = entries.find(|entry| entry.state == PendingState::Prepared);
-        // If the transaction coordinator's database was replaced, the server that now has its name
-        // cannot know whether the transaction was aborted.
+        // If the transaction coordinator's database was replaced, the server now running under that
+        // name cannot know whether the transaction was aborted.
         if let Some(entry) = prepared.filter(|_| outcome == TransactionOutcome::NotDone)
             && !self.reaches_coordinator(entry).await
         {
@@ -114,8 +115,8 @@ fn outcome_of(answers: &Answers) -> TransactionOutcome {
             Ok(Answer::Committed(version)) => return TransactionOutcome::Committed(*version),
             Ok(Answer::Failure(failure)) => match failure.code() {
                 Code::Running => is_running = true,
-                // The failure names the server that knows the outcome, if the responding server can
-                // identify it.
+                // The responding server has no record of the outcome. If it can identify the server
+                // that does, `failure.node` names that server.
                 Code::Forgotten if failure.node.is_empty() => drop(silent.insert(node.clone())),
                 Code::Forgotten => drop(silent.insert(failure.node.clone())),
                 Code::Nothing => {}

@@ -1,4 +1,4 @@
-//! Listing and settling of object transactions that are in flight.
+//! Methods for listing in-flight object transactions and manually resolving stuck ones.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use crate::objects::wire::pb::request::Question;
 use crate::objects::wire::pb::response::Answer;
 use crate::objects::wire::{self, pb};
 
-/// The transactions in flight at each server, by server name.
+/// The in-flight transactions at each server, indexed by server name.
 pub type PendingByServer = BTreeMap<String, Result<PendingTransactions, ListingError>>;
 
-/// The transactions in flight at one server.
+/// The in-flight transactions at one server.
 #[derive(Clone, Debug)]
 pub struct PendingTransactions {
     /// The transactions that the server listed.
@@ -25,7 +25,7 @@ pub struct PendingTransactions {
     pub omitted: u64,
 }
 
-/// One server's view of a transaction in flight.
+/// An in-flight transaction, as reported by one server.
 #[derive(Clone, Debug, Default)]
 pub struct PendingTransaction {
     /// The transaction's ID, if the server reported one.
@@ -70,11 +70,13 @@ pub enum PendingState {
 /// An operator's decision about a stuck transaction.
 #[derive(Clone, Debug)]
 pub enum SettleAction {
-    /// Makes a prepared participant apply its changes, with the commit's version if that is known.
+    /// Tells a prepared participant to apply its changes. Contains the version with which the
+    /// transaction committed, if known.
     Commit(Option<Version>),
-    /// Makes a prepared participant discard its changes.
+    /// Tells a prepared participant to discard its changes.
     Abort,
-    /// Makes the coordinator stop waiting for the participant with this database identity.
+    /// Tells the transaction coordinator to stop waiting for the participant that has this database
+    /// identity.
     StopWaiting(Bytes),
 }
 
@@ -123,7 +125,7 @@ impl PendingTransactions {
 }
 
 impl ObjectAdmin {
-    /// Asks every known server for its transactions in flight.
+    /// Asks every known server for its in-flight transactions.
     ///
     /// # Errors
     /// Fails if no endpoint can be reached.
@@ -134,7 +136,7 @@ impl ObjectAdmin {
         Ok(lists.collect())
     }
 
-    /// Asks the server `node` for its transactions in flight.
+    /// Asks the server `node` for its in-flight transactions.
     ///
     /// # Errors
     /// Fails if the server refuses or does not answer.

@@ -1,8 +1,8 @@
-//! The start of an operation, which acquires the locks, checks the journal and writes the first
-//! journal entries.
+//! Starts an operation by acquiring its locks, checking the journal and writing the first journal
+//! entries.
 //!
 //! The first journal write runs in its own task and is never canceled, so its outcome is known even
-//! if the caller stops waiting. The task returns a guard, which retracts the operation if the
+//! if the caller stops waiting. The task returns a guard, which rolls the operation back if the
 //! caller never receives the result.
 
 use std::future::IntoFuture;
@@ -27,7 +27,7 @@ use crate::objects::wire::cut;
 /// A time limit of this length or more means no limit.
 const LIMIT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// The builder of an [`Operation`].
+/// A builder for an [`Operation`].
 ///
 /// ```no_run
 /// # async fn example(client: rm_net::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -90,8 +90,8 @@ impl OperationRequest {
         self.shared(entity)
     }
 
-    /// Releases the entities after `limit`, even if the operation has not finished. The time counts
-    /// from the moment at which all entities are locked.
+    /// Releases the entities after `limit`, even if the operation has not finished. The timer
+    /// starts once all entities are locked.
     pub fn limit(mut self, limit: Duration) -> Self {
         self.limit = Some(limit).filter(|limit| *limit < LIMIT_MAX);
         self
@@ -114,15 +114,15 @@ impl OperationRequest {
 
     /// Allows the new operation to begin even though the earlier operation `id` did not finish.
     ///
-    /// For an entity that the new operation holds exclusively, its journal entry replaces the old
-    /// one. For a shared entity, the old entry stays.
+    /// If the new operation holds an entity exclusively, its journal entry replaces the earlier
+    /// operation's entry. For a shared entity, the earlier entry is kept.
     pub fn after(mut self, id: OperationId) -> Self {
         self.after.push(id);
         self
     }
 
-    /// Locks all entities, or none, and writes the journal. If several operations request one
-    /// entity concurrently, one of them gets it.
+    /// Locks either all entities or none, and writes the journal entries. If several operations
+    /// request the same entity concurrently, one of them gets it.
     ///
     /// # Cancel safety
     ///
@@ -179,8 +179,7 @@ impl OperationRequest {
         ))
     }
 
-    /// Validates the entities, and returns the journal slots of the exclusive entities and those of
-    /// the shared entities.
+    /// Validates the entities and returns their journal slots as two lists: exclusive and shared.
     fn slots(&self) -> Result<(Vec<JournalSlot>, Vec<JournalSlot>), BeginError> {
         let invalid = |text: String| BeginError::Invalid { text };
         if self.entities.is_empty() {
@@ -209,8 +208,8 @@ impl OperationRequest {
         Ok((exclusive, shared))
     }
 
-    /// Fails if a slot holds the entry of an unfinished operation that the caller has not passed to
-    /// `after`.
+    /// Fails if a journal slot holds an entry from an unfinished operation, unless the caller has
+    /// passed that operation's ID to `after`.
     fn check_unfinished(&self, slots: &[JournalSlot]) -> Result<(), BeginError> {
         for slot in slots {
             if let Some((id, entry)) = slot.entries().find(|(id, _)| !self.after.contains(id)) {
@@ -260,7 +259,7 @@ impl PreparedOperation {
         self.0.id
     }
 
-    /// Writes the first entries. If the future is dropped, the operation is retracted.
+    /// Writes the first journal entries. If the future is dropped, the operation is rolled back.
     pub(crate) async fn record(self) -> Result<Operation, BeginError> {
         let operation = self.0;
         if operation.record.is_none() {
@@ -306,7 +305,8 @@ async fn write_first(
     }
 }
 
-/// A guard that retracts the operation if the caller has stopped waiting for it to begin.
+/// A guard that rolls the operation back if the caller of `begin` stops waiting before receiving
+/// it.
 struct UnclaimedOperation(Option<(Operation, PendingBegin)>);
 
 impl UnclaimedOperation {
@@ -334,7 +334,7 @@ impl Drop for UnclaimedOperation {
     }
 }
 
-/// Tracks one client's `begin` calls that may still have to restore the journal.
+/// Tracks a client's `begin` calls that may still need to undo their journal writes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PendingBegins(Arc<RwLock<()>>);
 

@@ -65,8 +65,8 @@ impl JournalEntry {
         serde_json::to_vec(self).expect("all fields are strings or numbers")
     }
 
-    /// Returns the time since the operation began. The result includes any skew between the clock
-    /// of the operation's client and the local clock.
+    /// Returns the time since the operation began. The result includes any clock skew between this
+    /// machine and the client that began the operation.
     pub(crate) fn age_ms(&self) -> u64 {
         let now_ms = crate::sys::clock::stamp_now().as_nanos() / 1_000_000;
         now_ms.saturating_sub(self.since_ms)

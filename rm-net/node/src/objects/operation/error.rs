@@ -1,4 +1,4 @@
-//! The errors of operations.
+//! Error types for operations.
 
 use rm_core::runtime::AcquireError;
 use thiserror::Error;
@@ -10,13 +10,13 @@ use crate::objects::CommitError;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BeginError {
-    /// Another operation, or a plain lock, holds an entity.
+    /// An entity is held by another operation or by an ordinary lock holder.
     #[error("{entity} is in use by {by}")]
     Busy {
         /// The entity.
         entity: String,
-        /// A description of the holder, with whichever of its name, operation, client and phase are
-        /// known.
+        /// A description of the holder. It includes the operation name, operation ID, client and
+        /// phase, as far as they are known.
         by: String,
     },
     /// An earlier operation on an entity did not finish. Inspect the state that it left behind,
@@ -58,7 +58,7 @@ pub enum BeginError {
     /// operation.
     #[error("the journal: {0}")]
     Journal(#[from] CommitError),
-    /// The operation has no entity, too many, or one with an invalid name.
+    /// The operation has no entities, too many entities, or an entity with an invalid name.
     #[error("{text}")]
     Invalid {
         /// A description of the problem.

@@ -1,8 +1,8 @@
-//! Reads and conditional updates of the journal at one object server.
+//! Reads and conditionally updates the operation journal at one object server.
 //!
 //! Journal writes are not checked with the lock service, so a finished operation can remove its
-//! entries during a failover. A delayed write cannot harm a later operation, because each write
-//! checks object versions and high-water marks, and never replaces a later operation's entry.
+//! entries during a failover. A delayed write still cannot harm a later operation: each write
+//! checks object versions and fencing tokens, and never replaces a later operation's entry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const LOG_TARGET: &str = "rm_net::objects::operation::journal";
 /// steps.
 pub(super) const BATCH_MAX: usize = 128;
 
-/// Maximum number of attempts at an update that conflicts with concurrent changes.
+/// Maximum number of times to attempt an update when concurrent changes conflict with it.
 const ATTEMPTS_MAX: usize = 16;
 
 /// Fencing tokens by entity.
@@ -30,7 +30,7 @@ pub(crate) type EntityTokens = BTreeMap<Vec<u8>, u64>;
 pub(crate) struct OperationJournal {
     client: Arc<ObjectClient>,
     node: String,
-    /// The label of the journal's transactions.
+    /// The label attached to transactions that update the journal.
     label: String,
 }
 
@@ -142,12 +142,13 @@ impl OperationJournal {
             .await
     }
 
-    /// Replaces the entries of the operation `id` with those in `former`, which is sorted by
-    /// entity.
+    /// Replaces the entries of operation `id` with the entries in `former`. `former` must be sorted
+    /// by entity.
     ///
-    /// `in_doubt` identifies a journal write by that operation whose outcome is unknown. The call
-    /// succeeds only once that write can no longer commit. No lock is needed, because the call
-    /// changes only objects that still hold the operation's own entry.
+    /// `in_doubt` identifies one of the operation's journal writes if the outcome of that write is
+    /// unknown. This method succeeds only once that write has committed or can never commit. No
+    /// lock is needed, because the method changes only objects that still hold the operation's own
+    /// entry.
     pub(super) async fn restore(
         &self,
         former: &[JournalSlot],

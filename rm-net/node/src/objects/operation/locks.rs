@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use rm_rwlock::all::AllGuards;
 
-/// The guards of an operation.
+/// The lock guards that an operation holds.
 ///
 /// A task that awaited [`AllGuards::lost`] directly would keep the guards alive. That future is
 /// stored here instead, so dropping this value releases the locks immediately.

@@ -1,4 +1,4 @@
-//! The journal entries of one operation, from the first write to their removal.
+//! Writes, updates and removes the journal entries of one operation.
 
 use std::time::Duration;
 
@@ -16,16 +16,16 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
 /// Longest pause between two attempts.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The state with which one operation writes and removes its journal entries.
+/// The state that an operation needs to write and remove its journal entries.
 #[derive(Clone, Debug)]
 pub(super) struct OperationRecord {
     pub(super) journal: OperationJournal,
     pub(super) id: OperationId,
     pub(super) entry: JournalEntry,
-    /// The state of the exclusive entities' journal slots before the operation began, sorted by
-    /// entity.
+    /// The journal slots of the exclusively held entities, as they were before the operation began.
+    /// Sorted by entity.
     pub(super) former: Vec<JournalSlot>,
-    /// The transaction of the first write, if its outcome is unknown.
+    /// The transaction ID of the first journal write, if the outcome of that write is unknown.
     pub(super) in_doubt: Option<TransactionId>,
 }
 
@@ -52,7 +52,8 @@ impl OperationRecord {
         id == self.id || self.former.iter().any(|slot| slot.entry_of(id).is_some())
     }
 
-    /// Records that the first write failed. Returns `true` if it may have left entries.
+    /// Records that the first journal write failed. Returns `true` if the write may nevertheless
+    /// have created entries.
     pub(super) fn on_first_write_failed(&mut self, error: &CommitError) -> bool {
         if let CommitError::Unknown { id, .. } = error {
             self.in_doubt = Some(*id);

@@ -32,7 +32,8 @@ impl RefusedEntity<'_> {
         let mut blocker = main_blocker(&why);
         match why {
             AcquireError::Busy { .. } if blocker.is_some() => {}
-            // Holders include their details only in the response to a `try` request.
+            // Lock holders report their details only in response to a non-blocking request, so send
+            // one.
             AcquireError::Busy { .. } | AcquireError::Timeout { .. } => {
                 let retry = self.client.try_lock_all([self.entity.clone()]);
                 match self.client.executor().within(QUERY_TIMEOUT, retry).await {
@@ -97,7 +98,7 @@ impl RefusedEntity<'_> {
     }
 }
 
-/// Returns the blocker that best identifies the entity's current user.
+/// Returns the entry in the error's list of blockers that best identifies who is using the entity.
 fn main_blocker(why: &AcquireError) -> Option<Holder> {
     let rank = |blocker: &&Holder| {
         let is_unknown = blocker.node == BEFORE_RESTART;

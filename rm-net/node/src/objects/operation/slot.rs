@@ -1,8 +1,8 @@
-//! The two objects that store the journal entry of one entity.
+//! Journal slots. A slot is the pair of objects that stores one entity's journal entry.
 //!
-//! Every version of this library reads and writes the *primary* key, `op/ENTITY`, but a user's
-//! object may have that key too. The *reserve* key is a fallback. It is the primary key followed by
-//! [`RESERVE_SUFFIX`], so the same access rules apply to both keys.
+//! Every version of this library reads and writes the *primary* key, `op/ENTITY`, but a user may
+//! have stored an ordinary object under that key. The *reserve* key is a fallback for that case. It
+//! is the primary key followed by [`RESERVE_SUFFIX`], so the same access rules apply to both keys.
 //!
 //! | Primary | Reserve | Location of the entity's entry |
 //! |---|---|---|
@@ -12,8 +12,8 @@
 //! | nothing | entry | the reserve, because the user's object was deleted |
 //! | nothing | copy | none, because an older release has removed the entry from the primary |
 //!
-//! This module only decides what to write. Every [`CellWrite`] is conditional on the version that
-//! it replaces, so an object that a user writes concurrently is never overwritten.
+//! This module only decides what to write. Every [`CellWrite`] is conditional on the object's
+//! current version, so it never overwrites a user's concurrent write.
 
 use rm_txn::Version;
 
@@ -26,11 +26,11 @@ pub(crate) const JOURNAL_PREFIX: &[u8] = b"op/";
 /// Suffix that turns a primary key into its reserve key.
 pub(super) const RESERVE_SUFFIX: &[u8] = b"\0entry";
 
-/// Prefix of the value that holds a backup copy of an entry. The prefix hides the copy from older
-/// releases, which do not use reserve keys.
+/// Prefix that marks a value as a backup copy of an entry. Older releases do not use reserve keys,
+/// and the prefix keeps them from treating the copy as an entry.
 const COPY_PREFIX: &[u8] = b"copy ";
 
-/// The journal objects of one entity, as they were read.
+/// The two journal objects of one entity, in the state in which they were last read.
 #[derive(Clone, Debug)]
 pub(crate) struct JournalSlot {
     pub(crate) entity: Vec<u8>,
@@ -148,8 +148,8 @@ impl JournalSlot {
         Ok(writes)
     }
 
-    /// Returns the writes that remove the entry of the operation `id`. If `former`, an earlier
-    /// state of this slot, held an entry, the writes restore that entry.
+    /// Returns the writes that remove the entry of operation `id`. `former` is an earlier state of
+    /// this slot. If it held an entry, the writes restore that entry.
     pub(super) fn remove(&self, id: OperationId, former: Option<&Self>) -> Vec<CellWrite> {
         let mut former = former.into_iter().flat_map(Self::cells);
         let undo = |cell: &JournalCell| {

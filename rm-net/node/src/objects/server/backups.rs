@@ -1,8 +1,8 @@
-//! Serves the requests that read the whole database: backups and summaries.
+//! Serves the requests that read the whole database: backups and status summaries.
 //!
-//! Each request runs on a thread of its own, with a read-only connection. A backup begins by
-//! pausing commits and opening a snapshot. The client pauses all servers before it resumes any,
-//! and each server confirms that it was still paused, so all snapshots show the same moment. The
+//! Each request runs on its own thread, with a read-only connection. A backup begins by pausing
+//! commits and opening a snapshot. The client pauses all servers before it resumes any, and each
+//! server confirms that it was still paused, so all snapshots reflect the same point in time. The
 //! client then fetches one chunk at a time.
 //!
 //! A server never waits indefinitely for the client. A pause ends after [`PAUSE_MAX`]. A backup is
@@ -34,20 +34,20 @@ const LOG_TARGET: &str = "rm_net::objects::home::backups";
 
 /// Maximum time for which a backup pauses commits.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// Maximum time between two requests of a backup.
+/// Maximum time that a backup waits for the client's next request.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// How often an idle backup checks whether it must end.
 const POLL: Duration = Duration::from_millis(250);
-/// Maximum number of backups and summaries in progress.
+/// Maximum number of backups and status summaries that may run concurrently.
 const READERS_MAX: usize = 8;
 /// Maximum number of queued requests per backup.
 const QUEUED_MAX: usize = 4;
-/// Maximum number of keys in a summary.
+/// Maximum number of keys in a status summary.
 const KEYS_MAX: u32 = 100;
 
 type QueuedStep = (pb::BackupStep, Responder);
 
-/// The backups and summaries in progress, by token.
+/// The running backups and status summaries, indexed by the random token that identifies each.
 #[derive(Debug, Default)]
 pub(super) struct DatabaseReaders(Mutex<HashMap<u64, SyncSender<QueuedStep>>>);
 
@@ -80,7 +80,7 @@ impl DatabaseReaders {
     }
 }
 
-/// The reason why a backup or summary ends early.
+/// The reason why a backup or status summary ended early.
 struct ReadFailure(Code, String);
 
 impl From<rusqlite::Error> for ReadFailure {
@@ -94,7 +94,7 @@ fn abandoned(text: impl ToString) -> ReadFailure {
     ReadFailure(Code::Withdrawn, text.to_string())
 }
 
-/// One backup or summary.
+/// The state of one running backup or status summary.
 pub(super) struct DatabaseReader {
     server: Arc<ObjectServerHandle>,
     who: Identity,
@@ -142,7 +142,8 @@ impl DatabaseReader {
                 };
                 if let Err(ReadFailure(code, text)) = result {
                     tracing::warn!(target: LOG_TARGET, caller = %reader.who, "a backup or summary has failed: {text}");
-                    // A failure between two requests is reported in the answer to the next one.
+                    // If no request is waiting for an answer, report the failure in the answer to
+                    // the next request.
                     let next = || Some(reader.steps.recv_timeout(PAUSE_MAX).ok()?.1);
                     if let Some(reply) = reader.reply.take().or_else(next) {
                         reply.fail(code, text);
@@ -264,8 +265,8 @@ impl Drop for DatabaseReader {
     }
 }
 
-/// Checks the current access rules for one object. High-water marks have no values and are not
-/// checked.
+/// Checks that the current access rules allow `action` on one object. Keys that store high-water
+/// marks hold no user data and are not checked.
 fn authorize(
     server: &ObjectServerHandle,
     who: &Identity,
@@ -276,7 +277,7 @@ fn authorize(
         return Ok(());
     }
     let mut name = [server.node.as_bytes(), b":", key].concat();
-    // After a rename, the name may exceed the length limit for names in access rules.
+    // If the server was renamed, `NODE:KEY` may exceed the length limit for names in access rules.
     name.truncate(KEY_BYTES_MAX);
     let name = ResourceKey::new(&name).map_err(abandoned)?;
     let allowed = server.check(who, action, Target::Resource(OBJECT_TYPE, &name));

@@ -14,7 +14,7 @@ use crate::server::SESSIONS_MAX;
 
 const MIB: usize = (1 << 20) / UNIT_BYTES;
 
-/// A resource that all callers of a server share.
+/// A pool of connections or memory that all callers of a server share.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum SharedPool {
     Connections,
@@ -33,7 +33,7 @@ const POOL_SIZES: [usize; 5] = [2 * SESSIONS_MAX, 256 * MIB, 512 * MIB, 256 * MI
 
 type PoolSet = [Arc<Semaphore>; POOL_SIZES.len()];
 
-/// The pools of one server.
+/// A server's connection and memory pools, and each identity's share of them.
 #[derive(Debug)]
 pub(super) struct ServerBudget {
     pools: PoolSet,
@@ -47,11 +47,11 @@ pub(super) struct IdentityAccount {
     shared: PoolSet,
 }
 
-/// An amount taken from a pool. Dropping it returns the amount.
+/// An amount reserved from a pool. Dropping this value returns the amount to the pool.
 #[derive(Debug)]
 pub(super) struct PoolCharge {
     permits: [OwnedSemaphorePermit; 2],
-    /// Keeps the account alive, so that reconnecting does not reset an identity's share.
+    /// Keeps the account alive, so that a caller cannot reset its usage by reconnecting.
     _account: Arc<IdentityAccount>,
 }
 
@@ -114,7 +114,7 @@ impl PoolCharge {
     }
 }
 
-/// Waits for permits of one of the server's semaphores. Cancel safe.
+/// Acquires `units` permits from one of the server's semaphores. Cancel safe.
 pub(super) async fn acquire(semaphore: Arc<Semaphore>, units: u32) -> OwnedSemaphorePermit {
     let permit = semaphore.acquire_many_owned(units).await;
     permit.expect("the server never closes its semaphores")

@@ -72,11 +72,12 @@ const SCHEMA: &str = "
 /// The version that is stored for a refused transaction. No committed transaction has this version.
 const REFUSED: Version = 0;
 
-/// The value of the `state` column in the `parts` table for a prepared part. The next two constants
-/// are the other states.
+/// The value of the `state` column in the `parts` table when a transaction part is prepared. The
+/// next two constants represent the other states.
 const PREPARED: i64 = 0;
 const DONE: i64 = 1;
-/// The state of a part whose changes an application participant has not applied yet.
+/// The state of a committed transaction part whose changes the application's `Participant` has not
+/// applied yet.
 const APPLYING: i64 = 2;
 
 /// The open database.
@@ -88,11 +89,11 @@ pub(crate) struct Log {
     lineage: Lineage,
     id: ServerId,
     run: u64,
-    /// The highest timestamp among the discarded outcomes.
+    /// The highest timestamp of any transaction whose outcome record was discarded.
     horizon: u64,
     /// The number of stored outcomes.
     outcomes: i64,
-    /// An upper bound for the versions of all deletions.
+    /// An upper bound on the version at which any object was deleted.
     last_deletion: Version,
     /// The total size of the values that the current batch has loaded.
     loaded: std::cell::Cell<usize>,
@@ -100,7 +101,8 @@ pub(crate) struct Log {
     failed: RefCell<Option<rusqlite::Error>>,
     is_writing: bool,
     participants: Participants,
-    /// Jobs for application participants, to be started once the current write is on disk.
+    /// Jobs for the application's `Participant` implementations. They start once the current write
+    /// is on disk.
     jobs: Vec<Job>,
     /// The transactions that the current write commits.
     decided: Vec<TransactionId>,
@@ -155,7 +157,8 @@ fn attempt(row: &Row<'_>, column: usize) -> rusqlite::Result<Attempt> {
 }
 
 impl Log {
-    /// Opens or creates the database in `dir`. Each call starts a new incarnation.
+    /// Opens or creates the database in `dir`. Each call starts a new incarnation (a numbered run
+    /// of the server).
     pub(crate) fn open(
         dir: &Path,
         fresh: ServerId,
@@ -214,8 +217,8 @@ impl Log {
         Ok(())
     }
 
-    /// Starts a new incarnation and records it on disk. Repairs the write-ahead log first, if
-    /// necessary.
+    /// Starts a new incarnation (a numbered run of the server) and records its number on disk.
+    /// Repairs the write-ahead log first, if necessary.
     pub(crate) fn next_run(&mut self) -> rusqlite::Result<()> {
         let result = self.write_next_run();
         self.files.note_write(&result);
@@ -243,8 +246,8 @@ impl Log {
         Ok(())
     }
 
-    /// Returns the transactions whose commit reported an error but may still be recovered from disk
-    /// at the next start.
+    /// Returns the transactions with an unknown outcome. Their commit reported an error, but SQLite
+    /// may still recover it from disk at the next start.
     pub(crate) const fn in_doubt(&self) -> &InDoubt {
         &self.in_doubt
     }
@@ -271,7 +274,7 @@ impl Log {
         statement.execute(params![name, value]).map(drop)
     }
 
-    /// Returns a number from `meta`, or 0 if there is none.
+    /// Returns a number from the `meta` table, or 0 if the entry does not exist.
     fn meta_number(&self, name: &str) -> rusqlite::Result<u64> {
         Ok(self.meta::<i64>(name)?.unwrap_or(0).cast_unsigned())
     }
@@ -346,7 +349,8 @@ impl Log {
         self.failed.take();
     }
 
-    /// Takes the jobs that application participants must run now that the last write is on disk.
+    /// Removes and returns the jobs for application participants. Call this once the last write is
+    /// on disk.
     pub(super) fn take_jobs(&mut self) -> Vec<Job> {
         std::mem::take(&mut self.jobs)
     }
@@ -368,9 +372,9 @@ impl Log {
 
     /// Commits and syncs the current write.
     ///
-    /// After an error, reads show none of the write's changes, but the write may have reached the
-    /// disk (see [`in_doubt`](Self::in_doubt)). A successful [`next_run`](Self::next_run) discards
-    /// the failed write.
+    /// After an error, reads do not see the write's changes, but the write may still have reached
+    /// the disk (see [`in_doubt`](Self::in_doubt)). A successful call to
+    /// [`next_run`](Self::next_run) discards the failed write.
     pub(crate) fn commit(&mut self) -> rusqlite::Result<()> {
         let is_writing = std::mem::take(&mut self.is_writing);
         let decided = std::mem::take(&mut self.decided);
@@ -457,8 +461,8 @@ impl Log {
     }
 }
 
-/// Returns `true` if `error`, which must come from the most recent call, means that a write ran out
-/// of disk space.
+/// Returns `true` if `error` means that a write ran out of disk space. `error` must come from the
+/// most recent SQLite call, because this function also reads `errno`.
 ///
 /// In that case nothing was committed, because SQLite writes the commit record last. A sync that
 /// runs out of space has a different error code.

@@ -41,7 +41,7 @@ const LOG_TARGET: &str = "rm_net::objects::home::driver";
 /// The initial delay before an unanswered message is resent. The delay doubles after each retry.
 const REMIND: Duration = Duration::from_millis(500);
 const REMIND_MAX: Duration = Duration::from_secs(30);
-/// The delay before a failed disk is tried again.
+/// How long to wait before trying to write again after a disk failure.
 const RECOVERY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An event for the driver thread.
@@ -55,10 +55,10 @@ pub(super) enum ObjectEvent {
     Place(ServerId, ObjectServerAddress),
     /// A connection to or from another object server has been established.
     PeerConnected,
-    /// A permit for queue capacity. The driver releases the permit after it has handled all earlier
-    /// events.
+    /// A permit for space in the driver's event queue. The driver releases the permit after it has
+    /// handled all earlier events.
     Release(tokio::sync::OwnedSemaphorePermit),
-    /// An event about the database as a whole.
+    /// A maintenance event, which concerns the whole database rather than one transaction.
     Maintenance(maintenance::MaintenanceEvent),
     /// Stops the driver.
     Stop(oneshot::Sender<()>),
@@ -79,7 +79,7 @@ pub(super) enum ObjectQuery {
     Settle(pb::Settlement),
 }
 
-/// A submitted transaction, with its parts by object server name.
+/// A submitted transaction, with its steps grouped by object server name.
 #[derive(Debug)]
 pub(super) struct Submission {
     pub(super) id: TransactionId,
@@ -96,7 +96,7 @@ struct Awaiting {
     _calling: AbortOnDrop<()>,
 }
 
-/// The failure state of a disk that cannot be written.
+/// The driver's state while the disk cannot be written.
 struct Broken {
     why: String,
     /// The time of the next recovery attempt.
@@ -105,18 +105,20 @@ struct Broken {
     is_readable: bool,
 }
 
-/// A timer of the driver.
+/// A timer that the driver has scheduled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum TxnTimer {
     Remind(Reminder, Duration),
     Expire(TransactionId),
-    /// The timeout of a read.
+    /// The timeout for the read request with this token.
     Unread(u64),
-    /// The timeout for the client to confirm that it still holds the locks that fence this attempt.
+    /// The timeout for the client to confirm that it still holds the locks that fence this
+    /// transaction attempt.
     Unconfirmed(TransactionId, Attempt),
 }
 
-/// The state machine, its database, and the requests that are waiting for it.
+/// The driver thread's state: the transaction state machine, its database, and the requests that
+/// are waiting for an answer.
 pub(super) struct ObjectDriver {
     server: ObjectServer,
     log: Log,
@@ -129,15 +131,15 @@ pub(super) struct ObjectDriver {
     next_read: u64,
     alarms: BinaryHeap<Reverse<(Instant, TxnTimer)>>,
     effects: Vec<Effect>,
-    /// Responses that are held back until the current batch is on disk, as `effects` are.
+    /// Responses that, like `effects`, are held back until the current batch is on disk.
     answers: Vec<(Responder, pb::response::Answer)>,
-    /// The parts whose changes application participants are currently applying.
+    /// The transaction parts that the application's participants are currently applying.
     applying: HashSet<PartId>,
     /// Set while the disk cannot be written.
     broken: Option<Broken>,
     maintenance: maintenance::MaintenanceState,
-    /// The random hash key that is used to derive tickets. A client must present its ticket to
-    /// confirm a transaction.
+    /// A random hash key for deriving confirmation tickets. A ticket is an unguessable number that
+    /// a client must present to confirm its transaction.
     tickets: RandomState,
     future_ids: future_ids::FutureIds,
 }
@@ -320,8 +322,8 @@ impl ObjectDriver {
         }
     }
 
-    /// Aborts a transaction unless it is already decided. If it was still waiting for object
-    /// servers, its clients receive `code` and `why`.
+    /// Aborts a transaction unless it is already decided. If the transaction was still waiting for
+    /// connections to other object servers, its clients receive an error with `code` and `why`.
     fn withdraw(&mut self, id: TransactionId, code: pb::failure::Code, why: &str) {
         self.input(Input::Withdraw(id));
         if self.awaiting.remove(&id).is_some() {
@@ -356,7 +358,8 @@ impl ObjectDriver {
                 None => absent.push(node.clone()),
             }
         }
-        // The outcome of a known transaction can be reported without the unreachable servers.
+        // Wait for unreachable servers only if the transaction is new. The outcome of a known
+        // transaction can be reported without them.
         if !absent.is_empty() && self.server.commit_state(run.id, &self.log) == CommitState::Unknown
         {
             if self.awaiting.len() >= Limits::default().pending_max {
@@ -553,7 +556,7 @@ impl ObjectDriver {
     }
 }
 
-/// Returns the answer to a read.
+/// Converts the result of a read into the response for the client.
 fn read_out(
     seen: Result<Vec<rm_txn::Seen>, Refusal>,
     last_deletion: rm_txn::Version,

@@ -75,7 +75,8 @@ pub(crate) struct ObjectServerSettings {
     pub(crate) has_default_name: bool,
     /// Whether the server learns its peers from a cluster.
     pub(crate) is_member: bool,
-    /// Whether the object server must lock the data directory, because the node has not.
+    /// Whether the object server must lock the data directory because the node has not already done
+    /// so.
     pub(crate) must_lock: bool,
 }
 
@@ -91,10 +92,10 @@ pub(crate) struct ObjectServerHandle {
     callers: ObjectCallers,
     /// The number of transactions in flight.
     pending: AtomicUsize,
-    /// The timestamp of the oldest transaction in flight at the last tick, or `u64::MAX` if there
-    /// was none.
+    /// The timestamp of the oldest in-flight transaction as of the last tick, or `u64::MAX` if
+    /// there was none.
     oldest_stamp: AtomicU64,
-    /// Whether the driver has yet to handle the last tick.
+    /// Whether a tick event is still waiting in the driver's queue.
     is_tick_queued: AtomicBool,
     files: Arc<DatabaseFiles>,
     owners: DatabaseOwners,
@@ -103,7 +104,7 @@ pub(crate) struct ObjectServerHandle {
     participants: Participants,
     executor: Executor,
     rules: Arc<AccessRules>,
-    /// Canceled when the node stops, which ends the connections.
+    /// A token that is canceled when the node stops. Canceling it closes the connections.
     ended: CancellationToken,
     context: std::sync::Weak<NodeContext>,
 }
@@ -255,7 +256,7 @@ impl ObjectServerHandle {
         self.stop().await;
     }
 
-    /// Publishes the generation of the database and, if access to its objects is suspended, the
+    /// Publishes the database's generation number and, if access to its objects is suspended, the
     /// reason.
     fn set_suspension(&self, generation: u64, message: Option<String>) {
         if let Some(context) = self.context.upgrade() {
@@ -269,8 +270,8 @@ impl ObjectServerHandle {
         self.pending.store(count, Ordering::Relaxed);
     }
 
-    /// Passes an event to the driver. Backup requests bypass the driver, because it is blocked
-    /// while a backup pauses commits.
+    /// Passes an event to the driver. Backup requests bypass the driver, because the driver is
+    /// blocked while a backup pauses commits.
     fn tell(&self, event: ObjectEvent) {
         use pb::maintenance::Request;
         let ObjectEvent::Asked(ObjectQuery::Maintenance(request, who), reply) = event else {
@@ -352,8 +353,8 @@ impl ObjectServerHandle {
         Ok(server)
     }
 
-    /// Returns the identity of the object server `node`, if it is this server or is connected to
-    /// it.
+    /// Returns the identity of the object server `node`, if `node` is this server or a connected
+    /// peer.
     fn server_named(&self, node: &str) -> Option<ServerId> {
         if node == self.node {
             return Some(self.id);

@@ -1,9 +1,10 @@
 //! Tracks which database belongs to each server name, and shares these records with the other
 //! servers.
 //!
-//! A server cannot detect by itself that its data directory is blank or outdated. It learns this
-//! from the introductions of its peers, and then suspends its objects. To find out before the first
-//! write, a server with an empty database contacts all known peers when it starts.
+//! A server cannot detect by itself that its data directory is empty or outdated. It learns this
+//! from the introduction messages that its peers send, and then suspends access to its objects. To
+//! find out before the first write, a server with an empty database contacts all known peers when
+//! it starts.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -26,17 +27,17 @@ pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a starting cluster member checks whether it knows the other members.
 const VIEW_POLL: Duration = Duration::from_millis(20);
 
-/// The known databases of all servers, including this one.
+/// The known database identity of each server, including this one.
 #[derive(Debug)]
 pub(super) struct DatabaseOwners(Mutex<KnownDatabases>);
 
 #[derive(Debug)]
 struct KnownDatabases {
     generation: u64,
-    /// The message for clients while this server's objects are suspended.
+    /// The error message returned to clients while access to this server's objects is suspended.
     suspension: Option<String>,
     peers: BTreeMap<String, OwnerRecord>,
-    /// The peers whose version has risen since it was last saved.
+    /// The peers whose database version has increased since their record was last saved.
     unsaved: BTreeMap<String, OwnerRecord>,
 }
 
@@ -64,7 +65,8 @@ impl DatabaseOwners {
         (table.generation, table.suspension) = (generation, suspension);
     }
 
-    /// Returns this server's generation and the records of its peers, for an introduction.
+    /// Returns the generation of this server's database and its records of its peers' databases,
+    /// for use in an introduction message.
     pub(super) fn announce(&self) -> (u64, Vec<pb::Owner>) {
         let table = self.table();
         let owners = table.peers.iter().map(|(node, record)| pb::Owner {
@@ -78,9 +80,9 @@ impl DatabaseOwners {
 
     /// Records a peer's introduction. Returns the record to save, if it has changed.
     ///
-    /// A peer that runs an older version sends no generation, and an operator cannot make it accept
-    /// a database. If such a peer has a new database, this server logs a warning and records the
-    /// database.
+    /// A peer that runs an older release sends no generation and does not support the operator's
+    /// `accept` command. If such a peer has a new database, this server logs a warning and records
+    /// the new database.
     pub(super) fn on_introduction(
         &self,
         node: &str,
@@ -120,7 +122,7 @@ impl DatabaseOwners {
         Some(record)
     }
 
-    /// Records that the database `server` has `version` on disk.
+    /// Records that the database with identity `server` has reached `version` on disk.
     pub(super) fn on_version(&self, server: ServerId, version: Version) {
         let KnownDatabases { peers, unsaved, .. } = &mut *self.table();
         let peer = peers.iter_mut().find(|(_, record)| record.server == server);
@@ -142,7 +144,8 @@ impl DatabaseOwners {
 }
 
 impl ObjectServerHandle {
-    /// Exchanges introductions with the known peers that this server's database has no record of.
+    /// Contacts each configured peer that is not recorded in this server's database yet, and
+    /// exchanges introductions with it.
     pub(super) async fn meet_peers(self: Arc<Self>, is_member: bool) {
         while is_member && !self.learn_members() {
             if self.ended.is_cancelled() {

@@ -1,9 +1,9 @@
 //! Application participants, which let an application's own storage take part in object
 //! transactions.
 //!
-//! The object server stores the changes and keeps their objects locked until the participant has
-//! applied them. A participant therefore needs no two-phase commit of its own, only idempotent,
-//! version-fenced writes.
+//! The object server stores the changes and keeps the affected objects locked until the participant
+//! has applied them. A participant therefore does not need its own two-phase commit. It only needs
+//! idempotent writes that skip outdated versions.
 
 use std::io;
 use std::sync::{Arc, mpsc};
@@ -43,7 +43,7 @@ pub struct Rejected(pub String);
 /// Application-defined storage for the objects whose keys start with a given prefix, such as a
 /// database table, files or another service.
 ///
-/// The methods may block, because each call runs on a thread for blocking work.
+/// The methods may block, because each call runs on the blocking thread pool.
 ///
 /// # Examples
 ///
@@ -122,7 +122,8 @@ impl Participants {
 
     fn of(&self, key: &[u8]) -> Option<usize> {
         let mut all = self.0.iter();
-        // A high-water mark is not an object, even for a participant with an empty prefix.
+        // Keys that store a lock's high-water mark never belong to a participant, even one with an
+        // empty prefix.
         all.position(|(prefix, _)| {
             key.starts_with(prefix) && !key.starts_with(crate::objects::MARK)
         })

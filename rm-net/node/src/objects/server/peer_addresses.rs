@@ -33,8 +33,8 @@ pub(super) struct PeerAddresses {
 
 #[derive(Debug, Default)]
 struct PeerAddressTable {
-    /// The last known address of each object server. An empty address means that another server has
-    /// taken over its name.
+    /// The last known address of each object server. An empty address means that a different server
+    /// now uses the same name.
     seen: HashMap<ServerId, ObjectServerAddress>,
     /// The send queue of the connection to each object server.
     send_queues: HashMap<ServerId, SendQueue>,
@@ -168,7 +168,7 @@ impl PeerAddresses {
         table.present.insert(place.node.clone(), server);
         let mut news = Vec::new();
         self.arrived.notify_waiters();
-        // The server that previously had this name is gone, so stop dialing its address.
+        // Any other server that previously had this name is gone, so stop dialing its address.
         for (former, known) in &mut table.seen {
             if *former != server && known.node == place.node && !known.address.is_empty() {
                 known.address.clear();
@@ -206,8 +206,8 @@ impl ObjectServerHandle {
         send_queue.put(said).then_some(send_queue)
     }
 
-    /// Announces to all previously seen object servers that this server is back, so that they need
-    /// not wait for their next retry.
+    /// Tells all previously seen object servers that this server is available again, so that they
+    /// do not have to wait for their next retry.
     pub(super) fn greet(self: &Arc<Self>) {
         let known: Vec<_> = self.addresses.names().into_keys().collect();
         for server in known.into_iter().filter(|server| *server != self.id) {

@@ -27,8 +27,8 @@ const LOG_TARGET: &str = "rm_net::objects::home::peers";
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum length of a server's name or address.
 const TEXT_BYTES_MAX: usize = 1_024;
-/// Queue capacity is released once this many units have accumulated, which avoids sending the
-/// driver one release event per message.
+/// Permits for the driver's queue are released in batches of at least this many units. This avoids
+/// sending the driver one release event per message.
 const RELEASE_UNITS: u32 = 1_024;
 
 /// The receiving side of a connection to another object server.
@@ -36,10 +36,9 @@ pub(super) struct PeerLink<'a> {
     server: &'a Arc<ObjectServerHandle>,
     send_queue: SendQueue,
     introduced: Option<ServerId>,
-    /// The connection's share of the driver's queue.
+    /// Limits how much of the driver's event queue this connection may occupy.
     queue: Arc<Semaphore>,
-    /// The capacity used by queued events for which no release event has been sent to the driver
-    /// yet.
+    /// Permits for queued events that are not yet covered by an `ObjectEvent::Release`.
     unreleased: Option<OwnedSemaphorePermit>,
 }
 
@@ -91,9 +90,11 @@ impl<'a> PeerLink<'a> {
             Ok(Some((to, message))) if to == server.id => {
                 server.tell(ObjectEvent::Input(Input::Message { from, message }));
             }
-            // The message is from a later version, or is meant for a former server at this address.
+            // Ignore the message. It comes from a later release, or is meant for a server that
+            // previously had this address.
             Ok(_) => {}
-            // A later version may ask for an unknown operation. Only that transaction fails.
+            // A later release may request an operation that this server does not know. Refuse only
+            // that transaction.
             Err(error) => {
                 let said = refusal(server.id, from, &error);
                 server.send_to_peer(from, said.ok_or_else(|| error.to_string())?);
@@ -118,8 +119,8 @@ impl<'a> PeerLink<'a> {
 }
 
 impl ObjectServerHandle {
-    /// Runs `check` now and after each change of the access rules. Completes when the check fails,
-    /// and returns the reason.
+    /// Runs `check` now and whenever the access rules change. Completes when the check fails, and
+    /// returns the reason.
     pub(super) async fn until_revoked(
         &self,
         who: &Identity,
@@ -137,9 +138,9 @@ impl ObjectServerHandle {
         }
     }
 
-    /// Checks that a server that this node has dialed has the `member` right. If the rules admit
-    /// anonymous members, the dialed server needs no rule of its own, since it could have connected
-    /// without a certificate.
+    /// Checks that the server at the other end of an outgoing connection has the `member` right. If
+    /// the rules admit anonymous members, that server needs no rule of its own, since it could have
+    /// connected without a certificate.
     fn check_dialed(&self, who: &Identity) -> Result<(), Forbidden> {
         let check = |who| self.check(who, Action::Member, Target::Node);
         match check(who) {

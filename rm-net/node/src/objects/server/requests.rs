@@ -4,8 +4,8 @@
 //! capacity. Large frames, requests and answers also count against the [server's
 //! budget](super::budget).
 //!
-//! **Order.** Waiting transactions never stop the connection from reading, because the withdrawals
-//! and confirmations that end them arrive on the same connection. A transaction that exceeds the
+//! **Order.** The connection keeps reading while transactions are waiting, because the requests
+//! that abort or confirm them arrive on the same connection. A transaction that exceeds the
 //! capacity is refused. A request that needs memory for its answer waits in a separate task.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,7 +40,7 @@ const LOG_TARGET: &str = "rm_net::objects::home::requests";
 
 /// How long a large frame may take to arrive once memory is reserved for it.
 const LARGE_FRAME_TIMEOUT: Duration = Duration::from_secs(120);
-/// Maximum length of the reason that an operator gives for a settlement.
+/// Maximum length of the reason that an operator gives when manually resolving a transaction.
 const REASON_BYTES_MAX: usize = 1_024;
 
 /// The state that all connections of one server share.
@@ -57,14 +57,15 @@ struct RequestReader<'a> {
     server: &'a Arc<ObjectServerHandle>,
     caller: Arc<ObjectCaller>,
     lanes: RequestLanes,
-    /// This connection's claim to the client number in the ID of its first transaction.
+    /// Reserves a client number for this connection's identity. The number is taken from the ID of
+    /// the connection's first transaction.
     claim: Option<ClientClaim>,
     peer: PeerLink<'a>,
     /// Set once the caller has introduced itself as an object server.
     is_peer: &'a AtomicBool,
     was_refused_as_peer: bool,
-    /// The generation of the access rules just before the current request was checked. It is used
-    /// to detect a concurrent change of the rules.
+    /// The generation number of the access rules, read just before the current request was checked.
+    /// It is used to detect a concurrent rule change.
     generation: u64,
 }
 
@@ -281,8 +282,8 @@ impl RequestReader<'_> {
                 server.check_owner(who, id, Action::Operate)?;
                 (ObjectQuery::Withdraw(id), RequestPurpose::Withdraw(id))
             }
-            // No check is needed here. The driver checks the confirmation's ticket, which was sent
-            // only to the transaction's owner.
+            // No check is needed here. The driver verifies the secret ticket in the confirmation,
+            // and only the transaction's owner has received that ticket.
             WireQuery::Confirm(confirmation) => {
                 let id = wire::some_id(confirmation.id).map_err(invalid)?;
                 (
@@ -328,7 +329,8 @@ impl RequestReader<'_> {
             let text = format!("a server name has {} bytes: check the name", node.len());
             return Err((Code::Invalid, text));
         }
-        // Access rules are checked per step, so a part without steps needs a separate check.
+        // Access rules are checked for each step, so a transaction part that has no steps needs a
+        // separate check.
         let may_use_objects = || server.check_any_object(who).map_err(not_allowed);
         if run.parts.values().any(|part| part.steps.is_empty()) {
             may_use_objects()?;
@@ -393,7 +395,7 @@ impl RequestReader<'_> {
     }
 }
 
-/// Validates and authorizes the keys of a read.
+/// Validates the keys in a read request, and checks that `who` may read them.
 fn keys_in(
     server: &ObjectServerHandle,
     who: &Identity,

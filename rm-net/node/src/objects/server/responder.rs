@@ -31,16 +31,16 @@ pub(super) struct ObjectCaller {
     pub(super) answers: Arc<Semaphore>,
 }
 
-/// The handle through which one request is answered.
+/// A handle for answering one request.
 #[derive(Debug)]
 pub(super) struct Responder {
     pub(super) caller: Arc<ObjectCaller>,
     number: u64,
-    /// The permit for the connection capacity that this request uses.
+    /// The flow-control permit that this request holds on its connection.
     slot: OwnedSemaphorePermit,
     /// Memory that stays reserved until the answer is written.
     pub(super) reserved: Vec<Reservation>,
-    /// Memory that was reserved for the answer before the query was evaluated again.
+    /// Memory reserved for the answer when the query has to be evaluated a second time.
     answer_charge: Option<PoolCharge>,
     pub(super) purpose: RequestPurpose,
 }
@@ -128,8 +128,8 @@ impl Responder {
         send_queue
     }
 
-    /// Returns the answer that the caller may see under the current rules. Returns `None` if a
-    /// whole page of a `Find` is hidden, because the caller would mistake an empty page for the end
+    /// Filters the answer according to the current access rules. Returns `None` if the rules hide
+    /// an entire page of `Find` results, because the caller would mistake an empty page for the end
     /// of the list.
     fn apply_rules(&mut self, server: &ObjectServerHandle, mut answer: Answer) -> Option<Answer> {
         let who = &self.caller.identity;

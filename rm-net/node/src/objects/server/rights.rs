@@ -9,7 +9,7 @@
 //! | pending | `inspect`; keys that the caller may not inspect are omitted |
 //!
 //! If a transaction has no known [owner](super::submitters), any caller with access to at least one
-//! object is treated as the owner. A restarted client must be able to query the outcome of its
+//! object is treated as the owner. This lets a restarted client query the outcome of its
 //! transaction.
 
 use std::time::Duration;
@@ -30,7 +30,7 @@ use crate::objects::wire::pb;
 use crate::objects::wire::pb::failure::Code;
 use crate::sys::clock::{read_lease_clock, stamp_now};
 
-/// The code and text of a refused request.
+/// The error code and message for a refused request.
 pub(super) type Denial = (Code, String);
 
 pub(super) fn not_allowed(why: Forbidden) -> Denial {
@@ -116,7 +116,7 @@ impl ObjectServerHandle {
         parts.try_for_each(|(node, part)| self.check_part(&transaction.owner, node, part))
     }
 
-    /// Withdraws the pending transactions that the rules now forbid, and closes the connections of
+    /// Aborts the pending transactions that the rules now forbid, and closes the connections of
     /// callers that have lost their rights.
     pub(super) fn apply_new_rules(&self) {
         for transaction in self.callers.owners.all() {
@@ -127,8 +127,8 @@ impl ObjectServerHandle {
         self.callers.rules_changed.send_replace(());
     }
 
-    /// Checks whether `who` may perform `action` on the object with this key. If the key belongs to
-    /// a high-water mark, checks the action on the corresponding lock instead.
+    /// Checks whether `who` may perform `action` on the object with this key. If the key stores a
+    /// lock's high-water mark, checks the action on that lock instead.
     fn check_key(
         &self,
         who: &Identity,
@@ -194,7 +194,7 @@ impl ObjectServerHandle {
         }
     }
 
-    /// Writes a refusal to the audit log, at a limited rate.
+    /// Logs a refusal to the audit log, subject to rate limiting.
     pub(super) fn audit(&self, who: &Identity, why: &str) {
         if let Some(suppressed) = self.callers.refusals.note(read_lease_clock()) {
             tracing::warn!(target: "rm::audit", caller = %who, why, suppressed, "refused on an object connection");

@@ -55,7 +55,7 @@ impl ObjectServerHandle {
         Ok(())
     }
 
-    /// Returns `true` if `who` may inspect the lock whose high-water mark has this key.
+    /// Returns `true` if `key` stores a lock's high-water mark and `who` may inspect that lock.
     pub(super) fn may_see_mark(&self, who: &Identity, key: &Key) -> bool {
         marks::lock_of(key.as_bytes()).is_some_and(|(type_id, name)| {
             ResourceKey::new(name).is_ok_and(|name| {
@@ -124,8 +124,8 @@ impl ObjectServerHandle {
     }
 }
 
-/// Rejects fencing tokens that no server can have issued, and logs each request to reset a
-/// high-water mark.
+/// Rejects fencing tokens that are too large for any server to have issued. Also logs each request
+/// to reset a lock's high-water mark.
 fn check_marks(who: &Identity, part: &Part) -> Result<(), String> {
     for step in &part.steps {
         match (marks::lock_of(step.key.as_bytes()), &step.operation) {

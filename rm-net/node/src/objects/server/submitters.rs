@@ -1,6 +1,6 @@
 //! Tracks which caller identity owns each pending transaction.
 //!
-//! A transaction ID is not secret, because a refusal names the transaction that blocks an object.
+//! A transaction ID is not secret, because error messages reveal the ID of a blocking transaction.
 //! The server therefore records the identity that submitted each pending transaction. It also
 //! records the identity that first used each client number (the second half of an ID), so that
 //! other callers cannot interfere with IDs that the client has not sent yet.
@@ -18,11 +18,12 @@ use tokio::time::{Instant, sleep_until};
 use super::budget::PoolCharge;
 use crate::sys::executor::Executor;
 
-/// The owners of one server's pending transactions and client numbers.
+/// A table that maps pending transactions and client numbers to the identities that own them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TransactionOwners(Arc<Mutex<OwnerTable>>);
 
-/// A transaction ID and a serial number, since a client may submit a transaction repeatedly.
+/// A transaction ID and a serial number. The serial number distinguishes repeated submissions of
+/// the same transaction.
 type SubmissionKey = (TransactionId, u64);
 
 #[derive(Debug, Default)]
@@ -55,7 +56,8 @@ pub(super) struct OwnerEntry {
     pub(super) transaction: Arc<OwnedTransaction>,
 }
 
-/// A connection's claim to a client number. Dropping it ends the claim.
+/// A guard that reserves a client number (the second half of a transaction ID) for a connection's
+/// identity until it is dropped.
 #[derive(Debug)]
 pub(super) struct ClientClaim {
     owners: TransactionOwners,
@@ -92,7 +94,8 @@ impl TransactionOwners {
         })
     }
 
-    /// Claims a client number for `identity`, unless another identity has claimed it.
+    /// Reserves a client number for `identity`. Returns `None` if another identity has already
+    /// reserved it.
     pub(super) fn claim(&self, number: u64, identity: &Identity) -> Option<ClientClaim> {
         let mut table = self.table();
         let unclaimed = || (identity.clone(), 0);
@@ -104,7 +107,8 @@ impl TransactionOwners {
         })
     }
 
-    /// Returns the identity that submitted the transaction, or else the owner of its client number.
+    /// Returns the identity that submitted the transaction. If the transaction is not pending,
+    /// returns the identity that has reserved the client number in `id`.
     pub(super) fn owner(&self, id: TransactionId) -> Option<Identity> {
         let table = self.table();
         let submitter = table.submission(id).map(|known| &known.owner);

@@ -1,7 +1,8 @@
-//! Submits a transaction to its coordinator, and determines the outcome across broken connections.
+//! Submits a transaction to its coordinator and determines the outcome, reconnecting if the
+//! connection breaks.
 //!
-//! An error other than [`CommitError::Unknown`] is reported only if no request of the transaction
-//! can still commit it.
+//! An error other than [`CommitError::Unknown`] is reported only if none of the requests already
+//! sent can still commit the transaction.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +48,7 @@ pub(super) async fn commit(transaction: Transaction) -> Result<TransactionEnd, C
     }
 }
 
-/// `Ok` with the final result, or `Err` with an error after which the attempt should be retried.
+/// The result of one attempt: `Ok` contains the final result, and `Err` contains a retryable error.
 type TryResult = Result<Result<TransactionEnd, CommitError>, CommitError>;
 
 /// The client's state while it submits one transaction, possibly over several connections.
@@ -79,8 +80,8 @@ impl CommitProgress<'_> {
     }
 
     async fn submit(&mut self, link: &ObjectServerLink) -> TryResult {
-        // An older coordinator does not request a confirmation, so check the holds just before
-        // submitting.
+        // An older coordinator does not ask the client to confirm its locks, so check that they are
+        // still held just before submitting.
         if !link.confirms
             && let Err(error) = self.check_holds().await
         {
@@ -164,7 +165,7 @@ impl CommitProgress<'_> {
         })
     }
 
-    /// Withdraws the transaction because of `error`.
+    /// Aborts the transaction and reports `error`, unless the transaction has already committed.
     async fn abort(&self, link: &ObjectServerLink, error: CommitError) -> TryResult {
         if self.asked.is_some() {
             link.withdraw(self.transaction.id);
@@ -229,7 +230,7 @@ impl CommitProgress<'_> {
     }
 }
 
-/// A guard that withdraws a transaction when its future is dropped.
+/// A guard that asks the server to abort the transaction if the commit future is dropped.
 struct Withdrawal<'a>(Option<(&'a ObjectServerLink, TransactionId)>);
 
 impl Drop for Withdrawal<'_> {

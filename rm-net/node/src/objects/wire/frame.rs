@@ -14,7 +14,7 @@ mod lists;
 pub(crate) mod weight;
 
 const HEAD_BYTES: usize = 4;
-/// The largest frame that a connection buffers without reserving memory for it.
+/// The size of the largest frame that a connection buffers without first reserving memory.
 pub(crate) const SMALL_FRAME_BYTES: usize = 64 << 10;
 /// Maximum number of keys in one read.
 pub(crate) const KEYS_MAX: usize = 262_144;
@@ -72,13 +72,14 @@ pub(crate) fn next(input: &mut BytesMut) -> Result<Option<ObjectFrame>, BadFrame
     let frame = decode(packet)?;
     input.advance(HEAD_BYTES + bytes);
     if bytes > SMALL_FRAME_BYTES {
-        // Frees the large buffer.
+        // Replace the large buffer with a small one to free its memory.
         *input = BytesMut::from(&input[..]);
     }
     Ok(Some(frame))
 }
 
-/// Decodes a packet. Its fields are copied, so that a queued request keeps no input buffer alive.
+/// Decodes a packet. The fields are copied so that a queued request does not keep the input buffer
+/// alive.
 fn decode(packet: &[u8]) -> Result<ObjectFrame, BadFrame> {
     match list_scan::walk(packet, lists::PACKET) {
         Ok(()) => {

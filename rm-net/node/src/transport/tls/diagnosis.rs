@@ -120,7 +120,7 @@ fn theirs(why: &CertificateError, side: TlsSide, loaded: &Loaded) -> String {
     }
 }
 
-/// Explains why the peer rejected this side.
+/// Explains why the peer rejected this side's certificate or connection.
 fn ours(alert: AlertDescription, side: TlsSide, loaded: &Loaded) -> String {
     let other = side.other();
     let own = loaded

@@ -1,5 +1,5 @@
-//! Hints for when the wrong kind of file is given as a certificate or key. Where possible, a hint
-//! includes the command that converts the file.
+//! Hints for users who supply the wrong kind of file as a certificate or key. Where possible, a
+//! hint includes the command that converts the file.
 //!
 //! Each hint follows the file name in an error message. Hints never contain key material.
 
@@ -35,7 +35,8 @@ pub(super) fn old_version(subject: &str) -> String {
     )
 }
 
-/// Returns the hint for a chain that does not start with the key's certificate, `subject`.
+/// Returns the hint for a certificate chain in the wrong order. `subject` names the certificate
+/// that matches the key and should come first.
 pub(super) fn other_order(subject: &str, place: usize) -> String {
     let place = place + 1;
     format!(

@@ -274,8 +274,8 @@ impl TlsConfig {
                 if is_refused {
                     tracing::error!(target: LOG_TARGET, "{text}");
                 } else {
-                    // The only problem that does not make peers reject this process is a
-                    // world-readable key.
+                    // Every other problem makes peers reject this process, so this warning must be
+                    // about a world-readable key.
                     let file = loaded.open_key.as_ref().map(|key| key.display());
                     tracing::warn!(target: LOG_TARGET, file = file.map(tracing::field::display), "{text}");
                 }

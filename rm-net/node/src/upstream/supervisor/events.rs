@@ -1,4 +1,4 @@
-//! Applies the events of a session with a creditor to the client.
+//! Handles the events of a client's session with a creditor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,8 +89,8 @@ impl ClientHandler {
                 self.on_connected();
             }
             Extended::Further => {}
-            // The resources have already seen the lease expire and would wait forever for a new
-            // session, so end this one.
+            // The local resources have already observed the lease as expired. End this session, or
+            // they would wait forever for a new one.
             Extended::TooLate => Arc::clone(&self.peer).lapse(self),
         }
     }

@@ -67,7 +67,8 @@ pub(super) fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// A read transaction. The write-ahead log cannot shrink while it exists.
+/// A consistent view of the database, backed by an open read transaction. The write-ahead log
+/// cannot shrink while the snapshot exists.
 pub(crate) struct DatabaseSnapshot {
     database: Connection,
     tables: Vec<String>,
@@ -140,7 +141,8 @@ impl DatabaseSnapshot {
     }
 }
 
-/// Returns the keys of the objects whose data a row contains, including uncommitted changes.
+/// Returns the keys of all objects that have data in `row`. This includes objects with uncommitted
+/// changes in a prepared transaction.
 fn keys_in(table: &str, row: &rusqlite::Row<'_>) -> rusqlite::Result<Vec<Vec<u8>>> {
     let blob = |column: &str| row.get::<_, Option<Vec<u8>>>(column);
     Ok(match table {

@@ -1,4 +1,5 @@
-//! The files of the database: their permissions, their identity, and the write-ahead log.
+//! Manages the database files: sets their permissions, detects deleted or replaced files, and
+//! checkpoints the write-ahead log.
 //!
 //! SQLite keeps writing to a file that was deleted or replaced, and those writes are lost in a
 //! crash. Each commit therefore checks that the paths still refer to the open files. If the log was
@@ -32,9 +33,11 @@ const LOG_TARGET: &str = "rm_net::objects::home::log::files";
 
 /// The names of the database file, its write-ahead log, and the index of that log.
 pub(super) const FILES: [&str; 3] = [FILE, "objects.db-wal", "objects.db-shm"];
-/// The name of the needs-log marker in `meta`. The marker's value is the incarnation that wrote it.
+/// The `meta` key of the needs-log marker, which is visible only if the write-ahead log is missing.
+/// Its value is the number of the incarnation that wrote it.
 pub(super) const NEEDS_LOG: &str = "needs_log";
-/// The log is checkpointed whenever it has grown by this many bytes, and then shrinks to this size.
+/// The write-ahead log is checkpointed each time it grows by this many bytes, and is then truncated
+/// to this size.
 const CHECKPOINT_BYTES: u64 = 4 << 20;
 /// Writes are refused while the write-ahead log is larger than both this limit and the database
 /// file. Only a long-running reader lets the log grow that large.
@@ -198,7 +201,7 @@ pub(super) struct Checkpoints {
 }
 
 impl Log {
-    /// Fails if the database file was separated from its log.
+    /// Fails if the database file is incomplete because its write-ahead log is missing.
     pub(super) fn check_complete(&self) -> rusqlite::Result<()> {
         let marker = self.meta::<i64>(NEEDS_LOG)?;
         if marker.is_none() || marker != self.meta("run")? {
@@ -221,8 +224,8 @@ impl Log {
         }
     }
 
-    /// Copies the log into the database file, as far as readers allow. After an error, the log
-    /// still has all commits, and a later checkpoint copies them.
+    /// Copies as much of the write-ahead log into the database file as active readers allow. After
+    /// an error, the log still has all commits, and a later checkpoint copies them.
     pub(super) fn checkpoint(&mut self) {
         self.checkpoints.is_marked |= self.set_meta(NEEDS_LOG, out(self.run)).is_ok();
         let sql = "PRAGMA wal_checkpoint(PASSIVE)";

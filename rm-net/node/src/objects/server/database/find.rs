@@ -25,7 +25,7 @@ impl Log {
                     break;
                 }
                 bytes += value.as_ref().map_or(0, Vec::len);
-                // Skip high-water marks, which have no value.
+                // Skip rows without a value. They store the high-water marks of locks, not objects.
                 if let (Ok(key), Some(value)) = (Key::new(&key), value) {
                     all.push(Seen {
                         home: self.id,
@@ -41,8 +41,8 @@ impl Log {
         self.note(found)
     }
 
-    /// Returns the next page of high-water marks after the key `after`, each with its token as the
-    /// version.
+    /// Returns the next page of high-water marks after the key `after`. The `version` field of each
+    /// result holds the lock's highest fencing token.
     pub(crate) fn marks(&self, after: &[u8], is_visible: impl Fn(&Key) -> bool) -> Vec<Seen> {
         let sql = "SELECT key, version FROM objects WHERE key > max(?, ?) ORDER BY key";
         let found = self.database.prepare_cached(sql).and_then(|mut statement| {

@@ -1,10 +1,10 @@
-//! The identity of the database, and the checks that a server has opened the right database.
+//! Tracks the database's identity and checks that a server has opened the right database.
 //!
-//! A database records the name of its server. Two kinds of *witness* keep an [`OwnerRecord`] of
-//! which database belongs to that name: the other object servers, and the file `objects.json` in
-//! the data directory. A database that contradicts a witness is *suspended* until an operator
-//! accepts it. Accepting or restoring a database begins a new *generation*, which overrides all
-//! witness records from earlier generations.
+//! A database records the name of its server. Two kinds of *witness* keep an [`OwnerRecord`] that
+//! states which database belongs to that name: the other object servers, and the file
+//! `objects.json` in the data directory. If a database does not match a witness's record, it is
+//! *suspended* until an operator accepts it. Accepting or restoring a database begins a new
+//! *generation*, which overrides all witness records from earlier generations.
 //!
 //! Whenever a database may have missed transactions, its version counter skips ahead to the current
 //! time in microseconds. No earlier database can have reached that number, because the counter
@@ -35,8 +35,8 @@ const VERSIONS_SKIPPED: Version = 1_000_000_000;
 const SKIPPED: &str = "skipped";
 /// Maximum number of ranges in [`SKIPPED`]. Each copy adds one, and the oldest is dropped.
 const SKIPPED_RANGES_MAX: usize = 16;
-/// The clock skew that is allowed for when deciding whether a transaction may predate this
-/// database. The outcome of such a transaction is reported as unknown.
+/// The clock skew to tolerate when deciding whether a transaction may be older than this database.
+/// The outcome of such a transaction is reported as unknown.
 const CLOCK_MARGIN: Duration = Duration::from_secs(10);
 
 /// A record of which database last belonged to a server name. Other servers and the data directory
@@ -61,13 +61,13 @@ struct WitnessFile {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ServerName<'a> {
     pub(crate) name: &'a str,
-    /// Whether the name is the host name, which may change between starts of a container.
+    /// Whether the name defaulted to the host name, which may change when a container restarts.
     pub(crate) is_default: bool,
     /// The previous name, if the operator has renamed the server.
     pub(crate) renamed_from: Option<&'a str>,
 }
 
-/// The parts of a database's history that are kept in memory.
+/// In-memory information about the database's history, such as its generation.
 #[derive(Debug, Default)]
 pub(super) struct Lineage {
     generation: u64,
@@ -92,8 +92,8 @@ impl Log {
             log.set_meta("format", super::FORMAT)?;
             log.set_meta("home", log.id.0.to_be_bytes())?;
             if is_new {
-                // Only outcome queries use this lower bound on timestamps, so a client with a slow
-                // clock can still commit.
+                // `complete_since` affects only outcome queries, so a client with a slow clock can
+                // still commit.
                 return log.set_complete_since(Duration::ZERO);
             }
             // A database that has data but no identity was prepared for a restore.
@@ -102,8 +102,8 @@ impl Log {
         })
     }
 
-    /// Returns the name of the server that owns the database, if that is another server. Returns
-    /// `None` if `server` owns the database or may take it over through a rename.
+    /// Returns the name of the database's owner if the database belongs to a different server.
+    /// Returns `None` if `server` owns the database or is the renamed owner.
     pub(crate) fn other_owner(&self, server: ServerName<'_>) -> rusqlite::Result<Option<String>> {
         let Some(owner) = self.meta::<String>("node")? else {
             return Ok(None);
@@ -120,7 +120,8 @@ impl Log {
         Ok(None)
     }
 
-    /// Records the server's name, and compares the database with the witness file in its directory.
+    /// Stores the server's name in the database, and checks the database against the identity
+    /// recorded in `objects.json`.
     pub(crate) fn claim(&mut self, server: ServerName<'_>) -> rusqlite::Result<()> {
         let witnessed = self.read_witness();
         let file = self.file_identity();
@@ -161,7 +162,7 @@ impl Log {
         format!("{} {}", file.ino(), created.unwrap_or_default().as_nanos())
     }
 
-    /// Returns a description of the conflict if the database contradicts the record `known`.
+    /// Returns a description of the mismatch if this database conflicts with the record `known`.
     /// `witness` names the server or directory that supplied the record.
     pub(crate) fn contradiction(
         &self,
@@ -184,19 +185,21 @@ impl Log {
         Ok(Some(format!("{witness} remembers {found}")))
     }
 
-    /// Returns the version ranges that this database skipped because it is a copy. Only the
-    /// original database can have used these versions.
+    /// Returns the version ranges that this database skipped after detecting that it is a copy.
+    /// Only the original database can have used these versions.
     fn skipped(&self) -> rusqlite::Result<Vec<Range<Version>>> {
         let text = self.meta::<String>(SKIPPED)?;
         let ranges = text.and_then(|text| serde_json::from_str(&text).ok());
         Ok(ranges.unwrap_or_default())
     }
 
-    /// Records in the current write that this database acknowledges a commit with `version`.
+    /// Records, as part of the current write, that this database has acknowledged the commit with
+    /// `version`.
     ///
     /// The transaction coordinator will record that this database has reached `version`, so the
-    /// database must agree. Without this update, the two would conflict if an operator had settled
-    /// the part, or if the database had been moved while the part was prepared.
+    /// database's own record must agree. Otherwise the two records would conflict if an operator
+    /// had resolved the transaction manually, or if the database had been moved while the
+    /// transaction was prepared.
     pub(crate) fn note_acknowledged(&mut self, version: Version) {
         let sql = "INSERT OR REPLACE INTO meta VALUES (?, ?)";
         if version > self.note(self.meta_number("version")) {
@@ -209,7 +212,8 @@ impl Log {
         }
     }
 
-    /// Returns the version of a committed attempt that `participant` has yet to acknowledge.
+    /// Returns the commit version of `attempt` if the attempt has committed and `participant` has
+    /// not acknowledged it yet.
     pub(crate) fn owed_version(&self, participant: ServerId, attempt: Attempt) -> Option<Version> {
         let sql = "SELECT version, owed FROM commits WHERE run = ? AND number = ?";
         let (version, owed) = self.one(sql, [out(attempt.run), out(attempt.number)], |row| {
@@ -224,7 +228,7 @@ impl Log {
         reason.map_or(Ok(()), |reason| self.suspend(&reason, known.generation))
     }
 
-    /// Marks the database as suspended because it contradicts a record from the given `generation`.
+    /// Marks the database as suspended because it conflicts with an owner record from `generation`.
     pub(crate) fn suspend(&self, reason: &str, generation: u64) -> rusqlite::Result<()> {
         let highest = generation.max(self.meta_number("contradicted")?);
         self.set_meta("contradicted", out(highest))?;
@@ -236,8 +240,8 @@ impl Log {
         self.meta("suspended")
     }
 
-    /// Makes this database the valid one for its server name, overriding all witnesses. The caller
-    /// must rebuild the state machine afterwards.
+    /// Makes this database the valid one for its server name, overriding the records kept by other
+    /// servers and in the data directory. The caller must then rebuild the state machine.
     pub(crate) fn accept(&mut self) -> rusqlite::Result<()> {
         let before = self.lineage.generation;
         let accepted = self.atomically(Self::begin_generation);
@@ -258,8 +262,9 @@ impl Log {
         self.skip_ahead().map(drop)
     }
 
-    /// Advances the version counter and the outcome horizon past any values that a lost, newer
-    /// state of the database may have used. Returns the skipped versions.
+    /// Advances the version counter and the horizon (the timestamp up to which outcomes are
+    /// unknown). Afterward, both exceed any value that a newer, lost copy of the database may have
+    /// used. Returns the skipped versions.
     fn skip_ahead(&mut self) -> rusqlite::Result<Range<Version>> {
         let (last, clock) = (self.meta_number("version")?, micros_since_2020());
         let next = match clock > last {
@@ -338,7 +343,7 @@ impl Log {
         }
     }
 
-    /// Returns the database that each other server is known to have.
+    /// Returns the recorded database identity of each other server, by server name.
     pub(crate) fn owners(&self) -> rusqlite::Result<BTreeMap<String, OwnerRecord>> {
         // Older versions recorded their peers only in the `places` table.
         let sql = "SELECT node, home, generation, version FROM owners UNION ALL
@@ -356,7 +361,7 @@ impl Log {
         owners.collect()
     }
 
-    /// Records the database of another server in the current write.
+    /// Records another server's database identity as part of the current write.
     pub(crate) fn note_owner(&mut self, node: &str, record: OwnerRecord) {
         let server = record.server.0.to_be_bytes();
         self.write("DELETE FROM owners WHERE home = ?", [server]);

@@ -1,4 +1,5 @@
-//! Changes to the data directory of a stopped server: restoring a backup, and renaming.
+//! Offline operations on a stopped server's data directory: restoring a backup and renaming the
+//! server.
 //!
 //! A restore builds the new database in a subdirectory and moves it into place when it is complete.
 //! The restored database gets a new identity, so that other servers do not mistake it for the lost
@@ -6,7 +7,8 @@
 //!
 //! A backup holds the state that all of its servers had on disk at one moment, as after a power
 //! failure. A transaction coordinator keeps a commit record until every participant has applied its
-//! part. A prepared part is therefore committed if and only if the backup has that record.
+//! part of the transaction. The restore therefore commits a prepared part if and only if the backup
+//! contains that record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::{MetadataExt as _, lchown};
@@ -45,7 +47,8 @@ pub enum OfflineError {
     /// A database operation failed.
     #[error(transparent)]
     Database(#[from] rusqlite::Error),
-    /// The input or the directory does not allow the change. Contains the reason.
+    /// The change was refused because of the input or the state of the directory. Contains the
+    /// reason.
     #[error("{0}")]
     Refused(String),
 }
@@ -109,7 +112,8 @@ impl Restore {
         restore.check_name().map(|()| restore)
     }
 
-    /// Declares that the backup contains all records of the database with the identity `server`.
+    /// Declares that the backup contains all records from the transaction coordinator whose
+    /// database identity is `server`.
     pub fn add_coordinator(&mut self, server: ServerId) {
         self.coordinators.insert(server);
     }
@@ -212,8 +216,8 @@ impl Restore {
     /// Fails if the contents are not this server's object database, or cannot be written.
     pub fn finish(mut self) -> Result<RestoreReport, OfflineError> {
         self.remove_identity()?;
-        // This placeholder participant keeps each committed part pending, so that the server passes
-        // the part to the real application participants when it starts.
+        // This placeholder keeps committed transaction parts pending, so that the server passes
+        // them to the application's real participants when it starts.
         let mut participants = Participants::default();
         participants.add(b"", Arc::new(DeferredParticipant));
         let mut log = Log::open(&self.staging, fresh_id()?, participants)?;
@@ -260,7 +264,8 @@ impl Restore {
         Ok(())
     }
 
-    /// Commits or aborts the prepared parts whose coordinators are in the backup.
+    /// Commits or aborts each prepared transaction part if its coordinator is included in the
+    /// backup.
     fn resolve(&self, log: &mut Log) -> rusqlite::Result<RestoreReport> {
         let mut report = RestoreReport::default();
         log.begin();
@@ -302,8 +307,8 @@ impl Restore {
 
     /// Moves the previous database to a new subdirectory, and returns the subdirectory's path.
     ///
-    /// Two files cannot be moved atomically, so the log is copied first. The database file is then
-    /// accompanied by its log both before and after the rename.
+    /// Two files cannot be moved atomically, so the write-ahead log is copied first. This way, the
+    /// database file has its log next to it both before and after the rename.
     fn set_aside(&self) -> io::Result<Option<PathBuf>> {
         if !FILES.iter().any(|name| self.dir.file(name).exists()) {
             return Ok(None);
@@ -328,7 +333,8 @@ impl Restore {
         moved.map(|_| Some(aside))
     }
 
-    /// Moves the new database into place, after the previous one was moved to `aside`.
+    /// Moves the new database into place. `aside` is the directory to which the previous database
+    /// was moved, if there was one.
     fn install(&self, aside: Option<&Path>) -> io::Result<()> {
         if let Some(aside) = aside {
             sync_dir(aside)?;
@@ -336,7 +342,7 @@ impl Restore {
             for name in &FILES[1..] {
                 found(fs::remove_file(self.dir.file(name)))?;
             }
-            // The previous log must be gone before the new database appears.
+            // The previous write-ahead log must be deleted before the new database appears.
             sync_dir(self.dir.path())?;
         }
         fs::rename(self.staging.join(FILE), self.dir.file(FILE))?;
@@ -357,8 +363,8 @@ impl Restore {
         Connection::open_with_flags(uri, flags | OpenFlags::SQLITE_OPEN_URI)
     }
 
-    /// Fails if the previous database records another server name. A database that is too damaged
-    /// to read can be replaced.
+    /// Fails if the previous database belongs to a server with a different name. Succeeds if that
+    /// database is too damaged to read, so that it can be replaced.
     fn check_name(&self) -> Result<(), OfflineError> {
         let (sql, name) = ("SELECT value FROM meta WHERE name = 'node'", &self.name);
         let read =
@@ -394,7 +400,8 @@ impl Participant for DeferredParticipant {
     }
 }
 
-/// Changes the server name that is recorded in the database in `dir` from `from` to `to`.
+/// Renames the server that owns the database in `dir`, changing the stored name from `from` to
+/// `to`.
 ///
 /// # Errors
 /// Fails if the directory is in use, has no database, or belongs to another server.

@@ -1,5 +1,5 @@
-//! The table of recent transaction outcomes, and the *horizon*, which is the timestamp up to which
-//! outcomes have been discarded.
+//! Stores the outcomes of recent transactions. Old outcomes are discarded, and the *horizon* is the
+//! timestamp up to which that has happened.
 
 use prost::Message as _;
 use rm_core::timestamp::STAMP_AHEAD_MAX;
@@ -32,15 +32,15 @@ impl Log {
         Ok(())
     }
 
-    /// Resets the horizon if it lies far in the future. Older versions accepted lookups of
-    /// transaction IDs with far-future timestamps, which could advance the horizon until every
-    /// transaction was refused.
+    /// Resets the horizon (the timestamp up to which outcomes were discarded) if it is far in the
+    /// future. Older versions accepted lookups of transaction IDs with far-future timestamps, which
+    /// could advance the horizon until every transaction was refused.
     fn repair_horizon(&mut self) -> rusqlite::Result<()> {
         let now = stamp_now().as_nanos();
         let ahead = u64::try_from(STAMP_AHEAD_MAX.as_nanos()).unwrap_or(u64::MAX);
         let latest = now.saturating_add(ahead);
-        // A clock that was set back must not lower a valid horizon. `run` holds the time of the
-        // most recent start, which reveals such a clock.
+        // Do not lower a valid horizon just because the clock was set back. `run` holds the time of
+        // the most recent start, so a value in the future reveals that this happened.
         let started = self.meta::<i64>("run")?.unwrap_or(0).cast_unsigned();
         let started = super::TO_2020 + std::time::Duration::from_millis(started);
         if self.horizon <= latest || started.as_nanos() > u128::from(now) {
@@ -82,8 +82,8 @@ impl Log {
         self.forget_outcomes();
     }
 
-    /// Counts a new outcome. If the table is full, discards the outcomes with the lowest timestamps
-    /// and advances the horizon.
+    /// Increments the number of stored outcomes. If the table is full, discards the oldest outcomes
+    /// and advances the horizon past their timestamps.
     fn forget_outcomes(&mut self) {
         self.outcomes += 1;
         if self.outcomes < OUTCOMES_MAX + FORGET_BATCH {
@@ -118,7 +118,7 @@ impl Log {
     }
 
     /// Returns the commit version of a transaction in which this server was a participant, if the
-    /// completed part is still on record.
+    /// record of this server's completed part still exists.
     pub(crate) fn participated(&self, id: TransactionId) -> Option<Version> {
         let sql = "SELECT version FROM parts WHERE stamp = ? AND client = ? AND state = ?";
         let found = self.one(sql, params![out(id.stamp), out(id.client), DONE], |row| {

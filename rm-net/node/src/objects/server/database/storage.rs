@@ -75,7 +75,7 @@ impl Storage for Log {
         let part = part.unwrap_or_default();
         self.change(&part, version);
         if id.coordinator != self.id {
-            // Record the outcome separately, because the part's record is deleted soon and
+            // Record the outcome separately, because the row in `parts` will soon be deleted and
             // operators may query the outcome much later.
             self.record_outcome(id.transaction, version, &[]);
         }

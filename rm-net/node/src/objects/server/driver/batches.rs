@@ -1,4 +1,4 @@
-//! The driver's main loop: one synced write for each batch of events.
+//! The driver's main loop, which performs one synced disk write for each batch of events.
 
 use std::cmp::Reverse;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};

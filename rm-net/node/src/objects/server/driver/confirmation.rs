@@ -1,4 +1,5 @@
-//! The exchange in which a client confirms that it still holds the locks that fence a transaction.
+//! Asks a client to confirm, just before the commit, that it still holds the locks that fence its
+//! transaction.
 
 use std::hash::BuildHasher as _;
 use std::time::Duration;
@@ -30,8 +31,8 @@ impl ObjectDriver {
         })
     }
 
-    /// Commits the confirmed attempt. If the attempt has ended, responds with an error that makes
-    /// the client submit the transaction again.
+    /// Handles the client's confirmation by committing the transaction. If this attempt has already
+    /// ended, responds with an error that makes the client resubmit the transaction.
     pub(super) fn confirm(&mut self, confirmation: &pb::Confirmation, reply: Responder) {
         let attempt = wire::attempt_in(confirmation.attempt);
         let id = confirmation.id.as_ref().map(wire::id_in).filter(|id| {

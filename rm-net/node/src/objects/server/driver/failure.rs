@@ -1,5 +1,5 @@
-//! Handling of disk failures, including the responses to clients and peers and the recovery of the
-//! state machine.
+//! Handles disk failures: answers clients and peers while the disk cannot be written, and rebuilds
+//! the state machine afterward.
 
 use std::time::Instant;
 
@@ -57,7 +57,8 @@ impl ObjectDriver {
         }
     }
 
-    /// Handles a failed write. None of the batch's messages and answers has been sent.
+    /// Handles a failed write. At this point, none of the batch's messages or answers have been
+    /// sent.
     pub(super) fn on_failure(&mut self, error: &rusqlite::Error) {
         tracing::error!(target: LOG_TARGET, %error, "cannot write to the object database: transactions will fail until the disk works again");
         let why = self.cannot_write(error);
@@ -84,8 +85,8 @@ impl ObjectDriver {
         format!("the object server '{node}' cannot write to its disk: {error}")
     }
 
-    /// Immediately notifies the transaction coordinator that its part is refused, so that the
-    /// coordinator does not wait for a timeout.
+    /// Immediately tells the transaction coordinator that this server refuses its part of the
+    /// transaction, so that the coordinator does not wait for a timeout.
     pub(super) fn refuse_lock(&self, coordinator: ServerId, message: Message, refusal: Refusal) {
         if let Some(handle) = self.handle.upgrade() {
             let say = Say::Refused(refusal);
@@ -130,8 +131,8 @@ impl ObjectDriver {
         let Some(why) = self.broken.as_ref().map(|broken| broken.why.clone()) else {
             return;
         };
-        // Write to the disk before answering any client, because a successful write settles the
-        // outcome of the failed write.
+        // Write to the disk before answering any client. A successful write overwrites the failed
+        // one, so the outcome of the failed write is then known.
         let begun = self.log.next_run();
         let clients = self.clients.iter_mut();
         let clients = clients.map(|(id, replies)| (*id, std::mem::take(replies)));

@@ -1,4 +1,4 @@
-//! Flushing of the connections to which one batch has queued messages.
+//! Flushes the connections on which a batch has queued messages.
 
 use crate::objects::send_queue::SendQueue;
 

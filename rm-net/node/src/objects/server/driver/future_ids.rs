@@ -1,4 +1,4 @@
-//! Limits the number of remembered transactions whose IDs are ahead of the server's clock.
+//! Limits how many transactions the server remembers whose IDs have timestamps ahead of its clock.
 //!
 //! When its outcome tables are full, a server discards the outcomes with the lowest timestamps and
 //! then refuses all transactions up to those timestamps. If the tables held only future timestamps,
@@ -19,9 +19,8 @@ const TOLERANCE_NANOS: u64 = 100_000_000;
 pub(super) struct FutureIds(BTreeSet<TransactionId>);
 
 impl FutureIds {
-    /// Returns `true` if the server may accept `id` at the time `now`. An ID with a future
-    /// timestamp is accepted only while the limit on such IDs has not been reached, or if it was
-    /// accepted before.
+    /// Returns `true` if the server may accept `id` at time `now`. An ID with a future timestamp is
+    /// accepted only if it was accepted before, or if the limit on such IDs has not been reached.
     pub(super) fn admit(&mut self, id: TransactionId, now: u64) -> bool {
         let present = now.saturating_add(TOLERANCE_NANOS);
         while self.0.first().is_some_and(|first| first.stamp <= present) {

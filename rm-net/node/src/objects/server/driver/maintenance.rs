@@ -1,7 +1,8 @@
-//! Work on the database as a whole: suspension, periodic checks, and operators' commands.
+//! Database maintenance: suspending access to objects, running periodic checks and executing
+//! operator commands.
 //!
-//! [`screen`](ObjectDriver::screen) sees each event before the state machine does. Everything that
-//! writes outside of a batch is deferred to [`maintain`](ObjectDriver::maintain).
+//! [`screen`](ObjectDriver::screen) sees each event before the state machine does. Any work that
+//! must write to the database outside a batch is deferred to [`maintain`](ObjectDriver::maintain).
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -21,11 +22,11 @@ use crate::objects::wire::{self, pb};
 
 const LOG_TARGET: &str = "rm_net::objects::home::driver::maintenance";
 
-/// How often the latest versions of this server's database and its peers' databases are saved. The
-/// saved versions are later used to detect an outdated database.
+/// How often this server saves the latest known version of its own database and of each peer's
+/// database. The saved versions are later used to detect an outdated database.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// An event about the database as a whole.
+/// A maintenance event, which concerns the whole database rather than one transaction.
 #[derive(Debug)]
 pub(in crate::objects::server) enum MaintenanceEvent {
     /// A second has passed.
@@ -54,10 +55,10 @@ pub(super) struct MaintenanceState {
     /// Transactions to refuse after this batch, unless the database shows that they have already
     /// committed.
     refused: Vec<(TransactionId, Responder)>,
-    /// The message for clients while the objects are suspended.
+    /// The error message returned to clients while access to the objects is suspended.
     suspension: Option<String>,
-    /// A suspension that has not been written to disk yet: its reason, and the generation of the
-    /// record that the database contradicts.
+    /// A suspension that has not been written to disk yet. Contains the reason and the generation
+    /// of the owner record that conflicts with this database.
     unsaved: Option<(String, u64)>,
     is_tick_due: bool,
     saved_at: Option<Instant>,
@@ -91,7 +92,8 @@ impl ObjectDriver {
         self.maintenance.suspension = message;
     }
 
-    /// Handles the events that the state machine must not see, and returns the others.
+    /// Filters events before they reach the state machine. Returns the event if the state machine
+    /// should process it, or `None` if it was handled here.
     pub(super) fn screen(&mut self, event: ObjectEvent) -> Option<ObjectEvent> {
         let state = &mut self.maintenance;
         let must_wait = !state.has_met_peers && self.server.version() == 0;
@@ -123,7 +125,8 @@ impl ObjectDriver {
         None
     }
 
-    /// Records the database version that the sender of `message` must have on disk.
+    /// Infers from `message` a database version that the sender must have on disk, and records that
+    /// version.
     fn witness(&mut self, from: ServerId, message: &Message) {
         let is_writable = self.broken.is_none();
         let version = match message.say {
@@ -146,8 +149,8 @@ impl ObjectDriver {
             ObjectEvent::Asked(ObjectQuery::Run(run), reply)
                 if !self.server.is_running(run.id) && !self.awaiting.contains_key(&run.id) =>
             {
-                // Withdraw the transaction, so that a delayed duplicate cannot commit after an
-                // operator has accepted the database.
+                // Abort the transaction, so that a delayed duplicate cannot commit after an
+                // operator has ended the suspension.
                 self.input(Input::Withdraw(run.id));
                 self.maintenance.refused.push((run.id, reply));
             }
@@ -157,9 +160,9 @@ impl ObjectDriver {
             ) => {
                 reply.fail(Code::Unavailable, why);
             }
-            // Drop messages from peers. A server with an outdated database would make participants
-            // abort transactions that it has forgotten. Participants resend their messages until
-            // they get an answer.
+            // Drop messages from peers. If this database is outdated, answering could make
+            // participants abort transactions that this server has no record of. Participants
+            // resend their messages until they get an answer.
             ObjectEvent::Input(Input::Message { from, message }) => {
                 if matches!(message.say, Say::Lock { .. }) {
                     self.refuse_lock(from, message, Refusal::Unavailable { why: why.into() });
@@ -280,8 +283,9 @@ impl ObjectDriver {
         }
     }
 
-    /// Accepts the current database by beginning a new generation, which overrides all records of
-    /// the previous database. Returns `true` if access to the objects was suspended.
+    /// Accepts the current database as valid. This begins a new generation, which takes precedence
+    /// over all records of the previous database. Returns `true` if access to the objects was
+    /// suspended.
     fn accept(&mut self, who: &Identity, reason: &str) -> Result<bool, (Code, String)> {
         self.check_writable()?;
         let accepted = self.log.accept();

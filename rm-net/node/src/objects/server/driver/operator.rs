@@ -1,4 +1,4 @@
-//! Operator requests that list and settle an object server's transactions.
+//! Handles operator requests to list an object server's transactions and to resolve stuck ones.
 
 use std::collections::BTreeMap;
 

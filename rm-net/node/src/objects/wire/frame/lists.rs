@@ -51,8 +51,9 @@ const MESSAGE: &[Field] = &[
     Field::new("Message.locked", 6, 1, LOCKED),
 ];
 const LOCK: &[Field] = &[Field::new("Lock.part", 1, 1, PEER_PART)];
-/// The limit for a part from another server, which is deliberately high. If a later version sends
-/// an oversized part, the participant refuses only that transaction and keeps the connection open.
+/// The step limit for a transaction part received from another server. It is deliberately high, so
+/// that an oversized part from a later release fails only its own transaction instead of closing
+/// the connection.
 const PEER_PART: &[Field] = &[Field::new("Part.steps", 1, SERVERS_MAX * STEPS_MAX, &[])];
 const LOCKED: &[Field] = &[Field::new("Locked.seen", 2, STEPS_MAX, &[])];
 

@@ -1,9 +1,9 @@
-//! Flow control: the memory that a request occupies, and the capacity of a connection.
+//! Flow control, which estimates each request's memory use and limits the total per connection.
 //!
-//! Requests are divided into three classes, called *lanes*, with separate capacities. Waiting
-//! transactions therefore never block a read, and neither kind blocks a request that ends a
-//! transaction. A request uses capacity until it is answered. Clients compute the same memory
-//! estimates (*weights*) as servers, and wait for capacity before sending.
+//! Requests are divided into three *lanes* (transactions, queries and control requests), each with
+//! its own capacity. Waiting transactions therefore never block a read, and neither of these blocks
+//! a request that ends a transaction. A request uses capacity until it is answered. Clients compute
+//! the same memory estimates (*weights*) as servers, and wait for capacity before sending.
 
 use std::sync::Arc;
 
@@ -15,10 +15,11 @@ use crate::objects::wire::{READ_BYTES_MAX, VALUE_BYTES_MAX, pb};
 
 /// The size in bytes of the unit in which request weights and connection capacities are measured.
 pub(crate) const UNIT_BYTES: usize = 1 << 10;
-/// A connection's capacity in units, equal to 64 MiB. Transactions, queries and answers to queries
-/// each have this much capacity.
+/// A connection's capacity in units of `UNIT_BYTES`, equal to 64 MiB. The limit applies separately
+/// to transactions, queries and query answers.
 pub(crate) const CAPACITY: u32 = 65_536;
-/// Maximum number of unanswered control requests, such as withdrawals and confirmations.
+/// Maximum number of unanswered control requests, such as those that abort or confirm a
+/// transaction.
 const CONTROL_MAX: u32 = 256;
 /// The memory that a step or key occupies in addition to its encoded bytes.
 const ELEMENT_BYTES: usize = 256;
@@ -27,18 +28,19 @@ pub(crate) const PAGE_BYTES: usize = 4 << 20;
 /// The approximate size of one chunk of a backup.
 const CHUNK_BYTES: usize = 2 << 20;
 
-/// A class of requests that has its own capacity.
+/// A category of requests that has its own flow-control capacity on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestLane {
     /// Transactions, which may wait for minutes.
     Transactions,
     /// Reads and operators' requests, which wait for seconds at most.
     Queries,
-    /// Withdrawals, confirmations and refusals, which wait for no other request.
+    /// Requests that abort or confirm a transaction, and refusals. These never wait for another
+    /// request.
     Control,
 }
 
-/// The free capacity of each lane of one connection.
+/// One semaphore per request category, tracking the free capacity of a connection.
 #[derive(Debug)]
 pub(crate) struct RequestLanes([Arc<Semaphore>; 3]);
 
@@ -99,7 +101,7 @@ impl RequestWeight {
     }
 }
 
-/// Returns the estimated memory, in units, that a message between servers occupies.
+/// Returns the estimated memory use of a server-to-server message, in units of `UNIT_BYTES`.
 pub(crate) fn of_message(message: &pb::Message) -> u32 {
     let elements = match &message.say {
         Some(pb::message::Say::Lock(lock)) => lock.part.as_ref().map_or(0, |part| part.steps.len()),
