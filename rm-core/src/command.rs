@@ -1,8 +1,8 @@
 //! Operator commands. They are sent outside the session's message sequence, run one at a time, and
 //! are logged with the operator's name and reason.
 //!
-//! A command affects other users, so it includes the operator's name and a reason. A command
-//! without a reason is refused. This module does not decide who may issue commands.
+//! A command affects other users, so a command without a reason is refused. This module does not
+//! decide who may issue commands.
 //!
 //! * **Release.** Revokes the loans of one resource even though they are in use. A *cooperative*
 //!   release notifies the holders and waits for them to return the credit, which preserves mutual
@@ -43,7 +43,8 @@ pub struct Command {
 pub enum Action {
     /// Hand over all resources and exit.
     Drain {
-        /// The name of the node to drain. Any other node answers with that node's address.
+        /// The name of the node to drain. If another node receives the command, it replies with the
+        /// named node's address.
         node: String,
         /// How long to wait for holders to release their locks.
         within: Duration,
@@ -105,12 +106,12 @@ pub enum Outcome {
         loans: Vec<Released>,
         /// The number of loans omitted from the list.
         omitted: u32,
-        /// The number of guards in the server's own process, which are not revoked.
+        /// The number of guards held by the server's own process. These guards are not revoked.
         own_holds: u32,
     },
 }
 
-/// The outcome of a release for one loan.
+/// The result of a forced release for one loan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::exhaustive_structs,

@@ -1,4 +1,4 @@
-//! A fixture for the examples of lock types, which provides an in-process node without a network.
+//! A test fixture for documentation examples: an in-process node without a network.
 
 use core::future::Future;
 use core::task::{Context, Poll, Waker};

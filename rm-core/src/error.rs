@@ -48,7 +48,8 @@ pub enum Denied {
         /// The rule that forbids the request.
         blockers: Blockers,
     },
-    /// The request exceeds the resource's capital or one of the creditor's limits.
+    /// The request exceeds the resource's capital (its total credit) or one of the creditor's
+    /// limits.
     #[error("refused: the request exceeds the resource's capital or a limit")]
     Refused,
     /// The creditor does not know the resource type or disagrees about its capital.
@@ -69,8 +70,8 @@ pub enum LostReason {
     /// The lease of the session with the creditor expired.
     #[error("the lease ran out")]
     LeaseExpired,
-    /// The view changed, and the new root did not confirm the hold because it had already reclaimed
-    /// the credit.
+    /// The resource moved to a new root, which had already reclaimed the credit and therefore did
+    /// not confirm the hold.
     #[error("the resource's new server had already reclaimed it")]
     NotConfirmed,
     /// Another request was waiting, and the holder did not yield within the time that it had
@@ -123,7 +124,7 @@ impl LostReason {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum PeerMisbehaved {
-    /// A grant brought the total credit above the capital.
+    /// A grant would have given the debtor more than the capital (the resource's total credit).
     #[error("granted more than the capital")]
     GrantAboveCapital,
     /// A claim was confirmed with a loan ID that is not higher than the previous ID.

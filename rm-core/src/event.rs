@@ -1,4 +1,4 @@
-//! An owner's inputs represented as data, for logging, replay, fuzzing and state exploration.
+//! The inputs to an owner, represented as data for logging, replay, fuzzing and state exploration.
 
 use std::sync::Arc;
 
@@ -82,8 +82,8 @@ pub enum Event<T: ResourceType> {
         /// The message.
         message: Message<T::Credit, T::Level>,
     },
-    /// The deadline of an orphaned loan, which has lost its creditor and can no longer be renewed,
-    /// has passed.
+    /// The deadline of an orphaned loan has passed. Such a loan has lost its creditor and can no
+    /// longer be renewed.
     OrphanLost {
         /// The reason why its holds are lost.
         why: LostReason,
@@ -131,8 +131,8 @@ pub enum Event<T: ResourceType> {
         /// The epoch of the view.
         epoch: u32,
     },
-    /// A holder of the entire capital writes the value attached to the resource. The event has no
-    /// effect if the holder is not allowed to write.
+    /// A holder of the resource's entire credit writes the value attached to the resource. The
+    /// event has no effect if the holder is not allowed to write.
     WriteValue {
         /// The hold.
         token: Token,
@@ -142,7 +142,7 @@ pub enum Event<T: ResourceType> {
     /// The owner starts a graceful shutdown. It grants no new requests and waits for outstanding
     /// credit.
     WindUp {
-        /// The position of the shutdown in the global request order. Its class is `New`.
+        /// The position of the shutdown in the global request order. Its priority class is `New`.
         order: Order,
     },
 }

@@ -131,8 +131,7 @@ pub struct FakeNetwork<N> {
 #[derive(Debug, Default)]
 struct Mail<N> {
     sessions: u64,
-    /// Maps each peer ID to the destination node and to the ID under which that node knows the
-    /// sender.
+    /// Maps each peer ID to the destination node and to that node's peer ID for the sender.
     addresses: BTreeMap<PeerId, (N, PeerId)>,
     parties: BTreeMap<PeerId, Incarnation>,
     /// The messages in flight. Empty queues are removed.
@@ -153,8 +152,8 @@ pub struct MailCounts {
 }
 
 impl<N: Copy> FakeNetwork<N> {
-    /// Opens a session. Returns the ID under which the debtor knows the creditor, and the ID under
-    /// which the creditor knows the debtor.
+    /// Opens a session. Returns two peer IDs: the debtor's ID for the creditor, and the creditor's
+    /// ID for the debtor.
     pub fn connect(&self, debtor: N, creditor: N) -> (PeerId, PeerId) {
         let mut mail = self.mail.lock();
         mail.sessions += 1;

@@ -5,19 +5,19 @@
 //! hold began, credit moved from the first hold's owner to the second hold's owner and carried the
 //! clock with it. The later hold therefore has the larger token.
 //!
-//! A token is `epoch << 32 | counter`, and the clock value is always even. A hold that conflicts
-//! with other holds of its own mode takes the next odd number and advances the clock past it.
-//! Neither the next writer nor the next reader can then share its token. Any other hold uses the
-//! current clock value.
+//! A token is `epoch << 32 | counter`, and the clock value is always even. An exclusive hold (one
+//! that conflicts with other holds of the same mode) takes the next odd number and advances the
+//! clock past it. Neither the next writer nor the next reader can then share its token. Any other
+//! hold uses the current clock value.
 //!
 //! Each clock has a *limit*, above which it issues no tokens. When a creditor reclaims the loan of
-//! a dead debtor, it advances its own clock past the limit that it gave that debtor. It thereby
-//! passes every token that the debtor may have issued.
+//! a dead debtor, it advances its own clock past that debtor's limit. Later tokens are therefore
+//! larger than any token that the debtor may have issued.
 
 /// The number of exclusive holds that a new loan allows before the debtor must request a higher
 /// limit.
 pub const ROOM_MIN: u64 = 1 << 12;
-/// Maximum number of exclusive holds that a single increase of the limit allows.
+/// Maximum number of exclusive holds that one increase of the fencing limit can allow.
 pub const ROOM_MAX: u64 = 1 << 24;
 
 /// A fencing clock and its limit.
@@ -63,8 +63,8 @@ impl FenceClock {
         }
     }
 
-    /// Returns the current clock value, which is the token of a hold that does not advance the
-    /// clock.
+    /// Returns the current clock value. Holds that do not advance the clock use this value as their
+    /// token.
     #[must_use]
     pub const fn now(&self) -> u64 {
         self.now
@@ -95,8 +95,9 @@ impl FenceClock {
         self.asked
     }
 
-    /// Returns the clock value at which the owner must step in before more tokens are issued,
-    /// because the token range is low or exhausted. Leaves a margin of one spare token.
+    /// Returns the clock value at which the token range becomes low or exhausted. From this value
+    /// on, tokens must not be issued without involving the owner. Leaves a margin of one spare
+    /// token.
     pub(crate) const fn quiet_end(&self) -> u64 {
         // One token may be skipped if it is unknown whether that token was used.
         let room = self.limit.saturating_sub(3);

@@ -65,9 +65,9 @@ pub enum Class {
 
 /// The position of a request in the global order of all requests. Smaller values go first.
 ///
-/// A request keeps its order for its whole lifetime, and every message sent on its behalf carries
-/// that order. All nodes therefore order requests in the same way. Safety never depends on the
-/// order, and an old order may arrive late at any node.
+/// A request keeps its `Order` for its whole lifetime, and every message sent on its behalf carries
+/// that value. All nodes therefore sort requests in the same way. Safety never depends on the
+/// order, and an old request may arrive late at any node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(
     clippy::exhaustive_structs,
@@ -152,8 +152,8 @@ pub struct Version(pub u64);
 /// the same node.
 ///
 /// Group members on one node share a single hold, which is the smallest hold that covers all their
-/// requests. Across nodes the ID is only a label, because credit that is held on one node cannot
-/// also be on another.
+/// requests. Across nodes the ID is only a label, because the same credit cannot be held on two
+/// nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupId(pub u64);
 
@@ -257,7 +257,7 @@ pub struct Note {
     rare: Option<Box<NoteExtras>>,
 }
 
-/// The rarely used fields of a note.
+/// The rarely used fields of a `Note`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct NoteExtras {
     /// The request's distributed tracing context.
@@ -275,14 +275,14 @@ impl NoteExtras {
 }
 
 impl Note {
-    /// Creates a note. Strings longer than [`NOTE_BYTES_MAX`] bytes are truncated at a character
-    /// boundary.
+    /// Creates a request description. Strings longer than [`NOTE_BYTES_MAX`] bytes are truncated at
+    /// a character boundary.
     #[must_use]
     pub fn new(mode: &str, label: &str, node: &str) -> Arc<Self> {
         Self::with_trace(mode, label, node, None)
     }
 
-    /// Creates a note like [`new`](Self::new), with a distributed tracing context.
+    /// Creates a request description like [`new`](Self::new), with a distributed tracing context.
     #[must_use]
     pub fn with_trace(
         mode: &str,
@@ -298,8 +298,8 @@ impl Note {
         })
     }
 
-    /// Creates a note from owned strings and an optional tracing context, without copying the
-    /// strings.
+    /// Creates a request description from owned strings and an optional tracing context, without
+    /// copying the strings.
     #[must_use]
     pub fn of(mode: String, label: String, node: String, trace: Option<TraceContext>) -> Arc<Self> {
         let shortened = |mut text: String| {

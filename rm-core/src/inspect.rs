@@ -1,4 +1,4 @@
-//! Queries with which operators and tools inspect a node. Queries are read-only, have bounded
+//! Queries that operators and tools use to inspect a node. Queries are read-only, have bounded
 //! answers, and are sent outside the session's message sequence.
 
 use core::time::Duration;
@@ -157,14 +157,14 @@ pub struct Entry {
     /// For a holder, the number of guards that share the hold. This is 0 if the number is unknown
     /// or the entry is not a holder.
     pub guards: u32,
-    /// The debtor through which the answering node learned of this entry. Empty if that debtor is
-    /// `node` itself.
+    /// The name of the debtor that reported this entry to the answering node. Empty if that debtor
+    /// is `node` itself.
     pub via: String,
-    /// For a waiting request, up to [`EDGES_MAX`] older requests that it waits behind. Omits those
-    /// that other entries already imply.
+    /// For a waiting request, up to [`EDGES_MAX`] older requests that block it. Indirect blockers
+    /// are omitted if other entries already imply them.
     pub behind: Vec<Order>,
-    /// For a holder or a debtor, up to [`EDGES_MAX`] requests on whose behalf it was asked to give
-    /// up credit, oldest first.
+    /// For a holder or a debtor, up to [`EDGES_MAX`] requests that have asked for its credit,
+    /// oldest first.
     pub wanted_by: Vec<Order>,
     /// For a disconnected debtor, the time until its lease expires and its credit is reclaimed.
     pub lease_left: Option<Duration>,
@@ -244,8 +244,8 @@ pub struct HotResource {
     pub grants: u64,
     /// The number of recalls sent since the resource entered the sketch.
     pub recalls: u64,
-    /// An upper bound on the grants and recalls before the resource entered the sketch. It is the
-    /// count of the entry that this resource replaced.
+    /// An upper bound on the number of grants and recalls before the resource entered the sketch.
+    /// It equals the count of the sketch entry that this resource replaced.
     pub uncertain: u64,
 }
 
@@ -264,8 +264,8 @@ pub struct LongWait {
     pub key: ResourceKey,
     /// The name of the node that created the request, as stated by the request.
     pub node: String,
-    /// The debtor of the answering node that forwarded the request. Empty if that debtor is `node`
-    /// itself.
+    /// The name of the debtor that forwarded the request to the answering node. Empty if that
+    /// debtor is `node` itself.
     pub via: String,
     /// The requested mode, such as `write`.
     pub mode: String,
@@ -381,8 +381,8 @@ pub struct MembersView {
     pub good_for: Option<Duration>,
     /// The state of the node's connection to the cluster coordinator.
     pub coordinator: CoordinatorView,
-    /// How much longer loans that this node does not know about may remain in use. Zero if there
-    /// can be no such loans.
+    /// How much longer clients may keep using loans that this node does not know about. Zero if
+    /// there can be no such loans.
     pub grace: Duration,
     /// For a relay, the comma-separated addresses of its creditor. Empty for other nodes.
     pub creditor: String,

@@ -7,7 +7,7 @@
 //! not connected yet.
 //!
 //! **Invariant.** In a [consistent](Opening::is_sound) starting state, the loans are disjoint parts
-//! of the capital, and all remaining credit is free.
+//! of the capital (the resource's total credit), and all remaining credit is free.
 //!
 //! [`Owner::activate`]: crate::owner::Owner::activate
 //! [`Owner::ledger`]: crate::owner::Owner::ledger
@@ -125,8 +125,8 @@ pub struct Opening<C> {
     pub value: Option<Arc<Value>>,
     /// The current compatibility class of the resource, if known.
     pub colour: Option<CompatibilityClass>,
-    /// The requests that were waiting at the previous root. Each keeps its place ahead of newer
-    /// requests until the requesting node sends a message, but for at most one second.
+    /// The requests that were waiting at the previous root. Each keeps its position ahead of newer
+    /// requests until the requesting node contacts the new root, or for at most one second.
     pub waiting: Vec<Order>,
 }
 
@@ -162,9 +162,9 @@ impl<C: Credit> Opening<C> {
         }
     }
 
-    /// Creates the starting state to use when the ledger is lost. It assumes that the entire
-    /// capital is on loan to `peer`, which represents the unknown debtors until all their leases
-    /// have expired.
+    /// Creates the starting state to use when the ledger is lost. It assumes that `capital`, the
+    /// resource's total credit, is on loan to `peer`. That peer represents the unknown debtors
+    /// until all their leases have expired.
     #[must_use]
     pub fn unknown(peer: PeerId, capital: C) -> Self {
         let id = LoanId::default();
@@ -203,8 +203,8 @@ impl<C: Credit> Opening<C> {
     }
 
     /// Returns `true` if an owner can start from this state. The loans must be non-empty, disjoint
-    /// parts of `capital` with distinct peer IDs, and the list of waiting requests must be within
-    /// its limit.
+    /// parts of `capital` (the total credit) with distinct peer IDs. The list of waiting requests
+    /// must also be within its limit.
     ///
     /// A ledger comes from another node, so check it before use and treat it as lost if the check
     /// fails.

@@ -1,14 +1,15 @@
 //! The messages exchanged between the owners of one resource, as plain data.
 //!
-//! The protocol has two *registers*, in which each message overwrites the previous one, and two
-//! *deltas*, which transfer credit. The registers are [`Message::Want`], which a debtor sets at its
-//! creditor, and the recall register, which a creditor sets at its debtor. The deltas are
-//! [`Message::Grant`] and [`Message::Return`]. A session delivers messages in order and exactly
-//! once. Registers hold absolute amounts, so resending one is harmless and a late one is simply
-//! evaluated against the current state.
+//! The protocol has two kinds of core messages. *Registers* set state at the peer, and each one
+//! overwrites the previous one: a debtor sends [`Message::Want`] to request credit, and a creditor
+//! sends a recall to get credit back. *Deltas* transfer credit: [`Message::Grant`] and
+//! [`Message::Return`]. A session delivers messages in order and exactly once. Registers contain
+//! absolute amounts, so resending one is harmless and a late one is simply evaluated against the
+//! current state.
 //!
-//! Messages are generic over the credit type and the level type. On the wire both are
-//! [`Opaque`](crate::credit::Opaque), and [`Message::try_map`] converts between the two forms.
+//! Messages are generic over the credit type and the level type (the type of requested amounts). On
+//! the wire both are [`Opaque`](crate::credit::Opaque), and [`Message::try_map`] converts between
+//! the two forms.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -41,8 +42,8 @@ pub enum Message<C, L = C> {
         /// The loan to which the limit applies.
         loan: LoanId,
     },
-    /// Debtor to creditor: credit recalled for a `try` request cannot be returned, because of a
-    /// holder or an older waiting request.
+    /// Debtor to creditor: reports that credit recalled for a `try` request cannot be returned,
+    /// because a holder or an older waiting request needs it.
     Busy {
         /// The request for which the credit was recalled.
         order: Order,
@@ -122,17 +123,17 @@ pub enum Message<C, L = C> {
     Want(Want<L>),
 }
 
-/// A debtor's request to increase its loan so that it covers `level`. Replaces any earlier want
-/// with the same order.
+/// A debtor's request to increase its loan to the amount `level`. It replaces any earlier `Want`
+/// with the same `order`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_structs,
     reason = "the wire format encodes every field"
 )]
 pub struct Want<L> {
-    /// The request on whose behalf the want is sent.
+    /// The ordering key of the request that needs the credit.
     pub order: Order,
-    /// The version of the want.
+    /// The version of this want. Each want sent for the same request has a new version.
     pub version: Version,
     /// The total amount that the loan must cover. Because it is a total and not an increment, it
     /// stays correct even if returned credit is still in flight.
@@ -156,7 +157,8 @@ pub struct Grant<C> {
     pub loan: LoanId,
     /// The request for which the credit is granted.
     pub order: Order,
-    /// The version of the debtor's want that this grant satisfies. A newer version remains pending.
+    /// The version of the debtor's `Want` that this grant satisfies. If the debtor has since sent a
+    /// newer version, that one remains pending.
     pub version: Version,
     /// The credit that is granted.
     pub delta: C,
@@ -172,7 +174,7 @@ pub struct Grant<C> {
     pub colour: Option<CompatibilityClass>,
 }
 
-/// A debtor's request that the root of a new view take over a loan from the previous root.
+/// A debtor's request to the new root, asking it to take over a loan from the previous root.
 ///
 /// The claim overrides whatever the ledger records about that debtor. After the claim, the debtor
 /// resends its pending requests for credit.
@@ -248,8 +250,8 @@ pub struct Step<C> {
     pub keep: C,
     /// Whether the request fails instead of waiting for holders or older requests.
     pub try_only: bool,
-    /// Whether the request needs all available credit. If so, the debtor collects the credit and
-    /// returns it in one message.
+    /// Whether the request needs all available credit. If so, the debtor waits until all the
+    /// recalled credit is free, and returns it in one message.
     pub whole: bool,
     /// A human-readable description of the request.
     pub note: Option<Arc<Note>>,
@@ -287,8 +289,8 @@ pub enum BlockerKind {
     Older,
     /// A peer that was asked to yield and has not answered.
     Silent,
-    /// An access rule of a creditor. The note contains the rule (`label`), the forbidden action
-    /// (`mode`) and the caller's identity (`node`).
+    /// An access rule of a creditor. The blocker's `note` contains the rule (in `label`), the
+    /// forbidden action (in `mode`) and the caller's identity (in `node`).
     Rule,
 }
 
@@ -304,7 +306,7 @@ pub enum Refusal {
     Deadlock,
     /// An access rule of the creditor, or of an upstream creditor, forbids the request.
     NotAllowed,
-    /// The request exceeds the capital or a limit.
+    /// The request exceeds the capital (the resource's total credit) or a limit.
     Refused,
     /// The creditor is shutting down and no longer lends.
     ShuttingDown,

@@ -86,7 +86,7 @@ pub enum Decision {
     ReturnedUnasked,
     /// A recall arrived for credit that this node has.
     Recalled,
-    /// A recall found all credit idle: none was held, lent to other nodes or waited for.
+    /// A recall found all credit idle: it was not held or lent, and no request was waiting for it.
     RecalledIdle,
     /// A recall found all credit idle and not reused since the previous recall, so caching it had
     /// no benefit.

@@ -103,7 +103,7 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     fn capital(&self, key: &ResourceKey) -> Self::Credit;
 
     /// Returns the credit that a root may lend when it enters `epoch`. The default is the entire
-    /// capital.
+    /// capital (the resource's total credit).
     ///
     /// Two incarnations of a root must never lend the same [consumable](Lending::UsedUp) credit, so
     /// a consumable type must give each epoch its own part of the capital. For other types, every
@@ -134,14 +134,14 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         None
     }
 
-    /// Returns the part of the capital that a holder needs in order to write the resource's
-    /// [value](crate::value). The default is the entire capital.
+    /// Returns the part of the capital (the resource's total credit) that a holder needs in order
+    /// to write the resource's [value](crate::value). The default is the entire capital.
     ///
-    /// Reading the value requires holding some of the returned credit, and writing it requires
-    /// holding all of that credit. Override this method if writers can coexist with readers that
-    /// ignore the value, as in a six-mode lock. Return the part that makes writers conflict with
-    /// the readers that do use the value. The part must consist of whole components of the capital,
-    /// as for [`coloured`](Self::coloured).
+    /// To read the value, a holder needs some of this part. To write the value, it needs all of
+    /// this part. Override this method if writers can coexist with readers that ignore the value,
+    /// as in a six-mode lock. Return the part that makes writers conflict with the readers that do
+    /// use the value. The part must consist of whole components of the capital, as for
+    /// [`coloured`](Self::coloured).
     fn written_with(capital: &Self::Credit) -> Self::Credit {
         capital.clone()
     }
@@ -156,7 +156,7 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         held.conflicts(held, capital)
     }
 
-    /// Returns `true` if `loan` is large enough to have served a hold that advances the fencing
+    /// Returns `true` if a debtor with `loan` could have granted a hold that advances the fencing
     /// counter (see [`ticks`](Self::ticks)).
     ///
     /// Returning `true` is always safe. The default is `true` for any non-empty loan.
@@ -165,8 +165,8 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         !loan.is_empty()
     }
 
-    /// Returns the request level, such as that of a read lock, at which any number of holders on
-    /// one node can share a single hold. The default is `None`.
+    /// Returns the level (requested amount) of a shared hold, such as a read lock. Any number of
+    /// holders on one node can share a single hold of this level. The default is `None`.
     ///
     /// Requests for this level that [opt in](crate::runtime::Ask::fast_path) take a lock-free fast
     /// path while the credit is cached and no request is waiting. Holds of this level must not
@@ -176,8 +176,9 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         None
     }
 
-    /// Returns the level of an exclusive hold, which covers the entire capital. The default is
-    /// `None`. The result is used only if [`shared`](Self::shared) also returns a level.
+    /// Returns the level (requested amount) of an exclusive hold, which covers all of the
+    /// resource's credit. The default is `None`. The result is used only if
+    /// [`shared`](Self::shared) also returns a level.
     ///
     /// As with [`shared`](Self::shared), requests for this level can opt in to the fast path.
     fn sole(capital: &Self::Credit) -> Option<Self::Level> {
@@ -185,8 +186,8 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         None
     }
 
-    /// Returns the part of the capital that is subject to compatibility classes. The default is
-    /// empty.
+    /// Returns the part of the capital (the resource's total credit) that is subject to
+    /// compatibility classes. The default is empty.
     ///
     /// Requests in the same class share this credit like any other credit. Requests in different
     /// classes exclude each other, however little they need. All of this credit is in one class at
@@ -230,8 +231,8 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         Access::Exclusive
     }
 
-    /// Returns the human-readable name of the mode, such as `read`, that corresponds to the level
-    /// `ask`. The default is the name of the type.
+    /// Returns the human-readable name of the mode, such as `read`, that corresponds to the
+    /// requested amount `ask`. The default is the name of the type.
     fn mode_name(ask: &Self::Level, capital: &Self::Credit) -> &'static str {
         let _ = (ask, capital);
         Self::NAME

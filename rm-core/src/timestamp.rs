@@ -1,15 +1,15 @@
 //! A hybrid logical clock, which determines the age of requests.
 //!
 //! A new timestamp is later than every timestamp that its node has seen, and every packet carries
-//! its sender's highest timestamp. A node with a slow clock therefore neither always wins nor
-//! starves. Safety never depends on timestamps.
+//! its sender's highest timestamp. Requests from a node with a slow clock therefore do not always
+//! win, and they do not starve either. Safety never depends on timestamps.
 //!
 //! If another node's clock is ahead, local timestamps run ahead of the local clock by the same
 //! offset, called the *lead*. Timestamps still advance at the rate of the local clock, so the
-//! difference between two timestamps reflects the elapsed time. Request priorities are measured by
-//! that difference. Waiting times are not, because an increase in the lead makes earlier requests
-//! look older than they are. The lead shrinks slowly, so it disappears once the clock that caused
-//! it has been corrected.
+//! difference between two timestamps reflects the elapsed time. Request priorities rely on that
+//! difference. It is not used to measure waiting times, because an increase in the lead makes
+//! earlier requests look older than they are. The lead shrinks slowly, so it disappears once the
+//! clock that caused it has been corrected.
 
 use core::time::Duration;
 

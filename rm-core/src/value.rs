@@ -1,9 +1,9 @@
 //! A resource's value, which is a small byte string that travels with its credit.
 //!
-//! By default, a holder of *all* credit of a resource may write its value, and every holder can
-//! read it without sending a message. The value accompanies every grant, and the first return after
-//! a write. Each write is therefore visible to every hold that begins after the writer's hold has
-//! ended.
+//! By default, writing a resource's value requires holding *all* of its credit. Every holder can
+//! read the value without sending a message. The value is sent with every grant, and with the first
+//! return after a write. Each write is therefore visible to every hold that begins after the
+//! writer's hold has ended.
 //!
 //! A value records whether it is current. If a node that may have written the value fails, the last
 //! value known to other nodes is marked as *possibly stale*. It can still be read. The next write

@@ -4,7 +4,7 @@
 //! coordinator. From the view, every node independently computes the same root for a resource. The
 //! root is the member with the largest hash of its own name and the resource's name (rendezvous
 //! hashing, Thaler and Ravishankar 1998). A joining member therefore takes over only the resources
-//! for which it has the largest hash, and only the resources of a leaving member move. A member
+//! for which it has the largest hash. When a member leaves, only its own resources move. A member
 //! that restarts under the same name gets its resources back.
 //!
 //! # Invariants
@@ -31,7 +31,7 @@ pub const WEIGHT_MAX: u32 = 16;
 /// Maximum length of a member's address, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 255;
 
-/// The ID of a cluster member as a creditor, which is specific to one registration of that member.
+/// Identifies one registration of a cluster member, in its role as a creditor.
 ///
 /// A node that registers again starts with new ledgers and has a different ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -113,7 +113,7 @@ pub struct View {
     members: Vec<Member>,
 }
 
-/// The identity of the first view in an unbroken sequence of views.
+/// Identifies an unbroken sequence of views by its first view.
 ///
 /// The origin tells a cluster apart from one that was founded under the same name after the
 /// coordinator lost its data. Only the coordinator stores it; it is not sent to clients.

@@ -9,9 +9,9 @@ use crate::id::{ResourceKey, TypeId};
     reason = "resource types choose one of the two, and access rules depend on the choice"
 )]
 pub enum Access {
-    /// Shared access, such as a read. Does not exclude other requests for the same access.
+    /// Shared access, such as a read. Several requests can have shared access at the same time.
     Share,
-    /// Exclusive access, such as a write. Excludes other requests for the same access.
+    /// Exclusive access, such as a write. Requests for exclusive access conflict with each other.
     Exclusive,
 }
 
@@ -74,7 +74,7 @@ impl From<Access> for Action {
     }
 }
 
-/// The object of an action: the node itself, or one resource.
+/// The target of an action: the node itself, or one resource.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::exhaustive_enums, reason = "there are no other targets")]
 pub enum Target<'a> {

@@ -1,8 +1,9 @@
 //! The list of a root's borrowers, which is persisted so that it survives a restart of the root.
 //!
-//! A root that starts without ledgers must assume that all credit is lent to unknown debtors until
-//! the leases from its previous incarnation expire. With a complete list of possible borrowers, the
-//! root can stop waiting as soon as each of them has claimed its loans.
+//! A root that starts without ledgers (records of its loans) must assume that all credit is lent to
+//! unknown debtors. It normally waits until all leases from before the restart have expired. With a
+//! complete list of possible borrowers, the root can stop waiting as soon as each of them has
+//! claimed its loans.
 //!
 //! The list contains process incarnations, not locks, so it changes only when a session begins or
 //! ends. When a session ends, its incarnation is removed from the list, unless it may still have

@@ -1,10 +1,11 @@
 //! A member's history of views, which determines the state of resources that have no ledger.
 //!
-//! At any time, most resources of a cluster have no ledger, because nothing is lent and their root
-//! has evicted them. A missing ledger must therefore usually mean that the root has all the credit.
-//! That conclusion is valid if this member has been the root continuously since it last knew the
-//! outstanding loans. When a resource moves, the new root can draw the same conclusion from the
-//! previous root's report, which lists the views in which that root was active ([`ReportedPast`]).
+//! At any time, most resources of a cluster have no ledger (record of loans), because nothing is
+//! lent and their root has evicted them from memory. A missing ledger must therefore usually mean
+//! that the root has all the credit. That conclusion is valid if this member has been the root
+//! continuously since it last knew the outstanding loans. When a resource moves, the new root can
+//! draw the same conclusion from the previous root's report, which lists the views in which that
+//! root was active ([`ReportedPast`]).
 //!
 //! # Invariants
 //!
@@ -38,7 +39,7 @@ pub const PAST_MAX: usize = 8;
 /// have been lost. A duration of zero would mean that no value was lost.
 const DOUBT: Duration = Duration::from_nanos(1);
 
-/// This member's root status for a resource.
+/// Whether this member is the root of a resource and, if so, whether it is ready to lend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RootStatus {
     /// Another member is the root.
@@ -69,7 +70,8 @@ struct Past {
     activation: Option<Arc<Activation>>,
 }
 
-/// What this member knew when it became active for the resources that it gained in a view.
+/// The information that this member had when it started to serve the resources that a view newly
+/// assigned to it.
 #[derive(Clone, Debug)]
 struct Activation {
     view: Arc<View>,
@@ -88,7 +90,7 @@ struct Activation {
 #[derive(Clone, Debug)]
 struct MemberHistory {
     by: RootId,
-    /// The views that the member adopted. Each view in which the member was active is paired with
+    /// The views that the member adopted. If the member was active in a view, the entry also gives
     /// the state to assume for resources that have no ledger.
     past: Vec<(Arc<View>, Option<MissingLedger>)>,
     /// The resource types whose values may have been lost. For these types, a `Free` entry in
@@ -149,8 +151,8 @@ impl History {
         self.past.push(Past { view, activation });
     }
 
-    /// Returns the known state of resources without a ledger, if this member was the only root in
-    /// the last view that had a root and was active in that view.
+    /// Returns the known state of resources without a ledger. Returns `None` unless this member was
+    /// the only root, and was active, in the most recent view that had any root.
     pub(crate) fn as_only_root(&self, now: Time) -> Option<MissingValues> {
         let last = self.past.iter().rfind(|it| roots(&it.view).count() > 0)?;
         let activation = last.activation.as_ref()?;
@@ -217,8 +219,8 @@ impl History {
         present.activation = Some(Arc::new(activation));
     }
 
-    /// Records that all loans that were unreported at the activation of view `epoch` have ended.
-    /// Returns the pseudo debtor that represented them.
+    /// Stops waiting for the loans that no report covered when view `epoch` was activated, because
+    /// those loans have ended. Returns the pseudo debtor (placeholder) that represented them.
     pub(crate) fn end_lost(&mut self, now: Time, epoch: u32) -> Option<PeerId> {
         let mut past = self.past.iter_mut();
         let past = past.find(|past| past.view.epoch() == epoch)?;
@@ -230,8 +232,8 @@ impl History {
         Some(peer)
     }
 
-    /// Returns `true` while loans that were unreported at the activation of view `epoch` may still
-    /// be valid.
+    /// Returns `true` if view `epoch` was activated with loans that no report covered, and those
+    /// loans may still be valid.
     pub(crate) fn has_lost(&self, now: Time, epoch: u32) -> bool {
         let past = self.past.iter().find(|past| past.view.epoch() == epoch);
         let activation = past.and_then(|past| past.activation.as_ref());
@@ -249,9 +251,8 @@ impl History {
         })
     }
 
-    /// Returns the member that has left since the previous view, provided that only this member's
-    /// state is unknown. Every other member of the previous view must have been active in that view
-    /// and must have reported.
+    /// Returns the one member that has left since the previous view. Returns `None` unless every
+    /// other member of the previous view was active in that view and has sent its report.
     pub(crate) fn only_gone(&self, others: &[(RootId, Time, Vec<ReportedPast>)]) -> Option<RootId> {
         let present = self.view()?;
         let own = self
@@ -297,7 +298,8 @@ impl History {
         let mut is_mine = false;
         for past in self.past.iter().rev().take_while(mine) {
             is_mine = true;
-            // The ledger was opened by the oldest activation since this member became the root.
+            // Use the first activation since this member became the root, because that activation
+            // opened the ledger.
             opened = past.activation.as_ref().or(opened);
         }
         match opened {
@@ -310,9 +312,9 @@ impl History {
         }
     }
 
-    /// Returns the history to report to other members: the views in which this member was active,
-    /// and how long loans that no ledger records may remain valid. `doubted` lists the resource
-    /// types that may have lost a value.
+    /// Returns the history to report to other members. It lists the views in which this member was
+    /// active, and how long unrecorded loans may remain valid. `doubted` lists the resource types
+    /// that may have lost a value.
     pub(crate) fn reported(&self, now: Time, doubted: &BTreeSet<TypeId>) -> Vec<ReportedPast> {
         let reported = self.past.iter().map(|past| {
             let activation = past.activation.as_ref();
@@ -326,8 +328,8 @@ impl History {
         reported.collect()
     }
 
-    /// Returns how long loans that no ledger records may remain valid, in real time. Returns the
-    /// lease duration if this member is not yet active.
+    /// Returns how long unrecorded loans (those in no ledger) may remain valid, in real time.
+    /// Returns the lease duration if this member is not yet active.
     pub(crate) fn grace(&self, now: Time) -> Duration {
         self.past.last().map_or(Duration::ZERO, |past| {
             let opened = past.activation.as_ref();
@@ -376,7 +378,8 @@ impl Activation {
         told.any(is_doubt) || (self.may_be_lost && is_doubt(self.lost))
     }
 
-    /// Returns how long loans that no ledger records may remain valid, in real time, rounded up.
+    /// Returns how long unrecorded loans (those in no ledger) may remain valid, in real time,
+    /// rounded up.
     fn remaining(&self, now: Time) -> Duration {
         let told = self.told.iter().flat_map(|told| &told.past);
         let told = told.filter_map(|(_, absent)| *absent);
@@ -452,7 +455,7 @@ impl MemberHistory {
     }
 }
 
-/// The point since which the members' reports cover every resource.
+/// The kind of view from which the members' reports give a complete history of every resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Since {
     /// The first view of the cluster, before which nothing was lent.
@@ -461,12 +464,13 @@ enum Since {
     Opened,
 }
 
-/// Returns the view since which the reports together cover every resource that was lent. Returns
-/// `None` if there may be a resource that no report covers.
+/// Finds a view from which the members' reports together cover every resource that was lent.
+/// Returns `None` if some resource may not be covered by any report.
 ///
-/// A view qualifies if all its members have reported, and so have the members of every later view
-/// that any member adopted. A view that no member adopted was never active, because activation
-/// requires all its members to adopt it, and those include the members of the first view.
+/// A view qualifies if reports have arrived from all its members, and from the members of every
+/// later view that was adopted. A view that no reporting member adopted can be ignored. It was
+/// never active, because activation requires all its members to adopt it, and those include the
+/// members of the first view.
 fn known_since(told: &[MemberHistory], present: &View) -> Option<Since> {
     if present.is_founding() {
         return Some(Since::Founding);

@@ -1,4 +1,5 @@
-//! The lender, which is a member's role as a root across view changes.
+//! The lender: the part of a cluster member that acts as a root and hands resources over when the
+//! view changes.
 //!
 //! The lender drives a [`Domain`] with the role [`Root`](crate::runtime::Role::Root) that has no
 //! local holds. The member's own process borrows from the lender like any other debtor, so its
@@ -6,18 +7,18 @@
 //!
 //! # Steps of a view change
 //!
-//! 1. **Adopt.** Resources that moved to another member stop immediately. Their ledgers become
-//!    *copies*, in which each debtor's lease expiry is frozen. Resources that stay continue, with
-//!    numbers above those of all older views. Resources that moved here are *recovering*: claims
-//!    and requests are recorded, but nothing is confirmed or granted.
+//! 1. **Adopt.** The lender immediately stops serving resources that moved to another member. Their
+//!    ledgers become *copies*, in which each debtor's lease expiry is frozen. Resources that stay
+//!    are still served, with numbers above those of all older views. Resources that moved here are
+//!    *recovering*: claims and requests are recorded, but nothing is confirmed or granted.
 //! 2. **Report.** This member sends every other member a report. The report confirms that the view
 //!    was adopted, lists the views in which this member was active, and contains the copies for
 //!    which the receiver is now the root.
 //! 3. **Activate.** This step starts when all other members have reported and this member's own
 //!    membership is valid. From then on, no previous root grants or extends a loan. Each resource
-//!    opens with the copy that has the highest version, if every root to which that copy was
-//!    assigned is still a member. Otherwise it opens with the known state of resources without a
-//!    ledger ([`history`](super::history)).
+//!    is restored from its newest copy, provided that every root to which that copy was assigned is
+//!    still a member. Otherwise the resource is treated as having no ledger, and
+//!    [`history`](super::history) determines its state.
 //!
 //! # Invariants
 //!
@@ -88,7 +89,7 @@ pub enum Adopted {
     Present,
 }
 
-/// The ledger of a resource that is not active at this member.
+/// A copy of a ledger, for a resource that this member is not currently serving.
 #[derive(Clone, Debug)]
 struct Copy {
     version: u32,
@@ -107,7 +108,8 @@ type Key = (TypeId, ResourceKey);
 /// which the driver's other work has to wait.
 const LEDGERS_MAX: usize = 1 << 8;
 
-/// A member's role as a root. See the [module documentation](crate::cluster).
+/// The part of a cluster member that acts as a root. See the [module
+/// documentation](crate::cluster).
 #[derive(Debug)]
 pub struct Lender {
     me: RootId,
@@ -125,7 +127,7 @@ pub struct Lender {
     /// The process incarnations that may still have credit lent before the first view, if all of
     /// them are known.
     first_borrowers: Option<BTreeSet<Incarnation>>,
-    /// The process incarnations that may still have credit from a departed member, keyed by the
+    /// The process incarnations that may still have credit from a departed member. The key is the
     /// epoch in which this lender began to wait for their claims.
     waits: BTreeMap<u32, BTreeSet<Incarnation>>,
     /// The process incarnations that have claimed all their loans in the current view. Tracked only
@@ -135,12 +137,13 @@ pub struct Lender {
     /// The number of times that the wait for earlier loans ended early because all borrowers had
     /// claimed their loans.
     settled: u64,
-    /// The predecessor's ledgers, until the first view decides whether they are current.
+    /// The ledgers that the previous process saved. They are kept until the first view shows
+    /// whether they are still up to date.
     saved: Option<SavedLedgers>,
     /// The loans in the predecessor's ledgers, if the predecessor was a standalone server.
     inherited: Option<InheritedLoans>,
-    /// The resource types that are not registered at this member and whose reported ledgers were
-    /// therefore dropped.
+    /// The resource types whose reported ledgers were dropped because the type is not registered at
+    /// this member.
     dropped_types: BTreeSet<TypeId>,
     is_over: bool,
 }
@@ -173,9 +176,9 @@ impl Lender {
         }
     }
 
-    /// Sets the duration of the lease under which credit was lent before this lender's first view.
-    /// Those loans may still be valid, so a shorter current lease must not shorten the wait for
-    /// them.
+    /// Sets the lease duration that applied before this lender's first view. Loans from that time
+    /// may still be valid, so the lender must wait for this duration even if the current lease is
+    /// shorter.
     #[must_use]
     pub const fn after_lease(mut self, former: Duration) -> Self {
         self.former_lease = former;
@@ -191,7 +194,8 @@ impl Lender {
         self.first_borrowers = Some(former);
     }
 
-    /// Returns the longest lease under which a loan claimed at this lender may be valid.
+    /// Returns the longest lease duration that may apply to a loan that a debtor claims at this
+    /// lender.
     #[must_use]
     pub fn claimed_lease(&self, terms: LeaseTerms) -> Duration {
         self.former_lease.max(terms.length())
@@ -265,8 +269,8 @@ impl Lender {
         domain.doubted_types().chain(dropped).collect()
     }
 
-    /// If `report` comes from a member that runs the first release, marks values as possibly stale
-    /// for all resource types that were added after that release.
+    /// Corrects a report from a member that runs the first release. Values are marked as possibly
+    /// stale for all resource types that were added after that release.
     ///
     /// Such a member drops the ledgers of these types, but still reports that no value was lost.
     fn doubt_later_types(&self, report: &mut Report) {
@@ -395,7 +399,7 @@ impl Lender {
         self.good_until
     }
 
-    /// Records that a debtor has claimed all its loans of this member's resources in the view of
+    /// Records that a debtor has claimed all its loans from this member, as of the view with
     /// `epoch`. Returns `true` if the debtor knows the current view, and therefore has no unclaimed
     /// loans from a previous incarnation.
     pub fn on_claims_said(&mut self, now: Time, incarnation: Incarnation, epoch: u32) -> bool {
@@ -446,9 +450,9 @@ impl Lender {
         self.lists.is_stuck(now, timeout)
     }
 
-    /// Returns `true` if a new view with the same members is needed because no member acknowledges
-    /// new borrowers. A new view unblocks them, because no borrower list has been announced in it
-    /// yet.
+    /// Returns `true` if no member acknowledges new borrowers, so a new view with the same members
+    /// is needed. A new view unblocks the borrowers, because no borrower list has been announced in
+    /// it yet.
     ///
     /// The timeout is half a lease, which is long enough for a dead member to be removed from the
     /// view. A shorter timeout could insert an extra view just before that removal. The dead

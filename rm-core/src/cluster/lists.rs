@@ -1,10 +1,10 @@
 //! Replication of borrower lists between members.
 //!
-//! When a member dies, the ledgers of its loans are lost. Its successors must wait until its
-//! debtors' leases expire. If they know the debtors, they only need to wait until each debtor has
-//! claimed its loans. Every member therefore sends the others a list of the process incarnations
-//! that have a session with it. The list contains no locks. Each change to the list is numbered and
-//! is sent in a [`Report`](super::Report) until it is acknowledged.
+//! When a member dies, its ledgers are lost. Its successors must then wait until its debtors'
+//! leases expire. If the successors know who the debtors are, they only need to wait until each
+//! debtor has claimed its loans. Every member therefore sends the others a list of the process
+//! incarnations that have a session with it. The list contains no locks. Each change to the list is
+//! numbered and is sent in a [`Report`](super::Report) until it is acknowledged.
 //!
 //! # Invariants
 //!
@@ -26,7 +26,8 @@ use crate::id::Incarnation;
 use crate::time::Time;
 use crate::view::RootId;
 
-/// Maximum number of changes in one message, and of process incarnations in one part of a report.
+/// Maximum number of borrower list changes in one message. Also limits the number of process
+/// incarnations in one part of a report.
 pub const RUNS_MAX: usize = 4_096;
 
 /// A change to a borrower list.
@@ -100,8 +101,8 @@ struct AnnouncedList {
     /// The entries that no member has acknowledged, each with its sequence number and the time at
     /// which it started waiting.
     open: BTreeMap<Incarnation, (u64, Time)>,
-    /// The time since which a borrower has been waiting without any acknowledgment. Remains set if
-    /// the borrower gives up.
+    /// The time at which the oldest unacknowledged borrower started waiting. Remains set if the
+    /// borrower gives up.
     unheard: Option<Time>,
 }
 

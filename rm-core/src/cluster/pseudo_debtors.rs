@@ -33,8 +33,8 @@ pub(crate) struct PseudoDebtor {
     pub(crate) until: Time,
 }
 
-/// Rounds `until` up by at most 1/32 of the lease, so that loans that expire at about the same time
-/// are reclaimed together.
+/// Rounds `until` up by at most 1/32 of the lease. Loans with similar expiry times can then be
+/// reclaimed together.
 pub(crate) fn together(until: Time, lease: Duration) -> Time {
     let grain = (lease.as_nanos() as u64 / 32).max(1);
     let later = until.as_nanos().checked_next_multiple_of(grain);

@@ -1,5 +1,5 @@
-//! Reports, by which members confirm that they have adopted a view and hand over the resources that
-//! moved.
+//! Reports between cluster members. A report confirms that its sender has adopted a view, and hands
+//! over the resources that moved.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -16,8 +16,8 @@ pub const PART_LEDGERS_MAX: usize = 256;
 
 /// Approximate maximum size of the ledgers in one part of a report, in bytes.
 pub const PART_BYTES: usize = 256 << 10;
-/// Maximum number of loans in a ledger that is handed over. If a ledger has more, the receiver only
-/// learns that all their credit may be lent.
+/// Maximum number of loans in a ledger that is handed over. If a ledger has more, the individual
+/// loans are omitted, and the receiver only learns that the credit may be lent.
 pub const LEDGER_LOANS_MAX: usize = 1_024;
 
 /// Maximum number of resource types that a report lists as having possibly stale values. Beyond
@@ -65,9 +65,9 @@ pub struct Report {
 pub struct ReportedPast {
     /// The view.
     pub view: Arc<View>,
-    /// How long loans for which no ledger is reported may remain valid, in real time. Zero means
-    /// that there are no such loans and no value was lost. `None` if the reporter was not active in
-    /// the view.
+    /// How long loans that are not in any reported ledger may remain valid, in real time. Zero
+    /// means that there are no such loans and no value was lost. `None` if the reporter was not
+    /// active in the view.
     pub remaining: Option<Duration>,
     /// The resource types whose values may have been lost. If this set is not empty, all unreported
     /// loans have expired and no other type has lost a value.

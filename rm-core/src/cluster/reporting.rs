@@ -173,7 +173,8 @@ impl Reporting {
         self.incoming.values().all(|incoming| incoming.is_complete)
     }
 
-    /// Returns `true` if every other member has acknowledged all parts and is active.
+    /// Returns `true` if every other member has acknowledged all parts of this member's report and
+    /// is active.
     pub(crate) fn is_heard(&self) -> bool {
         let mut outgoing = self.outgoing.values();
         outgoing.all(|outgoing| outgoing.next == outgoing.parts.len() && outgoing.is_active)
@@ -212,7 +213,7 @@ impl Reporting {
         self.again
     }
 
-    /// Returns `true` if member `to` has acknowledged all parts.
+    /// Returns `true` if member `to` has acknowledged all parts of this member's report.
     pub(crate) fn has_all(&self, to: RootId) -> bool {
         let outgoing = self.outgoing.get(&to);
         outgoing.is_some_and(|outgoing| outgoing.next == outgoing.parts.len())

@@ -3,8 +3,8 @@
 //! # Invariants
 //!
 //! * The time is measured on the local clock, from when a modification revision was *received*. The
-//!   heartbeat was sent before that, so its sender stops relying on its membership before `wait(M)`
-//!   has elapsed here.
+//!   heartbeat was sent before that, so its sender stops relying on its membership before one
+//!   membership lease (plus a margin for clock drift) has elapsed here.
 //! * A member whose record is gone is timed in the same way. The cluster coordinator's garbage
 //!   collection deleted the record, and the member may not know that.
 //! * All timers restart after an outage. No heartbeat could be observed during the outage, so it

@@ -16,19 +16,20 @@
 //!
 //! # Rules
 //!
-//! `M` is the duration of the membership lease.
+//! `M` is the duration of the membership lease. `local_validity(M)` and `wait(M)` are `M` shortened
+//! and lengthened, respectively, to allow for clock drift.
 //!
-//! * A node registers by writing a [`Record`]. The revision of that write is its `reg`. A later
-//!   registration is a different incarnation of the member.
+//! * A node registers by writing a [`Record`]. The revision of that write is its registration
+//!   number, `reg`. A later registration is a different incarnation of the member.
 //! * Every `M/4`, the node rewrites the record, conditional on its creation revision. If a write
-//!   sent at time `s` succeeds, the membership is valid until `s + trust(M)`. After that, the node
-//!   is *suspended* until another write succeeds. It is *evicted* only by a view that omits it or
-//!   by the loss of its record, and then it registers again.
+//!   sent at time `s` succeeds, the membership is valid until `s + local_validity(M)`. After that,
+//!   the node is *suspended* until another write succeeds. It is *evicted* only by a view that
+//!   omits it or by the loss of its record, and then it registers again.
 //! * Any registered node may propose a view. The proposal evicts a member that has left, that is
-//!   proven dead, or whose record has kept the same modification revision for `wait(M)`. That time
-//!   is measured on the proposer's clock from the receipt of the revision, and it restarts after an
-//!   outage. The transaction checks the revision of the view, that the record of each evicted
-//!   member is unchanged, and that the record of each remaining member exists.
+//!   proven dead, or whose record has not been modified for `wait(M)`. That time is measured on the
+//!   proposer's clock from the receipt of the revision, and it restarts after an outage. The
+//!   transaction checks that the view is unchanged, that the record of each evicted member is
+//!   unchanged, and that the record of each remaining member exists.
 //! * There is at most one new epoch per second, so several joins and departures can share an epoch.
 //!   Nodes propose in rank order. A node whose proposal loses reads the store again.
 //! * A registration joins the view only after its node has written the record twice. A delayed
@@ -37,19 +38,19 @@
 //!
 //! # Why a node never relies on a membership that has ended
 //!
-//! The node's last successful write was sent before the evicting node observed its modification
-//! revision. The membership is valid until `M` after the write was sent, and the eviction starts
-//! `M` after the observation. Each side corrects for the drift of its own clock. The comparison in
-//! the transaction guarantees that no later write has succeeded. If a write is still in flight, the
+//! The node sent its last successful write before the evicting node observed that write. The
+//! membership is valid until `M` after the write was sent, and the eviction starts `M` after the
+//! observation. Each side corrects for the drift of its own clock. The comparison in the
+//! transaction guarantees that no later write has succeeded. If a write is still in flight, the
 //! record is gone when it arrives. The argument does not depend on the coordinator's own timers.
 //!
 //! # Loss of the store's history
 //!
-//! The first epoch of an empty store is the number of minutes since 2020. A node that remembers a
-//! cluster which the store does not continue resets the cluster, as `recovery.rs` describes. A
-//! process never accepts a registration number at or below one that it had before
-//! ([`Refusal::WentBack`]), because its peers could confuse the two. It registers repeatedly until
-//! the number is higher, which takes seconds in a young cluster.
+//! The first epoch of an empty store is the number of minutes since 2020. If the stored view does
+//! not descend from the cluster that a node remembers, the node resets the cluster (see
+//! `recovery.rs`). A process only accepts a registration number that is higher than all its earlier
+//! ones ([`Refusal::WentBack`]), because its peers could otherwise confuse two registrations. It
+//! registers repeatedly until the number is high enough, which takes seconds in a young cluster.
 
 mod liveness;
 mod plan;
@@ -79,8 +80,8 @@ use self::recovery::Recovery;
 
 /// Minimum interval between two epochs, in real time.
 pub const EPOCH_EVERY: Duration = Duration::from_secs(1);
-/// Maximum number of registrations remembered as proven dead. Beyond this limit, the lowest
-/// registration is dropped.
+/// Maximum number of registrations remembered as proven dead. Beyond this limit, the one with the
+/// lowest number is forgotten.
 pub const DEAD_MAX: usize = 256;
 
 /// An operation for the driver to run at the cluster coordinator.
@@ -160,7 +161,7 @@ pub struct Coordination {
     has_news: bool,
     phase: MembershipPhase,
     is_connected: bool,
-    /// The highest registration number that this node has had.
+    /// The highest registration number that this node has had so far.
     last_reg: u64,
     liveness: Liveness,
     /// The revision of the latest snapshot.
@@ -175,7 +176,7 @@ pub struct Coordination {
     proposing: Proposing,
     checked_at: Time,
     refusal: Option<Refusal>,
-    /// The record of an unusable registration, which the next registration deletes.
+    /// The record of an unusable registration. The next registration deletes it.
     useless: Option<RecordKey>,
     recovery: Recovery,
 }
@@ -300,8 +301,8 @@ impl Coordination {
                     let at = self.proposing.at.unwrap_or(Time::MAX);
                     at.min(self.next_silence().unwrap_or(Time::MAX))
                 };
-                // Also schedule a liveness check, because a node that goes too long without being
-                // polled assumes that it was paused.
+                // Also schedule a periodic tick. Otherwise the node would mistake a long gap
+                // between polls for a pause of the process.
                 beat.min(propose).min(self.checked_at.after(self.every()))
             }
         };

@@ -99,8 +99,9 @@ impl Coordination {
             } else if let Some(entry) = self.liveness.entry(member.reg) {
                 members.push(entry.record.member(&member.name, member.reg));
             } else {
-                // The member may still rely on its membership, but it has no record for the
-                // transaction to check.
+                // Do not propose a view yet. The member cannot be evicted, because it may still
+                // rely on its membership. It cannot be kept either, because it has no record to
+                // compare.
                 return None;
             }
         }

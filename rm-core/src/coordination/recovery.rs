@@ -35,7 +35,7 @@ use super::{Command, Coordination, MembershipPhase};
 /// stopped. A cluster has at most one new epoch per second.
 pub const EPOCH_MARGIN: u32 = 64;
 
-/// The properties of a view that a node needs to recognize the view's descendants.
+/// A summary of a view. A node uses it to check whether a later view descends from that view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_structs, reason = "a driver stores each field")]
 pub struct SeenView {
@@ -45,7 +45,7 @@ pub struct SeenView {
     pub founded: u32,
     /// The view's origin, if it has one.
     pub origin: Option<Origin>,
-    /// The longest lease under which a client may hold a lock during this view.
+    /// The longest lease duration that may apply to a client's lock during this view.
     pub lease: Duration,
 }
 
@@ -109,8 +109,9 @@ impl Remembered {
         }
     }
 
-    /// Returns `true` if the stored view descends from the remembered cluster, or from a reset
-    /// view that accounts for its epochs and leases. `name` is the node's name.
+    /// Returns `true` if the stored view descends from the remembered cluster. A view also
+    /// qualifies if it descends from a reset view that accounts for that cluster's epochs and
+    /// leases. `name` is the node's name.
     fn is_continued_by(&self, snapshot: &Snapshot, name: &[u8]) -> bool {
         let Some(view) = snapshot.view.as_ref().map(|stored| &stored.value) else {
             return false;
@@ -137,8 +138,8 @@ impl Remembered {
     }
 }
 
-/// The state that a node uses to check whether the stored view descends from the cluster that it
-/// remembers.
+/// The state for detecting data loss at the cluster coordinator, by comparing the stored view with
+/// the remembered cluster.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recovery {
     remembered: Option<Remembered>,
@@ -165,7 +166,7 @@ fn former_lease(view: &View) -> Option<Duration> {
 }
 
 impl Coordination {
-    /// Gives a new node the information that its data directory records about an earlier cluster.
+    /// Sets the cluster that a new node remembers, as read from its data directory.
     #[must_use]
     pub const fn remembering(mut self, remembered: Remembered) -> Self {
         self.recovery.remembered = Some(remembered);
@@ -173,16 +174,16 @@ impl Coordination {
         self
     }
 
-    /// Makes a new node grant locks only in epochs above `epoch`, which it used as a standalone
-    /// server. The node raises the cluster's epoch if necessary.
+    /// Restricts a new node to granting locks in epochs above `epoch`, the epoch that it used as a
+    /// standalone server. The node raises the cluster's epoch if necessary.
     #[must_use]
     pub const fn above_epoch(mut self, epoch: u32) -> Self {
         self.recovery.epoch_floor = epoch;
         self
     }
 
-    /// Returns the newest view that this process accepted, in the form in which the driver stores
-    /// it for [`remembering`](Self::remembering).
+    /// Returns a summary of the newest view that this process accepted. The driver stores it and
+    /// passes it to [`remembering`](Self::remembering) after a restart.
     #[must_use]
     pub fn seen_view(&self) -> Option<SeenView> {
         self.view.as_ref().map(SeenView::of)

@@ -4,8 +4,8 @@ use core::time::Duration;
 
 use thiserror::Error;
 
-/// The prefix of each [`Refusal`] message that is caused by data loss at the cluster coordinator.
-/// Clients receive refusals as text and recognize these refusals by the prefix.
+/// The prefix of [`Refusal`] messages that report data loss at the cluster coordinator. Clients
+/// receive refusals as text and recognize these refusals by the prefix.
 pub const LOST_PAST: &str = "the coordinator lost its past";
 
 /// The reason why a node cannot become a member.

@@ -1,4 +1,4 @@
-//! A ready-made bit set credit, for resources with individually identified parts.
+//! A ready-made credit type based on a bit set, for resources with individually identified parts.
 
 use core::fmt;
 

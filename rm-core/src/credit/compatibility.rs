@@ -1,4 +1,4 @@
-//! A request level (the amount that a request asks for) for types with compatibility classes.
+//! The request amount (*level*) for resource types that use compatibility classes.
 
 use super::{CompatibilityClass, Credit, Level, Malformed};
 
@@ -17,13 +17,13 @@ use super::{CompatibilityClass, Credit, Level, Malformed};
 pub struct InClass<C> {
     /// The amount of credit.
     pub amount: C,
-    /// The compatibility class, which excludes holders in any other class. `None` accepts any
-    /// class.
+    /// The compatibility class. A holder in one class excludes holders in all other classes. `None`
+    /// accepts any class.
     pub colour: Option<CompatibilityClass>,
 }
 
 impl<C> InClass<C> {
-    /// Creates a level for `amount` in the given compatibility class.
+    /// Creates a request level that asks for `amount` in the given compatibility class.
     #[must_use]
     pub const fn new(amount: C, class: CompatibilityClass) -> Self {
         Self {
@@ -32,7 +32,7 @@ impl<C> InClass<C> {
         }
     }
 
-    /// Creates a level for `amount` in any compatibility class.
+    /// Creates a request level that asks for `amount` in any compatibility class.
     #[must_use]
     pub const fn any(amount: C) -> Self {
         Self {
@@ -49,10 +49,10 @@ impl<C> InClass<C> {
     }
 }
 
-/// The last byte of an encoded level that has a compatibility class. The preceding byte is the
+/// The final byte of an encoded `InClass` that has a compatibility class. The preceding byte is the
 /// class.
 const HAS_CLASS: u8 = 1;
-/// The last byte of an encoded level that has no compatibility class.
+/// The final byte of an encoded `InClass` that has no compatibility class.
 const PLAIN: u8 = 0;
 
 impl<C: Credit> Level<C> for InClass<C> {

@@ -151,7 +151,8 @@ pub trait Credit: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// Subtracts `other` from this credit. The result is empty if `other` covers `self`.
     fn less(&self, other: &Self) -> Self;
 
-    /// Returns the sum of both credits, like [`join`](Self::join), but capped at `capital`.
+    /// Returns the sum of both credits, like [`join`](Self::join), but capped at `capital` (the
+    /// resource's total credit).
     fn raise(&self, other: &Self, capital: &Self) -> Self;
 
     /// Returns `self` restricted to the components in which `to` is not empty.
@@ -203,7 +204,7 @@ pub trait Credit: Clone + Debug + Eq + Hash + Send + Sync + 'static {
 /// The framework calls these methods while it holds the resource's internal lock, so they must not
 /// block or panic.
 pub trait Level<C: Credit>: Clone + Debug + Eq + Hash + Send + Sync + 'static {
-    /// Returns the level that corresponds to `credit`.
+    /// Returns the level (request amount) that corresponds to `credit`.
     fn of(credit: &C) -> Self;
 
     /// Returns `true` if this level is zero.
@@ -212,20 +213,20 @@ pub trait Level<C: Credit>: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// Returns `true` if this level is at least `other`.
     fn reaches(&self, other: &Self) -> bool;
 
-    /// Returns the smallest level that reaches both `self` and `other`.
+    /// Returns the smallest level that is at least as large as both `self` and `other`.
     fn at_least(&self, other: &Self) -> Self;
 
     /// Returns the amount by which this level exceeds `other`.
     fn beyond(&self, other: &Self) -> Self;
 
-    /// Returns the sum of both levels, capped at `capital`.
+    /// Returns the sum of both levels, capped at `capital` (the resource's total credit).
     fn plus(&self, other: &Self, capital: &C) -> Self;
 
     /// Returns `self` restricted to the components in which `to` is not empty.
     fn only_where(&self, to: &Self) -> Self;
 
-    /// Returns as much of `credit` as this level needs. The result may fall short if `credit` is
-    /// insufficient.
+    /// Returns the part of `credit` needed to satisfy a request for this level. The result may fall
+    /// short if `credit` is insufficient.
     fn draw(&self, credit: &C) -> C;
 
     /// Returns the part of `credit` that fully satisfies this level, or `None` if `credit` is
@@ -247,7 +248,7 @@ pub trait Level<C: Credit>: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     fn read(bytes: &[u8]) -> Result<Self, Malformed>;
 }
 
-/// Every credit type can serve as its own level.
+/// Every credit type can also be used as a level, that is, as the amount of a request.
 impl<C: Credit> Level<C> for C {
     fn of(credit: &C) -> Self {
         credit.clone()
@@ -315,7 +316,7 @@ pub use self::CompatibilityClass as Colour;
 #[error("invalid credit encoding for this resource type")]
 pub struct Malformed;
 
-/// An encoded credit or level, for code that does not know the resource type.
+/// An encoded credit or level (request amount), for code that does not know the resource type.
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
 pub struct Opaque(pub smallvec::SmallVec<[u8; 16]>);
 
@@ -334,7 +335,7 @@ impl Opaque {
         Self::written(|out| credit.encode(out))
     }
 
-    /// Encodes `level`, which measures credit of type `C`.
+    /// Encodes `level`, a requested amount of credit of type `C`.
     #[must_use]
     pub fn of_level<C: Credit, L: Level<C>>(level: &L) -> Self {
         Self::written(|out| level.write(out))
@@ -365,7 +366,7 @@ impl Opaque {
         C::decode(&self.0)
     }
 
-    /// Decodes the bytes as a level that measures credit of type `C`.
+    /// Decodes the bytes as a level, that is, a requested amount of credit of type `C`.
     ///
     /// # Errors
     ///

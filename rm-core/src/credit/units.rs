@@ -1,4 +1,4 @@
-//! A ready-made counting credit.
+//! A ready-made credit type that counts units.
 
 use core::fmt;
 

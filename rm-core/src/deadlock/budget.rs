@@ -1,9 +1,10 @@
-//! A rate limit on deadlock probes that no sender can exhaust for the others.
+//! A fair rate limit on deadlock probes, which prevents one sender from starving the others.
 //!
-//! Each second has a pool of probes, which senders use in the order of arrival. Once the pool is
-//! empty, a sender may continue until it has used its *share*: the size of the pool divided by the
-//! number of active senders, and at least [`SHARE_MIN`]. A single sender can therefore use the
-//! whole pool, and the total stays near twice the pool unless there are very many senders.
+//! A pool of probes is refilled every second, and senders draw from it on a first-come,
+//! first-served basis. Once the pool is empty, a sender may continue until it has used its *share*:
+//! the size of the pool divided by the number of active senders, and at least [`SHARE_MIN`]. A
+//! single sender can therefore use the whole pool, and the total stays near twice the pool unless
+//! there are very many senders.
 
 use std::collections::BTreeMap;
 

@@ -19,8 +19,8 @@ pub trait NodeView {
     /// A lock transaction on this node.
     type Transaction;
 
-    /// Returns the locally known, definite blockers of the probe's current request. `from` is the
-    /// neighbor that sent the probe, or `None` if the request is local.
+    /// Returns the blockers of the probe's current request that this node knows with certainty.
+    /// `from` is the neighbor that sent the probe, or `None` if the request is local.
     fn obstacles(&self, from: Option<PeerId>, probe: &Probe) -> ProbeBlockers<Self::Transaction>;
 
     /// Locates the older request `request`, if it blocks the probe's current request.
@@ -94,9 +94,9 @@ pub enum Older<T> {
     Below(PeerId),
     /// The request has ended, or is not a blocker.
     Gone,
-    /// The request is local. The list contains the blocking requests, each with its transaction, if
-    /// any. It covers the request itself and any other local requests that share its place in the
-    /// queues of other nodes.
+    /// The request is local. The list contains that request and any other local requests that share
+    /// its position in the queues of other nodes. Each blocking request is paired with its
+    /// transaction, if it has one.
     Here(Vec<(Option<T>, Wait)>),
 }
 
@@ -227,7 +227,8 @@ impl<G: NodeView> Way<'_, G> {
             return None;
         }
         let is_sought = |older: &Order| match probe.expected() {
-            // An older request from the same node may represent the expected request here.
+            // The expected request may be represented in this queue by an older request from the
+            // same node.
             Some(next) => {
                 let is_its = older.party == next.request.party && *older <= next.request;
                 probe.is_at_end() || (next.is_older && is_its)

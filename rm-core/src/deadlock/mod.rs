@@ -58,8 +58,8 @@ pub const PROBES_MAX: u32 = 1_000;
 pub use self::PROBES_MAX as LOOKS_MAX;
 
 /// Number of probes per second that a node examines for its debtors and its own requests, before
-/// fair shares apply. A relay can send twice [`PROBES_MAX`] in each one-second window, and two of
-/// the relay's windows can overlap one window on this node.
+/// fair shares apply. This leaves headroom for a relay, which can send twice [`PROBES_MAX`] in each
+/// one-second window. Two of the relay's windows can overlap one window on this node.
 pub const EXAMINED_MAX: u32 = 5_000;
 
 /// One edge in a probe's path: a waiting request and its transaction.
@@ -107,8 +107,8 @@ pub struct Probe {
     pub level: Opaque,
     /// The want (request for credit) that represents the current request in the creditor's queue.
     pub want: Order,
-    /// The older blocking request that the probe is routed to. If `None`, the probe is routed to
-    /// the holders of the requested credit.
+    /// The older blocking request that the probe is being routed to. If `None`, the probe is routed
+    /// to the holders of the requested credit.
     pub behind: Option<Order>,
 }
 

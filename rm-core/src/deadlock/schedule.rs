@@ -46,7 +46,8 @@ pub struct ProbeSchedule {
     examined: ProbeBudget<EXAMINED_MAX>,
     /// The budget for probes that go to a creditor.
     upstream: ProbeBudget<PROBES_MAX>,
-    /// The visits of recent initial probes, keyed by sending transaction and probe number.
+    /// What each recent initial probe has visited, keyed by the sending transaction and the probe
+    /// number.
     seen: BTreeMap<(Order, u64), ProbeTrail>,
     /// The keys of `seen`, oldest first.
     ages: VecDeque<(Order, u64)>,

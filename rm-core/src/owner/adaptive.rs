@@ -1,5 +1,5 @@
-//! Lending policies, which add extra credit to grants and returns, and the state that `Adaptive`
-//! learns.
+//! Implementation of the lending policies, which add extra credit to grants and returns. Also
+//! defines the usage state that the `Adaptive` policy learns.
 //!
 //! **A creditor** initially lends all credit to a sole debtor, so that the debtor's later requests
 //! need no messages. A recall shows that the resource is shared. From then on, grants include only
@@ -7,11 +7,11 @@
 //!
 //! **A debtor** initially caches unused credit, and answers a recall by returning all but a slice
 //! of it. If credit is recalled before it has been reused, caching it was pointless. After several
-//! such recalls in a row, the debtor returns all credit with its last release. This saves the
-//! recall, because the next requester finds the credit at the creditor. After a number of such
-//! returns, the debtor tries caching again. It keeps caching if the credit is reused, and goes back
-//! to returning if the credit is recalled unused. The debtor thus detects the end of contention at
-//! the cost of one recall every few handovers.
+//! such recalls in a row, the debtor returns all credit as soon as its last hold is released. This
+//! saves the recall, because the next requester finds the credit at the creditor. After a number of
+//! such returns, the debtor tries caching again. It keeps caching if the credit is reused, and goes
+//! back to returning if the credit is recalled unused. The debtor thus detects the end of
+//! contention at the cost of one recall every few handovers.
 //!
 //! **Invariants.** The policy moves credit only in ways that the rules of `balance` allow. Extra
 //! credit is sent only with a grant, and only from credit that is still free after all waiting
@@ -32,25 +32,26 @@ use crate::message::Steps;
 use crate::policy::{Decision, Policy};
 use crate::resource::{Lending, ResourceType};
 
-/// Number of grants to a sole debtor, after a recall, until the resource counts as unshared again.
+/// After a recall, the number of grants to a sole debtor that it takes for the resource to count as
+/// unshared again.
 const SHARED_GRANTS: u8 = 2;
 
-/// Number of consecutive recalls of unused credit after which a debtor starts to return credit on
-/// release.
+/// Number of consecutive recalls that must find the credit unused before a debtor stops caching and
+/// returns credit on release.
 const UNUSED_MAX: u8 = 2;
 
-/// Number of returns on release after which a debtor tries caching again.
+/// Number of times that a debtor returns credit on release before it tries caching again.
 const RETURNS_MAX: u8 = 8;
 
 /// The usage pattern that an owner has learned for its resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Learned {
-    /// As a creditor, how many more grants to a sole debtor will include only a slice of the free
-    /// credit rather than all of it.
+    /// Creditor state: the number of further grants to a sole debtor that get only a slice of the
+    /// free credit, rather than all of it.
     shared: u8,
-    /// As a debtor, the current strategy for unused credit.
+    /// Debtor state: the current strategy for unused credit.
     habit: Habit,
-    /// As a debtor, whether cached credit has been reused since the last recall.
+    /// Debtor state: whether cached credit has been reused since the last recall.
     was_used: bool,
 }
 
@@ -59,7 +60,8 @@ pub(super) struct Learned {
 enum Habit {
     /// Keep the credit cached. `unused` counts consecutive recalls that found it unused.
     Cache { unused: u8 },
-    /// Return the credit with the last release. `times` counts consecutive such returns.
+    /// Return the credit when the last hold is released. `times` counts how often this has happened
+    /// in a row.
     Return { times: u8 },
 }
 
@@ -79,7 +81,8 @@ impl Default for Learned {
 }
 
 impl Learned {
-    /// Returns `true` if the debtor currently returns its credit with the last release.
+    /// Returns `true` if the debtor currently returns its credit as soon as its last hold is
+    /// released.
     pub(super) const fn returns_with_release(self) -> bool {
         matches!(self.habit, Habit::Return { .. })
     }
@@ -214,7 +217,8 @@ impl<T: ResourceType> Owner<T> {
             }
         }
         match self.policy {
-            // A former writer keeps only a slice, rather than all shares but one.
+            // A node that held the write lock keeps only a slice. Otherwise, after a recall for one
+            // reader, it would keep all the other shares.
             Policy::Adaptive(parts) | Policy::Slice(parts) if is_answer => {
                 let kept = walk.free.slice(parts.get()).meet(&walk.free);
                 if !kept.is_empty() {

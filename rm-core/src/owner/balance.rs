@@ -1,7 +1,8 @@
 //! The owner's decision function, which grants, reserves and recalls credit after every input.
 //!
-//! `balance` *walks* the waiting requests and the steps of the creditor's recall together, in
-//! request order. A recall step acts as a request by the creditor for `borrowed - keep`.
+//! `balance` makes one pass, called a *walk*, over the waiting requests and the steps of the
+//! creditor's recall, in request order. Each recall step is treated as a request from the creditor
+//! for `borrowed - keep`.
 //!
 //! * An item that free credit can cover is granted, as a hold, a loan or a return.
 //! * Otherwise the item *reserves* the available part, so that newer items cannot take it. This is
@@ -25,8 +26,9 @@
 //! [`tail`](super::tail)). It is repeated only if a conversion has released credit or a group's
 //! requests have moved forward in the queue.
 //!
-//! Only the ledger, the outstanding wants and the recall steps persist after a walk. Reservations,
-//! expected returns and levels are recomputed for the next input.
+//! Only the ledger, the outstanding wants (requests to the creditor) and the recall steps persist
+//! after a walk. Reservations, expected returns and requested amounts are recomputed for the next
+//! input.
 
 use std::collections::VecDeque;
 
@@ -40,9 +42,9 @@ use crate::message::Refusal;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// Maximum number of requests served in one walk over the queue, during which no other thread can
-/// use the resource. At this limit, the owner reports an already expired deadline, so that it is
-/// called again to serve the remaining requests.
+/// Maximum number of requests served in one pass over the queue. No other thread can use the
+/// resource during a pass. At this limit, the owner reports an already expired deadline, so that it
+/// is called again to serve the remaining requests.
 const SERVED_MAX: usize = 128;
 
 impl<T: ResourceType> Owner<T> {
@@ -123,9 +125,9 @@ impl<T: ResourceType> Owner<T> {
             walk.tries += usize::from(item.try_only);
             let last = item.order;
             self.waiting.keep(item);
-            // Look for the tail (the part of the queue that can only wait) only after the last
-            // recall step, because later requests must ask again for the credit that a step takes
-            // away.
+            // The walk may stop early if the remaining requests can only wait. Check for this only
+            // after the last recall step, because later requests must ask again for the credit that
+            // a step takes away.
             if next_step == steps.len() {
                 tail = self.tail_behind(&walk, last, unseen.front().map(|next| next.order));
             }
@@ -155,12 +157,12 @@ impl<T: ResourceType> Owner<T> {
         walk
     }
 
-    /// Returns the amount that this owner must return if a recall step allows it to retain `keep`.
+    /// Returns the amount that this owner must give back to reduce its loan to `keep`.
     pub(crate) fn recalled_by(&self, keep: &T::Credit) -> T::Level {
         T::Level::of(&self.borrowed).beyond(&T::Level::of(keep))
     }
 
-    /// Returns `true` if a debtor with `loan` has satisfied a recall step that allows it to retain
+    /// Returns `true` if `loan` has shrunk enough to satisfy a recall that lets the debtor retain
     /// `keep`.
     pub(crate) fn has_met(loan: &T::Credit, keep: &T::Credit) -> bool {
         keep.covers(loan) || T::Level::of(keep).reaches(&T::Level::of(loan))
@@ -345,8 +347,8 @@ impl<T: ResourceType> Owner<T> {
         walk.ask(self, &asking, |keep| miss.draw(keep));
         if let Some(peer) = debtor {
             let plan = walk.plan(self, peer);
-            // Use the requested level, not the one widened for a change of compatibility class.
-            // After the change, the debtor keeps only what it requested.
+            // Use the amount that was requested, not the amount after widening for a change of
+            // compatibility class. After the change, the debtor keeps only what it requested.
             plan.serve(&item.level, T::LENDING);
             walk.reserve(self, peer, have);
         }
@@ -379,7 +381,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns `true` if a `try` request would have to wait even if all obtainable credit arrived.
+    /// Returns `true` if a `try` request would still have to wait after receiving all the credit
+    /// that it can obtain.
     fn cannot_succeed(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -390,8 +393,9 @@ impl<T: ResourceType> Owner<T> {
         !self.pot(walk, item, have, &item.busy).reaches(need)
     }
 
-    /// Returns the most that a request can still obtain. This is `have` plus the credit that the
-    /// creditor and the debtors could supply, excluding the requester and the debtors in `busy`.
+    /// Returns the largest amount that a request can still obtain. This is `have` plus the credit
+    /// that the creditor and the debtors could supply, excluding the requester and the debtors in
+    /// `busy`.
     fn pot(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -408,9 +412,9 @@ impl<T: ResourceType> Owner<T> {
         pot.plus(&above, &self.capital)
     }
 
-    /// Returns `true` if `item` is in a conversion deadlock: `item` or its group holds credit that
-    /// an older request needs, and that older request is a conversion or belongs to a group that
-    /// already has a hold.
+    /// Returns `true` if `item` is in a conversion deadlock. This happens if `item` or its group
+    /// holds credit that an older conversion needs. A request from a group that already has a hold
+    /// counts as a conversion.
     fn is_deadlocked(&self, walk: &Walk<T::Credit, T::Level>, item: &Waiting<T::Level>) -> bool {
         if walk.convert_missed.is_empty() || item.order.class != Class::Convert {
             return false;
@@ -424,8 +428,8 @@ impl<T: ResourceType> Owner<T> {
         })
     }
 
-    /// Returns the amount that a request still needs, and the amount that will be provided by
-    /// grants to older requests from the same debtor.
+    /// Returns two amounts: the credit that a request still needs, and the credit that it will get
+    /// through grants to older requests from the same debtor.
     pub(super) fn need(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,

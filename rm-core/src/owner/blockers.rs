@@ -1,10 +1,10 @@
-//! Finds a request's definite blockers at one owner, for deadlock detection.
+//! Identifies what blocks a request at one owner, for deadlock detection.
 //!
 //! A *definite* blocker prevents the grant for as long as it exists. There are two kinds. The first
-//! is a conflicting *hold*: together with the request it exceeds the capital, or it is in a
-//! different compatibility class. The second is a conflicting *older request*, for which free
-//! credit is reserved. A hold does not count if other holders could supply the same units, or if
-//! its holder has promised to yield.
+//! is a conflicting *hold*: together with the request it exceeds the resource's total credit, or it
+//! is in a different compatibility class. The second is a conflicting *older request*, for which
+//! free credit is reserved. A hold does not count if other holders could supply the same units, or
+//! if its holder has promised to yield.
 //!
 //! Conflicts are determined from requested amounts, never from loans. A loan only indicates that
 //! the debtor may have a conflicting hold.
@@ -32,7 +32,7 @@ const HOLDS_MAX: usize = 64;
 /// A request whose blockers are being queried.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Blocked<'a, L> {
-    /// The requested level.
+    /// The requested amount.
     pub(crate) level: &'a L,
     /// The ordering key of the request, or of the want (request for credit) that represents it at
     /// this owner. The want may belong to an older request that asks for at least as much.
@@ -76,7 +76,7 @@ struct ClassedCredit<C> {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// Returns the request's definite blockers, as far as this owner knows them. The result is
+    /// Returns the blockers of the request that this owner knows with certainty. The result is
     /// empty if the request should be queued here but is not.
     pub(crate) fn find_blockers(&self, of: Blocked<'_, T::Level>) -> OwnerBlockers {
         let mut found = OwnerBlockers::default();
@@ -112,8 +112,8 @@ impl<T: ResourceType> Owner<T> {
                 && self.exclude(&held, &asked)
         });
         found.holds = holds.map(|(token, _)| token).take(HOLDS_MAX).collect();
-        // If the creditor recalls credit for this request, or for an older one that takes
-        // everything, the request also waits behind older requests here.
+        // The request also waits behind older requests here if the creditor is recalling credit for
+        // it, or for an older request that takes all the credit.
         let is_recalled = || self.recall.iter().any(|step| step.step.order <= of.want);
         if of.from != AskedFrom::Creditor || is_recalled() {
             found.older = self.older_blockers(&of, &asked, (group, asks_debtor));
@@ -131,7 +131,8 @@ impl<T: ResourceType> Owner<T> {
         if of.from != AskedFrom::Creditor
             && matches!(self.upstream, Upstream::Debtor { peer: Some(_), .. })
         {
-            // Use the request's own want, or an older want that covers its needs.
+            // Use the want (request to the creditor) that was sent for this request, or an older
+            // want that covers the same credit.
             let wants = self.wants.iter().map(|want| want.order);
             found.want = wants.filter(|order| *order <= of.want).max();
         }
@@ -139,7 +140,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns the older requests that conflict with the request `of`. An older request is omitted
-    /// if everything that blocks it also blocks `of`.
+    /// if all of its blockers also block `of`.
     fn older_blockers(
         &self,
         of: &Blocked<'_, T::Level>,
@@ -221,14 +222,15 @@ impl<T: ResourceType> Owner<T> {
         are_unlike || one.credit.conflicts(&other.credit, &self.capital)
     }
 
-    /// Returns `true` if a hold taken from `loan` could block the request. Such a hold may conflict
-    /// by amount, or by a compatibility class that only the debtor knows.
+    /// Returns `true` if the debtor with `loan` could have a hold that blocks the request. Such a
+    /// hold may conflict by amount, or by a compatibility class that only the debtor knows.
     fn may_exclude(&self, loan: &T::Credit, asked: &ClassedCredit<T::Credit>) -> bool {
         let has_classified = || !loan.restrict(&T::coloured(&self.capital)).is_empty();
         loan.conflicts(&asked.credit, &self.capital) || (asked.class.is_some() && has_classified())
     }
 
-    /// Returns `true` if everything that conflicts with `other` also conflicts with `level`.
+    /// Returns `true` if every request that conflicts with `other` also conflicts with a request
+    /// for `level`.
     fn covers(&self, level: &T::Level, other: &T::Level) -> bool {
         let class = T::colour_of(other);
         level.reaches(other) && (class.is_none() || class == T::colour_of(level))

@@ -1,4 +1,4 @@
-//! Checks of the owner's invariants, which hold after every input.
+//! Assertions of the owner's invariants, which must hold after every input.
 
 use super::{Asker, Owner, Spare, Upstream, sum};
 use crate::credit::Credit;
@@ -7,12 +7,12 @@ use crate::message::Message;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// Maximum total number of requests, holds and debtors for which invariants are checked after each
-/// input. The explorer and the simulator check owners of any size.
+/// Size limit for checking invariants after each input, counted as the sum of requests, holds and
+/// debtors. The explorer and the simulator check owners of any size.
 const CHECKED_MAX: usize = 128;
 
-/// Maximum queue length for which debug builds run `balance` again to verify that no decision was
-/// missed.
+/// Queue length limit for an extra check in debug builds, which runs `balance` again to verify that
+/// no decision was missed.
 const WALKED_MAX: usize = 32;
 
 impl<T: ResourceType> Owner<T> {
@@ -111,8 +111,8 @@ impl<T: ResourceType> Owner<T> {
         );
     }
 
-    /// Asserts the invariants of a recovering or suspended root, and of the work left over from a
-    /// root change.
+    /// Asserts the invariants of a recovering or suspended root, and of the claims and barriers
+    /// left over from a root change.
     fn check_term(&self) {
         if self.is_recovering() {
             let is_empty = self.borrowed.is_empty() && self.holds.is_empty();
@@ -213,10 +213,10 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Asserts that a full walk over the queue would not grant or deny any request. Called when
-    /// `balance` was skipped: after a return that only adds to a reservation, or an input that
-    /// changed only the queue's tail. Recalls for newer requests may be deferred, because the
-    /// oldest request comes first.
+    /// Asserts that a full pass over the queue would not grant or deny any request. Call this
+    /// whenever `balance` is skipped. That happens after a return that only adds to a reservation,
+    /// and after an input that changed only the queue's tail. A full pass may still produce recalls
+    /// for newer requests, which can be deferred because the oldest request comes first.
     pub(super) fn check_nothing_to_decide(&self, now: Time) {
         // A recall lists only a limited number of requests, and checking a long queue after each
         // input would take quadratic time.

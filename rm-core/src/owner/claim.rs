@@ -22,8 +22,8 @@
 //! * A lost loan is still claimed, with an empty amount, at each new root until one answers.
 //!   Otherwise a former root that becomes the root again would keep the credit lent to a live
 //!   session.
-//! * A debtor that has only sent wants also sends an empty claim, because a claim makes the root
-//!   discard the debtor's earlier wants. The debtor resends all wants after each claim.
+//! * A debtor that has only sent wants (requests for credit) also sends an empty claim, which makes
+//!   the root discard those wants. The debtor resends all wants after each claim.
 //! * A debtor that has returned everything sends an empty claim too. The former root may have
 //!   handed over its ledger before it received the return. The new root would then reserve that
 //!   credit for the debtor until a lease expires.
@@ -101,11 +101,11 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// Handles a new session with the node that is the root in the view numbered `epoch`. Claims
-    /// the orphaned loan, if any, and requests credit for the waiting requests.
+    /// Handles a new session with the root of view `epoch`. Claims the orphaned loan, if any, and
+    /// requests credit for the waiting requests.
     ///
-    /// `epoch` is the epoch in which the debtor found that node to be the root. Report later views
-    /// with [`on_view`](Self::on_view), provided that the root stays the same and no epoch is
+    /// `epoch` is the epoch in which the debtor learned that the peer is the root. Report later
+    /// views with [`on_view`](Self::on_view), provided that the root stays the same and no epoch is
     /// skipped.
     ///
     /// # Panics
@@ -138,8 +138,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Handles the expiry of an orphaned loan's frozen deadline. The loan and all holds are lost,
-    /// but the claim remains pending.
+    /// Handles the expiry of an orphaned loan, which can no longer be renewed. The loan and all
+    /// holds are lost, but the claim remains pending.
     pub fn on_orphan_lost(&mut self, now: Time, why: LostReason, fx: &mut Effects<T>) {
         if self.is_orphan() {
             self.lose_orphan(why, fx);
@@ -160,8 +160,8 @@ impl<T: ResourceType> Owner<T> {
         self.orphan.is_some()
     }
 
-    /// Discards the requests for credit sent to the creditor and the recalls received from it, all
-    /// of which are now obsolete.
+    /// Discards the requests sent to the creditor and the recalls received from it, because they
+    /// are now obsolete.
     pub(super) fn forget_creditor(&mut self) {
         self.recall.clear();
         self.wants.clear();
@@ -191,8 +191,8 @@ impl<T: ResourceType> Owner<T> {
             return;
         };
         self.wants.clear();
-        // The claim carries the value, so the value no longer counts as unsent. An orphaned loan
-        // remains usable, and a later write sets the flag again.
+        // The claim carries the value, so clear the flag that marks the value as unsent. The
+        // orphaned loan remains usable, and a later write sets the flag again.
         self.known.is_news = false;
         orphan.claim = Some(SentClaim {
             epoch: orphan.view,

@@ -15,8 +15,8 @@ use crate::message::Refusal;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// Maximum number of expired requests to deny in one call, so that other users of the resource get
-/// a turn.
+/// Maximum number of expired requests to deny in one call, so that other users of the resource are
+/// not blocked for long.
 const DUE_MAX: usize = 256;
 
 impl<T: ResourceType> Owner<T> {
@@ -24,7 +24,7 @@ impl<T: ResourceType> Owner<T> {
     /// Returns `None` if the credit is not cached or a decision is needed, for example because a
     /// request is waiting or a recall is pending.
     ///
-    /// On success, this is equivalent to [`acquire`](Self::acquire), but needs no request order.
+    /// On success, this is equivalent to [`acquire`](Self::acquire), but needs no ordering key.
     pub fn take(
         &mut self,
         now: Time,
@@ -36,8 +36,8 @@ impl<T: ResourceType> Owner<T> {
         if !is_free || self.is_closing() || self.is_inactive() {
             return None;
         }
-        // Changing the compatibility class requires all class-tagged credit to be free, and a new
-        // fencing token.
+        // To change the compatibility class, all credit that is subject to classes must be free,
+        // and a new fencing token is needed.
         let wide = self.widened(ask);
         if let Some(wide) = &wide {
             wide.draw_all(&self.cached)?;
@@ -140,8 +140,8 @@ impl<T: ResourceType> Owner<T> {
         self.settings.try_limit.saturating_mul(hops)
     }
 
-    /// Requests the conversion of a hold to the level `to`. The hold keeps its current credit while
-    /// it waits for the rest.
+    /// Requests the conversion of a hold to the amount `to`. The hold keeps its current credit
+    /// while it waits for the rest.
     ///
     /// The conversion ends with an [`Effect::Grant`] that carries the hold's new fencing token, or
     /// with an [`Effect::Deny`] that leaves the hold unchanged. It can also be withdrawn with
@@ -156,8 +156,8 @@ impl<T: ResourceType> Owner<T> {
     ///
     /// # Panics
     ///
-    /// Panics if the token has no hold, the hold is already being converted, or the order's class
-    /// is not `Convert`.
+    /// Panics if the token has no hold, the hold is already being converted, or the priority class
+    /// of `order` is not `Convert`.
     pub fn convert(&mut self, now: Time, conversion: Conversion<T::Level>, fx: &mut Effects<T>) {
         let Conversion {
             token,
@@ -189,7 +189,7 @@ impl<T: ResourceType> Owner<T> {
             && !is_other
             && let Some(keep) = to.draw_all(&hold.credit)
         {
-            // Report this grant before the grants to requests that receive the released credit.
+            // Report this grant first, before granting the released credit to other requests.
             let fence = self.shrink(token, &keep);
             fx.push(Effect::Grant { token, fence });
             self.balance(now, Spare::Keep, fx);
@@ -282,8 +282,9 @@ impl<T: ResourceType> Owner<T> {
         fence
     }
 
-    /// Splits `part` off a hold into a new hold with the token `new`. Both holds have the same
-    /// fencing token and share any promise to yield to waiting requests.
+    /// Splits `part` off a hold into a new hold, identified by `new`. Both holds have the same
+    /// fencing token. If the holder promised to yield to waiting requests, the promise applies to
+    /// both.
     ///
     /// Credit moves only between the two holds, so `balance` does not need to run.
     ///
@@ -314,11 +315,12 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Merges the hold `from` into the hold `into`, and returns the fencing token of the result.
-    /// This is normally the larger of the two tokens. A new token is issued if the merged hold
-    /// requires a unique token and the larger token may be shared with other holds.
+    /// This is normally the larger of the two fencing tokens. If that token may be shared with
+    /// other holds but the merged hold needs a unique one, a new token is issued.
     ///
-    /// Returns `None` and leaves both holds unchanged if a new token is needed but none is
-    /// available, if either hold belongs to a group, or if their promises to yield differ.
+    /// Returns `None` and leaves both holds unchanged if a new fencing token is needed but none is
+    /// available. The same applies if either hold belongs to a group, or if the holders promised to
+    /// yield within different times.
     ///
     /// # Panics
     ///
@@ -480,9 +482,9 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// Extends the deadline of an expired request if the creditor may still report what blocked the
-    /// request, and returns `true` in that case. The creditor knows the original deadline, so its
-    /// answer should already be in flight.
+    /// Extends the deadline of an expired request, so that the creditor can still report what
+    /// blocked it. Returns `true` if the deadline was extended. The creditor knows the original
+    /// deadline, so its answer should already be in flight.
     fn extend_for_blockers(&self, now: Time, waiting: &mut Waiting<T::Level>) -> bool {
         let is_asked = || {
             let has_creditor = matches!(self.upstream, Upstream::Debtor { peer: Some(_), .. });

@@ -8,8 +8,9 @@
 //! A client's ledger with a single uncontended hold also has a compact form (see
 //! [`Owner::compact_held`]).
 //!
-//! Compaction drops only the history that determines the size of the next fencing limit: when each
-//! debtor last asked for a higher limit, and how much of its own limit this owner has used.
+//! Compaction drops only the history that is used to choose the next fencing limit. That history
+//! records when each debtor last asked for a higher limit, and how much of its own limit this owner
+//! has used.
 
 use std::sync::Arc;
 
@@ -52,7 +53,7 @@ pub(crate) struct CompactHold<C> {
 }
 
 /// The source of a compact owner's credit. The policy state and the compatibility class are stored
-/// in the variants, where they need no additional memory.
+/// in each variant, because they take no additional memory there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum CompactUpstream<C> {
     Debtor {
@@ -69,8 +70,8 @@ enum CompactUpstream<C> {
         class: Option<CompatibilityClass>,
         value: Option<Arc<Value>>,
     },
-    /// The common case for a root: no value, no compatibility class, and only the most recent loan
-    /// outstanding.
+    /// A root in the most common state: it has no value and no compatibility class, and only its
+    /// most recent loan is outstanding.
     Lent {
         learned: Learned,
         peer: PeerId,
@@ -146,7 +147,7 @@ impl<C: Credit> CompactOwner<C> {
         self.listed().len() + usize::from(matches!(self.source, CompactUpstream::Lent { .. }))
     }
 
-    /// Returns `true` if this owner is a debtor with borrowed credit that it has not lent out.
+    /// Returns `true` if this owner is a debtor and has not lent out all of its borrowed credit.
     pub(crate) fn has_spare(&self) -> bool {
         match &self.source {
             CompactUpstream::Debtor { borrowed, .. } => !borrowed.less(&self.lent()).is_empty(),
@@ -196,15 +197,16 @@ impl<T: ResourceType> Owner<T> {
         self.orphan.is_some() || self.succession.is_some() || self.is_inactive()
     }
 
-    /// Returns the compact form of an inactive ledger. Returns `None` if a hold, want, recall or
-    /// limit request is pending, or if the owner can be evicted instead.
+    /// Returns the compact form of the ledger if it is not in use. Returns `None` if there is a
+    /// hold, if a request, recall or limit request is pending, or if the owner can be evicted
+    /// instead.
     pub(crate) fn compact(&self) -> Option<CompactOwner<T::Credit>> {
         self.holds.is_empty().then(|| self.compact_but_holds())?
     }
 
     /// Returns the compact forms of a debtor's ledger and of the hold identified by `token`. That
-    /// hold must be the only activity, and must neither belong to a group nor have promised to
-    /// yield.
+    /// hold must be the only activity. It must not belong to a group, and its holder must not have
+    /// promised to yield.
     pub(crate) fn compact_held(&self, token: Token) -> Option<WithHold<T::Credit>> {
         let hold = self.holds.get(token)?;
         let is_plain = hold.ties().is_none() && hold.fence == self.last_token(&hold.credit);
@@ -289,9 +291,8 @@ impl<T: ResourceType> Owner<T> {
             .map(|(peer, debtor)| debtor.compact(peer));
         let loans = loans.collect::<Option<_>>()?;
         let source = match *upstream {
-            // `since` is not stored. The restored root's term starts no later than the epoch in
-            // which the root is restored, and a debtor that sends an older claim is asked to repeat
-            // it.
+            // `since` is not stored. A restored root uses the current epoch as the start of its
+            // term. If a debtor sends a claim from an older epoch, the root asks it to claim again.
             Upstream::Root(RootTerm {
                 since: _,
                 stage: RootStage::Active | RootStage::Recovering,
@@ -362,8 +363,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Ensures that new loan IDs are greater than `last`, the highest ID issued by evicted owners
-    /// of this resource.
+    /// Ensures that new loan IDs are greater than `last`, the highest ID that any evicted owner of
+    /// this resource issued.
     ///
     /// Otherwise a debtor that remembers a higher ID would reject new grants.
     pub(crate) fn lend_above(&mut self, last: LoanId) {

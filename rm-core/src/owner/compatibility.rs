@@ -4,9 +4,9 @@
 //! The class is not part of the credit amounts. Each owner stores it in one field, and sends it
 //! with every grant or return of class-tagged credit.
 //!
-//! **Invariant.** All class-tagged credit of a resource has the same class, or no class yet. An
-//! owner can change the class only if all of that credit is free locally or belongs to the hold
-//! being converted. This has several consequences:
+//! **Invariant.** All class-tagged credit of a resource has the same compatibility class, or has
+//! not been assigned one yet. An owner can change the class only if all of that credit is free
+//! locally or belongs to the hold being converted. This has several consequences:
 //!
 //! * A request for a different class is *widened* to a request for all class-tagged credit. Once
 //!   granted, it keeps the requested amount in the new class, and the rest is freed.
@@ -22,9 +22,9 @@
 //! **Fencing.** A class change advances the fencing counter, so holds in the old and new class
 //! never share a token.
 //!
-//! Class-tagged credit that has never been assigned a class matches no requested class. For a
-//! resource type without compatibility classes, the field is always `None` and this module has no
-//! effect.
+//! If class-tagged credit has never been assigned a class, it does not match any requested class.
+//! For a resource type without compatibility classes, the field is always `None` and this module
+//! has no effect.
 
 use super::walk::Walk;
 use super::{Asker, Owner, Waiting};
@@ -32,7 +32,8 @@ use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::error::PeerMisbehaved;
 use crate::resource::ResourceType;
 
-/// Converts `credit` to a request level, given the resource's current compatibility class.
+/// Converts `credit` to a level (a requested amount), given the resource's current compatibility
+/// class.
 pub(crate) fn level_in<T: ResourceType>(
     credit: &T::Credit,
     class: Option<CompatibilityClass>,
@@ -65,8 +66,8 @@ impl<T: ResourceType> Owner<T> {
         self.is_classified(&self.borrowed.less(&self.lent))
     }
 
-    /// Widens a request for a different compatibility class to all class-tagged credit. Returns
-    /// `None` if the request does not need widening.
+    /// Returns the amount needed to switch to the compatibility class of `ask`: the request,
+    /// widened to all credit that is subject to classes. Returns `None` if no switch is needed.
     pub(super) fn widened(&self, ask: &T::Level) -> Option<T::Level> {
         let asked = T::colour_of(ask)?;
         let is_other = match self.class {
@@ -76,9 +77,10 @@ impl<T: ResourceType> Owner<T> {
         is_other.then(|| ask.at_least(&T::Level::of(&T::coloured(&self.capital))))
     }
 
-    /// Like `widened`, but accounts for the older items in the current walk. Returns `None` if
-    /// older recall steps take all class-tagged credit from this owner and the request holds none.
-    /// The class will then be unknown, regardless of the credit that older requests obtain.
+    /// Like `widened`, but accounts for the older items in the current pass over the queue. Returns
+    /// `None` if older recall steps take away all credit that is subject to compatibility classes,
+    /// and the request holds none of it. This owner will then no longer know the class, regardless
+    /// of what older requests obtain.
     pub(super) fn widened_then(
         &self,
         walk: &Walk<T::Credit, T::Level>,
@@ -92,12 +94,13 @@ impl<T: ResourceType> Owner<T> {
         (is_here_then || has()).then_some(wide)
     }
 
-    /// Returns `true` if this owner may change the compatibility class when it grants a widened
-    /// request.
+    /// Returns `true` if this owner may change the compatibility class when it grants a request
+    /// that asks for a different class.
     ///
-    /// The change is not allowed for a debtor that has class-tagged credit or will receive some for
-    /// an older request. Nor is it allowed for a group, whose members can request different
-    /// classes. A group holds all class-tagged credit in the existing class instead.
+    /// The class cannot be changed for a debtor that already has class-tagged credit, or will
+    /// receive some for an older request. It cannot be changed for a group either, because the
+    /// members can request different classes. A group holds all class-tagged credit in the existing
+    /// class instead.
     pub(super) fn may_reclassify(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -116,14 +119,14 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Switches to the compatibility class of `ask`. All class-tagged credit must be free here, and
-    /// the caller must advance the fencing counter.
+    /// Switches to the compatibility class of `ask`. All credit that is subject to classes must be
+    /// free here, and the caller must advance the fencing counter.
     pub(super) fn reclassify(&mut self, ask: &T::Level) {
         self.class = T::colour_of(ask);
     }
 
-    /// Returns the level to request from the creditor on behalf of `ask`. Adds the compatibility
-    /// class of `ask` if `level` includes class-tagged credit.
+    /// Returns the amount to request from the creditor on behalf of `ask`. Adds the compatibility
+    /// class of `ask` if `level` includes credit that is subject to classes.
     pub(super) fn with_class_of(&self, level: T::Level, ask: &T::Level) -> T::Level {
         match T::colour_of(ask) {
             Some(class) => {
@@ -138,10 +141,11 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns the level of a local hold, including its compatibility class. This level determines
-    /// the lock mode that is shown to users.
+    /// Returns the level (amount and compatibility class) of a local hold. The level determines the
+    /// lock mode that is shown to users.
     ///
-    /// A hold of all class-tagged credit has no class, because it excludes holders of every class.
+    /// A hold that covers all class-tagged credit is reported without a class, because it excludes
+    /// holders of every class.
     pub(crate) fn level_held(&self, held: &T::Credit) -> T::Level {
         level_in::<T>(held, self.class, &self.capital)
     }
@@ -171,8 +175,9 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Forgets the compatibility class if this owner has no class-tagged credit left, or has lent
-    /// all of it to one debtor. Called after credit leaves.
+    /// Forgets the compatibility class if another node could now change it. That is the case if
+    /// this owner has no class-tagged credit left, or has lent all of it to one debtor. Called
+    /// after credit leaves.
     pub(super) fn forget_class(&mut self) {
         if self.class.is_some() && !self.can_know_class() {
             self.class = None;

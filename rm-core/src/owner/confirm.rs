@@ -1,11 +1,12 @@
 //! The root's handling of claims after a root change.
 //!
-//! A debtor may claim the credit that the ledger records for it, either under the claimed loan ID
-//! or in an entry inherited from the former root, plus any credit attributed to unknown debtors. If
-//! that credit covers the claim, the root issues one loan for exactly the claimed amount, with a
-//! new ID. Any excess in the debtor's entry is freed, because the excess was being returned under
-//! an ID that is now obsolete. If the claim is not covered, the root refuses it and changes
-//! nothing. The recorded loan may still be valid, so it ends only when its lease expires.
+//! A debtor may claim the credit that the ledger records for it, plus any credit attributed to
+//! unknown debtors. The record is either a loan with the claimed ID or an entry inherited from the
+//! former root. If that credit covers the claim, the root issues one loan for exactly the claimed
+//! amount, with a new ID. Any excess in the debtor's entry is freed, because the debtor was
+//! returning it under an ID that is now obsolete. If the claim is not covered, the root refuses it
+//! and changes nothing. The recorded loan may still be valid, so it ends only when its lease
+//! expires.
 //!
 //! **Invariant.** A claim leaves the debtor's other loans intact, because a grant for one of them
 //! may still be in flight, and the debtor will accept or return that grant. The exceptions are a
@@ -56,7 +57,8 @@ impl<T: ResourceType> Owner<T> {
             self.end_loan(peer);
         }
         self.take_from(&unknown, claim.amount.less(&has));
-        // A correct debtor's fencing counter is within its limit or from an earlier epoch.
+        // A correct debtor's fencing counter either is within its limit or comes from an earlier
+        // epoch.
         let highest = limit.unwrap_or(0).max(epoch_start(self.last_loan.epoch));
         self.fence.observe(claim.fence.min(highest));
         let name = self.open_loan();
@@ -83,7 +85,7 @@ impl<T: ResourceType> Owner<T> {
         );
     }
 
-    /// Returns the peer IDs under which the ledger records credit that this debtor may claim.
+    /// Returns the peer IDs of the ledger entries that this debtor may claim.
     fn own(&self, peer: PeerId, incarnation: Incarnation, loan: LoanId) -> Vec<PeerId> {
         let mut own = self.absent(LoanHolder::Party(incarnation));
         // A debtor that missed the confirmation of an earlier claim repeats that claim. It has only
@@ -168,8 +170,9 @@ impl<T: ResourceType> Owner<T> {
         self.debtors.place(peer);
     }
 
-    /// Handles the claim of a debtor that claims nothing, although the ledger shows it with all
-    /// write credit. `receipt` is the debtor's copy of the last value that it returned.
+    /// Handles an empty claim from a debtor that, according to the ledger, has all the credit
+    /// needed to write the value. `receipt` is the debtor's copy of the last value that it
+    /// returned.
     ///
     /// If the claim has the same loan ID as the ledger, the debtor's return was lost. Otherwise the
     /// grant never reached the debtor, and the ledger's value is still current.
@@ -185,8 +188,9 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Accepts the value in a claim, or marks the known value as possibly stale. A debtor with any
-    /// write credit has the current value, because no other node can have written since. A debtor
-    /// that had all write credit and claims none may have lost a write.
+    /// of the write credit (the credit that protects the value) has the current value, because no
+    /// other node can have written since. If a debtor had all of it but claims none, a write may
+    /// have been lost.
     fn apply_claimed_value(&mut self, claim: &Claim<T::Credit>, highest: u64, had_all: bool) {
         if !Self::may_read(&claim.amount, &self.capital) {
             if had_all {

@@ -20,7 +20,7 @@ pub(super) struct Debtors<C> {
     loan_holders: Map<C>,
     /// Debtors without a loan. The next `balance` removes those that have no pending request.
     askers: Option<Box<Askers<C>>>,
-    /// Debtors with a loan whose request for a higher fencing limit could not be granted yet.
+    /// Debtors that have a loan and are still waiting for a higher fencing limit.
     #[expect(
         clippy::box_collection,
         reason = "boxed because every owner has the field, but few use it"
@@ -173,9 +173,9 @@ impl<C: Credit> Debtors<C> {
         self.drop_askers();
     }
 
-    /// Removes debtors that have neither a loan nor a pending request. Checks the debtors in
-    /// `done`, whose last request has ended, and those whose loan has ended. If `done` is `None`,
-    /// checks all debtors without a loan.
+    /// Removes debtors that have neither a loan nor a pending request. `done` lists the debtors
+    /// whose last request has ended. Only those and the debtors whose loan has ended are checked.
+    /// If `done` is `None`, all debtors without a loan are checked.
     pub(super) fn forget_done(
         &mut self,
         done: Option<Vec<PeerId>>,

@@ -1,4 +1,4 @@
-//! Denial of requests, including the report of their blockers.
+//! Denying requests and reporting what blocked them.
 
 use std::sync::Arc;
 
@@ -78,8 +78,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns the blockers of a request: those already reported by peers, local holders of the
-    /// missing credit, and older queued requests for overlapping credit.
+    /// Returns the blockers of a request. These are the blockers that peers have already reported,
+    /// the local holders of the missing credit, and older queued requests for overlapping credit.
     pub(super) fn blockers(
         &self,
         known: Blockers,

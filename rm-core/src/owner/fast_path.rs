@@ -1,5 +1,5 @@
-//! The owner's side of the fast path, on which callers acquire and release credit without involving
-//! the owner.
+//! The owner's side of the fast path, which lets callers acquire and release credit without
+//! involving the owner.
 //!
 //! The async API tracks such callers in an atomic word outside the ledger (see
 //! `runtime::fast_path`). Before the owner receives any input, the runtime records the remaining

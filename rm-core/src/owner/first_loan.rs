@@ -1,4 +1,4 @@
-//! A shortcut for the first loan of an idle root, which turns a debtor's request directly into a
+//! A shortcut for the first loan from an idle root. It turns a debtor's request directly into a
 //! grant and a compact ledger.
 //!
 //! Most resources are requested by a single debtor, which then keeps them. The only decision is how

@@ -1,13 +1,14 @@
-//! Groups: requests of one transaction that share a single hold at an owner.
+//! Request groups, which let the requests of one lock transaction share a single hold at an owner.
 //!
 //! A group holds the smallest credit that covers every member's request. The ledger stores this
 //! credit as one part per member, so each unit is still in exactly one place. When a member leaves,
 //! the others keep the credit that they need.
 //!
-//! A member that requests credit that the group already holds is granted immediately. This is fair,
-//! because no other request could get that credit. A request for more credit is treated like a
-//! conversion and has priority over new requests, which may be waiting for the group's hold. As
-//! with conversions, if two such requests wait for each other, the newer one is denied.
+//! If the group already holds the credit that a member requests, the request is granted
+//! immediately. This is fair, because no other request could get that credit. A request for more
+//! credit is treated like a conversion and has priority over new requests, which may be waiting for
+//! the group's hold. As with conversions, if two such requests wait for each other, the newer one
+//! is denied.
 
 use super::{Asker, Hold, Owner, Waiting, sum};
 use crate::credit::Credit;
@@ -90,8 +91,8 @@ impl<T: ResourceType> Owner<T> {
         self.share_out(group)
     }
 
-    /// Moves the waiting members of groups that now hold credit ahead of new requests. Returns
-    /// `true` if any request was moved.
+    /// Moves waiting requests ahead of new requests if their group now holds credit. Returns `true`
+    /// if any request was moved.
     pub(super) fn promote_groups(&mut self, fx: &mut Effects<T>) -> bool {
         if !self.waiting.has_grouped() {
             return false;

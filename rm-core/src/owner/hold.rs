@@ -1,4 +1,4 @@
-//! The table of local holds, which correspond to PROTECT pins in Motr.
+//! The table of local holds. A hold keeps its credit on this node, like a PROTECT pin in Motr.
 //!
 //! The table is dense and indexed by token, so acquiring or releasing takes one access. Tokens come
 //! from a slab that hands out the lowest free slots, so the table grows only to the peak number of
@@ -35,12 +35,12 @@ pub struct Hold<C> {
 /// Rarely used attributes of a hold. A hold taken directly from the cache has none.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Ties<C> {
-    /// The hold's group, and the credit that this member requested. The members' parts add up to
-    /// the smallest credit that covers all of their requests.
+    /// The hold's group, and the credit that this member requested. Together, the members hold the
+    /// smallest credit that covers all of their requests.
     pub(super) group: Option<(GroupId, C)>,
     /// The contended part of the hold, as last reported to the holder.
     pub(super) told: C,
-    /// The time within which the holder has promised to yield.
+    /// How long the holder may keep the hold once it is contended, if the holder promised to yield.
     pub(super) gives_way: Option<Duration>,
     /// The deadline by which the holder must release the hold. Set once the hold is contended.
     pub(super) overdue_at: Option<Time>,
@@ -127,7 +127,7 @@ impl<C: Credit> Hold<C> {
     }
 
     /// Returns the credit that the holder requested and may use. For a group member, this can
-    /// differ from `credit`, which is only that member's part in the ledger.
+    /// differ from `credit`, which is only the share that the ledger attributes to that member.
     #[must_use]
     pub fn asked(&self) -> &C {
         let group = self.ties().and_then(|ties| ties.group.as_ref());
@@ -140,7 +140,8 @@ impl<C: Credit> Hold<C> {
         self.ties.as_ref()?.group.as_ref().map(|(id, _)| *id)
     }
 
-    /// Returns the time within which the holder has promised to yield.
+    /// Returns how long the holder may keep the hold once it is contended, if the holder promised
+    /// to yield.
     pub(super) fn yields_within(&self) -> Option<Duration> {
         self.ties.as_ref()?.gives_way
     }

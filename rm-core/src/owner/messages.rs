@@ -32,8 +32,8 @@ pub struct Origin {
     pub party: Incarnation,
     /// The epoch of the view in which the message was sent, taken from its packet.
     pub epoch: u32,
-    /// The highest access that the rules allow the debtor. The caller has verified that the message
-    /// does not request more.
+    /// The strongest access that the access rules allow this debtor. The caller has verified that
+    /// the message does not request more.
     pub may_have: Access,
 }
 
@@ -294,11 +294,12 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns `true` if the credit returned by the debtor `from` only adds to the oldest request's
-    /// reservation. This is the case if that request needs the entire capital and still lacks some
-    /// of it. The request has then already recalled every loan, and reserves all free credit.
+    /// reservation. This is the case if that request needs all of the resource's credit and still
+    /// lacks some. The request has then already recalled every loan, and reserves all free credit.
     ///
-    /// No request can be decided in that case, so `balance` can be skipped. Otherwise a writer that
-    /// waits for thousands of caching readers would cause a walk over all of them for each return.
+    /// No request can be decided in that case, so `balance` can be skipped. Otherwise, if a writer
+    /// waits for thousands of readers that cache credit, each return would trigger a scan of all
+    /// those readers.
     fn is_collecting(&self, from: PeerId) -> bool {
         let Some(oldest) = self.waiting.first() else {
             return false;
@@ -308,9 +309,9 @@ impl<T: ResourceType> Owner<T> {
                 Some(self.has_already(oldest.asker, oldest.group))
             }
             Asker::Debtor(peer, _) => {
-                // Exclude three cases: the debtor is unresponsive and so reserves nothing, it has
-                // just returned credit and so lacks more than before, or it has another request
-                // that may depend on this reservation.
+                // The shortcut does not apply in three cases. An unresponsive debtor reserves
+                // nothing. A debtor that has just returned credit lacks more than before. A debtor
+                // with another request may need this reservation for that request.
                 let is_alone = self.waiting.wants_of(peer) == 1;
                 let debtor = self.debtors.get(peer);
                 debtor
@@ -377,8 +378,9 @@ impl<T: ResourceType> Owner<T> {
             && is_loan
         {
             // The old fencing limit belonged to the previous loan. The creditor tracks only the new
-            // loan's limit, and advances its counter only past that limit if this node fails. In
-            // addition, a limit request made under the previous loan may never be answered.
+            // loan's limit. If this node fails, the creditor skips only the tokens up to that
+            // limit. In addition, a limit request made under the previous loan may never be
+            // answered.
             self.fence.forget_limit();
         }
         self.borrowed = borrowed;
@@ -434,8 +436,8 @@ impl<T: ResourceType> Owner<T> {
         Ok(())
     }
 
-    /// Replaces the recall steps. Steps for requests that are still listed keep their busy state
-    /// and blockers.
+    /// Replaces the steps of the creditor's recall. If a request appears in both the old and the
+    /// new recall, its step keeps its busy state and blockers.
     fn replace_recall(&mut self, steps: Steps<T::Credit>, fx: &mut Effects<T>) {
         let was_recalled = self.is_recalled();
         let mut old = core::mem::take(&mut self.recall);

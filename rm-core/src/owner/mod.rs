@@ -103,8 +103,8 @@ use crate::policy::Policy;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// Maximum number of steps in a recall. Each step asks for credit on behalf of one request. One
-/// step would be sufficient, but more steps save round trips.
+/// Maximum number of steps in a recall. Each step asks for credit on behalf of one request. A
+/// single step would be sufficient, but sending more saves round trips.
 pub const STEPS_MAX: usize = 64;
 
 /// One node's ledger for one resource, as a deterministic state machine. See the module
@@ -116,7 +116,7 @@ pub struct Owner<T: ResourceType> {
     /// The usage pattern learned by the adaptive policy.
     learned: Learned,
     capital: T::Credit,
-    /// The credit lent by the creditor, or the capital at the root.
+    /// The credit lent by the creditor. At the root, this is the resource's total credit.
     borrowed: T::Credit,
     /// The credit that is neither held nor lent.
     cached: T::Credit,
@@ -133,7 +133,8 @@ pub struct Owner<T: ResourceType> {
     /// holders.
     heard: LastNotices<T::Level>,
     waiting: WaitQueue<T::Level>,
-    /// The unsatisfied steps of the creditor's latest recall, sorted by order.
+    /// The unsatisfied steps of the creditor's latest recall, sorted by request order. Each step
+    /// asks for credit back on behalf of one request.
     recall: Vec<RecallStep<T::Credit>>,
     /// The outstanding wants (requests for credit) sent to the creditor, sorted by request order.
     wants: SmallVec<[PendingWant<T::Level>; 1]>,
@@ -149,7 +150,7 @@ pub struct Owner<T: ResourceType> {
     is_revoked: bool,
     /// At a debtor, the loan that the current root has not yet confirmed.
     orphan: Option<Box<Orphan<T::Credit>>>,
-    /// At a root, the work left over from taking over the resource.
+    /// At a root, the claims and barriers that are left over from taking over the resource.
     succession: Option<Box<Succession<T::Credit>>>,
     /// The graceful shutdown's position in the request order, if a shutdown has started. See
     /// `shutdown`.
@@ -162,7 +163,8 @@ pub struct Owner<T: ResourceType> {
 /// The source of an owner's credit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Upstream {
-    /// The owner is the root. It has the capital, or will have it once it is active.
+    /// The owner is the root. It has the capital (the resource's total credit), or will have it
+    /// once it is active.
     Root(RootTerm),
     /// The owner borrows from a creditor.
     Debtor {
@@ -170,7 +172,7 @@ enum Upstream {
         peer: Option<PeerId>,
         /// The ID of the loan that covers all borrowed credit.
         loan: LoanId,
-        /// Loans up to this ID ended with their session, and their grants are rejected.
+        /// Loans up to this ID ended with their session. Late grants for those loans are rejected.
         dead: LoanId,
         /// The epoch since which the creditor has been the root, as far as this node knows.
         since: u32,
@@ -191,8 +193,8 @@ struct Debtor<C> {
     asked_at: Option<Time>,
     /// Whether the debtor is unresponsive, in which case its requests are skipped.
     unresponsive: bool,
-    /// The highest access that the access rules allow this debtor. The debtor's requests are within
-    /// this bound, and any extra credit must be too.
+    /// The strongest access that the access rules allow this debtor. The debtor's requests are
+    /// within this bound, and any extra credit must be too.
     may_have: Access,
     name: LoanName,
     /// The loan holder, if the loan belongs to a debtor that has no session with this root yet.
@@ -201,7 +203,7 @@ struct Debtor<C> {
     sent: Steps<C>,
 }
 
-/// The ID under which a debtor knows its loan.
+/// Which ID a debtor uses to refer to its loan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum LoanName {
     /// The debtor uses the ID from its grants.
@@ -278,7 +280,7 @@ enum Decides {
     Nothing,
 }
 
-/// The treatment of credit that no request is waiting for.
+/// What to do with cached credit that no request is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Spare {
     /// Keep the credit cached.
@@ -288,7 +290,8 @@ enum Spare {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// Creates a root owner, which has the capital and lends in `epoch`.
+    /// Creates a root owner, which starts with `capital` (the resource's total credit) and lends in
+    /// `epoch`.
     ///
     /// `fence` and `last_loan` are the highest fencing counter and loan ID of any previously
     /// evicted owner of this resource.
@@ -444,7 +447,7 @@ impl<T: ResourceType> Owner<T> {
         &self.capital
     }
 
-    /// Returns the credit lent by the creditor, or the capital at the root.
+    /// Returns the credit lent by the creditor. At the root, this is the resource's total credit.
     pub const fn borrowed(&self) -> &T::Credit {
         &self.borrowed
     }
@@ -539,8 +542,9 @@ impl<T: ResourceType> Owner<T> {
         T::opening(&self.capital, self.last_loan.epoch)
     }
 
-    /// Returns `true` if a request for `level` can ever be granted. The requested amount must not
-    /// exceed the capital. At a root of consumable credit, it must not exceed one epoch's supply.
+    /// Returns `true` if a request for the amount `level` can ever be granted. The amount must not
+    /// exceed the resource's total credit. For consumable credit at a root, it must not exceed one
+    /// epoch's supply.
     fn is_possible(&self, level: &T::Level) -> bool {
         let most = match T::LENDING {
             Lending::UsedUp if self.is_root() => T::Level::of(&self.opening()),
@@ -565,7 +569,7 @@ impl<T: ResourceType> Owner<T> {
     }
 }
 
-/// Adds two parts of the same capital.
+/// Adds two amounts that are parts of the same resource's total credit.
 fn sum<C: Credit>(a: &C, b: &C) -> C {
     a.join(b)
         .expect("parts of one capital must add up without overflow")

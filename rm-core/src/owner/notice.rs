@@ -3,9 +3,9 @@
 //! Notices are edge-triggered. A holder is notified when a request starts to wait for a previously
 //! uncontended part of its hold. A second request for the same part causes no notice, but a request
 //! for a larger part does. No notice is sent when contention ends, and the next waiter triggers a
-//! new one. Notices depend only on the latest walk, so canceled requests and late older requests
-//! need no special handling. A `try` request does not wait and triggers no notice. A graceful
-//! shutdown waits for all holders.
+//! new one. Notices depend only on the latest pass over the queue, so canceled requests and late
+//! older requests need no special handling. A `try` request does not wait and triggers no notice. A
+//! graceful shutdown waits for all holders.
 //!
 //! A holder can promise to yield within a given time. The timer starts with the first notice and is
 //! canceled when contention ends. If the timer expires, the hold is lost and its credit goes to the
@@ -187,8 +187,8 @@ impl<T: ResourceType> Owner<T> {
             if let Some(hold) = self.holds.get(token)
                 && Self::may_write(hold.asked(), &self.capital)
             {
-                // The holder may have been interrupted while it updated the data that the
-                // resource's value describes.
+                // The holder may have been interrupted while updating the data that the resource's
+                // value describes, so mark the value as possibly stale.
                 self.doubt_value();
             }
             self.end_hold(token);

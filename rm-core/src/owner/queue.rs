@@ -3,8 +3,8 @@
 //! A short queue is searched linearly. A long queue has an index, so that finding a request by
 //! token, counting a debtor's wants and finding the next deadline take at most logarithmic time.
 //!
-//! A long queue also tracks its **tail**: the requests behind the point at which all obtainable
-//! credit is reserved. Requests in the tail can only wait, so adding or removing one needs no
+//! A long queue also tracks its **tail**, which starts where earlier requests have reserved all
+//! obtainable credit. Requests in the tail can only wait, so adding or removing one needs no
 //! decision. `balance` recomputes the tail after every input that could change it.
 
 use core::hash::{Hash, Hasher};
@@ -48,8 +48,8 @@ struct Index {
     /// Debtors whose last request has ended since the previous call to `take_done`.
     done: Vec<PeerId>,
     tail: Option<Tail>,
-    /// Whether the last walk over the queue stopped after serving the maximum number of requests,
-    /// so that more may be ready.
+    /// Whether the last pass over the queue stopped at the limit on served requests. If so, more
+    /// requests may be ready to be granted.
     is_cut: bool,
 }
 
@@ -143,7 +143,8 @@ impl<L> WaitQueue<L> {
         self.items.front().map(|item| &**item)
     }
 
-    /// Returns the index of the request with this order, or the insertion point if there is none.
+    /// Returns the index of the request with this ordering key, or the insertion point if there is
+    /// none.
     pub(super) fn find(&self, order: Order) -> Result<usize, usize> {
         self.items.binary_search_by_key(&order, |item| item.order)
     }
@@ -153,20 +154,20 @@ impl<L> WaitQueue<L> {
         self.items.partition_point(|item| item.order < order)
     }
 
-    /// Returns the request with this order, so that the caller can record answers from peers. The
-    /// caller must not change its order, requester or deadlines.
+    /// Returns the request with this ordering key, so that the caller can record answers from
+    /// peers. The caller must not change the request's key, requester or deadlines.
     pub(super) fn get_mut(&mut self, order: Order) -> Option<&mut Waiting<L>> {
         let index = self.find(order).ok()?;
         Some(&mut self.items[index])
     }
 
     /// Calls `change` on each request to update the recorded answers from peers. `change` must not
-    /// modify orders, requesters or deadlines.
+    /// modify ordering keys, requesters or deadlines.
     pub(super) fn for_each_mut(&mut self, change: impl Fn(&mut Waiting<L>)) {
         self.items.iter_mut().for_each(|item| change(item));
     }
 
-    /// Inserts a request at its sorted position. No queued request may have the same order.
+    /// Inserts a request at its sorted position. No queued request may have the same ordering key.
     pub(super) fn insert(&mut self, item: Box<Waiting<L>>) {
         let place = self
             .find(item.order)
@@ -196,7 +197,7 @@ impl<L> WaitQueue<L> {
         item
     }
 
-    /// Removes the request with this order.
+    /// Removes the request with this ordering key.
     pub(super) fn take(&mut self, order: Order) -> Option<Box<Waiting<L>>> {
         let place = self.find(order).ok()?;
         Some(self.remove(place))
@@ -266,14 +267,14 @@ impl<L> WaitQueue<L> {
     /// Returns the earliest deadline of any waiting request.
     pub(super) fn next_due(&self) -> Option<Time> {
         match &self.index {
-            // The last walk was cut short, so the next one is due immediately.
+            // The last pass over the queue stopped early, so the next one is due immediately.
             Some(index) if index.is_cut => Some(Time::default()),
             Some(index) => index.due.first().map(|(at, _)| *at),
             None => self.iter().filter_map(Waiting::due).min(),
         }
     }
 
-    /// Returns the order of the local request or conversion with this token.
+    /// Returns the ordering key of the local request or conversion with this token.
     pub(super) fn order_of(&self, token: Token) -> Option<Order> {
         match &self.index {
             Some(index) => {
@@ -306,7 +307,8 @@ impl<L> WaitQueue<L> {
         Some(core::mem::take(&mut index.done))
     }
 
-    /// Returns `true` if any request will move ahead of new requests once its group holds credit.
+    /// Returns `true` if the queue contains a group request that has not yet been moved ahead of
+    /// new requests. Such a request moves once its group holds credit.
     pub(super) fn has_grouped(&self) -> bool {
         match &self.index {
             Some(index) => index.grouped > 0,
@@ -329,7 +331,8 @@ impl<L> WaitQueue<L> {
         self.index = None;
     }
 
-    /// Returns `true` if the queue has an index and can therefore have a tail.
+    /// Returns `true` if the queue is long enough to have an index. Only such a queue tracks its
+    /// tail (the requests that can only wait).
     pub(super) fn is_long(&self) -> bool {
         self.index.is_some()
     }
@@ -357,22 +360,25 @@ impl<L> WaitQueue<L> {
         }
     }
 
-    /// Records where the queue's tail starts. `None` means that the start is unknown.
+    /// Records where the queue's tail (the requests that can only wait) starts. `None` means that
+    /// the start is unknown.
     pub(super) fn set_tail(&mut self, tail: Option<Tail>) {
         if let Some(index) = &mut self.index {
             index.tail = tail;
         }
     }
 
-    /// Records whether the last walk was cut short. If so, the next deadline is due immediately.
+    /// Records whether the last pass over the queue stopped early. If so, the next deadline is due
+    /// immediately.
     pub(super) fn set_cut(&mut self, is_cut: bool) {
         if let Some(index) = &mut self.index {
             index.is_cut = is_cut;
         }
     }
 
-    /// Removes all requests for a walk. The walk reinserts each visited request that still waits
-    /// with [`keep`](Self::keep), and the unvisited ones with [`end_walk`](Self::end_walk).
+    /// Removes all requests for a walk (a pass over the queue). The caller reinserts each visited
+    /// request that still waits with [`keep`](Self::keep), and the unvisited ones with
+    /// [`end_walk`](Self::end_walk).
     pub(super) fn start_walk(&mut self) -> VecDeque<Box<Waiting<L>>> {
         core::mem::take(&mut self.items)
     }
@@ -382,7 +388,7 @@ impl<L> WaitQueue<L> {
         self.items.push_back(item);
     }
 
-    /// Ends a walk and reinserts the requests that it did not visit.
+    /// Ends a pass over the queue and reinserts the requests that were not visited.
     pub(super) fn end_walk(&mut self, mut unseen: VecDeque<Box<Waiting<L>>>) {
         if !unseen.is_empty() {
             // Move the visited requests, because they are few and the unvisited ones may be many.

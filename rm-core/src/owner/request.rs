@@ -16,8 +16,8 @@ pub struct Request<L> {
     /// The caller's identifier for the request. It must not identify any other request or hold of
     /// this owner.
     pub token: Token,
-    /// The request's position in the global request order. It must be unique in the cluster,
-    /// regardless of its class.
+    /// The request's position in the global request order. It must be unique in the cluster, even
+    /// if the priority class is ignored.
     pub order: Order,
     /// The requested amount.
     pub ask: L,
@@ -50,16 +50,16 @@ impl<L> Request<L> {
     }
 }
 
-/// A request to change the level of a hold without releasing it.
+/// A request to change the amount of credit in a hold without releasing it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "constructed by the caller")]
 pub struct Conversion<L> {
     /// The token of the hold to convert.
     pub token: Token,
-    /// The conversion's position in the request order, which must have class `Convert`. The
-    /// conversion of an empty hold is queued with class `New` instead.
+    /// The conversion's position in the request order. Its priority class must be `Convert`. The
+    /// conversion of an empty hold is queued with the priority class `New` instead.
     pub order: Order,
-    /// The target level.
+    /// The amount to hold after the conversion.
     pub to: L,
     /// Whether to fail instead of waiting for other holders or older conversions.
     pub try_only: bool,
@@ -68,7 +68,7 @@ pub struct Conversion<L> {
 }
 
 impl<L> Conversion<L> {
-    /// Creates a request to convert the hold identified by `token` to the level `to`. The request
+    /// Creates a request to convert the hold identified by `token` to the amount `to`. The request
     /// waits indefinitely.
     pub const fn new(token: Token, order: Order, to: L) -> Self {
         Self {
@@ -91,7 +91,7 @@ pub(super) struct Waiting<L> {
     /// For a debtor's request, the amount that its loan must reach. For a local request, the total
     /// amount that it will hold.
     pub(super) level: L,
-    /// Whether the request asks for no credit, so that no holder can block it.
+    /// Whether the request asks for zero credit, in which case no holder can block it.
     pub(super) is_empty: bool,
     pub(super) try_only: bool,
     /// The time at which the request times out.
@@ -108,7 +108,7 @@ pub(super) struct Waiting<L> {
     pub(super) blockers: Blockers,
     /// The group of a local request.
     pub(super) group: Option<GroupId>,
-    /// The time within which a local request promises to release its hold once the hold is
+    /// For a local request that promises to yield, how long it may keep its hold once the hold is
     /// contended.
     pub(super) gives_way: Option<Duration>,
 }

@@ -45,8 +45,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Applies changed access rules. Denies the debtors' requests that are no longer allowed, and
-    /// cooperatively revokes such loans. `allowance` returns the permitted access for each debtor.
+    /// Applies changed access rules. Denies debtors' requests and cooperatively revokes loans if
+    /// the rules no longer allow them. `allowance` returns the permitted access for each debtor.
     pub fn enforce(
         &mut self,
         now: Time,
@@ -148,14 +148,14 @@ impl<T: ResourceType> Owner<T> {
             return;
         }
         if self.is_orphan() {
-            // An orphaned loan cannot shrink, so drop it entirely. Any credit that the claim
-            // confirms is then returned.
+            // An orphaned loan cannot shrink, so drop it entirely. If the new root confirms the
+            // claim, the confirmed credit is then returned.
             self.lose_orphan(LostReason::Revoked, fx);
             return;
         }
         if !self.holds.is_empty() && Self::may_write(&self.borrowed, &self.capital) {
             // A holder may be in the middle of updating the data that the resource's value
-            // describes.
+            // describes, so mark the value as possibly stale.
             self.doubt_value();
         }
         for (token, hold) in self.holds.take_all() {

@@ -13,9 +13,8 @@ use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
 impl<T: ResourceType> Owner<T> {
-    /// Resets the loan IDs because the next session is with a different creditor, or with a new
-    /// incarnation of the same one. The new creditor's loan IDs are unrelated to the old ones and
-    /// may be smaller.
+    /// Resets the loan IDs before a session with a different creditor, or with a new incarnation of
+    /// the same one. The new creditor's loan IDs are unrelated to the old ones and may be smaller.
     ///
     /// This is unnecessary if the creditor is a root, because a root's epoch increases with each
     /// restart. A loan with a pending claim keeps its ID.
@@ -81,7 +80,7 @@ impl<T: ResourceType> Owner<T> {
         for (_, debtor) in self.debtors.iter_mut() {
             *debtor = Debtor {
                 unresponsive: debtor.unresponsive,
-                // The debtor's requests stay queued, so its permitted access must still limit any
+                // The debtor's requests stay queued, so keep its access limit, which also caps any
                 // extra credit.
                 may_have: debtor.may_have,
                 ..Debtor::new(room)

@@ -11,7 +11,7 @@ use crate::policy::Policy;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Settings {
-    /// The process incarnation that keeps the ledger. It is reported as the blocker when a local
+    /// The process incarnation in which this owner runs. It is reported as the blocker when a local
     /// hold blocks a request.
     pub party: Incarnation,
     /// The human-readable description used for local holders that did not provide one.
@@ -54,7 +54,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Sets the process incarnation that keeps the ledger, and the name of its node.
+    /// Sets the process incarnation in which this owner runs, and the name of its node.
     #[must_use]
     pub fn with_incarnation(mut self, incarnation: Incarnation, name: &str) -> Self {
         self.party = incarnation;

@@ -1,5 +1,5 @@
-//! The second phase of `balance`, which applies the lending policy to the results of the walk over
-//! the queue, and sends the `Return`, `Want`, `Grant` and `Recall` messages.
+//! The second phase of `balance`. It applies the lending policy to the results of the pass over the
+//! queue, and sends the `Return`, `Want`, `Grant` and `Recall` messages.
 //!
 //! The message order matters. A return is sent before any `Busy`, `Unwant` or `Want` from the same
 //! run, so that the creditor's ledger never shows more credit than the debtor has asked to keep.
@@ -16,7 +16,8 @@ use crate::policy::Decision;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// Number of loans of one resource in one epoch after which the root requests a new epoch.
+/// Number of loans that a root may issue for one resource in one epoch before it requests a new
+/// epoch.
 const LOANS_LOW: u32 = u32::MAX / 2;
 
 impl<T: ResourceType> Owner<T> {
@@ -92,8 +93,8 @@ impl<T: ResourceType> Owner<T> {
         walk.free = walk.free.less(&surplus);
         let give = sum(&walk.give, &surplus);
         self.give(&give, fx);
-        // Drop satisfied steps. Only a grant could make them unsatisfied again, and a grant
-        // replaces all steps.
+        // Drop the recall steps that are satisfied. Only a grant could make them unsatisfied again,
+        // and a grant replaces all steps.
         let borrowed = &self.borrowed;
         self.recall
             .retain(|recalled| !Self::has_met(borrowed, &recalled.step.keep));
@@ -132,8 +133,8 @@ impl<T: ResourceType> Owner<T> {
         );
         self.forget_class();
         if T::PROTECTS_VALUE && !Self::may_read(give, &self.capital) {
-            // Credit other than write credit does not protect the value, so returning it must not
-            // record the value as returned.
+            // The returned credit includes none of the write credit, which protects the value. The
+            // value must therefore not be recorded as returned.
             return;
         }
         if !Self::may_read(&self.borrowed, &self.capital) {
@@ -141,8 +142,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Sends, updates or withdraws requests to the creditor so that they match the result of the
-    /// walk.
+    /// Sends, updates or withdraws requests to the creditor, according to the result of the pass
+    /// over the queue.
     fn settle_wants(&mut self, now: Time, walk: &Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
         let Upstream::Debtor {
             peer: Some(creditor),
@@ -199,8 +200,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Adds each debtor with a pending recall to the walk's plans, so that its recall is withdrawn
-    /// unless the walk has renewed it.
+    /// Creates a plan for each debtor with a pending recall. The recall is then withdrawn, unless
+    /// this pass over the queue has asked for the credit again.
     fn plan_recalled(&self, walk: &mut Walk<T::Credit, T::Level>) {
         if self.recalling > 0 && !walk.is_cut {
             let recalled = self
@@ -213,8 +214,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Sends the grants, each with its debtor's recall steps, and sends a recall to every other
-    /// debtor whose steps have changed.
+    /// Sends the grants, each with the recall steps for its debtor. Sends a separate recall to
+    /// every other debtor whose steps have changed.
     fn send_to_debtors(&mut self, mut walk: Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
         self.plan_recalled(&mut walk);
         // Sort by peer to match the plans. The stable sort preserves the order of each peer's

@@ -14,10 +14,10 @@
 //! ledger can only shrink. An owner that [has finished shutting down](Owner::is_shutdown_complete)
 //! stays in that state even if late messages arrive.
 //!
-//! **Fairness.** The shutdown is the last item of each walk. The creditor's recall steps come
-//! first, so that its `try` requests are answered. The shutdown's own recall step carries the
-//! shutdown's order. A debtor therefore still serves older requests from its loan, while newer
-//! requests wait. Otherwise a continuously busy debtor would never return its credit.
+//! **Fairness.** The shutdown is the last item in each pass over the queue. The creditor's recall
+//! steps come first, so that its `try` requests are answered. The shutdown's own recall carries its
+//! position in the request order. A debtor therefore still serves older requests from its loan,
+//! while newer requests wait. Otherwise a continuously busy debtor would never return its credit.
 //!
 //! **Cancellation.** A graceful shutdown cannot be canceled.
 
@@ -36,7 +36,8 @@ impl<T: ResourceType> Owner<T> {
     /// all loans and returns free credit. [`is_shutdown_complete`](Self::is_shutdown_complete)
     /// reports when it has finished. Further calls have no effect.
     ///
-    /// `order` is the shutdown's position in the global request order, and must have class `New`.
+    /// `order` is the shutdown's position in the global request order. Its priority class must be
+    /// `New`.
     pub fn shut_down_gracefully(&mut self, now: Time, order: Order, fx: &mut Effects<T>) {
         if self.is_shutting_down() {
             return;
@@ -54,8 +55,9 @@ impl<T: ResourceType> Owner<T> {
         self.shutting_down.is_some()
     }
 
-    /// Returns `true` if a graceful shutdown has finished. The owner then has no holds, debtors or
-    /// wants and, unless it is a root, no borrowed credit. This state is permanent.
+    /// Returns `true` if a graceful shutdown has finished. The owner then has no holds, no debtors
+    /// and no requests pending at the creditor. Unless it is a root, it also has no borrowed
+    /// credit. This state is permanent.
     #[must_use]
     pub fn is_shutdown_complete(&self) -> bool {
         let is_returned = self.is_root() || self.borrowed.is_empty();
@@ -77,8 +79,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Processes the graceful shutdown as the last item of a walk. Recalls all remaining loans and
-    /// notifies local holders.
+    /// Processes the graceful shutdown as the last item in a pass over the queue. Recalls all
+    /// remaining loans and notifies local holders.
     pub(super) fn visit_shutdown(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,

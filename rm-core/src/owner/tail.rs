@@ -1,14 +1,15 @@
 //! The tail of a long queue: the requests that can only wait, because earlier requests have
 //! reserved all obtainable credit.
 //!
-//! A walk stops once it has granted, reserved or requested all credit. Later requests would find no
-//! free credit, no peer to ask and no holder to notify. The cost of an input therefore does not
-//! depend on the length of the tail. Requests also join and leave the tail without a walk.
+//! A walk (a pass over the queue) stops once it has granted, reserved or requested all credit.
+//! Later requests would find no free credit, no peer to ask and no holder to notify. The cost of an
+//! input therefore does not depend on the length of the tail. Requests also join and leave the tail
+//! without a walk.
 //!
-//! **Invariant.** A walk over the whole queue would make no additional decision. This holds exactly
-//! while recalls can list every request (up to [`STEPS_MAX`]), and builds with debug assertions
-//! verify it. In longer queues, credit for the tail is requested after earlier requests have been
-//! served.
+//! **Invariant.** A walk over the whole queue would make no additional decision. This is strictly
+//! true as long as a recall can list every request (up to [`STEPS_MAX`]), and builds with debug
+//! assertions verify it. In longer queues, credit for the tail is requested after earlier requests
+//! have been served.
 
 use super::queue::Tail;
 use super::walk::Walk;
@@ -21,8 +22,8 @@ use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
 impl<T: ResourceType> Owner<T> {
-    /// Returns the tail that starts after `last`, the most recently visited request, if all later
-    /// requests can only wait.
+    /// Checks whether all requests after `last`, the most recently visited one, can only wait. If
+    /// so, returns them as the queue's tail.
     pub(super) fn tail_behind(
         &self,
         walk: &Walk<T::Credit, T::Level>,
@@ -68,8 +69,8 @@ impl<T: ResourceType> Owner<T> {
         if self.is_root() || walk.loan.reaches(&all) {
             return true;
         }
-        // The requests already sent suffice only if they cover every component of the capital, so
-        // that each later request must wait behind them.
+        // The requests already sent are enough only if they cover every component of the resource's
+        // credit. Each later request must then wait behind them.
         walk.wanted.len() >= WANTS_MAX && walk.waits.is_power_of_two() && {
             let nothing = T::Level::of(&T::Credit::empty());
             let wanted = walk.wanted.iter();
@@ -91,7 +92,8 @@ impl<T: ResourceType> Owner<T> {
         })
     }
 
-    /// Returns `true` if a new request belongs to the tail, and can therefore only wait.
+    /// Returns `true` if a new request belongs to the tail of the queue, where requests can only
+    /// wait.
     pub(super) fn joins_tail(&self, item: &Waiting<T::Level>) -> bool {
         let hears = item
             .asker
@@ -103,7 +105,8 @@ impl<T: ResourceType> Owner<T> {
             && self.waiting.is_in_tail(item.order, item.asker)
     }
 
-    /// Adds a request to the tail. A `try` request is denied instead, because it must not wait.
+    /// Adds a request to the tail of the queue, where it has to wait. A `try` request is denied
+    /// instead.
     pub(super) fn join_tail(&mut self, item: Box<Waiting<T::Level>>, fx: &mut Effects<T>) {
         if item.try_only {
             self.deny(&item, Refusal::Busy, fx);
@@ -122,6 +125,6 @@ impl<T: ResourceType> Owner<T> {
     }
 }
 
-/// Number of outstanding requests to the creditor at which a debtor may stop sending more, provided
-/// that later requests would wait for the same credit.
+/// Number of outstanding requests after which a debtor may stop asking its creditor for more. This
+/// applies only if later requests would wait for the same credit.
 const WANTS_MAX: usize = 64;

@@ -42,7 +42,7 @@ use crate::time::Time;
 /// How long newer requests are held back for the requests that were waiting at the previous root.
 const INHERITED_BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A root's term: when it began, and whether the root may currently act.
+/// A node's term as root: when it began, and whether the root may currently act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct RootTerm {
     /// The epoch since which this node has been the root without interruption.
@@ -52,7 +52,7 @@ pub(super) struct RootTerm {
     pub(super) is_suspended: bool,
 }
 
-/// The stage of a root's term.
+/// Whether a root is still recovering or is already active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum RootStage {
     /// The root is recovering and has no ledger yet.
@@ -71,15 +71,16 @@ impl RootTerm {
     }
 }
 
-/// The work left over from a root change. An owner drops this state as soon as it is empty.
+/// The claims and barriers that are left over from a root change. An owner drops this state as soon
+/// as it is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Succession<C> {
     /// Unanswered claims, oldest first, with at most one per session.
     pub(super) claims: Vec<RecordedClaim<C>>,
-    /// Inherited barriers: the sorted ordering keys of the requests that were waiting at the
-    /// previous root.
+    /// The sorted ordering keys of the requests that were waiting at the previous root. They act as
+    /// barriers that hold back newer requests.
     pub(super) bars: Vec<Order>,
-    /// The time at which the inherited barriers expire.
+    /// The time at which the barriers in `bars` expire.
     pub(super) barred_until: Time,
 }
 
@@ -232,8 +233,9 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Resumes this root once its cluster membership is known to have been valid throughout the
-    /// suspension. Claims that arrived in the meantime are answered before the first grant.
+    /// Resumes a suspended root. Call this once the node's cluster membership is known to have been
+    /// valid throughout the suspension. Claims that arrived in the meantime are answered before the
+    /// first grant.
     pub fn resume(&mut self, now: Time, fx: &mut Effects<T>) {
         if let Upstream::Root(term) = &mut self.upstream {
             term.is_suspended = false;
@@ -389,8 +391,8 @@ impl<T: ResourceType> Owner<T> {
     fn bar(&mut self, now: Time, mut orders: Vec<Order>) {
         orders.sort_unstable();
         orders.dedup();
-        // A requester that has already resent its requests is in the queue and needs no inherited
-        // barrier.
+        // If a requester has already resent its requests, they are in the queue and need no barrier
+        // to keep their position.
         orders.retain(|order| self.waiting.iter().all(|w| w.order.party != order.party));
         if !orders.is_empty() {
             let succession = self.succession_mut();
@@ -403,24 +405,26 @@ impl<T: ResourceType> Owner<T> {
         self.succession.as_ref().map_or(&[], |left| &left.bars)
     }
 
-    /// Returns `true` if an older request that waited at the previous root may still arrive.
+    /// Returns `true` if the request `order` must wait, because an older request from the previous
+    /// root's queue may still be resent.
     pub(super) fn is_barred(&self, order: Order) -> bool {
         self.bars().first().is_some_and(|bar| *bar < order)
     }
 
-    /// Returns `true` if any request that waited at the previous root may still arrive.
+    /// Returns `true` if any request from the previous root's queue may still be resent.
     pub(super) fn is_barring(&self) -> bool {
         !self.bars().is_empty()
     }
 
-    /// Returns the time at which the inherited barriers expire.
+    /// Returns the time until which newer requests are held back for requests from the previous
+    /// root's queue.
     pub(super) fn next_unbarring(&self) -> Option<Time> {
         let left = self.succession.as_ref()?;
         (!left.bars.is_empty()).then_some(left.barred_until)
     }
 
-    /// Removes the requester's inherited barriers up to `order`. A debtor resends its requests in
-    /// order, so an older request that has not arrived by now has ended.
+    /// Removes the barriers that hold queue positions for this requester, up to `order`. A debtor
+    /// resends its requests in order, so an older request that has not arrived by now has ended.
     pub(super) fn lift_bars(&mut self, order: Order) {
         if let Some(left) = &mut self.succession {
             left.bars
@@ -429,7 +433,7 @@ impl<T: ResourceType> Owner<T> {
         self.end_succession();
     }
 
-    /// Removes the inherited barriers if they have expired.
+    /// Removes the barriers inherited from the previous root's queue, if they have expired.
     pub(super) fn lift_late_bars(&mut self, now: Time) {
         if let Some(left) = &mut self.succession
             && left.barred_until <= now

@@ -1,8 +1,9 @@
 //! An owner's copy of the value that is attached to its resource, and the rules for updating it.
 //!
-//! The value is protected by the *write credit*. This is the entire capital, unless the type
-//! specifies a smaller part in [`ResourceType::written_with`]. Writing requires all of the write
-//! credit, so no other node can write while an owner has any of it. This has several consequences:
+//! The value is protected by the *write credit*. This is all of the resource's credit, unless the
+//! type specifies a smaller part in [`ResourceType::written_with`]. Writing requires all of the
+//! write credit, so no other node can write while an owner has any of it. This has several
+//! consequences:
 //!
 //! * An owner with any write credit has the current value. An owner without write credit forgets
 //!   the value, unless it is the root.
@@ -60,7 +61,8 @@ impl<T: ResourceType> Owner<T> {
         self.known.value.clone().or_else(nothing_written)
     }
 
-    /// Records in a new debtor that its node has made no write that the root may have missed.
+    /// Initializes a new debtor with an empty receipt, which records that the root has seen all
+    /// writes from this node.
     pub(crate) const fn start_with_receipt(&mut self) {
         self.known.is_receipt = T::PROTECTS_VALUE;
     }
@@ -78,8 +80,8 @@ impl<T: ResourceType> Owner<T> {
         T::PROTECTS_VALUE && note.is_some_and(|note| note.label == READ_ONLY_LABEL)
     }
 
-    /// Returns the answer to a read-only request, provided that `free` includes some write credit,
-    /// which proves that there is no writer.
+    /// Returns the answer to a read-only request. Returns `None` unless `free` includes some of the
+    /// credit that a writer needs, which proves that there is no writer.
     pub(super) fn answer_to_read(&self, free: &T::Credit) -> Option<Blocker> {
         let value = self.value().cloned();
         let value = value.unwrap_or_else(|| Arc::new(Value::not_written()));
@@ -93,9 +95,9 @@ impl<T: ResourceType> Owner<T> {
         })
     }
 
-    /// Returns the local copy of the value for callers that hold no write credit, or `None` if none
-    /// was written. The value is marked as possibly stale if another node may have all write
-    /// credit, and could therefore have overwritten it.
+    /// Returns the local copy of the value, or `None` if none was written. This is for callers
+    /// whose credit does not protect the value. The value is marked as possibly stale if another
+    /// node may have enough credit to have overwritten it.
     pub fn known_value(&self) -> Option<Arc<Value>> {
         let mut loan_holders = self.debtors.loan_holders();
         let may_be_old = !Self::may_read(&self.borrowed, &self.capital)
@@ -107,8 +109,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns the value to report to requests that `hold` blocks. Returns `None` unless `hold` is
-    /// a writer and the type allows readers alongside a writer.
+    /// Returns the value to report to the requests that are blocked by `hold`. Returns `None`
+    /// unless `hold` is a writer and the type allows readers alongside a writer.
     pub(super) fn value_for_blocked(&self, hold: &T::Credit) -> Option<Arc<Value>> {
         let has_readers_beside = T::written_with(&self.capital) != self.capital;
         if !has_readers_beside || !Self::may_write(hold, &self.capital) {
@@ -119,8 +121,8 @@ impl<T: ResourceType> Owner<T> {
         Some(value).filter(|value| value.bytes.len() <= BLOCKER_VALUE_MAX)
     }
 
-    /// Writes the value on behalf of a hold that has all write credit. No message is sent until
-    /// credit is returned to the creditor.
+    /// Writes the value on behalf of a hold, which must have all the credit needed for writing. No
+    /// message is sent until credit is returned to the creditor.
     ///
     /// # Errors
     ///
@@ -154,7 +156,7 @@ impl<T: ResourceType> Owner<T> {
         Ok(())
     }
 
-    /// Marks the value as possibly stale on behalf of a hold that has all write credit. A holder
+    /// Marks the value as possibly stale on behalf of a hold that is allowed to write it. A holder
     /// uses this if it cannot determine the correct value.
     ///
     /// # Errors
@@ -186,15 +188,15 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns the value if it is at risk: the creditor would mark it as possibly stale if this
-    /// owner failed, and returning the spare credit would prevent that.
+    /// Returns the value if it should be sent back by returning the spare credit. Without that
+    /// return, the creditor would mark the value as possibly stale if this owner failed.
     #[must_use]
     pub fn unreturned_value(&self) -> Option<&Arc<Value>> {
         self.value().filter(|_| self.can_prevent_doubt())
     }
 
-    /// Returns the size of the value if returning the spare credit would keep the value from being
-    /// marked as possibly stale. A missing value counts as size 0 if the type protects its value.
+    /// Returns the size of the value if returning the spare credit would protect the value against
+    /// a failure of this owner. A missing value counts as size 0 if the type sets `PROTECTS_VALUE`.
     pub(crate) fn unreturned_bytes(&self) -> Option<usize> {
         let bytes = self.value().map(|value| value.bytes.len());
         let bytes = bytes.or(T::PROTECTS_VALUE.then_some(0));
@@ -219,9 +221,9 @@ impl<T: ResourceType> Owner<T> {
         T::LENDING == Lending::Loaned && !credit.restrict(&pen).is_empty()
     }
 
-    /// Returns `true` if evicting the owner would not lose the value. If the value is marked as
-    /// possibly stale, the caller must carry that flag over to the next owner. For a type that
-    /// protects its value, such an owner is not evicted.
+    /// Returns `true` if the owner can be evicted without losing the value. If the value is marked
+    /// as possibly stale, the caller must carry that flag over to the next owner. If the type sets
+    /// `PROTECTS_VALUE`, an owner with a possibly stale value is not evicted.
     pub(super) fn has_no_bytes(&self) -> bool {
         let is_kept = |value: &Value| T::PROTECTS_VALUE && value.is_doubtful();
         self.value()
@@ -239,8 +241,8 @@ impl<T: ResourceType> Owner<T> {
         self.known = KnownValue::default();
     }
 
-    /// Handles the return of the last write credit. Forgets the value, or keeps it as a record of
-    /// what was returned if the type protects its value.
+    /// Called when the last of the credit that protects the value has been returned. Forgets the
+    /// value, or keeps it as a receipt if the type sets `PROTECTS_VALUE`.
     pub(super) fn on_write_credit_returned(&mut self) {
         if T::PROTECTS_VALUE {
             self.known.is_receipt = true;
@@ -261,8 +263,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Accepts a value from a debtor that had all write credit, provided that its version is within
-    /// the fencing limit `limit`.
+    /// Accepts a value from a debtor that had enough credit to write it, provided that the value's
+    /// version is within the fencing limit `limit`.
     ///
     /// If one hold wrote several times, the last write wins. No other hold wrote in between, and
     /// the debtor's messages arrive in order.

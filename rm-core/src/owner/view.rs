@@ -1,11 +1,11 @@
 //! Access to an owner's state for the state-space explorer, including state hashing.
 //!
 //! Two owners are in the same state if their future behavior is the same. The hash therefore omits
-//! diagnostic data, and omits fencing counters unless the exploration checks them. Want versions
-//! and loan IDs count only by *rank*, because they are compared only with others on the same link.
-//! Adding ten to all of them yields the same state. Without this normalization, a livelock would
-//! never revisit a state. These numbers are collected separately from the hash, so that the
-//! explorer can rank them across the whole link.
+//! diagnostic data, and omits fencing counters unless the exploration checks them. Request versions
+//! and loan IDs count only by *rank*, because they are compared only with others on the same
+//! creditor-debtor link. Adding ten to all of them yields the same state. Without this
+//! normalization, a livelock would never revisit a state. These numbers are collected separately
+//! from the hash, so that the explorer can rank them across the whole link.
 //!
 //! Every struct is destructured in full, so that adding a field causes a compile error here.
 
@@ -83,8 +83,9 @@ pub(crate) enum FenceHashing {
 }
 
 /// Hashes a request's ordering key. Within one exploration, the sequence number identifies a
-/// request. The timestamp and class are hashed too, because a shutdown's recall step can have a
-/// later timestamp than the shutdown, and a group request can change its class.
+/// request. The timestamp is hashed too, because a shutdown's recall step can have a later
+/// timestamp than the shutdown. The priority class is hashed because it can change for a group
+/// request.
 pub(crate) fn hash_order<H: Hasher>(order: &Order, state: &mut H) {
     state.write_u8(order.class as u8);
     state.write_u64(order.seq);
@@ -293,7 +294,7 @@ fn hash_waiting<L: Hash, H: Hasher>(item: &Waiting<L>, numbers: &mut LinkNumbers
         since: _,
         asker,
         level,
-        // This is derived from the level.
+        // This is derived from `level`.
         is_empty: _,
         try_only,
         deadline,

@@ -3,8 +3,8 @@
 //!
 //! A request can be blocked in two ways. First, a *holder* or *debtor* may have credit that it
 //! needs. As in `balance`, that credit is attributed to the oldest request that needs it, and newer
-//! requests wait behind that one. Second, a conflicting *older request* may reserve the free credit
-//! with its barrier pin.
+//! requests wait behind that one. Second, a conflicting *older request* may have reserved the free
+//! credit (its barrier pin).
 //!
 //! **Limits.** Only the oldest [`ITEMS_MAX`] requests and recall steps are examined, because newer
 //! ones wait behind them anyway. Each is compared with the others and with up to [`HOLDS_MAX`]
@@ -50,8 +50,8 @@ impl WaitGraph {
     }
 }
 
-/// A waiting request, or a step of the creditor's recall, which represents a request on another
-/// node.
+/// A vertex of the wait-for graph: a waiting request, or a step of the creditor's recall. Such a
+/// step represents a request on another node.
 enum WaitVertex<'a, T: ResourceType> {
     Request(&'a Waiting<T::Level>),
     Step(Order, &'a T::Credit),
@@ -79,7 +79,7 @@ impl<T: ResourceType> Owner<T> {
             return WaitGraph::default();
         }
         let holds = self.blocking_holds(&items);
-        // Express the amount that each item asks for as a part of the capital.
+        // Express the amount that each item asks for as a part of the resource's total credit.
         let asked = items.iter().map(|item| match item {
             WaitVertex::Request(waiting) => waiting.level.draw(&self.capital),
             WaitVertex::Step(_, keep) => self.recalled_by(keep).draw(&self.capital),

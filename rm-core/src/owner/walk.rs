@@ -1,5 +1,5 @@
-//! The working state of one walk (a pass of `balance` over the wait queue), and its operations on
-//! debtors' loans.
+//! The working state of one walk (a pass of `balance` over the wait queue), including the planned
+//! changes to debtors' loans.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::resource::{Lending, ResourceType};
 pub(super) struct Walk<C, L> {
     /// The cached credit that is not yet granted or reserved.
     pub(super) free: C,
-    /// The projected loan from the creditor once all visited items are served.
+    /// The expected size of the loan from the creditor, once all visited items are served.
     pub(super) loan: L,
     /// The part of the loan that the visited recall steps take back.
     pub(super) owed: L,
@@ -27,8 +27,8 @@ pub(super) struct Walk<C, L> {
     pub(super) keep_total: C,
     /// The projected state of each debtor that the walk has affected.
     pub(super) plans: BTreeMap<PeerId, DebtorPlan<C, L>>,
-    /// For each group, the smallest amount that covers the credit that its older conversions lack.
-    /// `None` stands for conversions without a group.
+    /// For each group, an amount that covers what its older conversions still lack. The key `None`
+    /// stands for conversions without a group.
     pub(super) convert_missed: BTreeMap<Option<GroupId>, L>,
     /// The requests for credit to send to the creditor, sorted by request order.
     pub(super) wanted: SmallVec<[(Order, L); 1]>,
@@ -42,8 +42,8 @@ pub(super) struct Walk<C, L> {
     pub(super) missed: Vec<Missed<L>>,
     /// The amounts that visited items could not get, each with the requesting debtor, if any.
     unmet: Vec<(Option<PeerId>, L)>,
-    /// The smallest amount that covers the credit that waiting requests lack, excluding conversions
-    /// and group members.
+    /// The smallest amount that covers what the waiting requests still lack. Conversions and group
+    /// members are not included.
     missed_by_new: L,
     /// The number of requests that were granted or denied.
     pub(super) served: usize,
@@ -58,7 +58,7 @@ pub(super) struct Walk<C, L> {
     pub(super) reserved_for: SmallVec<[PeerId; 2]>,
 }
 
-/// The projected state of one debtor during a walk.
+/// The planned state of one debtor during a pass over the wait queue.
 pub(super) struct DebtorPlan<C, L> {
     /// The debtor's loan after the recalls planned so far.
     pub(super) keep: C,
@@ -73,9 +73,9 @@ pub(super) struct DebtorPlan<C, L> {
 }
 
 impl<C: Credit, L: Level<C>> DebtorPlan<C, L> {
-    /// Records that the debtor's request for `level` is or will be served, so that its newer
-    /// requests need only the difference. Does nothing for consumable credit, because requests for
-    /// it are not cumulative.
+    /// Records that the debtor's request for the amount `level` is or will be served. Its newer
+    /// requests then need only the difference. Does nothing for consumable credit, because requests
+    /// for it are not cumulative.
     pub(super) fn serve(&mut self, level: &L, lending: Lending) {
         if lending == Lending::Loaned {
             self.projected = self.projected.at_least(level);
@@ -158,8 +158,8 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         }
     }
 
-    /// Returns `true` if the recorded waiting items contend for all credit, or if their number has
-    /// reached the maximum that holders are notified about.
+    /// Returns `true` if there is no need to record more waiting items. Either the recorded items
+    /// already contend for all credit, or the limit for contention notices has been reached.
     pub(super) fn is_missed_enough(&self, capital: &C) -> bool {
         self.missed.len() >= MISSED_MAX || self.missed_by_new.reaches(&L::of(capital))
     }
@@ -210,13 +210,13 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         }
     }
 
-    /// Returns the credit that a debtor's request can take from the reservations of the same
-    /// debtor's older requests. Returns `None` unless that credit covers all of `tail`.
+    /// Returns the credit that a debtor's request can take from what is reserved for that debtor's
+    /// older requests. Returns `None` unless that credit covers all of `tail`.
     ///
-    /// Credit that older items of other requesters could not get is excluded. That credit belongs
-    /// to those items if the debtor's older request has been withdrawn, and the withdrawal may
-    /// already be in flight. Those items are older than this request but not older than the
-    /// reservations, because an item that lacks credit leaves none of that credit for later items.
+    /// Credit that other requesters' older items are waiting for is excluded. The debtor may
+    /// already have sent a withdrawal of its older request, in which case that credit belongs to
+    /// those items. Those items are older than this request but not older than the reservations,
+    /// because an item that lacks credit leaves none of that credit for later items.
     pub(super) fn take_from_reserved<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,
@@ -286,8 +286,8 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         }
     }
 
-    /// Records the amount that a conversion lacks. A newer conversion that holds part of that
-    /// amount is deadlocked.
+    /// Records the amount that a conversion lacks. If a newer conversion holds part of that amount,
+    /// the two are deadlocked.
     ///
     /// Members of a group share their hold, so they do not wait for each other.
     pub(super) fn note_convert(&mut self, order: Order, group: Option<GroupId>, miss: &L) {

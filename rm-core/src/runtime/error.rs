@@ -65,15 +65,16 @@ pub enum AcquireError {
         /// access.
         why: String,
     },
-    /// The server does not know the resource type, or has a different capital for it. Retrying does
-    /// not help until both sides register the same type.
+    /// The server does not know the resource type, or defines a different capital (total credit)
+    /// for it. Retrying does not help until both sides register the same type.
     #[error("resource type mismatch with the server: {why}")]
     Mismatch {
         /// A description of the mismatch and how to fix it.
         why: String,
     },
     /// The creditor refused the request without giving a reason. Either a limit was reached, the
-    /// request exceeds the capital, or the creditor's version is too old to know the resource type.
+    /// request exceeds the resource's total credit, or the creditor's version is too old to know
+    /// the resource type.
     #[error(
         "refused by the server: a limit was reached, the request exceeds the resource's \
          capacity, or the server is too old for this type of lock"

@@ -1,10 +1,10 @@
 //! The lock-free fast path, on which callers acquire and release cached credit without taking the
 //! resource's mutex.
 //!
-//! The fast path is an atomic word stored next to the mutex. It is *open* while the owner has
-//! nothing to decide and has cached the credit that the fast path grants. A shared holder then
-//! enters with one `fetch_add` and leaves with one `fetch_sub`. An exclusive holder, which takes
-//! the entire capital, needs one read-modify-write (RMW) operation for each.
+//! The fast path is an atomic word stored next to the mutex. It is *open* while the owner has no
+//! pending decisions and the required credit is cached. A shared holder then enters with one
+//! `fetch_add` and leaves with one `fetch_sub`. An exclusive holder, which takes all of the
+//! resource's credit, also needs one read-modify-write (RMW) operation to enter and one to leave.
 //!
 //! A thread that locks the mutex first *closes* the fast path and learns which holders are using
 //! it. No caller can enter while the mutex is held, so the owner's ledger is exact (see `fast_path`
@@ -35,8 +35,8 @@
 //! was known when the fast path was opened. A caller that arrives after that deadline falls back to
 //! the mutex and reopens the fast path with the current deadline.
 //!
-//! **Fork.** Without a lease, the fast path stores its process number in place of a deadline. The
-//! comparison that skips the clock read therefore also rejects a forked child.
+//! **Fork.** Without a lease, the fast path stores a number that identifies the process in place of
+//! a deadline. A single comparison therefore both skips the clock read and rejects a forked child.
 //!
 //! **Sharding.** A word that several threads update frequently bounces between their CPU caches.
 //! After [`DUE`] entries, the next caller takes the mutex, and the resource checks how quickly
@@ -72,22 +72,22 @@ const SOLE: u64 = 1 << 3;
 const ONE: u64 = 1 << 8;
 /// Mask for the number of shared holders.
 const COUNT: u64 = FULL | (FULL - ONE);
-/// The holder count at which no more shared holders are admitted, even under the mutex. It is half
-/// of the counter's range.
+/// The holder count at which no more shared holders are admitted, even through the mutex. It is
+/// half of the counter's range.
 const FULL: u64 = 1 << 31;
 /// The holder count at which even `share` refuses to add a holder. The remaining range is headroom
 /// for threads that have incremented the count and are about to undo the increment.
 const SHARERS_MAX: u64 = FULL + FULL / 2;
-/// The increment of the entry count, which is the number of times that the fast path was entered
-/// since it was opened.
+/// The increment of the entry count. That count records how often the fast path was entered since
+/// it was opened.
 const ENTRY: u64 = 1 << 32;
 /// The entry count at which contention is re-evaluated. Once it is reached, callers fall back to
 /// the mutex, so the count never grows much further.
 const DUE: u64 = if IS_MODELLED { ENTRY << 2 } else { ENTRY << 16 };
 /// Mask for the entry count, including entries beyond `DUE`.
 const ENTRIES: u64 = !(ENTRY - 1);
-/// Mask for the bits that are set once the entry count has reached `DUE`. Any of these bits makes
-/// the next caller fall back to the mutex.
+/// Mask that detects whether the entry count has reached `DUE`. If any of these bits is set, the
+/// next caller falls back to the mutex.
 const OVERDUE: u64 = !(DUE - 1);
 
 /// One in this many fast-path acquisitions checks whether the task should yield.
@@ -135,8 +135,8 @@ pub enum FastPath {
 pub(super) enum FastPathRefusal {
     /// Fall back to the mutex.
     Shut,
-    /// Fall back to the mutex, and notify the owner that all holders have left. The caller was
-    /// briefly counted as a holder and was the last to leave.
+    /// Fall back to the mutex, and notify the owner that all holders have left. This happens if the
+    /// caller was briefly counted as a holder and was the last to leave.
     Last,
 }
 
@@ -172,7 +172,7 @@ pub(super) struct FastPathTerms {
 pub(super) struct Inside {
     pub(super) alone: bool,
     pub(super) shared: bool,
-    /// Whether the holder count in any of the atomic words has reached `FULL`, so that no more
+    /// Whether the holder count in any of the atomic words has reached `FULL`. If so, no more
     /// holders may be admitted.
     pub(super) is_full: bool,
     /// The number of times that the fast path was entered since it was opened.
@@ -285,8 +285,8 @@ impl FastPathState {
     /// `fork`.
     #[inline]
     fn is_over(&self, lease: &impl Lease) -> bool {
-        // Relaxed: the acquire on entry has made `until` and `session` visible. Any values stored
-        // since then are valid limits for this holder too.
+        // Relaxed: the acquire operation on entry has made `until` and `session` visible. Any newer
+        // values are also valid limits for this holder.
         let until = self.until.load(Ordering::Relaxed);
         !Process::is_current_number(until)
             && (lease.now().as_nanos() >= until
@@ -294,7 +294,7 @@ impl FastPathState {
                 || lease.is_inherited())
     }
 
-    /// Leaves the fast path. Returns `true` if the owner must be notified, which is the case if the
+    /// Leaves the fast path. Returns `true` if the owner must be notified. That is the case if the
     /// fast path is closed and the caller was the last holder counted in its atomic word.
     #[inline]
     #[must_use]
@@ -503,8 +503,8 @@ impl FastPathState {
     }
 }
 
-/// Returns the refusal for a caller that was counted and has backed out, depending on whether it
-/// was the last to leave.
+/// Returns the refusal for a caller that incremented the holder count and then backed out.
+/// `is_last` is `true` if it was the last to leave.
 #[cold]
 const fn refused(is_last: bool) -> FastPathRefusal {
     if is_last {

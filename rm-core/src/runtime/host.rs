@@ -44,12 +44,12 @@ pub trait Host: Send + Sync + 'static {
         true
     }
 
-    /// Called when this node has claimed every loan for which `creditor` is the root in the view
-    /// `epoch`, and all of those claims have been answered.
+    /// Called when this node has claimed all its loans from `creditor` in the view `epoch`, and all
+    /// of those claims have been answered.
     ///
-    /// The host should queue a notification to the creditor behind the messages that are already
-    /// queued. The creditor then no longer has to wait for leases to expire in case more claims
-    /// arrive.
+    /// The host should queue a notification to the creditor, after the messages that are already
+    /// queued. The creditor then knows that no more claims will arrive, and need not wait for
+    /// leases to expire.
     fn on_claims_said(&self, creditor: PeerId, epoch: u32) {
         let _ = (creditor, epoch);
     }

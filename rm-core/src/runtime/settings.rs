@@ -31,7 +31,7 @@ pub struct DomainSettings {
     /// Maximum number of resources per type that have state on this node. Requests for further
     /// resources are refused. Defaults to 4,194,304.
     pub resources_max: usize,
-    /// Maximum number of resources per type that one debtor can cause to exist on this node. Its
+    /// Maximum number of resources per type that one debtor's requests can create on this node. Its
     /// requests for further resources are refused.
     ///
     /// Defaults to 1,048,576. That is four times a debtor's default cache size and a quarter of

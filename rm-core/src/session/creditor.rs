@@ -1,25 +1,25 @@
-//! The creditor's side of one session, from the acceptance of the debtor's `Hello` until the loans
-//! are reclaimed.
+//! The creditor's side of one session. It starts when the debtor's `Hello` is accepted and ends
+//! when the loans are reclaimed.
 //!
 //! The session is live from the start. It is terminated when the debtor sends `Bye`, when the same
 //! incarnation opens a later session, or when the lease expires. A broken connection does not end
 //! the session. The debtor may reconnect ([`resume`](CreditorSession::resume)), and each side
-//! continues with the first item that the other has not received. A debtor that violates the
-//! protocol may still consider its lease valid, so its session stops communicating but waits for
-//! the lease to expire.
+//! continues with the first message that the other has not received. If a debtor violates the
+//! protocol, the session stops communicating. It still waits for the lease to expire, because the
+//! debtor may consider the lease valid.
 //!
 //! # Invariants
 //!
 //! * A renewal is answered only after its receipt has been recorded, only before the session is
 //!   terminated, and only while the creditor's own membership is valid. The answer never grants a
 //!   lease that outlasts the creditor's own lease.
-//! * Only [`on_tick`](CreditorSession::on_tick) reclaims credit because of a timeout. A driver that
-//!   reads its sockets before it runs timers (see [`JumpWatch`](super::JumpWatch)) therefore never
-//!   reclaims credit unnecessarily.
-//! * The answer to a renewal is sent before any item, so credit never arrives before the lease that
-//!   covers it.
+//! * Only [`on_tick`](CreditorSession::on_tick) reclaims credit because of a timeout. Credit is
+//!   therefore never reclaimed unnecessarily if the driver reads its sockets before it runs timers
+//!   (see [`JumpWatch`](super::JumpWatch)).
+//! * The answer to a renewal is sent before any credit message, so credit never arrives before the
+//!   lease that covers it.
 //! * Nothing is lent over a new connection until the debtor has proved that it receives packets. A
-//!   hello does not prove that.
+//!   `Hello` does not prove that.
 
 use core::time::Duration;
 
@@ -44,12 +44,12 @@ pub struct CreditorConfig {
     pub boot: Boot,
     /// The creditor's registration number.
     pub reg: u64,
-    /// The cluster's lease.
+    /// The cluster's lease terms.
     pub terms: LeaseTerms,
-    /// The longest lease under which a claimed loan may be valid. This is the cluster's lease, or
-    /// the lease of the creditor's previous incarnation if that was longer.
+    /// The longest lease duration that may apply to a loan that a debtor claims. This is the
+    /// cluster's lease, or the lease of the creditor's previous incarnation if that was longer.
     pub claimed: Duration,
-    /// The limit on items that the debtor has not yet acknowledged.
+    /// The limit on messages that the debtor has not yet acknowledged.
     pub window: Window,
 }
 
@@ -62,9 +62,9 @@ pub struct CreditorConfig {
 pub enum Membership {
     /// The creditor is a confirmed member and is the root of the credit that it lends.
     Good,
-    /// The creditor lends credit that it has borrowed. Its own lease remains valid for the given
-    /// duration on its local clock ([`Domain::valid_for`](crate::runtime::Domain::valid_for)), so
-    /// it grants leases of at most that duration.
+    /// The creditor lends credit that it has borrowed. Contains the time left on its own lease, by
+    /// its local clock ([`Domain::valid_for`](crate::runtime::Domain::valid_for)). The leases that
+    /// it grants must not be longer.
     Within(Duration),
     /// The creditor may have been evicted, or has no session with its own creditor. It answers no
     /// renewals in this state.
@@ -93,17 +93,17 @@ pub struct CreditorSession {
     /// The number that the debtor assigned to this session.
     number: u64,
     terms: LeaseTerms,
-    /// The longest lease under which the debtor's claimed loans may be valid.
+    /// The longest lease duration that may apply to the loans that the debtor claims.
     claimed: Duration,
     lease: CreditorLease,
     /// The first packet of each connection. Only `next_expected` changes between connections.
     welcome: Welcome,
-    /// Whether the welcome still has to be sent.
+    /// Whether the `Welcome` packet still has to be sent.
     welcome_due: bool,
     /// The send time of the newest lease renewal that has not been answered yet.
     answer: Option<u64>,
-    /// The newest renewal answer that the debtor has confirmed receiving. `None` if the debtor has
-    /// not renewed yet.
+    /// Identifies the newest answer to a lease renewal that the debtor has confirmed receiving.
+    /// `None` if the debtor has not renewed yet.
     heard: Option<u64>,
     /// The last time at which the debtor proved that it receives packets.
     proof: Option<Time>,
@@ -188,7 +188,7 @@ impl CreditorSession {
             Body::Renew { sent, heard } => {
                 self.lease.on_renew(now);
                 self.answer = Some(sent);
-                // The first renewal proves that the debtor received the welcome.
+                // The first lease renewal proves that the debtor received the `Welcome`.
                 if self.heard.is_none_or(|former| heard > former) {
                     self.heard = Some(heard);
                     self.on_proof(now, fx);
@@ -213,9 +213,9 @@ impl CreditorSession {
     ///
     /// # Errors
     ///
-    /// Returns [`CannotResume`] if the session has ended, or if the debtor expects an item that was
-    /// never sent or is no longer retained. The session is unchanged and an earlier connection
-    /// stays in use, because the hello may be an old, delayed one. Answer the hello with
+    /// Returns [`CannotResume`] if the session has ended, or if the debtor expects a message that
+    /// was never sent or is no longer retained. The session is then unchanged and any earlier
+    /// connection stays in use, because the hello may be an old, delayed one. Answer the hello with
     /// [`Body::Gone`].
     pub fn resume(
         &mut self,
@@ -234,13 +234,14 @@ impl CreditorSession {
     /// Queues a credit message to the debtor.
     ///
     /// While the session is disconnected, the message waits for the next connection. Once the
-    /// session has ended, the message is dropped, and the expiry of the lease resolves any
-    /// outstanding loans.
+    /// session has ended, the message is dropped. Any outstanding loans then end when the lease
+    /// expires.
     ///
     /// # Errors
     ///
-    /// Returns [`WindowFull`] if the queue exceeds its limit even after merging. The message is
-    /// lost and the session is unusable, so the caller must [`abandon`](Self::abandon) it.
+    /// Returns [`WindowFull`] if the queue exceeds its limit even after superseded messages have
+    /// been dropped. The message is lost and the session is unusable, so the caller must
+    /// [`abandon`](Self::abandon) it.
     ///
     /// # Panics
     ///
@@ -276,10 +277,10 @@ impl CreditorSession {
         self.end(why, None, fx);
     }
 
-    /// Terminates the session and reclaims its loans immediately, because the same incarnation of
-    /// the debtor has dropped this session and opened a later one. Call this only after
-    /// [`Admission::Succeeds`](super::Admission::Succeeds), which is the only proof that the
-    /// session was dropped.
+    /// Terminates the session and reclaims its loans immediately, because the same debtor process
+    /// has replaced it with a later session. Call this only after
+    /// [`Admission::Succeeds`](super::Admission::Succeeds), which is the only proof that the debtor
+    /// has dropped this session.
     pub fn on_superseded(&mut self, fx: &mut SessionEffects) {
         let why = TerminationReason::Superseded;
         let reason = why.to_string();
@@ -338,8 +339,8 @@ impl CreditorSession {
     /// have proved within the last half lease that it receives packets.
     ///
     /// Without this check, a link that works in only one direction would leave credit with a debtor
-    /// that cannot use it. The proof is either a new acknowledgment or a renewal that confirms a
-    /// newer answer. The caller must check its own membership separately.
+    /// that cannot use it. The proof is either a new acknowledgment, or a lease renewal that
+    /// confirms the receipt of a newer answer. The caller must check its own membership separately.
     #[must_use]
     pub fn may_lend(&self, now: Time) -> bool {
         let silence: Duration = self.terms.silence();
@@ -373,7 +374,7 @@ impl CreditorSession {
 
     link_accessors!();
 
-    /// Returns `true` if a renewal has not been answered yet.
+    /// Returns `true` if a lease renewal has not been answered yet.
     pub(super) const fn owes_answer(&self) -> bool {
         self.answer.is_some()
     }
@@ -421,8 +422,8 @@ impl CreditorSession {
     }
 }
 
-/// Returns `true` if `message` claims credit that another root lent. A claim counts as a renewal,
-/// because the claimed loan may expire later than the session's lease.
+/// Returns `true` if `message` claims credit that another root lent. A claim counts as a lease
+/// renewal, because the claimed loan may expire later than the session's lease.
 const fn is_claim(message: &Message<Opaque>) -> bool {
     matches!(message, Message::Claim(_))
 }

@@ -1,7 +1,7 @@
-//! The debtor's side of one session, from the hello until the lease ends.
+//! The debtor's side of one session. It starts with the `Hello` packet and ends with the lease.
 //!
 //! ```text
-//! Connecting --Welcome--> Live --deadline, Gone, bye--> Void
+//! Connecting --Welcome--> Live --deadline, Gone, bye--> Terminated
 //!      \------refused, broken, no answer in time---------^
 //! ```
 //!
@@ -21,11 +21,10 @@
 //!   input has no other effect. This covers a process that wakes up after a long pause.
 //! * Termination is permanent, and so is the end of communication.
 //! * A session resumes only with the same incarnation of the creditor and the same lease terms.
-//! * A renewal is sent as soon as the session is established, before any item. A debtor therefore
-//!   has an answer to a renewal before it receives credit.
+//! * A renewal is sent as soon as the session is established, before any credit message. A debtor
+//!   therefore has an answer to a renewal before it receives credit.
 //! * Each renewal identifies the last answer received. The creditor can thus detect a link that
-//!   works in only one direction, and does not leave credit with such a debtor for one lease after
-//!   another.
+//!   works in only one direction, and avoids repeatedly lending to a debtor that cannot receive.
 
 use core::time::Duration;
 
@@ -58,13 +57,13 @@ pub struct DebtorConfig {
     pub session: u64,
     /// The creditor's expected registration number, or 0 to accept any.
     pub reg: u64,
-    /// The capitals of the debtor's resource types, as the debtor defines them
+    /// The capital (total credit) that the debtor defines for each of its resource types
     /// ([`Domain::capitals`](crate::runtime::Domain::capitals)).
     pub capitals: Vec<Capital>,
-    /// The limit on items that the creditor has not yet acknowledged.
+    /// The limit on messages that the creditor has not yet acknowledged.
     pub window: Window,
-    /// The timeout for the welcome, and then for the first answer to a renewal. When a session is
-    /// resumed, the timeout for the welcome is at most a quarter of the lease.
+    /// How long to wait for the `Welcome`, and then for the first answer to a lease renewal. When a
+    /// session is resumed, the wait for the `Welcome` is at most a quarter of the lease.
     pub patience: Duration,
 }
 
@@ -82,13 +81,14 @@ pub struct DebtorSession {
 )]
 enum DebtorState {
     Connecting {
-        /// The hello that opens the session.
+        /// The `Hello` packet that opens the session.
         hello: Hello,
-        /// Whether the hello has been sent.
+        /// Whether the `Hello` has been sent.
         said: bool,
-        /// The deadline for the welcome.
+        /// The deadline for the creditor's `Welcome` packet.
         until: Time,
-        /// The timeout for the first answer to a renewal, measured from the welcome.
+        /// The timeout for the first answer to a lease renewal, measured from the arrival of the
+        /// `Welcome`.
         timeout: Duration,
     },
     Live(Live),
@@ -97,11 +97,11 @@ enum DebtorState {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Live {
-    /// The hello for later connections. Only `next_expected` changes between connections.
+    /// The `Hello` packet for later connections. Only `next_expected` changes between connections.
     hello: Hello,
     /// The creditor's incarnation.
     creditor: Boot,
-    /// The state of a new connection whose welcome has not arrived yet.
+    /// The state of a new connection on which the `Welcome` has not arrived yet.
     resuming: Option<Resuming>,
     timeout: Duration,
     terms: LeaseTerms,
@@ -117,7 +117,7 @@ struct Live {
     claims: Option<Claims>,
 }
 
-/// A notification that the debtor has claimed all its loans of the creditor's resources.
+/// A notification that the debtor has claimed all its loans from this creditor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Claims {
     /// The epoch of the view in which the claims were made.
@@ -182,13 +182,14 @@ impl DebtorSession {
     /// Queues a credit message to the creditor. Messages are not sent before the welcome arrives.
     ///
     /// While the session is disconnected, the message waits for the next connection. Once the
-    /// session has ended, the message is dropped, and the expiry of the lease resolves any
-    /// outstanding loans.
+    /// session has ended, the message is dropped. Any outstanding loans then end when the lease
+    /// expires.
     ///
     /// # Errors
     ///
-    /// Returns [`WindowFull`] if the queue exceeds its limit even after merging. The message is
-    /// lost and the session is unusable, so the caller must [`abandon`](Self::abandon) it.
+    /// Returns [`WindowFull`] if the queue exceeds its limit even after superseded messages have
+    /// been dropped. The message is lost and the session is unusable, so the caller must
+    /// [`abandon`](Self::abandon) it.
     ///
     /// # Panics
     ///
@@ -197,8 +198,8 @@ impl DebtorSession {
         self.link.push(item)
     }
 
-    /// Announces that the messages pushed so far claim all the debtor's loans from this creditor in
-    /// the view of `epoch`. The announcement follows those messages and is repeated on each new
+    /// Announces that the debtor has claimed all its loans from this creditor in the view `epoch`.
+    /// The announcement is sent after the messages pushed so far, and is repeated on each new
     /// connection.
     pub fn say_claims(&mut self, epoch: u32) {
         if let DebtorState::Live(live) = &mut self.state {
@@ -253,7 +254,7 @@ impl DebtorSession {
     }
 
     /// Terminates the session immediately. If the connection is open, notifies the creditor, which
-    /// reclaims all its loans. The caller must hold nothing, or must give up its holds.
+    /// then reclaims all loans. The caller must have no holds, or must give them up.
     ///
     /// The `Bye` packet follows all queued messages, which include the values written on this node.
     /// Keep the connection open while [`is_connected`](Self::is_connected) returns `true`, so that
@@ -264,9 +265,9 @@ impl DebtorSession {
         }
         let reason = reason.to_owned();
         let words = Body::Bye { reason };
-        // There is nothing to flush before the first renewal is answered, because nothing has been
-        // borrowed. While resuming, the queue cannot be flushed because the creditor's position in
-        // the sequence is unknown.
+        // Flush the queue only if the lease is valid and the session is not resuming. Before the
+        // first renewal is answered, nothing has been borrowed. While resuming, it is unknown which
+        // messages the creditor has received.
         if self.deadline().is_some() && self.resuming().is_none() {
             self.link.part(words.clone());
         }
@@ -517,9 +518,9 @@ impl DebtorSession {
         fx.push(SessionEffect::Void(why));
     }
 
-    /// Schedules a renewal if one is due. Renewals continue even while the creditor seems
-    /// unresponsive, because a creditor that was paused may send nothing until it has a renewal to
-    /// answer.
+    /// Schedules a lease renewal if one is due. Renewals continue even while the creditor seems
+    /// unresponsive, because a creditor that was paused may send nothing until it receives a
+    /// renewal.
     fn mark_renewal(&mut self, now: Time) {
         let renews = self.renews();
         if let DebtorState::Live(live) = &mut self.state {

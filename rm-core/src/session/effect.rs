@@ -18,7 +18,7 @@ use super::sequence::{AckBeyondSent, CannotResume, Gap, WindowFull};
 #[expect(clippy::exhaustive_enums, reason = "a driver must handle every effect")]
 pub enum SessionEffect {
     /// Creditor only: the debtor has claimed all its loans from this creditor in the given view.
-    /// The claims have already been delivered.
+    /// The claims themselves have already been delivered.
     ClaimsSaid {
         /// The epoch of the view.
         epoch: u32,
@@ -48,10 +48,11 @@ pub enum SessionEffect {
         /// The time at which all borrowed credit is lost unless an answer arrives.
         deadline: Time,
     },
-    /// The peer is unresponsive. For half a lease, a debtor has received nothing from the creditor,
-    /// or a creditor has received no proof that the debtor receives its packets. This effect is
-    /// reported once, and [`Heard`](Self::Heard) ends the condition. Until then a creditor lends
-    /// nothing, because the credit would be stuck with a debtor that cannot use it.
+    /// The peer is unresponsive. On a debtor, this means that nothing has arrived from the creditor
+    /// for half a lease. On a creditor, it means that the debtor has not proved for half a lease
+    /// that it receives packets. This effect is reported once, and [`Heard`](Self::Heard) ends the
+    /// condition. Until then a creditor lends nothing, because the credit would be stuck with a
+    /// debtor that cannot use it.
     Silent,
     /// Debtor only: the session has resumed on a new connection, without lost or duplicated
     /// messages.
@@ -139,7 +140,7 @@ pub enum EndReason {
     /// Debtor only: the creditor did not answer in time on a new connection.
     #[error("the creditor did not answer in time")]
     Unanswered,
-    /// The peer sent a message that the receiving component rejected.
+    /// The peer sent a message that its recipient on this node rejected as a protocol violation.
     #[error("the other side violated the protocol: {why}")]
     Wronged {
         /// A description of the violation.
@@ -183,7 +184,7 @@ pub enum TerminationReason {
     /// Creditor only: the lease expired.
     #[error("the debtor's lease ran out, and its credit was reclaimed")]
     TakenBack,
-    /// Debtor only: the welcome or the first answer to a renewal did not arrive in time.
+    /// Debtor only: the `Welcome` or the first answer to a lease renewal did not arrive in time.
     #[error("the creditor did not answer in time")]
     Unanswered,
 }
@@ -216,7 +217,7 @@ pub enum Misbehaviour {
     /// The peer skipped items in the sequence.
     #[error(transparent)]
     Gap(#[from] Gap),
-    /// The peer granted credit before it had answered a renewal.
+    /// The peer granted credit before it had answered a lease renewal.
     #[error("granted credit before it answered a renewal")]
     GrantBeforeAck,
     /// The peer sent a packet that is not valid in the current state.
@@ -237,7 +238,7 @@ pub enum Misbehaviour {
     /// The peer's welcome is for a different session than the requested one.
     #[error("sent a welcome for a different session than the requested one")]
     WrongSession,
-    /// A debtor sent a creditor's message, or a creditor sent a debtor's message.
+    /// A debtor sent a message that only a creditor may send, or vice versa.
     #[error("sent a message that only the other side of a loan may send")]
     WrongDirection,
 }

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::time::Time;
 
-/// The limit on the items in one packet.
+/// The limit on the number and total size of the messages in one packet.
 const BATCH: Window = Window {
     items: 64,
     bytes: 256 << 10,
@@ -78,7 +78,7 @@ impl Session {
         }
     }
 
-    /// Returns `true` if this is a creditor with an unanswered renewal.
+    /// Returns `true` if this is a creditor that has yet to answer a lease renewal.
     #[must_use]
     pub const fn owes_answer(&self) -> bool {
         matches!(self, Self::Creditor(session) if session.owes_answer())
@@ -199,8 +199,9 @@ impl Session {
         }
     }
 
-    /// Returns `true` if this is a debtor's session that can be resumed and that either is
-    /// disconnected or has not yet announced that its claims are complete.
+    /// Returns `true` if this debtor has yet to announce that its claims are complete. This is also
+    /// the case while it is disconnected. Returns `false` for a creditor, and for a session that
+    /// cannot be resumed.
     #[must_use]
     pub fn has_unsent_claims(&self) -> bool {
         match self {

@@ -6,12 +6,12 @@
 //! The debtor reads its clock, `s`, *before* it sends a renewal. The creditor reads its own clock,
 //! `r`, *after* it receives the renewal, and only then answers. In real time, `s` therefore
 //! precedes `r` regardless of network delays. For a lease of duration `L`, the debtor's lease is
-//! valid until `s + trust(L)`, and the creditor reclaims the credit at `r + wait(L)`. Clocks may
-//! have any offset, but their rates must be within 1 ± rho. Each side corrects only for its own
-//! clock:
+//! valid until `s + local_validity(L)`, and the creditor reclaims the credit at `r + wait(L)`.
+//! Clocks may have any offset, but their rates must be within 1 ± rho. Each side corrects only for
+//! its own clock:
 //!
-//! * `trust(T) = T (1 - rho) - g`. This duration elapses on the local clock before `T` has elapsed
-//!   in real time.
+//! * `local_validity(T) = T (1 - rho) - g`. This duration elapses on the local clock before `T` has
+//!   elapsed in real time.
 //! * `wait(T) = T (1 + rho) + g`. This duration elapses on the local clock only after `T` has
 //!   elapsed in real time.
 //!
@@ -100,9 +100,9 @@ impl LeaseTerms {
         self.length
     }
 
-    /// Returns the membership lease `M`, which is how long a membership stays valid after its last
-    /// confirmation, in real time. It is 4/15 of `L`, so that a debtor can find its new root while
-    /// its own lease is still valid.
+    /// Returns the membership lease `M`: how long a cluster membership stays valid after its last
+    /// confirmation, in real time. It is 4/15 of the session lease `L`, so that a debtor can find
+    /// its new root while its own lease is still valid.
     #[must_use]
     pub fn member_length(self) -> Duration {
         self.length * 4 / 15
@@ -130,9 +130,9 @@ impl LeaseTerms {
         nanos_u128(nanos)
     }
 
-    /// Converts the time left on this node's own lease, measured on the local clock, into the
-    /// real-time lease that the node may grant to its debtors. The result is rounded down and is at
-    /// most `L`.
+    /// Returns the longest lease that this node may grant to its debtors, in real time. `duration`
+    /// is the time left on this node's own lease, measured on the local clock. The result is
+    /// rounded down and is at most the full lease duration.
     #[must_use]
     pub fn within(self, duration: Duration) -> Duration {
         let nanos = duration.as_nanos() * (1_000 - u128::from(DRIFT_PER_MILLE)) / 1_000;
@@ -146,22 +146,22 @@ impl LeaseTerms {
         (length / 4).max(GUARD)
     }
 
-    /// Returns how long before its deadline a granted lease of `length` enters jeopardy (is
-    /// considered at risk of expiring). This is a quarter of `length`.
+    /// Returns how long before its deadline a lease is considered at risk of expiring (in
+    /// *jeopardy*). This is a quarter of `length`, the granted duration.
     #[must_use]
     pub fn jeopardy(length: Duration) -> Duration {
         length / 4
     }
 
-    /// Returns the time without packets after which a peer is considered unresponsive, which is
-    /// `L/2`. No credit is lent to an unresponsive peer.
+    /// Returns how long to wait for a packet before a peer is considered unresponsive. This is half
+    /// the lease duration. No credit is lent to an unresponsive peer.
     #[must_use]
     pub fn silence(self) -> Duration {
         self.length / 2
     }
 
-    /// Returns the threshold for detecting clock jumps, which is `L/8`. A larger gap between two
-    /// clock readings counts as a jump.
+    /// Returns the threshold for detecting clock jumps, which is one eighth of the lease duration.
+    /// A larger gap between two clock readings counts as a jump.
     #[must_use]
     pub fn jump(self) -> Duration {
         self.length / 8
@@ -177,7 +177,7 @@ impl Default for LeaseTerms {
     }
 }
 
-/// The effect of an answer to a renewal.
+/// The result of processing the answer to a lease renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_enums, reason = "there are no other outcomes")]
 pub enum Renewed {
@@ -206,7 +206,7 @@ pub struct DebtorLease {
     over: bool,
 }
 
-/// The times at which a lease enters jeopardy and expires.
+/// The times at which a lease becomes at risk (enters *jeopardy*) and expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct LeaseValidity {
     /// The time at which the lease enters jeopardy (is considered at risk of expiring).
@@ -230,8 +230,9 @@ impl DebtorLease {
         }
     }
 
-    /// Limits the wait for the first answer to `timeout`, even if `L` is longer. Giving up early is
-    /// safe because nothing has been borrowed yet, and another creditor may be available.
+    /// Limits the wait for the first answer to `timeout`, even if the lease duration is longer.
+    /// Giving up early is safe because nothing has been borrowed yet, and another creditor may be
+    /// available.
     #[must_use]
     pub fn with_timeout(mut self, now: Time, timeout: Duration) -> Self {
         self.answer_by = self.answer_by.min(now.after(timeout));
@@ -248,8 +249,8 @@ impl DebtorLease {
         self.renew_at = now.after(self.every);
     }
 
-    /// Handles the answer to the renewal sent at `sent`, which makes the lease valid for `length`
-    /// from that time.
+    /// Handles the answer to the renewal that was sent at time `sent`. The answer makes the lease
+    /// valid for `length` from that time.
     ///
     /// `length` is capped at `L`. An answer has no effect if it matches no outstanding renewal or
     /// arrives after the lease has expired.
@@ -321,7 +322,8 @@ impl DebtorLease {
             .map(|trust| trust.deadline)
     }
 
-    /// Returns the time at which the lease enters jeopardy unless a renewal is answered first.
+    /// Returns the time at which the lease becomes at risk of expiring, unless a renewal is
+    /// answered first.
     #[must_use]
     pub fn jeopardy_at(&self) -> Option<Time> {
         self.trust
@@ -349,9 +351,11 @@ pub struct CreditorLease {
     /// The receipt time of the newest renewal. Initially the time at which the session was
     /// accepted.
     received: Time,
-    /// The time until which the answers sent so far may keep the debtor's lease valid.
+    /// The latest time until which the debtor may consider its lease valid, given the answers sent
+    /// so far.
     promised: Option<Time>,
-    /// The time until which the debtor's claimed loans may be valid, regardless of any answers.
+    /// The time until which the loans that the debtor claimed may be valid, regardless of the
+    /// answers to its renewals.
     claimed: Time,
     /// The earliest time at which the loans may be reclaimed.
     take_back_at: Time,
@@ -372,16 +376,17 @@ impl CreditorLease {
     }
 
     /// Records a renewal. `now` must be read after the renewal is received and before it is
-    /// answered. Until the answer is sent, the creditor waits as if it had granted the full `L`.
+    /// answered. Until the answer is sent, the creditor waits as if it had granted the full lease
+    /// duration.
     pub fn on_renew(&mut self, now: Time) {
         self.received = self.received.max(now);
         let most = self.received.after(LeaseTerms::wait(self.terms.length));
         self.take_back_at = self.take_back_at.max(most);
     }
 
-    /// Records that the newest renewal was answered with a lease of `length` in real time. If
-    /// `length` is less than `L`, the wait shrinks accordingly, but it still covers all earlier
-    /// answers.
+    /// Records that the newest renewal was answered with a lease of `length` in real time. If that
+    /// is less than the full lease duration, the wait before reclaiming shrinks accordingly. It
+    /// still covers all earlier answers.
     pub fn on_answer(&mut self, length: Duration) {
         let until = self.received.after(LeaseTerms::wait(length));
         let promised = self.promised.map_or(until, |former| former.max(until));
@@ -389,9 +394,9 @@ impl CreditorLease {
         self.take_back_at = promised.max(self.claimed);
     }
 
-    /// Records that the debtor has claimed a loan that was made under an earlier lease of duration
-    /// `lease`, which may be longer than the current lease. The earlier lease was last renewed
-    /// before `now`, so it expires within `lease` from `now`.
+    /// Records that the debtor has claimed a loan from an earlier lease of duration `lease`, which
+    /// may be longer than the current one. The earlier lease was last renewed before `now`, so it
+    /// expires no later than `now + lease`.
     pub fn on_claim(&mut self, now: Time, lease: Duration) {
         self.on_renew(now);
         self.claimed = self.claimed.max(now.after(LeaseTerms::wait(lease)));
@@ -440,9 +445,9 @@ impl JumpWatch {
         }
     }
 
-    /// Checks whether the clock has jumped. Call this before running timers and at least every
-    /// `L/8`. Otherwise idle time is mistaken for a jump, which only costs an extra read of the
-    /// sockets.
+    /// Checks whether the clock has jumped. Call this before running timers, and at least every
+    /// eighth of the lease duration. Otherwise idle time is mistaken for a jump, which only costs
+    /// an extra read of the sockets.
     #[must_use]
     pub fn check(&mut self, now: Time) -> ClockCheck {
         let moved = now.since(self.last);

@@ -1,5 +1,5 @@
-//! State shared by both sides of a session: sequences, acknowledgments, liveness and the final
-//! packet.
+//! The link state that both sides of a session need: message sequences, acknowledgments, liveness
+//! and the final packet.
 //!
 //! An acknowledgment is piggybacked on the next outgoing items. If there are none, a standalone
 //! acknowledgment is sent after [`ACK_EVERY`] items or after [`ACK_DELAY`], whichever comes first,
@@ -55,8 +55,9 @@ enum LinkPhase {
     Open,
     /// The connection broke, and a new one may follow.
     Broken,
-    /// No more items are accepted, on any connection. Contains the final packet if it has yet to be
-    /// sent. After an orderly disconnect, the remaining queue precedes that packet.
+    /// The link has ended and accepts no more messages on any connection. Contains the final packet
+    /// if it has yet to be sent. After an orderly disconnect, the remaining queued messages are
+    /// sent before that packet.
     Over(Option<Box<Body>>),
 }
 
@@ -228,8 +229,8 @@ impl SessionLink {
         }
     }
 
-    /// Handles a new connection. The handshake packet states the next expected item, which
-    /// acknowledges all received items.
+    /// Handles a new connection. The handshake packet contains the next expected sequence number,
+    /// so it acknowledges all messages received so far.
     pub(super) fn on_connection(&mut self, now: Time) {
         if !self.is_over() {
             self.phase = LinkPhase::Open;
@@ -271,8 +272,8 @@ impl SessionLink {
         earliest([ack, silent])
     }
 
-    /// Returns the next packet of a link that has ended. The items left by an orderly disconnect
-    /// come first, and then the final packet is returned once.
+    /// Returns the next packet of a link that has ended. Any messages left over from an orderly
+    /// disconnect come first. The final packet is then returned once.
     pub(super) fn next_last(&mut self, batch: Window) -> Option<Body> {
         let LinkPhase::Over(Some(_)) = self.phase else {
             return None;
@@ -340,7 +341,8 @@ macro_rules! link_accessors {
             self.link.is_needed()
         }
 
-        /// Returns `true` if [`push`](Self::push) would fail unless merging frees some capacity.
+        /// Returns `true` if the send queue is full. [`push`](Self::push) then fails unless
+        /// superseded messages can be dropped.
         #[must_use]
         pub fn is_full(&self) -> bool {
             self.link.outgoing().is_full()

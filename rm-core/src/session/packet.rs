@@ -69,8 +69,8 @@ pub enum Body {
         /// The outcome of the command.
         outcome: Outcome,
     },
-    /// From the debtor: announces that the debtor has claimed, over this session, all its loans of
-    /// the resources that belong to the creditor in the given view.
+    /// From the debtor: announces that it has claimed, over this session, all its loans from
+    /// resources that the given view assigns to the creditor.
     ClaimsSaid {
         /// The epoch of the view.
         epoch: u32,
@@ -102,7 +102,8 @@ pub enum Body {
     },
     /// Either side: asks whether a hold is still valid. Answered with `Inspected`.
     ///
-    /// It is encoded as a `Show` query with a token, which earlier versions answer as a `Show`.
+    /// It is encoded as a `Show` query with an additional fencing token. Older versions treat it as
+    /// a plain `Show` query.
     CheckHold {
         /// The request ID, which the answer echoes.
         id: u64,
@@ -126,9 +127,9 @@ pub enum Body {
         /// A human-readable description of the problem and its remedy.
         text: String,
     },
-    /// From the debtor: requests an extension of the lease, and confirms the newest answer
-    /// received. The creditor considers the debtor unresponsive after half a lease without proof
-    /// that the debtor receives packets.
+    /// From the debtor: requests an extension of the lease, and confirms the newest answer that it
+    /// has received. If half a lease passes without such proof that the debtor receives packets,
+    /// the creditor considers the debtor unresponsive.
     Renew {
         /// The debtor's clock reading just before sending. Other nodes treat it as an opaque
         /// number.
@@ -138,8 +139,8 @@ pub enum Body {
         heard: u64,
     },
     /// Member to member: confirms that a view was adopted, and hands over the resources for which
-    /// the receiver is now the root. The reporter sends it over a session in which it is the
-    /// creditor. The receiver opened that session to the address in the view, so it knows the
+    /// the receiver is now the root. The sender uses a session in which it is the creditor. The
+    /// receiver opened that session by connecting to the address in the view, so it knows the
     /// sender's identity.
     Report(Report),
     /// Acknowledges a part of a `Report`. This packet is also sent over a session in which the
@@ -193,11 +194,12 @@ pub struct Hello {
     /// The sequence number of the next item that the debtor expects from the creditor. This is 1 in
     /// a new session.
     pub next_expected: u64,
-    /// The capitals of the debtor's resource types. Empty if the debtor does not report them.
+    /// The capital (total credit) of each of the debtor's resource types. Empty if the debtor does
+    /// not report them.
     pub capitals: Vec<Capital>,
 }
 
-/// The capital of a resource type, as one node defines it.
+/// The capital (total credit per resource) of a resource type, as one node defines it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::exhaustive_structs,
@@ -211,10 +213,11 @@ pub struct Capital {
     pub amount: Opaque,
 }
 
-/// Maximum size of a capital that a node reports, in bytes. Larger capitals are not compared.
+/// Maximum encoded size of a capital (a resource's total credit) that a node reports, in bytes.
+/// Larger capitals are not compared.
 pub const CAPITAL_BYTES_MAX: usize = 64;
 
-/// Maximum number of capitals that a node reports.
+/// Maximum number of resource types for which a node reports the capital (total credit).
 pub const CAPITALS_MAX: usize = 256;
 
 /// A creditor's acceptance of a session.
@@ -272,8 +275,8 @@ pub struct Item {
     /// The request that last released the transferred credit, if that request is part of a
     /// distributed trace. Used only for diagnostics.
     pub let_go: Option<Arc<Note>>,
-    /// The resource's capital as the debtor defines it, encoded in at most [`CAPITAL_BYTES_MAX`]
-    /// bytes. It is sent with wants and claims if it differs from the capital that the `Hello`
-    /// reported for the type.
+    /// The resource's capital (total credit) as the debtor defines it, encoded in at most
+    /// [`CAPITAL_BYTES_MAX`] bytes. It is sent with requests and claims if it differs from the
+    /// capital that the `Hello` reported for the type.
     pub capital: Option<Box<Opaque>>,
 }

@@ -1,20 +1,21 @@
 //! Admission of new sessions, including the replacement and resumption of earlier sessions.
 //!
-//! A debtor numbers its sessions with each creditor from 1. Session `n + 1` proves that the same
-//! process incarnation has dropped session `n`. A different incarnation with the same name proves
-//! nothing, because the first may still be running, paused or partitioned. The first incarnation
-//! therefore keeps its lease, and both sessions exist concurrently.
+//! A debtor numbers its sessions with each creditor, starting at 1. Opening session `n + 1` proves
+//! that the same process incarnation has dropped session `n`. A session from a different
+//! incarnation with the same name proves nothing, because the first may still be running, paused or
+//! partitioned. The first incarnation therefore keeps its lease, and both sessions exist
+//! concurrently.
 //!
-//! A hello with the number and the registration of an open session asks to resume that session.
-//! Only the same incarnation may do so, and only with the identity that opened the session. The
-//! driver has [checked](super::check_ticket) the hello's incarnation, and the transport has
-//! verified its identity.
+//! If a hello has the session number and registration number of an open session, it is a request to
+//! resume that session. Only the same incarnation may do so, and only with the identity that opened
+//! the session. The driver has [checked](super::check_ticket) the hello's incarnation, and the
+//! transport has verified its identity.
 //!
 //! An identity may use at most half of the session limit, so that it cannot lock out all others.
 //!
-//! Only open sessions are tracked. A late hello for a forgotten session is answered with `Gone` if
-//! that session had received any items. Otherwise the hello opens a session that is never renewed.
-//! No credit is lent over such a session, and it ends when its lease expires.
+//! Only open sessions are tracked. A late hello for an untracked session is answered with `Gone` if
+//! the debtor had received any messages in that session. Otherwise the hello opens a session that
+//! is never renewed. No credit is lent over such a session, and it ends when its lease expires.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -267,7 +268,7 @@ fn incarnation(hello: &Hello) -> Incarnation {
     }
 }
 
-/// Returns the refusal for an incarnation that tries to change its identity.
+/// Returns the refusal for a process that reconnects with a different identity.
 fn another(present: &Identity, identity: &Identity) -> Refusal {
     Refusal {
         code: RefuseCode::Denied,

@@ -8,13 +8,13 @@
 //! # Backpressure
 //!
 //! The amount in flight (sent but not acknowledged) is limited to [`IN_FLIGHT`] or half of the
-//! [`Window`], whichever is smaller. A renewal, which is not an item, therefore waits behind only a
-//! few items regardless of the backlog. Further items are queued without a number and are merged.
-//! Merging drops a recall that a later recall or grant replaces, and a want that a later want or
-//! the end of its request replaces. Recalls and wants overwrite state at the receiver, so only the
-//! latest matters. Transfers of credit are never dropped. The backlog thus stays at one item per
-//! pending update, however long it waits. It is merged whenever it has doubled since the last
-//! merge, which keeps the amortized cost per item low.
+//! [`Window`], whichever is smaller. A lease renewal, which is not sequenced, therefore waits
+//! behind only a few items. Further items are queued without a number and are merged. Merging drops
+//! a recall if a later recall or grant replaces it. It also drops a want (a request for credit) if
+//! a later want or a withdrawal replaces it. Recalls and wants overwrite state at the receiver, so
+//! only the latest matters. Transfers of credit are never dropped. The backlog thus stays at one
+//! item per pending update. It is merged whenever it has doubled since the last merge, which keeps
+//! the amortized cost per item low.
 //!
 //! # Invariants
 //!

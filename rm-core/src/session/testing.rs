@@ -7,7 +7,7 @@ use crate::time::Time;
 
 use super::packet::Item;
 
-/// Returns a debtor's `n`th want.
+/// Returns a debtor's `n`th request for credit.
 pub(super) fn want(n: u64) -> Item {
     item(Message::Want(Want {
         order: order(n),
@@ -19,12 +19,12 @@ pub(super) fn want(n: u64) -> Item {
     }))
 }
 
-/// Returns a debtor's withdrawal of its `n`th want.
+/// Returns a debtor's withdrawal of its `n`th request for credit.
 pub(super) fn unwant(n: u64) -> Item {
     item(Message::Unwant { order: order(n) })
 }
 
-/// Returns a creditor's grant of the `n`th want.
+/// Returns a creditor's grant for the `n`th request.
 pub(super) fn grant(n: u64) -> Item {
     item(Message::Grant(Grant {
         loan: LoanId::default(),

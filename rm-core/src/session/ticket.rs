@@ -1,4 +1,5 @@
-//! Tickets, which prove that a hello comes from the process incarnation that it names.
+//! Tickets, which prove that a `Hello` packet really comes from the process incarnation that it
+//! names.
 //!
 //! An incarnation's number is public, because it is part of every request's ordering key. The
 //! number alone must therefore not suffice to open a session. Otherwise another peer could end the
@@ -45,7 +46,7 @@ impl fmt::Debug for Ticket {
     }
 }
 
-/// Checks whether a hello comes from the incarnation that it names.
+/// Checks that the ticket in `hello` matches the process incarnation that the sender claims to be.
 ///
 /// # Errors
 ///

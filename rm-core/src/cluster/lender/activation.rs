@@ -1,4 +1,4 @@
-//! Activation of a lender, which opens the ledgers of a new view in batches.
+//! Activation of a new view: the lender opens its ledgers in batches and resumes lending.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -22,7 +22,7 @@ pub(super) struct PendingActivation {
     keys: VecDeque<Key>,
     /// The shards that may contain resources without a ledger. Set once all of `keys` are open.
     shards: Option<Vec<(TypeId, usize)>>,
-    /// The pseudo debtor for ledgers that cannot be decoded.
+    /// The pseudo debtor that is assumed to have the credit if a ledger cannot be decoded.
     unknown: PeerId,
     /// Whether all ledgers so far could be decoded.
     is_readable: bool,
@@ -103,7 +103,8 @@ impl Lender {
             if let Some(unknown) = self.history.end_lost(now, epoch) {
                 self.settled += 1;
                 self.pseudo_debtors.remove(unknown);
-                // First make newly created resources start free, then reclaim the unclaimed credit.
+                // Update the history first, so that newly created resources start with no loans.
+                // Then reclaim the unclaimed credit.
                 domain.set_term(&self.history);
                 domain.on_debtors_down(vec![unknown]);
             }
@@ -111,8 +112,8 @@ impl Lender {
         }
     }
 
-    /// Returns the process incarnations that may have loans that no report covers, if they are
-    /// known.
+    /// Returns the process incarnations that may have unreported loans, or `None` if they are
+    /// unknown.
     fn lost_borrowers(
         &mut self,
         pasts: &[(RootId, Time, Vec<ReportedPast>)],
@@ -153,7 +154,7 @@ impl Lender {
         });
     }
 
-    /// Opens at most about `most` resources, starting with those that have a ledger.
+    /// Opens a batch of up to roughly `most` resources, starting with those that have a ledger.
     pub(super) fn go_on(&mut self, now: Time, domain: &Domain, most: usize) {
         let (Some(mut pending), Some(view)) = (self.pending.take(), self.view().cloned()) else {
             return;

@@ -1,4 +1,4 @@
-//! Handover of ledgers to the members that are their roots in a new view.
+//! Handover of ledgers to their new roots after a view change.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,8 @@ impl Lender {
             is_collapsed,
         } in ledgers
         {
-            // A ledger with too many loans is collapsed, so the holders of its loans are unknown.
+            // If a ledger had too many loans, they were collapsed into one, and their holders are
+            // unknown.
             let until = |loan: &LedgerLoan<Opaque>| match is_collapsed {
                 true => last,
                 // If the holder has no entry, it was a pseudo debtor that has expired, and its

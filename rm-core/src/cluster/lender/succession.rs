@@ -1,4 +1,4 @@
-//! Handover of all ledgers from a lender that stops to the process that replaces it.
+//! Handover of all ledgers from a stopping lender to the process that replaces it.
 //!
 //! A standalone server, or the last member of a cluster, has no other member to report to. It
 //! [saves](Lender::save) its ledgers instead. The successor adds two synthetic views to its own
@@ -33,7 +33,7 @@ const SAVED_LOANS_MAX: u64 = 16_384;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_structs, reason = "a driver stores each field")]
 pub struct SavedLedgers {
-    /// The last epoch for which the ledgers are known to be current.
+    /// The last epoch in which the ledgers are known to be up to date.
     ///
     /// `None` means that the ledgers apply to the first view of a new cluster.
     pub epoch: Option<u32>,
@@ -75,7 +75,7 @@ impl InheritedLoans {
 }
 
 impl Lender {
-    /// Ends the lender and returns its ledgers, if it was the only root of all resources.
+    /// Shuts down the lender and returns its ledgers, provided that it was the only root.
     ///
     /// Otherwise, returns `None` and changes nothing. `frozen` has the same meaning as in
     /// [`adopt`](Self::adopt). A lender that never adopted a view returns its predecessor's
@@ -132,7 +132,7 @@ impl Lender {
         self.saved = Some(saved);
     }
 
-    /// Records a view that precedes this lender's first view.
+    /// Records a view that this lender saw before it became a member.
     pub fn observe(&mut self, view: &View) {
         let saved = self.saved.as_mut().and_then(|saved| saved.epoch.as_mut());
         if let Some(epoch) = saved
@@ -179,7 +179,7 @@ impl Lender {
         });
     }
 
-    /// Returns the two views that represent the predecessor in this lender's history.
+    /// Creates the two synthetic views that represent the predecessor in this lender's history.
     fn views_before(&self, first: &View) -> Option<(View, View)> {
         let me = Member {
             state: MemberState::Full,

@@ -30,7 +30,7 @@ pub(in crate::runtime) struct CacheBudget {
 pub(in crate::runtime) struct Age {
     /// The last time that a sweep found the resource in use.
     used_at: Tick,
-    /// The number of sweeps that found the resource had served a cache hit since the sweep before.
+    /// The number of sweeps that found a cache hit since the previous sweep.
     reuses: u8,
 }
 
@@ -96,15 +96,16 @@ pub(in crate::runtime) struct Round {
     /// limits.
     pub(in crate::runtime) excess: u64,
     /// Whether resources may be evicted. An evicted resource keeps no state of its own. On a
-    /// cluster member, eviction can therefore lose information as long as there may be loans that
-    /// the member has no ledger for.
+    /// cluster member, eviction can therefore lose information while unrecorded loans may still
+    /// exist.
     pub(in crate::runtime) may_evict: bool,
     /// Whether any credit was used or transferred since the last sweep.
     pub(in crate::runtime) is_busy: bool,
 }
 
 impl Age {
-    /// Resets the age of a resource that the sweep found held, or used without a cache hit.
+    /// Resets the age of a resource. Called when the sweep finds that it is held, or was used
+    /// without a cache hit.
     pub(in crate::runtime) const fn refresh(&mut self, now: Tick) {
         self.used_at = now;
     }

@@ -71,7 +71,8 @@ pub(super) struct DomainContext {
     pub(super) batch: usize,
     pub(super) role: Mutex<Role>,
     pub(super) routes: Mutex<Routes>,
-    /// On a cluster member, the record of which resources this node is the root of.
+    /// On a cluster member, the view history, which determines the resources that this node is the
+    /// root of.
     pub(super) term: Mutex<Option<Arc<History>>>,
     /// On a cluster member, the time until which this node may lend, in nanoseconds.
     pub(super) good_until: AtomicU64,
@@ -178,7 +179,7 @@ impl DomainContext {
         note
     }
 
-    /// Rejects a message for a resource that cannot exist on this node. Requests for credit and
+    /// Rejects a message for a resource that this node cannot create. Requests for credit and
     /// claims are refused. Granted credit is sent back, because no ledger here would record it.
     /// Returns `true` if a reply was sent.
     pub(super) fn turn_away(&self, from: PeerId, item: Item, blockers: Blockers) -> bool {
@@ -213,8 +214,7 @@ impl DomainContext {
         true
     }
 
-    /// Rejects a debtor's request or claim for credit that the access rules do not allow it to
-    /// have.
+    /// Rejects a debtor's request or claim because the access rules forbid it.
     pub(super) fn forbid(&self, from: PeerId, item: Item, why: &Forbidden) {
         let message = match item.message {
             Message::Want(want) => Message::Deny {

@@ -1,4 +1,4 @@
-//! The scope of a graceful shutdown, and the report of what still blocks it.
+//! Types that describe a graceful shutdown: its scope, and a report of what still blocks it.
 
 use core::fmt;
 use core::time::Duration;
@@ -136,7 +136,7 @@ impl ShutDownTypes {
     }
 }
 
-/// The interface through which resources report to a graceful shutdown in progress.
+/// The interface that resources use to report their progress to a graceful shutdown.
 pub(in crate::runtime) trait Draining: Send + Sync {
     /// Registers one more resource that must shut down.
     fn expect(&self);
@@ -148,8 +148,8 @@ pub(in crate::runtime) trait Draining: Send + Sync {
     fn stop(&self);
 }
 
-/// A domain's graceful shutdowns in progress. A shutdown stays listed until it has notified all its
-/// resources and has ended.
+/// A domain's graceful shutdowns in progress. A shutdown is removed from the list once it has
+/// notified all its resources and has ended.
 #[derive(Default)]
 pub(in crate::runtime) struct Drains(Mutex<Vec<Arc<dyn Draining>>>);
 

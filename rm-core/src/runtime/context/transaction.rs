@@ -1,4 +1,4 @@
-//! Lock transactions, the participants in deadlock detection.
+//! Lock transactions, which group requests and guards for deadlock detection.
 //!
 //! Each request refers to its transaction, and the hold inherits that reference when the request is
 //! granted. Deadlock probes query the transaction's [state](super::transaction_state).
@@ -59,7 +59,7 @@ use crate::id::{Class, Order};
 #[derive(Clone)]
 pub struct Transaction(Arc<ProcessBound<LabeledTransaction>>);
 
-/// A transaction together with the label that this handle assigns to it.
+/// A transaction, together with the label that was set on this handle.
 struct LabeledTransaction {
     label: Box<str>,
     context: Arc<DomainContext>,

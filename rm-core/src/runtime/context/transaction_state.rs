@@ -53,14 +53,15 @@ impl TransactionState {
         (present.given_back, waits.collect())
     }
 
-    /// Records a release, which invalidates earlier observations of this transaction.
+    /// Records a release. This invalidates what earlier deadlock probes observed about this
+    /// transaction.
     pub(in crate::runtime) fn on_given_back(&self) {
         self.present.lock().given_back += 1;
     }
 }
 
-/// The deadlock search of one waiting request or conversion. It is dropped when the request
-/// completes.
+/// The deadlock detection state of one waiting request or conversion. It is dropped when the
+/// request completes.
 pub(in crate::runtime) struct DeadlockSearch {
     pub(in crate::runtime) type_id: TypeId,
     pub(in crate::runtime) key: ResourceKey,
@@ -119,7 +120,8 @@ impl DeadlockSearch {
 }
 
 impl Due for DeadlockSearch {
-    /// Queues the search. The domain sends the probe after it has processed its expired deadlines.
+    /// Queues the request for a deadlock probe. The domain sends the probe after it has processed
+    /// its expired deadlines.
     fn on_due(&self, _: Time) {
         self.rhythm.lock().armed = None;
         self.transaction.probes.add(&self.own);
@@ -171,7 +173,7 @@ impl fmt::Debug for TransactionRef {
     }
 }
 
-/// The queue of requests whose deadlock probes are due but have not yet been sent by the domain.
+/// The queue of requests that are due for a deadlock probe that the domain has not sent yet.
 #[derive(Default)]
 pub(in crate::runtime) struct DueProbes(Mutex<Vec<Weak<DeadlockSearch>>>);
 

@@ -1,10 +1,11 @@
 //! Enforcement of access rules on debtors. The rules are checked for each want (request for credit)
 //! and each claim, and again whenever the rules change.
 //!
-//! **Invariant.** Credit that the current rules forbid never stays granted for long. After a rule
-//! change, the generation number changes and then every resource is visited. If a request that was
-//! checked against the old rules reaches its resource before that visit, the visit finds the
-//! request. If the request arrives later, the new generation number causes it to be checked again.
+//! **Invariant.** Credit that the current rules forbid never stays granted for long. A rule change
+//! first increments the generation number and then visits every resource. A request that was
+//! checked against the old rules may reach its resource before or after that visit. If it arrives
+//! before, the visit finds it. If it arrives after, the new generation number causes it to be
+//! checked again.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

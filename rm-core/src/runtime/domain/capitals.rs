@@ -1,4 +1,5 @@
-//! Checks that a debtor and its creditor agree on resource types and their capitals.
+//! Validation that a debtor and its creditor agree on the resource types, and on each type's
+//! capital (the total credit of a resource).
 //!
 //! A resource must have the same capital on every node. A node that assumes a smaller capital would
 //! mistake a part of it for exclusive access. A node that assumes a larger capital would wait for
@@ -19,7 +20,8 @@ use crate::runtime::table::erased::AnyTable;
 use crate::session::packet::{CAPITAL_BYTES_MAX, CAPITALS_MAX, Capital, Item};
 
 impl Domain {
-    /// Returns the capitals of this node's resource types, for announcing to a creditor.
+    /// Returns the capital (total credit) of each of this node's resource types, to be announced to
+    /// a creditor.
     #[must_use]
     pub fn capitals(&self) -> Vec<Capital> {
         let key = any_resource();
@@ -33,8 +35,8 @@ impl Domain {
             .collect()
     }
 
-    /// Compares the capitals that a debtor announced with this node's, and records any mismatch.
-    /// Call this before delivering the debtor's first message.
+    /// Compares the capitals (total credit per resource type) that a debtor announced with this
+    /// node's, and records any mismatch. Call this before delivering the debtor's first message.
     pub fn compare_capitals(&self, debtor: PeerId, capitals: &[Capital]) {
         if capitals.is_empty() {
             return;
@@ -50,7 +52,7 @@ impl Domain {
     }
 
     /// Returns `true` if `item` is a request or claim from a debtor that disagrees with this node
-    /// about the resource's capital.
+    /// about the resource's capital (total credit).
     pub(super) fn has_capital_mismatch(
         &self,
         from: PeerId,
@@ -63,8 +65,8 @@ impl Domain {
         let told = &self.context().announced_capitals;
         let differs = match &item.capital {
             Some(said) => **said != table.capital_of(&item.key),
-            // The message names no capital. For a debtor that announces its capitals, this means
-            // that it assumes the type's default capital.
+            // The message does not include a capital (total credit). If the debtor announced its
+            // capitals, it must be assuming the type's default.
             None => table.has_own_capital(&item.key) && told.has(from),
         };
         differs || told.has_other(from, item.type_id)

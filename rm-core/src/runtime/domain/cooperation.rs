@@ -1,5 +1,5 @@
-//! Cooperative scheduling. A task yields periodically even if its requests always succeed
-//! immediately, and no task may block its thread.
+//! Cooperative scheduling. This module makes a task yield periodically even if its requests always
+//! succeed immediately, and checks that no task blocks its thread.
 //!
 //! A request served from the cache never waits. A loop that repeatedly takes a lock would therefore
 //! starve all other tasks on its thread, including the timer of any enclosing timeout. To prevent

@@ -4,7 +4,7 @@
 //! [`follow`] decides how to route a probe. This file provides it with the node's state.
 //!
 //! **Locking.** Each query locks one resource, only for the duration of that query. No lock is held
-//! while sending a probe or when starting to deny the request of a deadlock victim.
+//! when this code sends a probe or starts to deny a deadlock victim's request.
 
 use std::sync::Arc;
 

@@ -29,8 +29,8 @@ impl Domain {
         self.context().batch
     }
 
-    /// Sets the record of which resources this node is the root of. It applies to resources created
-    /// from now on.
+    /// Stores the view history, which determines the resources that this node is the root of. It
+    /// applies to resources created from now on.
     pub(crate) fn set_term(&self, term: &History) {
         self.store_term(Arc::new(term.clone()));
     }
@@ -73,8 +73,8 @@ impl Domain {
     }
 
     /// Opens one resource from a ledger, assigning its loans to the placeholder debtor IDs in
-    /// `peers`. If the ledger is unreadable, records the entire capital as lent to `unknown` and
-    /// returns `false`.
+    /// `peers`. If the ledger is unreadable, records all of the resource's credit as lent to
+    /// `unknown` and returns `false`.
     pub(crate) fn open(
         &self,
         (type_id, key): (TypeId, &ResourceKey),
@@ -86,7 +86,8 @@ impl Domain {
         table.is_none_or(|table| table.open(key, ledger, peers, unknown))
     }
 
-    /// Returns the types for which a resource with a possibly stale value was evicted.
+    /// Returns the resource types that have had a resource evicted while its value was possibly
+    /// stale.
     pub(crate) fn doubted_types(&self) -> impl Iterator<Item = TypeId> {
         let has_doubts = |&type_id: &TypeId| self.table(type_id).is_some_and(|it| it.has_doubts());
         self.type_ids().filter(has_doubts)
@@ -266,9 +267,8 @@ impl<T: ResourceType> Resource<T> {
 /// Upper bound on the encoded size of a loan, excluding its credit.
 const LOAN_BYTES: usize = 64;
 
-/// Merges a ledger's loans into a single loan with an unknown holder if they are too numerous or
-/// too large for one part of a handover report. Returns the ledger and whether the loans were
-/// merged.
+/// Merges a ledger's loans into one if they do not fit in one part of a handover report. The merged
+/// loan has an unknown holder. Returns the ledger and whether the loans were merged.
 fn collapse<C: Credit>(mut ledger: Ledger<C>) -> (Ledger<C>, bool) {
     let bytes = |loan: &LedgerLoan<C>| Opaque::of(&loan.credit).0.len() + LOAN_BYTES;
     let is_small = || ledger.loans.iter().map(bytes).sum::<usize>() <= PART_BYTES;

@@ -65,7 +65,7 @@ impl Domain {
         table.show(key, names)
     }
 
-    /// Returns the debtors that have a loan of the resource.
+    /// Returns the debtors that have borrowed credit from the resource.
     #[doc(hidden)]
     #[must_use]
     pub fn debtors(&self, type_id: TypeId, key: &ResourceKey) -> Vec<PeerId> {
@@ -220,8 +220,8 @@ impl<T: ResourceType> AnyInspect for Table<T> {
 
     fn check_hold(&self, key: &ResourceKey, token: u64) -> (HoldState, Vec<PeerId>) {
         let Some(resource) = self.find(key) else {
-            // Do not compare the token with the fencing clock that evicted resources left behind,
-            // because the token may come from another service.
+            // Do not compare the token with the highest fencing token of evicted resources, because
+            // the token may come from another service.
             return (HoldState::NotHeld, Vec::new());
         };
         resource.expire_holds();
@@ -353,7 +353,8 @@ fn view<T: ResourceType>(
             ..Entry::new(EntryKind::Holds, here.0.clone(), here.1, mode(&hold.credit))
         });
     }
-    // Split the remaining entries so that neither debtors nor waiters crowd out the other group.
+    // Divide the remaining space between debtors and waiters, so that neither group crowds out the
+    // other.
     let room = ENTRIES_MAX - entries.len();
     let waiting_room = owner.waiting().len().min(room / 2);
     for (peer, loan) in owner.loans().take(room - waiting_room) {

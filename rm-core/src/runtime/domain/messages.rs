@@ -1,4 +1,4 @@
-//! Delivery of messages from peers to the table of their resource type.
+//! Routes each message from a peer to the table for its resource type.
 
 use super::Domain;
 use crate::error::PeerMisbehaved;

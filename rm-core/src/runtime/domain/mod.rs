@@ -95,7 +95,7 @@ struct User {
 #[derive(Clone)]
 pub struct WeakDomain {
     types: Weak<Tables>,
-    /// Set only if this was created from a reference that keeps the domain in use.
+    /// Set only if this weak reference was created from a `Domain` that keeps the domain in use.
     user: Weak<User>,
 }
 
@@ -113,8 +113,8 @@ impl Drop for User {
     fn drop(&mut self) {
         let types = &self.types;
         if types.context.is_inherited() {
-            // In a forked child, leak the tables. They own every resource and the host, so none of
-            // those is ever dropped.
+            // In a forked child, leak the tables. They own the resources and the host, so this
+            // prevents those from being dropped.
             core::mem::forget(Arc::clone(types));
             return;
         }
@@ -337,9 +337,9 @@ impl Domain {
         self.each(|table| table.doubt_values());
     }
 
-    /// Sends resource values back to the creditor, along with the credit, if the creditor would
-    /// otherwise have to mark those values as possibly stale. Call this before disconnecting. At
-    /// most 16 MiB of values are sent, and the rest are considered possibly stale.
+    /// Returns resource values to the creditor, along with the credit, so that the creditor does
+    /// not have to mark them as possibly stale. Call this before disconnecting. At most 16 MiB of
+    /// values are sent, and the rest are considered possibly stale.
     #[doc(hidden)]
     pub fn return_values(&self) {
         self.each(|table| table.return_values());

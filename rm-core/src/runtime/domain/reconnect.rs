@@ -13,11 +13,11 @@
 //! ([`Host::on_claims_said`](crate::runtime::Host::on_claims_said)). The creditor may then lend out
 //! credit that it had assumed to be on loan, so the notification must not be sent early. The queue
 //! therefore counts the scans that are still adding resources to it: one when the session starts,
-//! and one for each view that is being adopted. The notification waits for the answers because a
-//! claim must be repeated if it was made under an older view than the creditor's.
+//! and one for each view that is being adopted. The notification also waits for the answers,
+//! because a claim must be repeated if the creditor has a newer view.
 //!
-//! **Backpressure.** No resource is connected while the session's send queue is nearly full or too
-//! many claims are unanswered. The second limit bounds how much a root must send once it starts
+//! **Backpressure.** Connecting pauses while the session's send queue is nearly full or too many
+//! claims are unanswered. The second limit bounds how much a root must send once it starts
 //! answering, because it answers only the claims it has received.
 
 use std::sync::Arc;
@@ -82,8 +82,8 @@ impl Domain {
             let mut routes = self.context().routes();
             routes.add(root, peer, lease, &self.context().ended)
         };
-        // Rearm the timer for the new lease. Loans that this session leaves orphaned cannot expire
-        // before the lease does.
+        // Rearm the timer for the new lease. This also covers loans that are later orphaned from
+        // this session, because they cannot expire before the lease does.
         self.context().host.rearm();
         self.tell(NodeEvent::CreditorUp(&link));
         self.connect_all(&link);
@@ -140,8 +140,8 @@ impl Domain {
     /// [`begin_listing`](crate::runtime::routing::connect_queue::ConnectQueue::begin_listing) and
     /// then queued all resources.
     pub(super) fn connect_all(&self, link: &Arc<CreditorLink>) {
-        // If a view is adopted after this point, the adoption starts its own scan of the resources
-        // before any of them uses that view.
+        // If a view is adopted after this point, the adoption starts its own scan before any
+        // resource uses that view.
         let epoch = self.context().routes().epoch();
         link.connects.end_listing(epoch);
         if link.connects.begin() {

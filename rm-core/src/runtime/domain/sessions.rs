@@ -1,4 +1,4 @@
-//! Session changes that affect a whole domain, and queries about what depends on a session.
+//! Domain-wide handling of session changes, and queries about the credit that depends on a session.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -95,12 +95,12 @@ impl Domain {
     /// Reports that the session with the creditor has ended. All credit borrowed over it is lost.
     ///
     /// Loans to debtors came from that credit, so they are removed from the ledgers too. The
-    /// debtors do not know this yet, and their sessions must also be ended. Until all those
-    /// sessions have ended ([`on_debtor_down`](Self::on_debtor_down)), the node must neither send
-    /// the creditor a disconnect message nor open a new session with it. Either would let the
-    /// creditor immediately lend out credit that one of these debtors still considers valid. The
-    /// debtors' leases end no later than this node's ([`valid_for`](Self::valid_for)), so if this
-    /// node's lease has expired, so have theirs.
+    /// debtors do not know this yet, and their sessions must also be ended
+    /// ([`on_debtor_down`](Self::on_debtor_down)). Until then, the node must neither send the
+    /// creditor a disconnect message nor open a new session with it. Either would let the creditor
+    /// immediately lend out credit that one of these debtors still considers valid. The debtors'
+    /// leases end no later than this node's ([`valid_for`](Self::valid_for)), so if this node's
+    /// lease has expired, so have theirs.
     #[doc(hidden)]
     pub fn on_creditor_down(&self, peer: PeerId, why: LostReason) {
         let former = self.context().routes().remove(peer);

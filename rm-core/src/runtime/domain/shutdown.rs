@@ -32,7 +32,7 @@ use crate::runtime::unwind::shielded;
 use crate::sync::Mutex;
 use crate::time::Time;
 
-/// A shutdown batch ends once this many resources have produced messages or other effects.
+/// Number of resources that may produce messages or other effects in one shutdown batch.
 const TURN: usize = 1 << 14;
 /// The delay between two batches. A peer acknowledges the messages it has received within this
 /// time.

@@ -40,24 +40,24 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         self.resource.credit_of(self.claim)
     }
 
-    /// Returns the level of this hold, including its [compatibility class](ResourceType::coloured)
-    /// if it has one.
+    /// Returns the level (requested amount) of this hold, including its [compatibility
+    /// class](ResourceType::coloured) if it has one.
     #[must_use]
     pub fn level(&self) -> T::Level {
         let credit = self.credit();
         self.resource.with_owner(|owner| owner.level_held(&credit))
     }
 
-    /// Converts the hold to the level `to`, which may be higher than, lower than or incomparable
-    /// with the current level. The hold keeps its current credit until the additional credit
-    /// arrives. Nothing happens until the first poll.
+    /// Converts the hold to the level (requested amount) `to`. The new level may be higher than,
+    /// lower than or incomparable with the current one. The hold keeps its current credit until the
+    /// additional credit arrives. Nothing happens until the first poll.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future withdraws the conversion and restores the original hold, except for any
-    /// credit that an already granted conversion has released. If a conversion to another
-    /// [compatibility class](ResourceType::coloured) is granted just as the future is dropped, the
-    /// hold stays in the new class. Use [`level`](Self::level) to check.
+    /// Dropping the future withdraws the conversion and restores the original hold. If the
+    /// conversion was already granted, any credit that it released is not restored. If a conversion
+    /// to another [compatibility class](ResourceType::coloured) is granted just as the future is
+    /// dropped, the hold stays in the new class. Use [`level`](Self::level) to check.
     ///
     /// # Errors
     ///
@@ -65,7 +65,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     ///
     /// * [`AcquireError::WouldDeadlock`] if another holder is also converting and each waits for
     ///   the other.
-    /// * [`AcquireError::Refused`] if `to` exceeds the resource's capital.
+    /// * [`AcquireError::Refused`] if `to` exceeds the resource's total credit.
     /// * [`AcquireError::BadRequest`] if the hold is shared with other guards.
     /// * [`AcquireError::SessionLost`] if the hold was lost.
     ///
@@ -170,7 +170,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
 
     /// Hands the hold over to the node, which keeps it until
     /// [`Resource::give_back`](crate::runtime::Resource::give_back) is called or the lease is lost.
-    /// The credit that a node keeps for a resource accumulates.
+    /// Repeated calls for the same resource add to the kept credit.
     ///
     /// # Errors
     ///
@@ -327,7 +327,7 @@ where
 
 enum ConvertState<C> {
     Done,
-    /// The conversion names a transaction that was inherited through `fork`.
+    /// The conversion was added to a transaction that was inherited through `fork`.
     Inherited,
     New,
     /// The slot token, the hold's original credit, and the time at which the wait began.

@@ -101,7 +101,7 @@ impl RequestTelemetry {
         });
     }
 
-    /// Records that the request was served from the cache after all. The resource counts cache hits
+    /// Records that the request turned out to be a cache hit. The resource counts cache hits
     /// itself.
     pub(in crate::runtime) fn on_cached(self, fence: u64) {
         self.close(|this| {

@@ -136,7 +136,7 @@ impl<T: ResourceType> Resource<T> {
     ///
     /// Data read under a hold may be stale once the hold has ended and its credit has left the
     /// node. To find out reliably whether anything may have changed between two holds, compare
-    /// their [`Held::fence`](Held::fence) values. Equal tokens mean that there was no exclusive
+    /// their [`Held::fence`](Held::fence) values. If the tokens are equal, there was no exclusive
     /// hold in between.
     pub fn leaving(&self) -> Leaving<'_, T> {
         Leaving::new(self, self.departures())

@@ -27,8 +27,8 @@ pub struct Ask<L> {
 pub struct Options {
     /// A human-readable label for the request.
     pub label: Option<String>,
-    /// How far the request is backdated, up to the domain's limit. The request overtakes those that
-    /// were made at most this long before it. No other option affects the queue order.
+    /// How far the request is backdated, up to the domain's limit. The request overtakes requests
+    /// that were made up to this long before it. No other option affects the queue order.
     pub priority: Duration,
     /// The request's group. Members of a group on the same node share one hold and do not wait for
     /// each other.
@@ -42,7 +42,7 @@ pub struct Options {
 }
 
 impl<L> Ask<L> {
-    /// Creates a request for `level` that has no options and waits indefinitely.
+    /// Creates a request for the amount `level`. The request has no options and waits indefinitely.
     pub const fn new(level: L) -> Self {
         Self {
             level,
@@ -52,7 +52,8 @@ impl<L> Ask<L> {
         }
     }
 
-    /// Returns the same request for a different level, without a fast path.
+    /// Returns a request with the same wait mode and options, but for the amount `level` and
+    /// without a fast path.
     pub fn of<M>(self, level: M) -> Ask<M> {
         Ask {
             level,
@@ -77,9 +78,9 @@ impl<L> Ask<L> {
 
     /// Sets the fast path that may grant the request.
     ///
-    /// `path` must be the fast path that the resource type defines for this level. Only builds with
-    /// debug assertions check this. In other builds, the holder would get the fast path's level
-    /// instead of the requested one.
+    /// `path` must be the fast path that the resource type defines for the requested amount. Only
+    /// builds with debug assertions check this. In other builds, a mismatch gives the holder the
+    /// fast path's amount instead of the requested one.
     #[must_use]
     pub const fn fast_path(mut self, path: FastPath) -> Self {
         self.door = Some(path);

@@ -1,4 +1,4 @@
-//! Determines whether the hold that received a fencing token is still live.
+//! Queries that check whether the hold with a given fencing token is still live.
 //!
 //! The root's ledger cannot determine this, because successive holders in one process share one
 //! loan. The query therefore follows the chain of loans from the root to the node that issued the
@@ -46,7 +46,7 @@ pub struct HoldQuery {
 pub enum HoldState {
     /// No hold has the token, and no later hold is known.
     NotHeld,
-    /// No hold has the token, and a later token or fencing clock value exists. Contains that later
+    /// No hold has the token, but a later token or fencing clock value exists. Contains that later
     /// value.
     Superseded(u64),
     /// A node that may have the hold did not answer.

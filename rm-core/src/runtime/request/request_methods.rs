@@ -1,4 +1,5 @@
-//! The builder methods common to the requests of all lock types, and the wait limit that they set.
+//! The builder methods that all lock types' requests share, and the wait limit that those methods
+//! set.
 //!
 //! These are macros instead of a trait, so that callers need no import and `timeout` and `deadline`
 //! can be `const`.
@@ -111,8 +112,8 @@ macro_rules! option_methods {
             self.with_options(|options| options.trace = Some(trace))
         }
 
-        /// Moves this request ahead of requests that were made earlier by at most the duration
-        /// `priority`.
+        /// Gives this request priority over requests that were made up to the duration `priority`
+        /// before it.
         ///
         /// The node caps the priority, at 1 s by default. No other option affects the queue order,
         /// so a later request can overtake this one only if it is made within that cap.

@@ -1,4 +1,5 @@
-//! A resource's cell: the ledger behind its mutex, in either full (awake) or compact form.
+//! A resource's cell, which stores its ledger behind a mutex in either full (awake) or compact
+//! form.
 //!
 //! A resource cannot be freed while handles point to it. An idle resource instead keeps only its
 //! name and fast path. The rest of its state, which takes most of the memory, is replaced with a
@@ -6,13 +7,13 @@
 //!
 //! A lock is also compacted if a single caller has fetched it from the creditor and still holds it.
 //! This happens as soon as the caller gets its guard. Releasing that hold does not expand the
-//! ledger. Neither does the reclaimer (the periodic sweep) when it frees a resource that has no
-//! handles.
+//! ledger. Nor is the ledger expanded when the reclaimer (the periodic sweep) frees a resource that
+//! has no handles.
 //!
-//! **Invariants.** A compact cell has at most one caller, which is that holder. It has no deadline
-//! and no graceful shutdown, and its fast path is closed. Nothing is therefore lost beyond the
-//! state that compaction deliberately discards, and every event must lock the resource. The release
-//! and the reclaimer operate on the compact form. Locking the cell for any other purpose expands
+//! **Invariants.** A compact cell has no callers except that single holder. It has no deadline and
+//! no graceful shutdown, and its fast path is closed. Compaction therefore loses only the state
+//! that it deliberately discards, and every event must lock the resource. Releases and the
+//! reclaimer operate directly on the compact form. Locking the cell for any other purpose expands
 //! the ledger.
 //!
 //! **Cost.** Expanding rebuilds the owner from the compact form, once after each idle period.
@@ -47,8 +48,8 @@ pub(super) struct CompactCell<T: ResourceType> {
     policy: Policy,
     link: Option<Arc<CreditorLink>>,
     seen: u32,
-    /// The slot generation of the holder, or of the next caller if there is no holder. It ensures
-    /// that no slot token is issued twice.
+    /// The slot generation of the holder, or of the next caller if there is no holder. Keeping it
+    /// ensures that no slot token is issued twice.
     generation: u32,
     hold: Option<Box<CompactHold<T::Credit>>>,
 }
@@ -234,8 +235,8 @@ impl<T: ResourceType> Resource<T> {
         None
     }
 
-    /// Returns `true` if the debtor is related to the resource as `concern` specifies (known to it,
-    /// or waiting for it). This neither expands the ledger nor counts as a use.
+    /// Returns `true` if the debtor has the relation `concern` to the resource (it uses the
+    /// resource, or it is waiting for it). This neither expands the ledger nor counts as a use.
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         visits::count(1);
         match (&*self.inner.lock(), concern) {

@@ -1,4 +1,4 @@
-//! The compact form of a ledger: the few numbers that remain for an inactive resource.
+//! The compact form of a ledger, which reduces an inactive resource to a few numbers.
 //!
 //! A compact ledger is stored in one of two places. While a handle exists, the resource stays
 //! allocated (*live*), and the ledger is in its [cell](super). Without handles, the resource is
@@ -23,9 +23,9 @@ use crate::runtime::stats::totals::Totals;
 pub(in crate::runtime) struct CompactLedger<T: ResourceType> {
     pub(in crate::runtime) owner: CompactOwner<T::Credit>,
     pub(in crate::runtime) age: Age,
-    /// Whether the statistics include one cache miss for this ledger: the request that acquired the
-    /// hold it was compacted with. This stays `true` after the release. It is always `false` once
-    /// the resource is freed, because the count then moves to the shard's totals.
+    /// Whether this ledger counts as one cache miss in the statistics. The miss is the request for
+    /// the hold that existed at compaction. This stays `true` after the release. It is always
+    /// `false` once the resource is freed, because the count then moves to the shard's totals.
     pub(super) has_asked: bool,
 }
 
@@ -50,8 +50,8 @@ impl<T: ResourceType> CompactLedger<T> {
         Owner::restore(settings, capital, context.epoch(), &self.owner).with_policy(policy)
     }
 
-    /// Returns `true` if the debtor is related to the resource as `concern` specifies (known to it,
-    /// or waiting for it).
+    /// Returns `true` if the debtor has the relation `concern` to the resource (it uses the
+    /// resource, or it is waiting for it).
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         match concern {
             Concern::Known => self.owner.lends_to(debtor),

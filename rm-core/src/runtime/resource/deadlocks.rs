@@ -16,9 +16,8 @@ use crate::runtime::context::transaction_state::{DeadlockSearch, TransactionStat
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
-    /// Returns the blockers of the request that a deadlock probe has reached, including only those
-    /// that are certain to block it. `from` is the peer that sent the probe, or `None` for a local
-    /// probe.
+    /// Returns the definite blockers of the request that a deadlock probe has reached. `from` is
+    /// the peer that sent the probe, or `None` for a local probe.
     pub(in crate::runtime) fn find_blockers(
         &self,
         from: Option<PeerId>,

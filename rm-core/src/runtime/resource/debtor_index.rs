@@ -8,15 +8,14 @@
 //!
 //! **Invariants.** Entries are added under the shard's lock. A debtor is recorded as known before
 //! the resource receives the debtor's message, and as waiting before the next event of its session
-//! is processed. The index therefore never lacks a valid entry. It may contain stale entries,
+//! is processed. The index therefore never misses a valid entry. It may contain stale entries,
 //! because a resource stays in a debtor's list after the credit is returned. When the list is full,
 //! its entries are checked against the resources, and its capacity doubles if more than half are
 //! valid. Each entry thus costs at most a few resource accesses, and a list's capacity never
 //! exceeds a small multiple of the shard's peak resource count.
 //!
-//! **Cost.** Each resource access is a CPU cache miss. A long list therefore grows without the full
-//! check if a sample of its entries is valid and it has no more entries than the shard has
-//! resources.
+//! **Cost.** Each resource access is a CPU cache miss. A long list therefore skips the full check
+//! if a sample of its entries is valid and the list is no longer than the shard's resource count.
 
 use std::collections::BTreeMap;
 
@@ -119,7 +118,7 @@ impl DebtorResources {
         2 * self.0.len() > self.0.capacity()
     }
 
-    /// Returns `true` if the list's length makes sampling appropriate and all sampled entries are
+    /// Returns `true` if the list is of a suitable length for sampling and all sampled entries are
     /// valid. The entries are sorted by hash, so the sample is effectively random.
     fn has_valid_sample(&self, resources: usize, is_true: impl FnMut(NameHash) -> bool) -> bool {
         let count = self.0.len();

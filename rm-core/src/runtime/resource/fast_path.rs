@@ -1,8 +1,8 @@
-//! The mutex side of the fast path, which records fast-path holders in the ledger.
+//! The part of the fast path that runs under the mutex and records fast-path holders in the ledger.
 //!
 //! **Invariant.** After [`Resource::lock`], the fast path is closed and the ledger is exact. All
 //! fast-path holders share one hold in the ledger, and the owner accounts for the fencing tokens
-//! that they were given. Every fast-path guard can therefore find its hold's token there until it
+//! that they were given. A fast-path guard can therefore look up its hold in the ledger until it
 //! leaves.
 //!
 //! **Opening.** The fast path opens in two cases. First, a request that finds it closed opens it
@@ -172,8 +172,8 @@ impl<T: ResourceType> Resource<T> {
         inner
     }
 
-    /// Unlocks the resource, and reopens the fast path if it was open before and is still allowed
-    /// to be open.
+    /// Unlocks the resource. Reopens the fast path if it was open before and the conditions for
+    /// opening it still hold.
     pub(in crate::runtime) fn unlock(&self, mut inner: LockedLedger<'_, T>) {
         if core::mem::take(&mut inner.passing.was_open) {
             inner.reopen(self, None);
@@ -196,8 +196,8 @@ impl<T: ResourceType> ResourceState<T> {
         }
     }
 
-    /// Returns the slot token of an unshared hold, which must be released through that token from
-    /// now on. Returns `None` if the hold is shared.
+    /// Returns the slot token of an unshared hold. From now on, the hold must be released through
+    /// that token. Returns `None` if the hold is shared.
     pub(in crate::runtime) fn adopt(
         &mut self,
         resource: &Resource<T>,
@@ -302,8 +302,8 @@ impl<T: ResourceType> ResourceState<T> {
         };
         match self.passing.recorded {
             None => {
-                // The exclusive fast path requires the shared one, so a type without a shared level
-                // has neither.
+                // The exclusive fast path requires the shared one. A resource type that defines no
+                // shared mode therefore has neither.
                 passes(FastPath::Shared).then(|| passes(FastPath::Sole))
             }
             // More holders may join the hold, unless it was lost or the counter is full.
@@ -373,7 +373,7 @@ impl<T: ResourceType> ResourceState<T> {
     }
 }
 
-/// Returns the level that a resource type defines for a fast path.
+/// Returns the level (amount of credit) that a resource type grants on the given fast path.
 pub(super) fn level_of<T: ResourceType>(path: FastPath, capital: &T::Credit) -> Option<T::Level> {
     match path {
         FastPath::Shared => T::shared(capital),

@@ -178,7 +178,7 @@ impl<T: ResourceType> Resource<T> {
         fence
     }
 
-    /// Hands a hold over to the node, so its caller will not release it.
+    /// Hands a hold over to the node, so that the hold outlives its caller.
     pub(in crate::runtime) fn keep(&self, token: Token) -> Result<(), LostReason> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;

@@ -92,8 +92,9 @@ pub struct Resource<T: ResourceType> {
     inner: Mutex<ResourceCell<T>>,
     /// Whether the resource has been used since the last eviction sweep visited it.
     used: AtomicBool,
-    /// Whether the capital differs from the type's default, which is the capital of the resource
-    /// named `any`. If so, the capital is included in requests and claims sent to the creditor.
+    /// Whether the capital (total credit) differs from the type's default, which is the capital of
+    /// the resource named `any`. If so, the capital is included in requests and claims sent to the
+    /// creditor.
     has_own_capital: bool,
     own: Weak<Self>,
 }
@@ -120,7 +121,7 @@ pub(super) struct ResourceState<T: ResourceType> {
     age: Age,
     /// The graceful shutdowns that are waiting for this resource.
     drains: Vec<Arc<dyn Draining>>,
-    /// Holds that the node keeps without a caller.
+    /// Holds that were handed over to the node and have no guard.
     kept: SmallVec<[Token; 1]>,
     /// The number of local requests served from the cache.
     cached_acquires: u64,

@@ -32,8 +32,8 @@ impl<T: ResourceType> Resource<T> {
         let notice = inner.slots.notice(token, told.load(Ordering::Relaxed));
         let news = notice.and_then(|(number, by, since)| {
             told.store(number, Ordering::Relaxed);
-            // Check that a request is still waiting, because the notified waiter may have given up
-            // since.
+            // Check that a request is still waiting, because the waiter in the notification may
+            // have given up since.
             let is_wanted = inner.owner.hold(token).is_some_and(Hold::is_wanted);
             is_wanted.then(|| self.waiter(by, since))
         });

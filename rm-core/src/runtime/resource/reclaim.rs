@@ -1,4 +1,4 @@
-//! The work that the reclaimer (the periodic eviction sweep) does on one resource.
+//! The per-resource operations of the reclaimer (the periodic eviction sweep).
 
 use std::sync::Arc;
 

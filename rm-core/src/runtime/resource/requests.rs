@@ -224,8 +224,8 @@ impl<T: ResourceType> ResourceState<T> {
         Some((HoldKey::Slot(token), fence))
     }
 
-    /// Returns the outcome of a request, if it has been decided. A denial frees the slot. A grant
-    /// that was lost before the caller saw it is reported as a denial.
+    /// Returns the outcome of a request, if it has been decided. A denial frees the slot. If the
+    /// hold was lost before the caller saw the grant, that is reported as a denial.
     fn outcome(&mut self, token: Token) -> Option<Decided> {
         let outcome = match self.slots.state(token)? {
             SlotState::Waiting | SlotState::Converting(_) | SlotState::Unconverted(..) => None,
@@ -246,7 +246,7 @@ impl<T: ResourceType> ResourceState<T> {
     }
 }
 
-/// The initial result of a request, determined under the same lock that submitted it.
+/// The immediate result of submitting a request, determined before the lock is released.
 pub(in crate::runtime) enum Started {
     /// Granted from the cache, without affecting any other request.
     Cached(HoldKey, u64),

@@ -1,5 +1,5 @@
-//! A resource's connection to its root, as sessions start and end and as views move the resource
-//! between roots.
+//! Management of a resource's connection to its root. The connection changes when sessions start or
+//! end, and when a view moves the resource to another root.
 //!
 //! **Which lease applies.** The lease of `link` limits the use of borrowed credit. A loan is an
 //! *orphan* from the time its root changes until the new root confirms it. Meanwhile, `link` keeps
@@ -36,7 +36,7 @@ impl<T: ResourceType> Resource<T> {
         });
     }
 
-    /// Queues the resource for connection over a new creditor session, if it is not connected.
+    /// If the resource is not connected, queues it to be connected over a new creditor session.
     pub(super) fn enqueue(&self, link: &CreditorLink) {
         // A compacted resource is already connected to a session.
         if !self.is_awake() {
@@ -112,8 +112,8 @@ impl<T: ResourceType> Resource<T> {
         });
     }
 
-    /// Calls `f` with the resource's owner and applies the resulting effects. Used on the lending
-    /// side, at a root.
+    /// Calls `f` with the resource's owner and applies the resulting effects. This is used by a
+    /// root, which lends credit.
     pub(in crate::runtime) fn lend(&self, f: impl FnOnce(&mut Owner<T>, Time, &mut Effects<T>)) {
         self.input(|inner, now| f(&mut inner.owner, now, &mut inner.fx));
     }

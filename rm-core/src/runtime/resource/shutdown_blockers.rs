@@ -1,4 +1,4 @@
-//! The blockers of a resource's graceful shutdown.
+//! Reports what blocks the graceful shutdown of a resource.
 
 use super::Resource;
 use crate::credit::Credit as _;

@@ -130,8 +130,8 @@ impl Slots {
     }
 
     /// Returns the token of the resource's only caller, provided that it is the most recent caller
-    /// and its hold was never watched or shared. Passing the token's generation to
-    /// [`after`](Self::after) creates slots that issue the same token again.
+    /// and its hold was never watched or shared. To recreate slots that issue the same token, pass
+    /// the token's generation to [`after`](Self::after).
     pub(super) fn sole_holder(&self) -> Option<Token> {
         let token = Token {
             index: 0,

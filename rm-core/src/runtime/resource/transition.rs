@@ -31,7 +31,7 @@ use crate::time::Time;
 /// How precise the current time must be for processing an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClockPrecision {
-    /// The exact current time, needed when a duration is measured from it.
+    /// The exact current time. Needed if the time is used to measure a duration.
     Exact,
     /// Any recent time, provided that no lease depends on it.
     Recent,
@@ -40,7 +40,7 @@ pub(super) enum ClockPrecision {
     Arrival(Time),
 }
 
-/// A state transition of a resource, which is locked for one input.
+/// One state transition of a resource. The resource stays locked while the input is processed.
 pub(super) struct Transition<'a, T: ResourceType> {
     pub(super) inner: LockedLedger<'a, T>,
     pub(super) now: Time,
@@ -269,8 +269,8 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Returns the capital to include in a request or claim sent to the creditor. Returns `None`
-    /// for the type's default capital, which the creditor already knows.
+    /// Returns the capital (total credit) to include in a request or claim sent to the creditor.
+    /// Returns `None` if it is the type's default, which the creditor already knows.
     fn capital_to_announce(&self, message: &Message<Opaque>) -> Option<Box<Opaque>> {
         let asks = matches!(message, Message::Want(_) | Message::Claim(_));
         let capital = (self.has_own_capital && asks).then(|| Opaque::of(&self.capital));
@@ -279,8 +279,8 @@ impl<T: ResourceType> Resource<T> {
     }
 }
 
-/// Returns `true` if the message transfers credit and can therefore name the holder that released
-/// it.
+/// Returns `true` if the message transfers credit. Only such a message can identify the holder that
+/// released the credit.
 const fn moves_credit<C, L>(message: &Message<C, L>) -> bool {
     matches!(message, Message::Grant(_) | Message::Return { .. })
 }

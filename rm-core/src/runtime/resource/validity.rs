@@ -1,4 +1,4 @@
-//! The remaining validity of the lease that covers a resource.
+//! Reports how long the lease that covers a resource remains valid.
 
 use core::time::Duration;
 

@@ -81,9 +81,9 @@ impl<T: ResourceType> Resource<T> {
         written
     }
 
-    /// Returns the size in bytes of a value that still has to be sent back to the creditor, because
-    /// it would otherwise become possibly stale when this node leaves. Returns `None` if there is
-    /// no such value or it cannot be sent back.
+    /// Returns the size in bytes of a value that has yet to be sent back to the creditor. Such a
+    /// value becomes possibly stale if this node leaves first. Returns `None` if there is no such
+    /// value or it cannot be sent back.
     pub(in crate::runtime) fn unreturned_bytes(&self) -> Option<usize> {
         self.with_owner(Owner::unreturned_bytes)
     }

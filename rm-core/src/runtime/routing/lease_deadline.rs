@@ -11,8 +11,8 @@ const RAN_OUT: u64 = 0;
 /// Sentinel stored in place of the deadline when the session ended before the lease expired.
 const ENDED: u64 = 1;
 
-/// The debtor's view of one lease: a deadline that each acknowledgment extends, until the lease
-/// ends permanently.
+/// The debtor's view of one lease. Each acknowledgment extends the deadline, until the lease ends
+/// permanently.
 ///
 /// The session's driver extends the deadline, and every use of the borrowed credit checks it. A
 /// single atomic word holds either the deadline in nanoseconds or the reason that the lease ended.
@@ -47,7 +47,7 @@ struct Dependents {
 #[derive(Debug)]
 pub(in crate::runtime) struct EndedSessions([AtomicU64; LANES]);
 
-/// The number of atomic words in `EndedSessions`. It exceeds the usual number of concurrent
+/// The number of atomic words (lanes) in `EndedSessions`. It exceeds the usual number of concurrent
 /// creditor sessions.
 const LANES: usize = if crate::sync::IS_MODELLED { 2 } else { 128 };
 
@@ -163,8 +163,8 @@ impl LeaseDeadline {
     /// Extends the deadline, unless the lease has ended or already has a later deadline. Returns
     /// `true` if the lease has not ended.
     ///
-    /// A `false` result means that the previous deadline was found to have passed before this
-    /// extension arrived. The caller must then end the session too
+    /// A `false` result means that the previous deadline was seen to expire before this extension
+    /// arrived. The caller must then end the session too
     /// ([`DebtorSession::lapse`](crate::session::DebtorSession::lapse)).
     #[must_use = "the session must be ended if its lease has ended"]
     pub fn extend(&self, deadline: Time) -> bool {

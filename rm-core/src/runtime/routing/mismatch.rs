@@ -10,8 +10,8 @@ use crate::message::{Blocker, BlockerKind, Blockers};
 use crate::resource::ResourceType;
 use crate::sync::{AtomicU64, Mutex, Ordering};
 
-/// The debtors that have announced their capitals, each with the types whose capital differs from
-/// this node's.
+/// The debtors that have announced their capitals (the total credit per resource type). Each is
+/// mapped to the types for which its capital differs from this node's.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct AnnouncedCapitals {
     others: Mutex<BTreeMap<PeerId, Vec<TypeId>>>,
@@ -20,12 +20,13 @@ pub(in crate::runtime) struct AnnouncedCapitals {
 }
 
 impl AnnouncedCapitals {
-    /// Returns `true` if the debtor has announced its capitals.
+    /// Returns `true` if the debtor has announced its capitals (the total credit per resource
+    /// type).
     pub(in crate::runtime) fn has(&self, debtor: PeerId) -> bool {
         self.others.lock().contains_key(&debtor)
     }
 
-    /// Returns `true` if the debtor uses a different capital for the type.
+    /// Returns `true` if the debtor uses a different capital (total credit) for the type.
     pub(in crate::runtime) fn has_other(&self, debtor: PeerId, type_id: TypeId) -> bool {
         // Relaxed: a debtor's capitals are compared before its first message is read.
         self.count.load(Ordering::Relaxed) > 0
@@ -36,7 +37,8 @@ impl AnnouncedCapitals {
                 .is_some_and(|types| types.contains(&type_id))
     }
 
-    /// Records the types for which a debtor announced a different capital than this node's.
+    /// Records the types for which a debtor announced a capital (total credit) that differs from
+    /// this node's.
     pub(in crate::runtime) fn add(&self, debtor: PeerId, types: impl Iterator<Item = TypeId>) {
         let types: Vec<_> = types.collect();
         let mut others = self.others.lock();
@@ -56,7 +58,8 @@ impl AnnouncedCapitals {
     }
 }
 
-/// Returns the resource key that is used to compute a type's default capital for the hello message.
+/// Returns the sample resource key used to compute a type's default capital (total credit) for the
+/// hello message.
 pub(in crate::runtime) fn any_resource() -> ResourceKey {
     ResourceKey::new(b"any").expect("a three-byte name is valid")
 }
@@ -70,7 +73,8 @@ pub(in crate::runtime) fn unknown_type() -> Blockers {
     blocker(TYPE, "")
 }
 
-/// Returns the blocker for a debtor whose capital differs from this node's capital, `here`.
+/// Returns the blocker to report to a debtor that uses a different capital (total credit). `here`
+/// describes this node's capital.
 pub(in crate::runtime) fn other_capital(here: &str) -> Blockers {
     blocker(CAPITAL, here)
 }
@@ -84,7 +88,8 @@ fn blocker(what: &str, here: &str) -> Blockers {
     }]
 }
 
-/// Describes a mismatch that a creditor reported, including this node's own capital.
+/// Describes a resource type mismatch that a creditor reported. The text includes this node's own
+/// capital (total credit).
 pub(in crate::runtime) fn describe<T: ResourceType>(
     blockers: &Blockers,
     (key, capital): (&ResourceKey, &T::Credit),

@@ -1,4 +1,4 @@
-//! The sessions through which a debtor reaches the root of each resource.
+//! Routing: tracks which session a debtor uses to reach the root of each resource.
 //!
 //! [`routes`] maps a resource to a session. Each session has a [`lease_deadline`] and a
 //! [`connect_queue`] of resources to attach. [`node_event`] describes changes that affect many

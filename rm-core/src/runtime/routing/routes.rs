@@ -1,4 +1,4 @@
-//! The routes from a debtor's resources to their roots, consisting of the cluster view and the
+//! A debtor's routes to the roots of its resources. They consist of the cluster view and the
 //! sessions with its members.
 //!
 //! Without a view, all resources have the same creditor, which is the peer of the only session.
@@ -17,9 +17,9 @@
 //!
 //! # Expiry
 //!
-//! The domain's timer watches the lease deadline of every link. It must, because an orphan has no
-//! session that could report its expiry, and a session's task may be blocked on the network when
-//! the lease expires.
+//! The domain's timer watches the lease deadline of every link. This is necessary because an
+//! orphaned loan has no session that could report its expiry. In addition, a session's task may be
+//! blocked on the network when the lease expires.
 
 use std::sync::{Arc, Weak};
 
@@ -32,8 +32,8 @@ use crate::sync::{Mutex, Ordering};
 use crate::time::Time;
 use crate::view::{RootId, View};
 
-/// The number of bytes that each claim counts toward the size limit, in addition to the size of its
-/// value.
+/// The fixed overhead of each claim in bytes. It counts toward the size limit for unanswered
+/// claims, along with the size of the claim's value.
 const CLAIM_WEIGHT: u64 = 1 << 10;
 
 /// The type-erased interface through which a creditor session accesses a resource.
@@ -57,7 +57,7 @@ pub(in crate::runtime) struct CreditorLink {
     pub(in crate::runtime) session: u64,
     /// The resources waiting to be connected over this session.
     pub(in crate::runtime) connects: ConnectQueue<Weak<dyn Connect>>,
-    /// The resource most recently found to have a hold on credit from this session.
+    /// The resource that was most recently found to hold credit from this session.
     pub(in crate::runtime) held: HeldResource,
 }
 
@@ -248,8 +248,8 @@ impl Routes {
                 link.lease.take_along(&orphan.lease);
             }
         }
-        // The session may be reported after its member has left the view. Nothing is routed to it
-        // in that case.
+        // A session may be reported after its peer has left the view. In that case, nothing is
+        // routed to the session.
         if self.view.as_ref().is_none_or(|view| view.has(root)) {
             self.links.push(Arc::clone(&link));
         }

@@ -7,10 +7,10 @@
 //! takes over the smallest one and inherits its count as uncertainty. Every resource with more than
 //! `1 / SLOTS` of the counted transfers is therefore in the sketch.
 //!
-//! A resource's true count is at least `grants + recalls`, which start at zero when it gets its
-//! slot, and exceeds that by at most `uncertain`. Both bounds ignore transfers that were not
-//! counted (see *Threads*). A resource whose transfers are interleaved with those of many others
-//! can lose its slot, and then starts over.
+//! A resource's `grants` and `recalls` start at zero when it gets its slot. Its true count is at
+//! least their sum, and exceeds that sum by at most `uncertain`. Both bounds ignore transfers that
+//! were not counted (see *Threads*). A resource whose transfers are interleaved with those of many
+//! others can lose its slot, and then starts over.
 //!
 //! **Cost.** Cache hits send no message, are not counted and cost nothing. A transfer costs one
 //! hash table lookup. A new resource also costs a few steps of a clock hand that searches for the

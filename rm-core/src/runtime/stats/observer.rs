@@ -2,7 +2,7 @@
 //!
 //! **Cost.** Fast-path requests are not reported to the observer. The fast path counts them itself
 //! ([`Totals::cached_acquires`](crate::runtime::Totals::cached_acquires)). If the host has no
-//! observer, the domain makes no clock reads or calls for it.
+//! observer, there are no extra clock reads or calls.
 //!
 //! **Locking.** The observer is called with no lock held, on the thread that made the request or
 //! released the hold.
@@ -16,7 +16,7 @@ use crate::runtime::error::AcquireError;
 ///
 /// Its methods may do any work, but they run on the caller's thread and so delay the caller.
 pub trait Observer: Send + Sync + 'static {
-    /// Called when a request or conversion that was not served from the cache completes. `waited`
+    /// Called on completion of a request or conversion that was not served from the cache. `waited`
     /// is the time since its first poll.
     fn on_request(&self, subject: Subject<'_>, outcome: Outcome, waited: Duration);
 

@@ -53,7 +53,7 @@ pub struct Totals {
     /// deadlock.
     pub deadlocks: u64,
     /// The age of the oldest local hold, or zero if there is none. All fast-path holders of a
-    /// resource count as one hold, which dates from the opening of the fast path.
+    /// resource count as one hold, which starts when the fast path is opened.
     pub oldest_hold: Duration,
     /// How long the oldest waiting request on this node has waited, or zero if there is none.
     pub oldest_wait: Duration,

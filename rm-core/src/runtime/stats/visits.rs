@@ -1,5 +1,5 @@
-//! A count of the resources that the current thread has visited, used only by tests of complexity
-//! bounds.
+//! Test support that counts how many resources the current thread has visited, in order to check
+//! complexity bounds.
 //!
 //! An input for one session or one resource must not visit all resources. To check this, all code
 //! that iterates over a shard or locks a resource reports its visits here.

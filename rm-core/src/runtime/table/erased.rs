@@ -48,13 +48,13 @@ pub(in crate::runtime) trait AnyTable:
     fn sweep(&self) -> bool;
     fn totals(&self) -> Totals;
     fn type_name(&self) -> &'static str;
-    /// Returns this node's capital for a resource.
+    /// Returns the capital (total credit) that this node defines for a resource.
     fn capital_of(&self, key: &ResourceKey) -> Opaque;
-    /// Returns `true` if a resource's capital differs from the type's default (the capital of the
-    /// resource named `any`). A debtor with the same configuration then includes the capital in its
-    /// requests.
+    /// Returns `true` if a resource's capital (total credit) differs from the type's default, which
+    /// is the capital of the resource named `any`. A debtor with the same configuration then
+    /// includes the capital in its requests.
     fn has_own_capital(&self, key: &ResourceKey) -> bool;
-    /// Returns a resource's capital in human-readable form.
+    /// Returns a resource's capital (total credit) in human-readable form.
     fn describe_capital(&self, key: &ResourceKey) -> String;
     fn shards(&self) -> usize;
     /// Starts the graceful shutdown of the resources in one shard. Returns the number that produced
@@ -166,8 +166,8 @@ pub(in crate::runtime) trait AnyWaits {
     fn deny_in_cycle(&self, key: &ResourceKey, request: Order, cycle: &Arc<Cycle>) -> bool;
 }
 
-/// A function that maps a peer ID, of either a session or a placeholder debtor, to the loan holder
-/// to record in a ledger.
+/// A function that maps a peer ID to the loan holder to record in a ledger. The ID belongs to a
+/// session or to a placeholder debtor.
 pub(crate) type LoanHolders<'a> = RefCell<&'a mut dyn FnMut(PeerId) -> LoanHolder>;
 
 /// A ledger that was removed from a domain.
@@ -185,8 +185,8 @@ pub(crate) type IsMine<'a> = dyn Fn(TypeId, &ResourceKey) -> bool + 'a;
 /// The type-erased table operations that a cluster member uses for failover.
 pub(in crate::runtime) trait LenderTable {
     fn give_up(&self, is_mine: &IsMine<'_>, holder: &LoanHolders<'_>, ledgers: &mut Vec<GivenUp>);
-    /// Opens a resource from a ledger. If the ledger is unreadable, records the entire capital as
-    /// lent to `unknown` and returns `false`.
+    /// Opens a resource from a ledger. If the ledger is unreadable, records all of the resource's
+    /// credit as lent to `unknown` and returns `false`.
     fn open(
         &self,
         key: &ResourceKey,

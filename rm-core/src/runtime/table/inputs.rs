@@ -1,4 +1,4 @@
-//! A table's inputs, which dispatch messages and node events to the affected resources.
+//! A table's input handlers, which dispatch messages and node events to the affected resources.
 
 use core::any::Any;
 use core::cell::Cell;

@@ -6,11 +6,10 @@
 //!
 //! A resource is created when it is first used locally or requested by a peer. It is evicted when
 //! it is unused and none of its credit is outstanding. A root's fencing counter and the loan IDs
-//! must survive eviction, so each shard keeps their high-water marks over all its evicted
-//! resources.
+//! must survive eviction, so each shard keeps the highest values of all its evicted resources.
 //!
-//! A resource that has been idle for a while is compacted ([`shard`]). A resource whose first
-//! request comes from a debtor and is granted is compacted immediately. Any lookup or message
+//! A resource that has been idle for a while is compacted ([`shard`]). A resource is compacted
+//! immediately if its first request comes from a debtor and is granted. Any lookup or message
 //! expands it first.
 //!
 //! Node-wide events, such as the end of a session or a new epoch, reach live resources as inputs. A
@@ -68,7 +67,8 @@ const WOKEN_MAX: usize = 256;
 
 pub(super) struct Table<T: ResourceType> {
     resource_type: T,
-    /// The type's default capital, which debtors and creditors compare when they connect.
+    /// The type's default capital (total credit), which debtors and creditors compare when they
+    /// connect.
     usual_capital: T::Credit,
     pub(super) context: Arc<DomainContext>,
     /// The shards, padded to avoid false sharing.
@@ -94,7 +94,7 @@ pub(super) struct Table<T: ResourceType> {
 enum NoResource {
     /// A resource limit has been reached.
     Crowded,
-    /// The message is not one that creates a resource.
+    /// This kind of message does not create resources.
     Unwelcome,
 }
 
@@ -171,9 +171,9 @@ impl<T: ResourceType> Table<T> {
         Ok(resource)
     }
 
-    /// Creates a resource using only the shard's high-water marks. If its entire capital is assumed
-    /// to be lent to unknown holders, also returns the placeholder debtor that represents them. The
-    /// caller must hold the shard's lock.
+    /// Creates a resource using only the highest counter values that the shard has kept. If all of
+    /// its credit is assumed to be lent to unknown holders, also returns the placeholder debtor
+    /// that represents them. The caller must hold the shard's lock.
     fn fresh(
         &self,
         key: &ResourceKey,
@@ -239,8 +239,8 @@ impl<T: ResourceType> Table<T> {
         };
         let now = now();
         match term.root_status(now, T::ID, key) {
-            // Nothing to do. Recovering and then opening with all credit free would give the state
-            // that a new root owner already has.
+            // Nothing to do. A new root owner already has all credit free, which is the state that
+            // recovery would produce.
             RootStatus::Active(MissingLedger::Free) if loan.epoch <= epoch => {}
             RootStatus::Active(absent) => {
                 owner.gather(epoch);
@@ -320,8 +320,8 @@ impl<T: ResourceType> Table<T> {
         });
     }
 
-    /// Calls `f` for every resource. The shard's lock is held for compact resources but not for
-    /// live ones.
+    /// Calls `f` for every resource. The shard's lock is held during calls for compact resources,
+    /// but not during calls for live ones.
     pub(super) fn each(&self, mut f: impl FnMut(&ShardEntry<T>)) {
         for shard in &self.shards {
             let live = {
@@ -441,7 +441,7 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// Returns the number of resources in which a debtor has or wants credit.
+    /// Returns the number of resources for which a debtor has borrowed or requested credit.
     fn resources_of(&self, debtor: PeerId) -> u64 {
         let shards = self.shards.iter();
         let counts = shards.map(|shard| shard.lock().count_of(debtor) as u64);

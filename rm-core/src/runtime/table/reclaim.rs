@@ -1,5 +1,5 @@
-//! The reclaimer, which evicts resources, compacts them and returns their credit, using sampled LRU
-//! with a CLOCK hand.
+//! The reclaimer, which evicts or compacts idle resources and returns their credit. It uses sampled
+//! LRU with a CLOCK hand.
 //!
 //! A clock hand cycles through the resources of each shard. At each resource, it applies these
 //! rules:
@@ -15,8 +15,8 @@
 //!
 //! A resource with a holder, waiter or watcher is in use and keeps its credit.
 //!
-//! **Eviction order.** The reclaimer picks the least recently used of the entries that the hand
-//! passed in one run. These entries are a random sample because they are placed by hash, and the
+//! **Eviction order.** Among the entries that the hand passes in one run, the reclaimer picks the
+//! least recently used. These entries are a random sample because they are placed by hash, and the
 //! oldest of a dozen is close to the oldest overall. The hand detects a use only at its next visit,
 //! so ages are accurate to one revolution.
 //!
@@ -73,7 +73,7 @@ const STEPS_PER_VISIT: usize = 8;
 impl<T: ResourceType> Table<T> {
     /// The size of a live resource in bytes, including its reference counts, its ledger, its shard
     /// entry and the hash table's overhead. A live resource with a compact ledger is charged the
-    /// same, although it uses only a third.
+    /// same size, although it uses only a third of it.
     const LIVE_BYTES: u64 =
         (size_of::<Resource<T>>() + 16 + size_of::<ResourceState<T>>() + Self::PLACE_BYTES) as u64;
     /// The size of a compact resource in bytes, consisting of its name, ledger and shard entry.
@@ -145,8 +145,8 @@ impl<T: ResourceType> Table<T> {
             self.reclaim(shard, VISITS_AT_SWEEP, &mut round);
             left -= mine - round.excess;
             if !self.flush_returns() {
-                // The send queue is full, because returns with values are large. Leave the
-                // remaining returns to a later sweep.
+                // The send queue is full, which can happen because returns that carry values are
+                // large. Leave the remaining returns to a later sweep.
                 round.budget = None;
             }
             let mut shard = shard.lock();
@@ -325,8 +325,8 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// Evicts or compacts resources that were expanded for an operation that has finished, unless
-    /// they are now in use.
+    /// Evicts or compacts resources that were expanded for an operation, once that operation has
+    /// finished. Skips resources that are now in use.
     pub(in crate::runtime) fn compact_again(
         &self,
         shard: &Mutex<Shard<T>>,

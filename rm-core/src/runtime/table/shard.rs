@@ -77,8 +77,8 @@ impl<T: ResourceType> ShardEntry<T> {
         }
     }
 
-    /// Returns `true` if the debtor is related to the resource as `concern` specifies (known to it,
-    /// or waiting for it). This neither expands the ledger nor counts as a use.
+    /// Returns `true` if the debtor has the relation `concern` to the resource (it uses the
+    /// resource, or it is waiting for it). This neither expands the ledger nor counts as a use.
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         match self {
             Self::Live(resource, _) => resource.concerns(debtor, concern),
@@ -102,9 +102,9 @@ pub(in crate::runtime) struct HighWaterMarks {
     pub(in crate::runtime) fence: u64,
     /// The ID of the last loan that was opened.
     pub(in crate::runtime) loan: LoanId,
-    /// At a root, whether a written value may have been lost, either by a debtor of an evicted
-    /// resource or by a previous process incarnation. The shard does not record which resource was
-    /// affected, so the values of all its new resources are possibly stale.
+    /// At a root, whether a written value may have been lost. It may have been lost by a debtor of
+    /// an evicted resource or by a previous process incarnation. The shard does not record which
+    /// resource was affected, so the values of all its new resources are possibly stale.
     ///
     /// At a debtor, whether an evicted resource had a *receipt*, which is a record of the value
     /// last sent back to the creditor. New resources then start without a receipt.
@@ -241,7 +241,7 @@ impl<T: ResourceType> Shard<T> {
         awaited
     }
 
-    /// Returns the number of resources in which a debtor has or wants credit.
+    /// Returns the number of resources for which a debtor has borrowed or requested credit.
     pub(super) fn count_of(&mut self, debtor: PeerId) -> usize {
         let places = &self.places;
         let knows = |place: &ShardEntry<T>| place.concerns(debtor, Concern::Known);

@@ -1,9 +1,9 @@
 //! Resumption of a session on a new connection, in which the debtor repeats the `Hello` and
 //! `Welcome` handshake.
 //!
-//! No other packet may be sent or received between the hello and the welcome. A welcome from a
-//! different creditor or with different terms ends communication, but the lease stays valid. A
-//! welcome that leaves an unrecoverable gap in the sequence terminates the session.
+//! No other packet may be sent or received between the `Hello` and the `Welcome`. If the `Welcome`
+//! comes from a different creditor or has different terms, communication ends but the lease stays
+//! valid. If it reveals an unrecoverable gap in the message sequence, the session is terminated.
 
 use crate::time::Time;
 
