@@ -134,7 +134,7 @@ fn the_warning_about_an_unreachable_etcd_ends_when_etcd_is_back() {
     etcd.kill();
     let server = Daemon::start_with(&["--coordinator", &format!("etcd={}", etcd.endpoint())]);
     crate::wait_until("the server has tried to reach etcd", || {
-        stderr(&server.run(&["members"])).contains("is unreachable")
+        stderr(&server.run(&["members"])).contains("cannot be reached")
     });
 
     etcd.start_again();
@@ -142,7 +142,7 @@ fn the_warning_about_an_unreachable_etcd_ends_when_etcd_is_back() {
     crate::wait_until("the server has joined and does not warn", || {
         let answers = objects(&server.run(&["--json", "members"]));
         let warnings = answers.first().map(|it| &it["coordinator"]["warnings"]);
-        warnings.is_some_and(|it| it.is_array() && !it.to_string().contains("is unreachable"))
+        warnings.is_some_and(|it| it.is_array() && !it.to_string().contains("cannot be reached"))
     });
     assert!(start.elapsed() < Duration::from_secs(30));
 }

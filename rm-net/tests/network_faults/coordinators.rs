@@ -200,7 +200,7 @@ async fn a_restart_of_etcd_changes_no_view() {
         .problem
         .expect("a problem is reported")
         .to_string();
-    assert!(problem.contains("is unreachable"), "{problem}");
+    assert!(problem.contains("cannot be reached"), "{problem}");
     etcd.start_again();
     for (node, before) in [&mut a, &mut b].into_iter().zip(&before) {
         let after = node

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use rm_test_support::cli::{RMD, objects, rmctl, rmd_at};
+use rm_test_support::cli::{objects, rmctl, rmd_at};
 use rm_test_support::process::{Running, code, finish, stderr, stdout};
 use rustix::process::Signal;
 
@@ -114,7 +114,10 @@ fn a_server_without_a_name_follows_its_host_name() {
     }
     for name in ["first", "second"] {
         let mut command = on_host(name);
-        command.arg(&*RMD).args(rmd.get_args()).arg("--objects");
+        command
+            .arg(rmd.get_program())
+            .args(rmd.get_args())
+            .arg("--objects");
         let server = Running::start(command);
         let ready = server.lines.next();
         let has_started = ready.is_some_and(|line| line.contains(name));
