@@ -53,17 +53,22 @@ impl CounterArgs {
 }
 
 const HELP: &str = "\
+Example:
   order=$(rmctl counter orders --add 1)
 
-Without an option, this prints the current number. A counter starts at 0, and survives a clean
-restart or drain of its server. After a crash it may be in doubt: the command then fails until you
-give --at-least with the highest number that may have been used. For a counter that survives
-crashes, use 'rmctl txn put --add NODE:KEY=N'.
+Without an option, this prints the current number. A counter starts at 0, and
+survives a clean restart or drain of its server. After a crash it may be in
+doubt: the command then fails until you give --at-least with the highest number
+that may have been used. For a counter that survives crashes, use
+'rmctl txn put --add NODE:KEY=N'.
 
 Exit status:
-  0      done                      75  no server is available; try again later
-  1      in doubt, timed out, or below the amount of --sub
-  64     invalid arguments         77  permission denied
+  0      done
+  1      the counter is in doubt or less than the --sub amount, or the wait
+         timed out
+  64     invalid arguments
+  75     no server is available; try again later
+  77     permission denied
   128+N  interrupted by signal N; nothing was changed";
 
 fn parse_width(text: &str) -> Result<Width, &'static str> {

@@ -120,6 +120,22 @@ mod tests {
         assert!(!help.contains("__"), "a hidden command is listed:\n{help}");
     }
 
+    /// Clap keeps the line breaks of these texts, so longer lines wrap badly on a narrow terminal.
+    #[test]
+    fn no_after_help_line_exceeds_80_columns() {
+        let mut commands = vec![Rmctl::command(), Rmd::command()];
+        while let Some(command) = commands.pop() {
+            let name = command.get_name();
+            let texts = [command.get_after_help(), command.get_after_long_help()];
+            for text in texts.into_iter().flatten() {
+                for line in text.to_string().lines() {
+                    assert!(line.chars().count() <= 80, "{name}: {line}");
+                }
+            }
+            commands.extend(command.get_subcommands().cloned());
+        }
+    }
+
     #[test]
     fn no_help_line_exceeds_100_columns() {
         fn check(command: &mut Command) {

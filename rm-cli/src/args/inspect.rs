@@ -23,18 +23,21 @@ pub(crate) struct WhyArgs {
 
 const WHY_HELP: &str = "\
 The output has four parts:
-  1. The holders. Under each holder are the requests that wait for it, and under each request are
-     the newer requests that are queued behind it.
+  1. The holders. Under each holder are the requests that wait for it, and under
+     each request are the newer requests that are queued behind it.
   2. One sentence that traces a request to the holders that block it.
-  3. Holders that are themselves waiting for other locks (up to 16), and any cycles among them.
+  3. Holders that are themselves waiting for other locks (up to 16), and any
+     cycles among them.
   4. Suggested actions.
 
-A node that holds one lock and waits for another may be running one task or two. Use labels to
-distinguish these cases.
+A node that holds one lock and waits for another may be running one task or two.
+Use labels to distinguish these cases.
 
 Exit status:
-  0   success, even if no request is waiting    64  invalid arguments
-  1   no request matches --for                  75  no server is available";
+  0   success, even if no request is waiting
+  1   no request matches --for
+  64  invalid arguments
+  75  no server is available";
 
 #[derive(Args, Debug)]
 #[command(after_help = TREE_HELP)]
@@ -47,8 +50,9 @@ pub(crate) struct TreeArgs {
 }
 
 const TREE_HELP: &str = "\
-The tree has one branch per node and covers all locks whose names start with PREFIX. Under each
-server are its clients, and under each relay are the nodes that borrow from it.
+The tree has one branch per node and covers all locks whose names start with
+PREFIX. Under each server are its clients, and under each relay are the nodes
+that borrow from it.
 
 Columns:
   LENT     locks for which the node has credit, either in use or cached
@@ -99,12 +103,15 @@ pub(crate) struct WaitArgs {
 }
 
 const WAIT_HELP: &str = "\
-The command exits when a poll finds that the lock has no holders and no waiters. Another client may
-acquire the lock immediately afterwards. To run a command under mutual exclusion, use 'rmctl lock'.
+The command exits when a poll finds that the lock has no holders and no waiters.
+Another client may acquire the lock immediately afterwards. To run a command
+under mutual exclusion, use 'rmctl lock'.
 
 Exit status:
-  0   the lock is free      64  invalid arguments
-  1   timed out (see -E)    75  no server is available";
+  0   the lock is free
+  1   timed out (see -E)
+  64  invalid arguments
+  75  no server is available";
 
 #[derive(Args, Debug)]
 #[command(after_help = TOP_HELP)]
@@ -123,9 +130,9 @@ pub(crate) struct TopArgs {
 }
 
 const TOP_HELP: &str = "\
-A move is a grant of credit to a node or a recall of credit from it. Acquisitions that a node serves
-from its cache never reach the server and are not counted. Each server tracks the 256 locks with
-the most moves.
+A move is a grant of credit to a node or a recall of credit from it.
+Acquisitions that a node serves from its cache never reach the server and are
+not counted. Each server tracks the 256 locks with the most moves.
 
 Keys:
   Up, Down  select a row                         s  change the sort order
@@ -133,7 +140,8 @@ Keys:
   Enter     explain the selected row             p  pause
   q         quit
 
-With --json or --once, the command prints one snapshot and does not need a terminal.";
+With --json or --once, the command prints one snapshot and does not need a
+terminal.";
 
 /// The sort order of the locks in `rmctl top`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

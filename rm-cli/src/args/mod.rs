@@ -226,22 +226,31 @@ const LOCK_HELP: &str = "\
 The command receives these environment variables:
   RM_LOCK   the name of the lock
   RM_MODE   read or write; with --mode, the two-letter mode, such as PW
-  RM_FENCE  the fencing token; pass it to your storage, which must reject lower tokens
-  RM_HOLDS  the locks of this and all enclosing calls, for 'rmctl txn put --fenced'
-With several locks, RM_LOCK and RM_FENCE have one line per lock, both sorted by lock name.
+  RM_FENCE  the fencing token; pass it to your storage, which must reject lower
+            tokens
+  RM_HOLDS  the locks of this and all enclosing calls, for
+            'rmctl txn put --fenced'
+With several locks, RM_LOCK and RM_FENCE have one line per lock, both sorted by
+lock name.
 
-If the server is unreachable and the lock is about to be lost, the command's process group receives
-SIGTERM one eighth of a lease before the lease expires. It receives SIGKILL at expiry, before any
-other client can acquire the lock. If rmctl itself is killed, the process group is killed
-immediately. While rmctl is suspended it cannot send signals, so only the fencing token protects
-your data. Processes that outlive the command keep running without the lock.
+If the server is unreachable and the lock is about to be lost, the command's
+process group receives SIGTERM one eighth of a lease before the lease expires.
+It receives SIGKILL at expiry, before any other client can acquire the lock.
+If rmctl itself is killed, the process group is killed immediately. While rmctl
+is suspended it cannot send signals, so only the fencing token protects your
+data. Processes that outlive the command keep running without the lock.
 
 Exit status is that of the command, or one of:
-  1    a lock is busy (see -E)      77     permission denied
-  64   invalid arguments            113    a lock was lost
-  71   operating system error       126    the command cannot be executed
-  75   no server is available       127    the command was not found
-  76   incompatible protocol        128+N  the command was terminated by signal N";
+  1      a lock is busy (see -E)
+  64     invalid arguments
+  71     operating system error
+  75     no server is available
+  76     incompatible protocol
+  77     permission denied
+  113    a lock was lost
+  126    the command cannot be executed
+  127    the command was not found
+  128+N  the command was terminated by signal N";
 
 /// The action to take against the command when the lock is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -298,18 +307,21 @@ pub(crate) struct ReleaseArgs {
 }
 
 const RELEASE_HELP: &str = "\
-By default, the server notifies the holders and waits for them to return the lock, which preserves
-mutual exclusion. An unresponsive holder keeps the lock until its lease expires, and the command
-prints when that will be.
+By default, the server notifies the holders and waits for them to return the
+lock, which preserves mutual exclusion. An unresponsive holder keeps the lock
+until its lease expires, and the command prints when that will be.
 
-With --now, the next waiter gets the lock immediately, with a higher fencing token. The previous
-holder may keep running until its lease expires. Use --now only if that holder is dead or your
-storage checks fencing tokens.
+With --now, the next waiter gets the lock immediately, with a higher fencing
+token. The previous holder may keep running until its lease expires. Use --now
+only if that holder is dead or your storage checks fencing tokens.
 
 Exit status:
-  0   the lock is free          75  no server is available; try again later
-  1   the lock is still held    76  the server is too old for this command
-  64  invalid arguments         77  permission denied";
+  0   the lock is free
+  1   the lock is still held
+  64  invalid arguments
+  75  no server is available; try again later
+  76  the server is too old for this command
+  77  permission denied";
 
 #[derive(Args, Debug)]
 pub(crate) struct DrainArgs {

@@ -20,17 +20,20 @@ pub(crate) struct BackupArgs {
 }
 
 const BACKUP_HELP: &str = "\
-The servers keep running. They all pause commits briefly (for at most 2 seconds), so the backup
-contains each transaction either completely or not at all. The file appears only when it is
-complete, and only its owner can read it.
+The servers keep running. They all pause commits briefly (for at most 2
+seconds), so the backup contains each transaction either completely or not at
+all. The file appears only when it is complete, and only its owner can read it.
 
-If access rules are configured, a backup needs the operate and inspect permissions, and the read
-permission for every object.
+If access rules are configured, a backup needs the operate and inspect
+permissions, and the read permission for every object.
 
 Exit status:
-  0   the backup is complete           75  a server is unavailable; try again later
-  64  invalid arguments                76  a server is too old for this command
-  71  the file cannot be written       77  permission denied";
+  0   the backup is complete
+  64  invalid arguments
+  71  the file cannot be written
+  75  a server is unavailable; try again later
+  76  a server is too old for this command
+  77  permission denied";
 
 #[cfg(feature = "objects")]
 #[derive(Args, Debug)]
@@ -51,13 +54,15 @@ pub(crate) struct RestoreArgs {
 
 #[cfg(feature = "objects")]
 const RESTORE_HELP: &str = "\
-Run this on the server's machine while the server is stopped. For a consistent state, stop all
-object servers, restore each from the same file, and then start them. A server that is restored
-alone loses its part of the transactions since the backup, while the others keep theirs.
+Run this on the server's machine while the server is stopped. For a consistent
+state, stop all object servers, restore each from the same file, and then start
+them. A server that is restored alone loses its part of the transactions since
+the backup, while the others keep theirs.
 
 Exit status:
-  0   the objects are restored         73  the data directory is in use or cannot be used
-  64  invalid arguments or backup file";
+  0   the objects are restored
+  64  invalid arguments or backup file
+  73  the data directory is in use or cannot be used";
 
 #[derive(Args, Debug)]
 pub(crate) struct ObjectsArgs {
@@ -101,13 +106,15 @@ pub(crate) struct ServerCommandArgs {
 }
 
 const ACCEPT_HELP: &str = "\
-A server suspends access to its objects if it finds that its database is empty, outdated or has been
-replaced. This command accepts the loss of all data that is missing from the database, and ends the
-suspension. Object versions skip ahead, so that no version is reused.";
+A server suspends access to its objects if it finds that its database is empty,
+outdated or has been replaced. This command accepts the loss of all data that is
+missing from the database, and ends the suspension. Object versions skip ahead,
+so that no version is reused.";
 
 const FORGET_HELP: &str = "\
-First stop the server and settle its transactions ('rmctl txn settle'). Also remove it from --homes,
-or the other servers will add it again when they restart.";
+First stop the server and settle its transactions ('rmctl txn settle'). Also
+remove it from --homes, or the other servers will add it again when they
+restart.";
 
 fn parse_server(text: &str) -> Result<String, String> {
     if text.is_empty() || text.len() > 255 || text.contains(':') {

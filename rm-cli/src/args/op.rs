@@ -75,17 +75,20 @@ pub(crate) struct RunArgs {
 }
 
 const RUN_HELP: &str = "\
-  rmctl op run --alone vol/v0 --beside cluster --limit 10m 'delete volume' -- ./delete.sh v0
+Example:
+  rmctl op run --alone vol/v0 --beside cluster --limit 10m \\
+    'delete volume' -- ./delete.sh v0
 
-The command receives the operation's ID in RM_OP. It also receives RM_LOCK and RM_FENCE, as with
-'rmctl lock', so it can use 'rmctl txn put --fenced'.
+The command receives the operation's ID in RM_OP. It also receives RM_LOCK and
+RM_FENCE, as with 'rmctl lock', so it can use 'rmctl txn put --fenced'.
 
-With --journal, a command that fails or is killed leaves an entry for each --alone entity. The
-entry blocks later operations on that entity, with --alone or --beside. A command that succeeds,
-or that never starts, leaves no entry.
+With --journal, a command that fails or is killed leaves an entry for each
+--alone entity. The entry blocks later operations on that entity, with --alone
+or --beside. A command that succeeds, or that never starts, leaves no entry.
 
-All operations must use the same server, or members of one cluster (rmd --coordinator).
-Standalone servers do not know about each other's operations.
+All operations must use the same server, or members of one cluster
+(rmd --coordinator). Standalone servers do not know about each other's
+operations.
 
 Exit status is that of the command, or one of:
   1    an entity is in use, or an earlier operation did not finish

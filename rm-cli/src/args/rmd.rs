@@ -229,23 +229,28 @@ pub(crate) struct ClusterArgs {
 const RMD_HELP: &str = "\
 The server prints one line when it is ready.
 
-SIGTERM and SIGINT start a graceful shutdown. The server refuses new requests, recalls all credit
-and waits for holders for at most --drain-timeout. A second signal ends the wait. The server then
-prints any holders that blocked the shutdown. If all credit was returned, the next start does not
-have to wait for leases to expire.
+SIGTERM and SIGINT start a graceful shutdown. The server refuses new requests,
+recalls all credit and waits for holders for at most --drain-timeout. A second
+signal ends the wait. The server then prints any holders that blocked the
+shutdown. If all credit was returned, the next start does not have to wait for
+leases to expire.
 
-SIGHUP reloads the configuration file. The server applies the settings that can change at run time,
-and logs those that require a restart.
+SIGHUP reloads the configuration file. The server applies the settings that can
+change at run time, and logs those that require a restart.
 
-Flags override environment variables, which override the --config file. Each flag is also a key in
-that file: --data-dir is data-dir, and --etcd-ca is ca in the [etcd] section.
+Flags override environment variables, which override the --config file. Each
+flag is also a key in that file: --data-dir is data-dir, and --etcd-ca is ca in
+the [etcd] section.
 
-The log goes to standard error. Its format is set by --log-format, not by --json.
+The log goes to standard error. Its format is set by --log-format, not by
+--json.
 
 Exit status:
-  0   shut down on request          73  the data directory cannot be used
-  64  invalid arguments             78  invalid configuration
-  71  cannot listen on an address";
+  0   shut down on request
+  64  invalid arguments
+  71  cannot listen on an address
+  73  the data directory cannot be used
+  78  invalid configuration";
 
 #[cfg(test)]
 mod tests {

@@ -151,32 +151,40 @@ pub(crate) enum MarkCommand {
 }
 
 const MARK_HELP: &str = "\
+Examples:
   rmctl lock volumes/42 -- rmctl txn mark raise --at n1,n2
   rmctl txn mark reset --force --reason 'new lock service' volumes/42
 
 Each server is handled separately, and all three commands are safe to repeat.
 
 Exit status:
-  0   done at every server      77   permission denied
-  1   a transaction blocks it   113  a lock was lost
-  64  invalid arguments         114  the outcome at a server is unknown
-  75  a server is unavailable";
+  0    succeeded on every server
+  1    a transaction blocks the command
+  64   invalid arguments
+  75   a server is unavailable
+  77   permission denied
+  113  a lock was lost
+  114  the outcome at a server is unknown";
 
 const PUT_HELP: &str = "\
+Examples:
   rmctl txn put n1:accounts/ann=70 n2:accounts/ben=130 --if n1:accounts/ann@12
   number=$(rmctl txn put --add n1:orders/last=1)
 
-A key ends at the first '='. With --escaped, write \\x3d for a '=' in a key and \\x00 for NUL.
+A key ends at the first '='. With --escaped, write \\x3d for a '=' in a key and
+\\x00 for NUL.
 
 Exit status:
   0      committed
-  1      an object has another version, is blocked, or cannot be added to
+  1      an object has a different version or is blocked, or --add failed
+         because the value is not an integer or would overflow
   64     invalid arguments
   75     a server is unavailable
   77     permission denied
   113    a lock was lost
-  114    the outcome is unknown: ask 'rmctl txn show' before you repeat the command
-  128+n  signal n aborted the transaction
+  114    the outcome is unknown: run 'rmctl txn show' before you repeat the
+         command
+  128+N  signal N aborted the transaction
 With any status but 0 and 114, nothing was changed.";
 
 const GET_HELP: &str = "\
@@ -184,19 +192,23 @@ Exit status:
   0   all objects exist
   1   at least one object does not exist; the others are printed
   64  invalid arguments
-  75  a transaction blocks an object, or a server is unavailable: try again later
+  75  a transaction blocks an object, or a server is unavailable: try again
+      later
   77  permission denied";
 
 const SETTLE_HELP: &str = "\
-A transaction blocks its objects, even for reads, until its coordinator reports the outcome. If the
-coordinator is only down, wait for it to restart. If its disk is lost, this command queries all
-other servers, and if one of them has committed, the others commit too. Otherwise, find out which
-result the transaction's client received. Use --force --commit if the client saw a commit, and
---force --abort if it did not.
+A transaction blocks its objects, even for reads, until its coordinator reports
+the outcome. If the coordinator is only down, wait for it to restart. If its
+disk is lost, this command queries all other servers, and if one of them has
+committed, the others commit too. Otherwise, find out which result the
+transaction's client received. Use --force --commit if the client saw a commit,
+and --force --abort if it did not.
 
 Exit status:
-  0   the transaction is settled     64  invalid arguments
-  1   no server knows the outcome    75  no server is available";
+  0   the transaction is settled
+  1   no server knows the outcome
+  64  invalid arguments
+  75  no server is available";
 
 fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
     let timeout = Some(parse_duration(text)?).filter(|timeout| !timeout.is_zero());

@@ -275,6 +275,13 @@ impl Columns {
     }
 }
 
+/// Formats `count` followed by the noun `one` if it is 1, and by `many` otherwise.
+pub(crate) fn plural(count: impl std::fmt::Display, one: &str, many: &str) -> String {
+    let count = count.to_string();
+    let noun = if count == "1" { one } else { many };
+    format!("{count} {noun}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -21,7 +21,7 @@ use super::objects::maintenance_failure;
 use super::txn::object_admin;
 use crate::args::DrainArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, escape_text, readable};
+use crate::io::output::{Output, escape_text, plural, readable};
 use crate::remote::contact;
 use crate::remote::endpoints::addresses;
 use crate::report::status::{describe_state, node_state};
@@ -286,8 +286,7 @@ impl LocksLeft {
         } = self;
         let node = escape_text(node);
         let node_state = self.standing_in_words;
-        format!(
-            "{node}: {node_state}; {loans} loans outstanding, {holds} held by the server itself"
-        )
+        let loans = plural(loans, "loan", "loans");
+        format!("{node}: {node_state}; {loans} outstanding, {holds} held by the server itself")
     }
 }

@@ -192,8 +192,11 @@ async fn forget(
     for (node, reply) in ask_each(requests).await {
         let node = escape_text(&node);
         match reply {
-            Ok(true) => output.notice("rmctl", &format!("{node} forgot {name}")),
-            Ok(false) => output.notice("rmctl", &format!("{node} did not know {name}")),
+            Ok(true) => output.notice(
+                "rmctl",
+                &format!("{node} removed {name} from its known servers"),
+            ),
+            Ok(false) => output.notice("rmctl", &format!("{node} had no record of {name}")),
             Err(failure) => {
                 output.fail("rmctl", &failure);
                 exit = failure.exit;

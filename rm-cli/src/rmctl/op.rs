@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::txn::{InheritedFences, locks_of_environment, object_admin};
 use crate::args::{OpArgs, OpCommand};
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, duration, escape_text, table};
+use crate::io::output::{self, Output, duration, escape_text, plural, table};
 
 mod run;
 
@@ -88,7 +88,7 @@ async fn list(
         return Err(Failure::new(Exit::NOT_DONE, error));
     }
     let mut rows = vec![
-        ["ENTITY", "OPERATION", "PHASE", "CLIENT", "AGE", "IDENTITY"]
+        ["ENTITY", "OPERATION", "PHASE", "CLIENT", "AGE", "ID"]
             .map(String::from)
             .to_vec(),
     ];
@@ -165,7 +165,10 @@ async fn end(
     }
     output.notice(
         "rmctl",
-        &format!("removed the operation from {removed} entities"),
+        &format!(
+            "removed the operation from {}",
+            plural(removed, "entity", "entities")
+        ),
     );
     Ok(Exit::OK)
 }

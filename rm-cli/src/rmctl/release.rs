@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::args::ReleaseArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, duration, escape_text, hex, millis, readable};
+use crate::io::output::{Output, duration, escape_text, hex, millis, plural, readable};
 use crate::remote::contact;
 use crate::remote::endpoints::addresses;
 
@@ -100,14 +100,15 @@ fn describe(name: &str, loans: &[Released], omitted: u32, own_holds: u32) -> Str
         lines.push(format!("and {omitted} more"));
     }
     if own_holds > 0 {
+        let guards = plural(own_holds, "guard", "guards");
         lines.push(format!(
-            "the server's own process holds it ({own_holds} guards); these are not revoked \
+            "the server's own process holds it ({guards}); such holds are not revoked \
              and must be released in that process"
         ));
     }
     if lines.is_empty() {
         return format!(
-            "{name}: no loans are outstanding, so nothing was revoked; use --type for \
+            "{name}: no client holds or caches this lock, so nothing was revoked; use --type for \
              another type of lock"
         );
     }
@@ -189,7 +190,7 @@ mod tests {
     fn release_without_loans_is_reported() {
         assert_eq!(
             describe("x", &[], 0, 0),
-            "x: no loans are outstanding, so nothing was revoked; use --type for another \
+            "x: no client holds or caches this lock, so nothing was revoked; use --type for another \
              type of lock"
         );
     }

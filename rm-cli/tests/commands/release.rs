@@ -139,7 +139,9 @@ fn release_is_audited_with_user_and_reason_at_any_log_level() {
     ] {
         assert!(ordered.contains(part), "no {part} in {ordered}");
     }
-    let done = log.find("carried out").expect("a line about the outcome");
+    let done = log
+        .find("command completed")
+        .expect("a line about the outcome");
     assert!(done.contains("Returned"), "{done}");
 }
 

@@ -56,7 +56,7 @@ pub enum StartError {
     },
     /// The node cannot listen on an address.
     #[error(
-        "cannot listen on {address}: {source}; is another server running there? choose another with --listen"
+        "cannot listen on {address}: {source}; is another server running there? choose a different address with --listen"
     )]
     Listen {
         /// The listen address.
@@ -71,7 +71,7 @@ pub enum StartError {
     )]
     NoDataDir,
     /// The data directory cannot be used.
-    #[error("cannot use the data directory {path}: {source}; {}choose another with --data-dir", remedy(source), path = path.display())]
+    #[error("cannot use the data directory {path}: {source}; {}choose a different directory with --data-dir", remedy(source), path = path.display())]
     DataDir {
         /// The path of the directory.
         path: PathBuf,
@@ -79,7 +79,7 @@ pub enum StartError {
         source: io::Error,
     },
     /// Another server is using the data directory.
-    #[error("the data directory {path} is in use by another server: stop that one, or choose another with --data-dir", path = path.display())]
+    #[error("the data directory {path} is in use by another server: stop that server, or choose a different directory with --data-dir", path = path.display())]
     DataDirInUse {
         /// The path of the directory.
         path: PathBuf,

@@ -9,7 +9,9 @@ use rm_rwlock::RwLockType;
 use super::graph::{Graph, GraphHolder, GraphWait, Has};
 use super::paths::Path;
 use crate::args::describe_type;
-use crate::io::output::{BAD, PLAIN, describe_mode, duration, escape_text, is_invisible, readable};
+use crate::io::output::{
+    BAD, PLAIN, describe_mode, duration, escape_text, is_invisible, plural, readable,
+};
 
 /// Maximum number of holders to show, and of requests to show under one tree node.
 const SHOWN_MAX: usize = 24;
@@ -182,7 +184,8 @@ impl Tree<'_> {
         }
         if graph.holders.len() > SHOWN_MAX {
             let more = graph.holders.len() - SHOWN_MAX;
-            let _ = write!(self.text, "\nand {more} more holders");
+            let more = plural(more, "more holder", "more holders");
+            let _ = write!(self.text, "\nand {more}");
         }
         // Add the requests that have no known blocker.
         for index in 0..graph.waits.len() {
@@ -224,7 +227,8 @@ impl Tree<'_> {
             }
             let others = wait.holders.len().saturating_sub(1);
             if others > 0 {
-                let _ = write!(line, "; also blocked by {others} other holders");
+                let others = plural(others, "other holder", "other holders");
+                let _ = write!(line, "; also blocked by {others}");
             }
             let branch = if is_last { "└─" } else { "├─" };
             let _ = write!(self.text, "\n{indent}{branch} {line}");
@@ -344,9 +348,9 @@ pub(crate) fn held_by(graph: &Graph) -> Option<String> {
         [] => None,
         [one] => Some(describe_holder(one)),
         [one, others @ ..] => Some(format!(
-            "{}, and {} others",
+            "{}, and {}",
             describe_holder(one),
-            others.len()
+            plural(others.len(), "other", "others")
         )),
     }
 }

@@ -22,7 +22,7 @@ use super::objects::{ask_each, maintenance_failure};
 use super::txn::object_admin;
 use crate::args::BackupArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, escape_text};
+use crate::io::output::{Output, escape_text, plural};
 use crate::io::signals::{ENDING, Signals};
 use crate::remote::contact::not_understood;
 
@@ -89,9 +89,9 @@ pub(crate) async fn run(
     for line in lines {
         let text = || {
             format!(
-                "{}: {} objects in {name}",
+                "{}: {} in {name}",
                 escape_text(&line.node),
-                line.objects
+                plural(line.objects, "object", "objects")
             )
         };
         output.print(&line, text)?;

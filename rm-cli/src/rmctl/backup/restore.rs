@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::file::{BackupManifest, BackupReader, BackupRecord, MAGIC, damaged};
 use crate::args::RestoreArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, duration, escape_text, readable};
+use crate::io::output::{Output, duration, escape_text, plural, readable};
 use crate::rmctl::objects::offline_failure;
 
 /// The first bytes of an SQLite database.
@@ -144,8 +144,9 @@ impl RestoreLine {
         let age = self.age_ms.map(|ms| duration(Duration::from_millis(ms)));
         let age = age.map_or_else(String::new, |age| format!(" as they were {age} ago"));
         let mut lines = vec![format!(
-            "{}: restored {} objects{age}; all later changes at this server are lost",
-            self.node, self.objects
+            "{}: restored {}{age}; all later changes at this server are lost",
+            self.node,
+            plural(self.objects, "object", "objects")
         )];
         if let Some(count @ 1..) = self.lost_changes {
             let names = &self.lost_objects[..self.lost_objects.len().min(NAMES_SHOWN)];
@@ -155,20 +156,21 @@ impl RestoreLine {
                 ""
             };
             lines.push(format!(
-                "{count} objects had changed: {}{more}",
+                "discarded the changes made to {} since the backup: {}{more}",
+                plural(count, "object", "objects"),
                 names.join(", ")
             ));
         }
         if self.committed + self.aborted > 0 {
             lines.push(format!(
-                "of the transactions in flight, {} are committed and {} are aborted",
+                "transactions that were in flight: {} committed, {} aborted",
                 self.committed, self.aborted
             ));
         }
         if self.undecided > 0 {
             lines.push(format!(
-                "{} transactions wait for a coordinator that is not in the backup: see 'rmctl txn ls'",
-                self.undecided
+                "{} waiting for a coordinator that is not in the backup: see 'rmctl txn ls'",
+                plural(self.undecided, "transaction is", "transactions are")
             ));
         }
         lines.extend(

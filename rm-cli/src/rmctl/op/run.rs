@@ -30,7 +30,7 @@ impl From<BeginError> for Failure {
             BeginError::Busy { .. } => Self::new(Exit::NOT_DONE, text).hint(wait),
             BeginError::Unavailable { .. } => Self::new(Exit::UNAVAILABLE, text).hint(wait),
             BeginError::LeftBehind { id, .. } => Self::new(Exit::NOT_DONE, text).hint(format!(
-                "then pass --after {id}, or remove its journal with 'rmctl op end {id} \
+                "pass --after {id}, or remove its journal entries with 'rmctl op end {id} \
                  --force --reason TEXT'"
             )),
             BeginError::Lock { entity, why } => {

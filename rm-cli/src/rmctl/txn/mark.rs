@@ -150,9 +150,9 @@ impl MarkRun {
         let is_it = |mark: &&Mark| mark.type_id == type_id && mark.name == name;
         let lock = format!("{} '{}'", describe_type(type_id), readable(name));
         let text = match before.as_ref().map(|marks| marks.iter().find(is_it)) {
-            Ok(Some(mark)) => format!("reset the mark of {lock}, which was {}", mark.token),
-            Ok(None) => format!("found no mark of {lock}"),
-            Err(_) => format!("reset the mark of {lock}"),
+            Ok(Some(mark)) => format!("reset the fencing mark of {lock}, which was {}", mark.token),
+            Ok(None) => format!("found no fencing mark for {lock}"),
+            Err(_) => format!("reset the fencing mark of {lock}"),
         };
         self.output
             .notice("rmctl", &format!("{}: {text}", escape_text(node)));

@@ -57,7 +57,11 @@ fn outcome_line(id: TransactionId, outcome: &TransactionOutcome) -> (FateLine, S
             format!("committed: version {version}"),
         ),
         TransactionOutcome::Running => ("running", None, "in flight".into()),
-        TransactionOutcome::NotDone => ("not done", None, "nothing was done".into()),
+        TransactionOutcome::NotDone => (
+            "not done",
+            None,
+            "not committed: the transaction changed nothing".into(),
+        ),
         TransactionOutcome::Unknown { silent } => {
             let silent = silent
                 .iter()
@@ -67,7 +71,7 @@ fn outcome_line(id: TransactionId, outcome: &TransactionOutcome) -> (FateLine, S
             (
                 "unknown",
                 None,
-                format!("not known: try again when these servers respond: {silent}"),
+                format!("outcome not known: try again when these servers respond: {silent}"),
             )
         }
         _ => ("unknown", None, "not known".into()),

@@ -98,7 +98,7 @@ fn operator_command_cannot_forge_an_audit_log_line() {
     let reason = "r\nWARN rm::audit: forged\u{1b}[2J";
     let output = daemon.run(&["release", "--force", "--reason", reason, "x"]);
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
-    let line = errors.find("ordered").expect("an audit log line");
+    let line = errors.find("command received").expect("an audit log line");
     assert!(
         line.contains("forged"),
         "the reason was split across lines: {line}"

@@ -295,7 +295,10 @@ fn show_reports_outcome_by_transaction_id() {
     // that are older than its database.
     let never = format!("{}{}", &text(&put["id"])[..16], "1".repeat(16));
     let shown = ok(&servers.run(&["txn", "show", &never]));
-    assert_eq!(shown.trim(), "nothing was done");
+    assert_eq!(
+        shown.trim(),
+        "not committed: the transaction changed nothing"
+    );
 }
 
 #[test]

@@ -122,7 +122,7 @@ impl CommitError {
                 let name = marks::lock_of(&failure.key).map_or(&*failure.key, |(_, name)| name);
                 let name = String::from_utf8_lossy(name);
                 let text = format!(
-                    "the lock '{name}' has had another holder since: '{}' has seen token {mark} (see 'rmctl txn mark ls')",
+                    "the lock '{name}' has since been acquired by another holder: '{}' has seen token {mark} (see 'rmctl txn mark ls')",
                     failure.node
                 );
                 Self::Fenced { mark, text }

@@ -342,7 +342,7 @@ impl Transaction {
             if let Some(large) = steps.iter().find(|step| value(step) > VALUE_BYTES_MAX) {
                 let bytes = value(large);
                 return invalid(format!(
-                    "the value of {node}:{} has {bytes} bytes: {VALUE_BYTES_MAX} are allowed",
+                    "the value of {node}:{} has {bytes} bytes: at most {VALUE_BYTES_MAX} are allowed",
                     large.key
                 ));
             }
@@ -350,7 +350,7 @@ impl Transaction {
             let bytes: usize = steps.iter().map(bytes).sum();
             if bytes > PART_BYTES_MAX {
                 return invalid(format!(
-                    "the keys and values for '{node}' have {bytes} bytes: {PART_BYTES_MAX} are allowed"
+                    "the keys and values for '{node}' have {bytes} bytes: at most {PART_BYTES_MAX} are allowed"
                 ));
             }
         }

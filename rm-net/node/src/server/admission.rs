@@ -134,7 +134,7 @@ impl Server {
             }
             (Ok(()), None) => Body::Refuse {
                 code: RefuseCode::Denied,
-                text: "this server keeps no objects: name one that does with --endpoints or RM_ENDPOINTS, or start this one with --objects".into(),
+                text: "this server keeps no objects: specify an object server with --endpoints or RM_ENDPOINTS, or start this server with --objects".into(),
             },
             (Err(answer), _) => answer,
         };
@@ -176,7 +176,7 @@ impl Server {
         if borrows && !self.announce(incarnation).await {
             self.on_no_session(incarnation);
             return Err(stopping(
-                "this server reaches no other member of its cluster: try another server, or \
+                "this server cannot reach any other member of its cluster: try another server, or \
                  try again later",
             ));
         }

@@ -94,7 +94,7 @@ impl WrongClocks {
             .iter()
             .filter(|seen| now.since(seen.at) < FORGOTTEN_AFTER);
         let told = fresh.map(|WrongClock { node, off, .. }| {
-            format!("{WARNING}{node} is {off}: its requests are served out of turn")
+            format!("{WARNING}{node} is {off}: its requests are served out of order")
         });
         told.collect()
     }

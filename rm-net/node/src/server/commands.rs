@@ -64,7 +64,7 @@ impl Server {
             let action = describe(&command.action);
             tracing::warn!(
                 target: "rm::audit",
-                from = peer.name, identity = %peer.identity, by = command.by, action, reason = command.reason, "ordered"
+                from = peer.name, identity = %peer.identity, by = command.by, action, reason = command.reason, "command received"
             );
             let drain = match &command.action {
                 Action::Drain { within, .. } => Some(*within),
@@ -72,7 +72,7 @@ impl Server {
             };
             let outcome = server.carry_out(command).await;
             let drain = drain.filter(|_| outcome == Outcome::Draining);
-            tracing::warn!(target: "rm::audit", from = peer.name, action, ?outcome, "carried out");
+            tracing::warn!(target: "rm::audit", from = peer.name, action, ?outcome, "command completed");
             peer.say(Body::Commanded { id, outcome });
             // Start the drain after responding, because a server with no loans exits immediately.
             if let Some(within) = drain {

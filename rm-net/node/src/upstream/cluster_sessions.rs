@@ -369,7 +369,7 @@ impl ClusterSessions {
         // Set the epoch first, so that later claims and requests carry the new epoch.
         self.context.node_state.set_epoch(view.epoch());
         if domain.adopt(view).is_some() {
-            tracing::info!(target: LOG_TARGET, %view, "adopted");
+            tracing::info!(target: LOG_TARGET, %view, "adopted a new cluster view");
         }
         self.context.node_state.set_adopted(view.epoch());
     }

@@ -63,7 +63,10 @@ fn concurrently_valid_writers_are_detected() {
         39 1 granted 5
         39 1 valid 100
         45 1 released";
-    assert_found(&[("a.1", WRITER), ("b.1", other)], "two conflicting holds overlap");
+    assert_found(
+        &[("a.1", WRITER), ("b.1", other)],
+        "two conflicting holds overlap",
+    );
 }
 
 #[test]
@@ -72,7 +75,10 @@ fn reader_during_a_write_is_detected() {
         25 1 granted 4
         26 1 valid 100
         45 1 released";
-    assert_found(&[("a.1", WRITER), ("b.1", reader)], "two conflicting holds overlap");
+    assert_found(
+        &[("a.1", WRITER), ("b.1", reader)],
+        "two conflicting holds overlap",
+    );
 }
 
 #[test]
@@ -116,7 +122,10 @@ fn paused_holder_is_valid_exactly_until_its_deadline() {
         120 1 granted 5
         120 1 valid 100
         130 1 released";
-    assert_found(&[("a.1", SLEEPER), ("b.1", too_early)], "two conflicting holds overlap");
+    assert_found(
+        &[("a.1", SLEEPER), ("b.1", too_early)],
+        "two conflicting holds overlap",
+    );
     let in_time = too_early.replace("120", "122");
     assert_good(&[("a.1", SLEEPER), ("b.1", &in_time)]);
 }

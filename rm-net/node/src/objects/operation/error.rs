@@ -22,9 +22,9 @@ pub enum BeginError {
     /// An earlier operation on an entity did not finish. Inspect the state that it left behind,
     /// then begin the new operation with [`after`](super::OperationRequest::after).
     #[error(
-        "'{name}' has not finished with {entity}: it stopped in phase '{phase}'. Make sure \
-         that it has ended, inspect the state that it left behind, then begin after \
-         operation {id}"
+        "the earlier operation '{name}' on {entity} did not finish: it stopped in phase \
+         '{phase}'. Make sure that it is no longer running and check the entity's state, then \
+         retry with the `after` option set to {id}"
     )]
     LeftBehind {
         /// The entity.
@@ -56,7 +56,7 @@ pub enum BeginError {
     /// The journal cannot be used. If the error is [`CommitError::Unknown`], the journal's server
     /// stopped responding during the first write, so the journal may hold an entry for the
     /// operation.
-    #[error("the journal: {0}")]
+    #[error("cannot access the journal: {0}")]
     Journal(#[from] CommitError),
     /// The operation has no entities, too many entities, or an entity with an invalid name.
     #[error("{text}")]
@@ -74,6 +74,6 @@ pub enum OperationError {
     #[error("the operation is over: its time has run out, or a lock was lost")]
     Over,
     /// The journal could not be written.
-    #[error("the journal: {0}")]
+    #[error("cannot access the journal: {0}")]
     Journal(#[from] CommitError),
 }

@@ -115,7 +115,7 @@ fn theirs(why: &CertificateError, side: TlsSide, loaded: &Loaded) -> String {
                 side.other()
             )
         }
-        CertificateError::Revoked => format!("{whose} is revoked: issue another"),
+        CertificateError::Revoked => format!("{whose} is revoked: issue a new one"),
         why => format!("{whose} cannot be used: {why}"),
     }
 }

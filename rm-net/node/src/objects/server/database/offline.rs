@@ -95,7 +95,7 @@ impl Restore {
     pub fn begin(dir: &Path, name: &str, replace: bool) -> Result<Self, OfflineError> {
         let dir = LockedDir::take(FixedPath::new(dir))?;
         if !replace && dir.file(FILE).exists() {
-            let text = "it already has an object database: add --force to replace that";
+            let text = "it already has an object database: add --force to replace the database";
             return Err(OfflineError::Refused(text.into()));
         }
         let staging = dir.file(STAGING);
