@@ -5,8 +5,9 @@ use super::{CompatibilityClass, Credit, Level, Malformed};
 /// An amount of credit with an optional compatibility class. Use it for resource types in which two
 /// modes conflict with each other, but each mode is compatible with itself.
 ///
-/// Such a type uses this struct as its [`Level`](crate::resource::ResourceType::Level), and
-/// implements [`coloured`](crate::resource::ResourceType::coloured),
+/// A resource type with compatibility classes uses this struct as its
+/// [`Level`](crate::resource::ResourceType::Level) (request amount), and implements
+/// [`coloured`](crate::resource::ResourceType::coloured),
 /// [`colour_of`](crate::resource::ResourceType::colour_of) and
 /// [`in_colour`](crate::resource::ResourceType::in_colour).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -23,7 +24,7 @@ pub struct InClass<C> {
 }
 
 impl<C> InClass<C> {
-    /// Creates a request level that asks for `amount` in the given compatibility class.
+    /// Creates the amount for a request that needs `amount` in the given compatibility class.
     #[must_use]
     pub const fn new(amount: C, class: CompatibilityClass) -> Self {
         Self {
@@ -32,7 +33,7 @@ impl<C> InClass<C> {
         }
     }
 
-    /// Creates a request level that asks for `amount` in any compatibility class.
+    /// Creates the amount for a request that needs `amount` in any compatibility class.
     #[must_use]
     pub const fn any(amount: C) -> Self {
         Self {

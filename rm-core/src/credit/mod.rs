@@ -126,8 +126,8 @@ pub use self::units::Units;
 /// * `decode(encode(a)) == a`, and `encode` only appends. For any other bytes, `decode` returns an
 ///   error and never panics.
 ///
-/// The framework calls these methods while it holds the resource's internal lock, so they must not
-/// block or panic.
+/// The framework calls this trait's methods while it holds the resource's internal lock, so they
+/// must not block or panic.
 pub trait Credit: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// Returns the empty credit, which grants no rights.
     fn empty() -> Self;
@@ -201,50 +201,51 @@ pub trait Credit: Clone + Debug + Eq + Hash + Send + Sync + 'static {
 ///   if `of(c)` reaches this level, so does `of(draw(c))`.
 /// * `read(write(a)) == a`. For any other bytes, `read` returns an error.
 ///
-/// The framework calls these methods while it holds the resource's internal lock, so they must not
-/// block or panic.
+/// The framework calls this trait's methods while it holds the resource's internal lock, so they
+/// must not block or panic.
 pub trait Level<C: Credit>: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// Returns the level (request amount) that corresponds to `credit`.
     fn of(credit: &C) -> Self;
 
-    /// Returns `true` if this level is zero.
+    /// Returns `true` if this level (request amount) is zero.
     fn is_zero(&self) -> bool;
 
-    /// Returns `true` if this level is at least `other`.
+    /// Returns `true` if this level (request amount) is at least `other`.
     fn reaches(&self, other: &Self) -> bool;
 
-    /// Returns the smallest level that is at least as large as both `self` and `other`.
+    /// Returns the smallest level (request amount) that is at least as large as both `self` and
+    /// `other`.
     fn at_least(&self, other: &Self) -> Self;
 
-    /// Returns the amount by which this level exceeds `other`.
+    /// Returns the amount by which this level (request amount) exceeds `other`.
     fn beyond(&self, other: &Self) -> Self;
 
-    /// Returns the sum of both levels, capped at `capital` (the resource's total credit).
+    /// Returns the sum of two request amounts, capped at `capital` (the resource's total credit).
     fn plus(&self, other: &Self, capital: &C) -> Self;
 
     /// Returns `self` restricted to the components in which `to` is not empty.
     fn only_where(&self, to: &Self) -> Self;
 
-    /// Returns the part of `credit` needed to satisfy a request for this level. The result may fall
-    /// short if `credit` is insufficient.
+    /// Returns the part of `credit` needed to satisfy a request for this amount. The result may
+    /// fall short if `credit` is insufficient.
     fn draw(&self, credit: &C) -> C;
 
-    /// Returns the part of `credit` that fully satisfies this level, or `None` if `credit` is
-    /// insufficient.
+    /// Returns the part of `credit` that fully satisfies a request for this amount, or `None` if
+    /// `credit` is insufficient.
     fn draw_all(&self, credit: &C) -> Option<C> {
         let drawn = self.draw(credit);
         Self::of(&drawn).reaches(self).then_some(drawn)
     }
 
-    /// Appends the wire encoding of this level to `out`.
+    /// Appends the wire encoding of this level (request amount) to `out`.
     fn write(&self, out: &mut Vec<u8>);
 
-    /// Decodes a level that was written by [`write`](Self::write).
+    /// Decodes a level (request amount) that was written by [`write`](Self::write).
     ///
     /// # Errors
     ///
-    /// Returns [`Malformed`] if the bytes do not encode a level. The bytes come from a peer, so the
-    /// method must handle arbitrary input.
+    /// Returns [`Malformed`] if the bytes do not encode a level (request amount). The bytes come
+    /// from a peer, so the method must handle arbitrary input.
     fn read(bytes: &[u8]) -> Result<Self, Malformed>;
 }
 
@@ -370,7 +371,7 @@ impl Opaque {
     ///
     /// # Errors
     ///
-    /// Returns [`Malformed`] if the bytes do not encode a level of type `L`.
+    /// Returns [`Malformed`] if the bytes do not encode a request amount of type `L`.
     pub fn read_level<C: Credit, L: Level<C>>(&self) -> Result<L, Malformed> {
         L::read(&self.0)
     }

@@ -32,20 +32,22 @@ pub trait NodeView {
     /// Returns the process incarnation at the other end of a session.
     fn run_of(&self, peer: PeerId) -> Option<Incarnation>;
 
-    /// Returns `true` if an initial probe may continue through `request`. Each probe visits a
-    /// request at most once per node.
+    /// Returns `true` if an initial (not yet confirming) deadlock probe may continue through
+    /// `request`. Each probe passes through a request at most once per node.
     fn admits(&self, probe: &Probe, request: Order) -> bool;
 
-    /// Returns `true` if an initial probe may be sent to the neighbor `to`. A probe sends the same
-    /// query to a neighbor only once, even on behalf of different requests. If `to` is a creditor,
-    /// the query includes `want`, the request for credit that this node has queued there.
+    /// Returns `true` if an initial deadlock probe may be forwarded to the neighbor `to`. A probe
+    /// asks a neighbor for the same blockers only once, even on behalf of different requests. If
+    /// `to` is a creditor, the query includes `want`, the request for credit that this node has
+    /// queued there.
     fn admits_to(&self, probe: &Probe, to: PeerId, want: Option<&Order>) -> bool;
 
-    /// Handles an initial probe that has returned to this node. Returns `true` if a confirmation
-    /// probe should be sent.
+    /// Handles a deadlock probe that has found a cycle by returning to this node. Returns `true` if
+    /// a second probe should be sent to confirm the cycle.
     fn on_first_back(&self, probe: &Probe) -> bool;
 
-    /// Handles a returning confirmation probe. Returns `true` if this node sent it.
+    /// Handles the return of a confirmation probe, which retraces a suspected cycle. Returns `true`
+    /// if this node sent the probe.
     fn on_second_back(&self, probe: &Probe) -> bool;
 }
 
@@ -94,8 +96,8 @@ pub enum Older<T> {
     Below(PeerId),
     /// The request has ended, or is not a blocker.
     Gone,
-    /// The request is local. The list contains that request and any other local requests that share
-    /// its position in the queues of other nodes. Each blocking request is paired with its
+    /// The older request is local. The list contains that request and any other local requests that
+    /// share its position in the queues of other nodes. Each blocking request is paired with its
     /// transaction, if it has one.
     Here(Vec<(Option<T>, Wait)>),
 }
@@ -223,12 +225,12 @@ impl<G: NodeView> Way<'_, G> {
             }
         }
         if probe.again.is_some() && self.open.len() > before {
-            // The confirmation probe has found the expected next edge.
+            // The probe is retracing a suspected cycle, and has found the expected next edge.
             return None;
         }
         let is_sought = |older: &Order| match probe.expected() {
-            // The expected request may be represented in this queue by an older request from the
-            // same node.
+            // The next request in the suspected cycle may be represented in this queue by an older
+            // request from the same node.
             Some(next) => {
                 let is_its = older.party == next.request.party && *older <= next.request;
                 probe.is_at_end() || (next.is_older && is_its)
@@ -262,8 +264,8 @@ impl<G: NodeView> Way<'_, G> {
         None
     }
 
-    /// Follows an edge from the probe's current request to a blocker. The blocker is the request
-    /// `older` if that is given, and otherwise a hold of `transaction`.
+    /// Follows a wait-for edge from the probe's current request to a blocker. The blocker is the
+    /// request `older` if that is given, and otherwise a lock held by `transaction`.
     fn meet(
         &mut self,
         probe: &Probe,

@@ -51,15 +51,17 @@ pub const PATH_MAX: usize = 16;
 /// selects different debtors.
 pub const DEBTORS_MAX: usize = 64;
 
-/// Number of probes per second that a node sends to its creditors, before fair shares apply.
+/// Number of deadlock probes per second that a node may send to its creditors. Beyond this number,
+/// each session is limited to its fair share.
 pub const PROBES_MAX: u32 = 1_000;
 
 #[doc(hidden)]
 pub use self::PROBES_MAX as LOOKS_MAX;
 
-/// Number of probes per second that a node examines for its debtors and its own requests, before
-/// fair shares apply. This leaves headroom for a relay, which can send twice [`PROBES_MAX`] in each
-/// one-second window. Two of the relay's windows can overlap one window on this node.
+/// Number of probes per second that a node examines for its debtors and its own requests, before it
+/// limits each session to a fair share. This leaves headroom for a relay, which can send twice
+/// [`PROBES_MAX`] in each one-second window. Two of the relay's windows can overlap one window on
+/// this node.
 pub const EXAMINED_MAX: u32 = 5_000;
 
 /// One edge in a probe's path: a waiting request and its transaction.
@@ -100,8 +102,8 @@ pub struct Probe {
     /// The edges traversed so far, starting with the sender's own request. The path has between 1
     /// and [`PATH_MAX`] entries.
     pub path: Vec<Link>,
-    /// For a confirmation probe, the index of the current edge in `path`. `None` for an initial
-    /// probe, whose current edge is the last one.
+    /// If the probe is retracing a cycle to confirm it, the index of the current edge in `path`.
+    /// `None` for an initial probe, whose current edge is the last one.
     pub again: Option<u32>,
     /// The amount that the current request asks for.
     pub level: Opaque,

@@ -23,7 +23,7 @@ const SEEN_MAX: usize = 1_024;
 /// Maximum number of requests that one probe visits on a node.
 const REQUESTS_MAX: usize = 256;
 
-/// Maximum number of queries that one probe sends to a node's neighbors.
+/// Maximum number of times that a node asks its neighbors for blockers on behalf of one probe.
 const QUERIES_MAX: usize = 1_024;
 
 /// Maximum number of confirmation probes that a node can have in flight.
@@ -46,8 +46,8 @@ pub struct ProbeSchedule {
     examined: ProbeBudget<EXAMINED_MAX>,
     /// The budget for probes that go to a creditor.
     upstream: ProbeBudget<PROBES_MAX>,
-    /// What each recent initial probe has visited, keyed by the sending transaction and the probe
-    /// number.
+    /// The requests and neighbors that each recent initial probe has reached, keyed by the sending
+    /// transaction and the probe number.
     seen: BTreeMap<(Order, u64), ProbeTrail>,
     /// The keys of `seen`, oldest first.
     ages: VecDeque<(Order, u64)>,
@@ -58,7 +58,7 @@ pub struct ProbeSchedule {
 #[doc(hidden)]
 pub use self::ProbeSchedule as Patrol;
 
-/// The record of one probe's visits on this node.
+/// The requests and neighbors that one deadlock probe has reached from this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct ProbeTrail {
     /// The requests that the probe has visited.
@@ -91,8 +91,8 @@ impl ProbeSchedule {
         self.upstream.admit(now, from)
     }
 
-    /// Returns `true` if an initial probe may continue through `request`. Each request is admitted
-    /// only once.
+    /// Returns `true` if an initial deadlock probe may continue through `request`. A probe may pass
+    /// through each request only once.
     pub fn admits(&mut self, probe: &Probe, request: Order) -> bool {
         let requests = &mut self.seen_by(probe).requests;
         let is_new = requests.len() < REQUESTS_MAX && !requests.contains(&request);
@@ -102,9 +102,10 @@ impl ProbeSchedule {
         is_new
     }
 
-    /// Returns `true` if an initial probe may be sent to the neighbor `to`. A probe sends the same
-    /// query to a neighbor only once, even on behalf of different requests. If `to` is a creditor,
-    /// the query includes `want`, the request for credit that this node has queued there.
+    /// Returns `true` if an initial deadlock probe may be forwarded to the neighbor `to`. A probe
+    /// asks a neighbor for the same blockers only once, even on behalf of different requests. If
+    /// `to` is a creditor, the query includes `want`, the request for credit that this node has
+    /// queued there.
     pub fn admits_to(&mut self, probe: &Probe, to: PeerId, want: Option<&Order>) -> bool {
         let at = probe.at();
         let mut query = Vec::with_capacity(64);
@@ -137,8 +138,9 @@ impl ProbeSchedule {
         self.seen.entry(name).or_default()
     }
 
-    /// Handles a returning initial probe. Returns `true` if a confirmation probe should be sent.
-    /// Each probe has at most one confirmation in flight.
+    /// Handles a probe that has found a cycle by returning to its sender. Returns `true` if a
+    /// second probe should be sent to confirm the cycle. Each probe has at most one confirmation in
+    /// flight.
     pub fn on_first_back(&mut self, probe: &Probe) -> bool {
         if self
             .seconds

@@ -32,8 +32,8 @@ use crate::message::Steps;
 use crate::policy::{Decision, Policy};
 use crate::resource::{Lending, ResourceType};
 
-/// After a recall, the number of grants to a sole debtor that it takes for the resource to count as
-/// unshared again.
+/// After a recall, the resource counts as unshared again once this many grants have been made while
+/// it had only one debtor.
 const SHARED_GRANTS: u8 = 2;
 
 /// Number of consecutive recalls that must find the credit unused before a debtor stops caching and
@@ -46,8 +46,8 @@ const RETURNS_MAX: u8 = 8;
 /// The usage pattern that an owner has learned for its resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Learned {
-    /// Creditor state: the number of further grants to a sole debtor that get only a slice of the
-    /// free credit, rather than all of it.
+    /// Creditor state: how many more grants to the resource's only debtor will include just a
+    /// fraction of the free credit, rather than all of it.
     shared: u8,
     /// Debtor state: the current strategy for unused credit.
     habit: Habit,
@@ -87,8 +87,8 @@ impl Learned {
         matches!(self.habit, Habit::Return { .. })
     }
 
-    /// Records that this creditor has sent the recall `steps` to a debtor. Any recall marks the
-    /// resource as shared.
+    /// Records that this creditor has sent a debtor a recall, whose entries are `steps`. Any recall
+    /// marks the resource as shared.
     pub(super) fn note_asked<C>(&mut self, steps: &Steps<C>) {
         if !steps.is_empty() {
             self.shared = SHARED_GRANTS;
@@ -128,7 +128,7 @@ impl Learned {
 impl<T: ResourceType> Owner<T> {
     /// Records a cache hit if idle cached credit can satisfy a new request.
     pub(super) fn note_use(&mut self, ask: &T::Level) {
-        // A root never receives recalls, so it does not track cache hits.
+        // The root has no creditor to recall its credit, so it does not track cache hits.
         let is_found = !self.is_root()
             && self.is_unused()
             && self.recall.is_empty()
@@ -217,8 +217,8 @@ impl<T: ResourceType> Owner<T> {
             }
         }
         match self.policy {
-            // A node that held the write lock keeps only a slice. Otherwise, after a recall for one
-            // reader, it would keep all the other shares.
+            // A node that held the write lock keeps only a fraction of the credit. Otherwise, after
+            // a recall for one reader, it would keep the credit that all other readers need.
             Policy::Adaptive(parts) | Policy::Slice(parts) if is_answer => {
                 let kept = walk.free.slice(parts.get()).meet(&walk.free);
                 if !kept.is_empty() {

@@ -1,8 +1,8 @@
 //! The owner's decision function, which grants, reserves and recalls credit after every input.
 //!
 //! `balance` makes one pass, called a *walk*, over the waiting requests and the steps of the
-//! creditor's recall, in request order. Each recall step is treated as a request from the creditor
-//! for `borrowed - keep`.
+//! creditor's recall, in request order. Each step recalls credit on behalf of one remote request,
+//! and is treated as a request from the creditor for `borrowed - keep`.
 //!
 //! * An item that free credit can cover is granted, as a hold, a loan or a return.
 //! * Otherwise the item *reserves* the available part, so that newer items cannot take it. This is
@@ -26,8 +26,8 @@
 //! [`tail`](super::tail)). It is repeated only if a conversion has released credit or a group's
 //! requests have moved forward in the queue.
 //!
-//! Only the ledger, the outstanding wants (requests to the creditor) and the recall steps persist
-//! after a walk. Reservations, expected returns and requested amounts are recomputed for the next
+//! Only the ledger, the outstanding wants and the creditor's pending recall persist after a pass
+//! over the queue. Reservations, expected returns and requested amounts are recomputed for the next
 //! input.
 
 use std::collections::VecDeque;
@@ -125,9 +125,9 @@ impl<T: ResourceType> Owner<T> {
             walk.tries += usize::from(item.try_only);
             let last = item.order;
             self.waiting.keep(item);
-            // The walk may stop early if the remaining requests can only wait. Check for this only
-            // after the last recall step, because later requests must ask again for the credit that
-            // a step takes away.
+            // The pass may stop early if the remaining requests can only wait. Check for this only
+            // after the last entry of the creditor's recall, because later requests must ask again
+            // for the credit that the recall takes away.
             if next_step == steps.len() {
                 tail = self.tail_behind(&walk, last, unseen.front().map(|next| next.order));
             }
@@ -168,7 +168,7 @@ impl<T: ResourceType> Owner<T> {
         keep.covers(loan) || T::Level::of(keep).reaches(&T::Level::of(loan))
     }
 
-    /// Processes one step of the creditor's recall.
+    /// Processes one entry of the creditor's recall, which asks for credit back for one request.
     fn visit_step(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -347,8 +347,8 @@ impl<T: ResourceType> Owner<T> {
         walk.ask(self, &asking, |keep| miss.draw(keep));
         if let Some(peer) = debtor {
             let plan = walk.plan(self, peer);
-            // Use the amount that was requested, not the amount after widening for a change of
-            // compatibility class. After the change, the debtor keeps only what it requested.
+            // Use the original amount, not the larger amount needed to change the compatibility
+            // class. After the change, the debtor keeps only what it requested.
             plan.serve(&item.level, T::LENDING);
             walk.reserve(self, peer, have);
         }
@@ -365,7 +365,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Denies the `try` requests in `unseen`, the unvisited tail of the queue, because no request
+    /// Denies the `try` requests in `unseen`, the unprocessed end of the queue, because no request
     /// there can be granted immediately.
     fn deny_tries(&mut self, unseen: &mut VecDeque<Box<Waiting<T::Level>>>, fx: &mut Effects<T>) {
         let hears = |item: &Waiting<_>| {
@@ -472,7 +472,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Records a grant to a debtor in the ledger and in the walk.
+    /// Records a grant to a debtor in the ledger and in the state of the current queue pass.
     fn lend(
         &mut self,
         walk: &mut Walk<T::Credit, T::Level>,

@@ -4,20 +4,22 @@ use super::walk::Walk;
 use crate::credit::{Credit, Level};
 
 impl<C: Credit, L: Level<C>> Walk<C, L> {
-    /// Sets a barrier pin: withholds `credit` from every newer request for the rest of this walk.
+    /// Sets a barrier pin: withholds `credit` from every newer request for the rest of this pass
+    /// over the wait queue.
     ///
-    /// The walk visits waiting requests from oldest to newest, and grants only credit that is still
-    /// [`free`](Self::free). A request that cannot be granted in full pins the part that is already
-    /// available, so newer requests find that credit gone and wait behind it.
+    /// A pass over the queue processes waiting requests from oldest to newest, and grants only
+    /// credit that is still [`free`](Self::free). A request that cannot be granted in full pins
+    /// (reserves) the part that is already available, so newer requests find that credit gone and
+    /// wait behind it.
     ///
     /// For example, a lock has 8 units of credit, and a reader holds one. A writer asks for all 8,
     /// so it has to wait, and pins the 7 free units. A second reader now finds nothing free and
     /// waits too. When the first reader leaves, the writer gets all 8. Without the pin, overlapping
     /// readers could keep the writer waiting forever.
     ///
-    /// The pin is not stored. The credit stays in the owner's cache, and the next walk computes all
-    /// pins again. Cancelling a request therefore needs no cleanup, and an older request that
-    /// arrives late can still take the credit, because the walk visits it first.
+    /// The pin is not stored. The credit stays in the owner's cache, and the next pass over the
+    /// queue computes all pins again. Cancelling a request therefore needs no cleanup, and an older
+    /// request that arrives late can still take the credit, because it is processed first.
     pub(super) fn pin_barrier(&mut self, credit: &C) {
         self.free = self.free.less(credit);
     }

@@ -169,8 +169,9 @@ impl<T: ResourceType> Owner<T> {
             .take_while(|item| item.order < of.want)
             .filter(is_blocking);
         let older: SmallVec<[Order; 4]> = older.map(|item| item.order).collect();
-        // Rotate the selection between probes. One request cannot stand in for all similar ones,
-        // because the probe stops if that request's transaction is younger than the probe's sender.
+        // Report a different subset of the older requests to each deadlock probe. One request
+        // cannot stand in for all similar ones, because the probe stops if that request's
+        // transaction is younger than the probe's sender.
         let first = (of.turn as usize).wrapping_mul(OLDER_MAX) % older.len().max(1);
         let turned = older[first..].iter().chain(&older[..first]);
         turned.copied().take(OLDER_MAX).collect()

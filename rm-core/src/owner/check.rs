@@ -111,8 +111,8 @@ impl<T: ResourceType> Owner<T> {
         );
     }
 
-    /// Asserts the invariants of a recovering or suspended root, and of the claims and barriers
-    /// left over from a root change.
+    /// Asserts the invariants of a recovering or suspended root, and of the claims and reserved
+    /// queue positions left over from a root change.
     fn check_term(&self) {
         if self.is_recovering() {
             let is_empty = self.borrowed.is_empty() && self.holds.is_empty();
@@ -236,7 +236,7 @@ impl<T: ResourceType> Owner<T> {
         );
     }
 
-    /// Returns the effects that a full walk over the queue would produce now.
+    /// Returns the effects that a full pass over the queue would produce now.
     fn effects_of_full_walk(&self, now: Time) -> Effects<T> {
         let (mut twin, mut fx) = (self.clone(), Effects::new());
         twin.waiting.forget_index();

@@ -191,8 +191,9 @@ impl<T: ResourceType> Owner<T> {
             return;
         };
         self.wants.clear();
-        // The claim carries the value, so clear the flag that marks the value as unsent. The
-        // orphaned loan remains usable, and a later write sets the flag again.
+        // The claim carries the resource's value, so clear the flag that marks the value as unsent.
+        // The loan remains usable until the claim is answered, and a later write sets the flag
+        // again.
         self.known.is_news = false;
         orphan.claim = Some(SentClaim {
             epoch: orphan.view,
@@ -247,13 +248,14 @@ impl<T: ResourceType> Owner<T> {
             *dead = if is_lost { name } else { *dead };
         }
         if !is_lost {
-            // The previous fencing limit belonged to the old loan. The root tracks only the new
-            // loan's limit.
+            // The previous upper limit on fencing tokens belonged to the old loan. The root tracks
+            // only the new loan's limit.
             self.fence.forget_limit();
             self.on_value_from_above(value);
             self.raise_limit(limit, fx);
         } else if !amount.is_empty() {
-            // A write that the root has not seen may have been lost with the loan.
+            // A write to the resource's value may have been lost with the loan before the root saw
+            // it.
             let doubted = || value.map_or_else(Value::unknown, |value| value.doubted());
             let value = Self::may_write(&amount, &self.capital).then(|| doubted().into());
             let fence = self.fence.now();
@@ -281,7 +283,8 @@ impl<T: ResourceType> Owner<T> {
             return;
         }
         match why {
-            // Ignore the request to retry unless this node knows a later view.
+            // The root asks for the claim to be sent again. Do so only if this node knows a later
+            // view.
             Unclaimed::Again => {
                 if self
                     .orphan

@@ -36,16 +36,16 @@ impl<T: ResourceType> Owner<T> {
         if !is_free || self.is_closing() || self.is_inactive() {
             return None;
         }
-        // To change the compatibility class, all credit that is subject to classes must be free,
-        // and a new fencing token is needed.
+        // To change the compatibility class, all credit that is subject to compatibility classes
+        // must be free, and a new fencing token is needed.
         let wide = self.widened(ask);
         if let Some(wide) = &wide {
             wide.draw_all(&self.cached)?;
         }
         let credit = ask.draw_all(&self.cached)?;
         let ticks = self.ticks(&credit) || wide.is_some();
-        // Leave this case to `acquire`, because requesting a higher fencing limit produces an
-        // effect.
+        // If fencing tokens are running low, leave the request to `acquire`, which can send the
+        // message that asks for more.
         if ticks && (!self.fence.has_room() || self.fence.should_ask()) {
             return None;
         }
@@ -73,7 +73,7 @@ impl<T: ResourceType> Owner<T> {
     /// Ends a hold if no decision is needed, that is, if no request, want or recall is pending.
     /// Returns `true` if the hold was ended.
     ///
-    /// On success, this is equivalent to [`release`](Self::release).
+    /// If it returns `true`, `put_back` is equivalent to [`release`](Self::release).
     pub fn put_back(&mut self, token: Token) -> bool {
         self.is_quiet() && self.end_hold(token)
     }
@@ -189,7 +189,7 @@ impl<T: ResourceType> Owner<T> {
             && !is_other
             && let Some(keep) = to.draw_all(&hold.credit)
         {
-            // Report this grant first, before granting the released credit to other requests.
+            // Report the conversion's grant before giving the released credit to other requests.
             let fence = self.shrink(token, &keep);
             fx.push(Effect::Grant { token, fence });
             self.balance(now, Spare::Keep, fx);

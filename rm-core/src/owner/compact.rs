@@ -8,9 +8,9 @@
 //! A client's ledger with a single uncontended hold also has a compact form (see
 //! [`Owner::compact_held`]).
 //!
-//! Compaction drops only the history that is used to choose the next fencing limit. That history
-//! records when each debtor last asked for a higher limit, and how much of its own limit this owner
-//! has used.
+//! Compaction drops only the history that is used to choose the next fencing limit (the highest
+//! fencing token that a debtor may issue). That history records when each debtor last asked for a
+//! higher limit, and how much of its own limit this owner has used.
 
 use std::sync::Arc;
 
@@ -198,8 +198,8 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns the compact form of the ledger if it is not in use. Returns `None` if there is a
-    /// hold, if a request, recall or limit request is pending, or if the owner can be evicted
-    /// instead.
+    /// hold, if a recall or a request for credit or fencing tokens is pending, or if the owner can
+    /// be evicted instead.
     pub(crate) fn compact(&self) -> Option<CompactOwner<T::Credit>> {
         self.holds.is_empty().then(|| self.compact_but_holds())?
     }
@@ -243,14 +243,14 @@ impl<T: ResourceType> Owner<T> {
     /// causes a compile error here.
     fn compact_but_holds(&self) -> Option<CompactOwner<T::Credit>> {
         let Self {
-            // These are the same for every owner of this resource.
+            // The next four fields are the same for every owner of this resource.
             settings: _,
             policy: _,
             capital: _,
             resource_type: _,
             learned,
             borrowed,
-            // These are derived from the other fields.
+            // The next three fields are derived from the others.
             cached: _,
             lent: _,
             recalling: _,
@@ -260,7 +260,7 @@ impl<T: ResourceType> Owner<T> {
             holds: _,
             is_wanted: _,
             heard: _,
-            // These are empty if no decision is pending.
+            // The next three fields are empty if no decision is pending.
             waiting: _,
             recall: _,
             wants: _,
@@ -291,8 +291,9 @@ impl<T: ResourceType> Owner<T> {
             .map(|(peer, debtor)| debtor.compact(peer));
         let loans = loans.collect::<Option<_>>()?;
         let source = match *upstream {
-            // `since` is not stored. A restored root uses the current epoch as the start of its
-            // term. If a debtor sends a claim from an older epoch, the root asks it to claim again.
+            // `since`, the epoch in which this node became the root, is not stored. A restored root
+            // uses the current epoch instead. If a debtor sends a claim from an older epoch, the
+            // root asks it to claim again.
             Upstream::Root(RootTerm {
                 since: _,
                 stage: RootStage::Active | RootStage::Recovering,
@@ -300,7 +301,8 @@ impl<T: ResourceType> Owner<T> {
             }) => return Some(self.compact_root(loans)),
             // The compact form of a debtor has no space for a value.
             Upstream::Debtor { .. } if T::PROTECTS_VALUE || known.value.is_some() => return None,
-            // Loans that have ended have smaller IDs than the current loan.
+            // `dead` is not stored, because loans that have ended have smaller IDs than the current
+            // loan.
             Upstream::Debtor {
                 peer,
                 loan,
@@ -366,7 +368,7 @@ impl<T: ResourceType> Owner<T> {
     /// Ensures that new loan IDs are greater than `last`, the highest ID that any evicted owner of
     /// this resource issued.
     ///
-    /// Otherwise a debtor that remembers a higher ID would reject new grants.
+    /// Without this lower bound, a debtor that remembers a higher loan ID would reject new grants.
     pub(crate) fn lend_above(&mut self, last: LoanId) {
         self.last_loan = last.max(self.last_loan);
     }
@@ -462,10 +464,10 @@ impl<C: Credit> Debtor<C> {
             loan,
             id,
             limit,
-            // These only determine the size of the debtor's next fencing limit.
+            // The next two fields only determine how many fencing tokens the debtor gets next.
             room: _,
             asked_at: _,
-            // This is set again whenever the debtor requests credit.
+            // The debtor's permitted access is set again whenever it requests credit.
             may_have: _,
             unresponsive,
             // The owner has no pending decisions, so no recall is outstanding.

@@ -77,10 +77,10 @@ impl<T: ResourceType> Owner<T> {
         is_other.then(|| ask.at_least(&T::Level::of(&T::coloured(&self.capital))))
     }
 
-    /// Like `widened`, but accounts for the older items in the current pass over the queue. Returns
-    /// `None` if older recall steps take away all credit that is subject to compatibility classes,
-    /// and the request holds none of it. This owner will then no longer know the class, regardless
-    /// of what older requests obtain.
+    /// Like `widened`, but accounts for the older entries in the current pass over the queue.
+    /// Returns `None` if the creditor recalls all credit that is subject to compatibility classes
+    /// on behalf of older requests, and this request holds none of it. This owner will then no
+    /// longer know the class, regardless of what older requests obtain.
     pub(super) fn widened_then(
         &self,
         walk: &Walk<T::Credit, T::Level>,
@@ -97,10 +97,10 @@ impl<T: ResourceType> Owner<T> {
     /// Returns `true` if this owner may change the compatibility class when it grants a request
     /// that asks for a different class.
     ///
-    /// The class cannot be changed for a debtor that already has class-tagged credit, or will
-    /// receive some for an older request. It cannot be changed for a group either, because the
-    /// members can request different classes. A group holds all class-tagged credit in the existing
-    /// class instead.
+    /// The class cannot be changed for a debtor that already has credit with a compatibility class,
+    /// or will receive some for an older request. It cannot be changed for a request group either,
+    /// because the members can request different classes. A group holds all such credit in the
+    /// existing class instead.
     pub(super) fn may_reclassify(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -126,7 +126,8 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns the amount to request from the creditor on behalf of `ask`. Adds the compatibility
-    /// class of `ask` if `level` includes credit that is subject to classes.
+    /// class of `ask` if the amount `level` includes credit that is subject to compatibility
+    /// classes.
     pub(super) fn with_class_of(&self, level: T::Level, ask: &T::Level) -> T::Level {
         match T::colour_of(ask) {
             Some(class) => {
@@ -144,8 +145,8 @@ impl<T: ResourceType> Owner<T> {
     /// Returns the level (amount and compatibility class) of a local hold. The level determines the
     /// lock mode that is shown to users.
     ///
-    /// A hold that covers all class-tagged credit is reported without a class, because it excludes
-    /// holders of every class.
+    /// A hold that covers all credit that is subject to compatibility classes is reported without a
+    /// class, because it excludes holders of every class.
     pub(crate) fn level_held(&self, held: &T::Credit) -> T::Level {
         level_in::<T>(held, self.class, &self.capital)
     }
@@ -176,8 +177,8 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Forgets the compatibility class if another node could now change it. That is the case if
-    /// this owner has no class-tagged credit left, or has lent all of it to one debtor. Called
-    /// after credit leaves.
+    /// this owner has no credit left that is subject to the class, or has lent all of it to one
+    /// debtor. Called after credit is lent or returned.
     pub(super) fn forget_class(&mut self) {
         if self.class.is_some() && !self.can_know_class() {
             self.class = None;

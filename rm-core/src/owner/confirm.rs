@@ -174,8 +174,9 @@ impl<T: ResourceType> Owner<T> {
     /// needed to write the value. `receipt` is the debtor's copy of the last value that it
     /// returned.
     ///
-    /// If the claim has the same loan ID as the ledger, the debtor's return was lost. Otherwise the
-    /// grant never reached the debtor, and the ledger's value is still current.
+    /// If the claim has the same loan ID as the ledger, the message in which the debtor returned
+    /// its credit was lost. Otherwise the grant never reached the debtor, and the ledger's copy of
+    /// the resource's value is still current.
     fn apply_receipt(&mut self, receipt: &Arc<Value>, highest: u64, is_same_loan: bool) {
         if **receipt == Value::not_written() {
             return;
@@ -199,7 +200,8 @@ impl<T: ResourceType> Owner<T> {
             return;
         }
         if claim.value.is_none() && self.value().is_some_and(|value| value.version == 0) {
-            // The claim proves that no value was ever written, so clear the unknown marker.
+            // The claim proves that no value was ever written, so stop marking the value as
+            // unknown.
             self.forget_value();
         }
         self.on_value_from_below(claim.value.clone(), highest);

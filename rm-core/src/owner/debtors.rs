@@ -54,7 +54,7 @@ impl<C: Credit> Debtors<C> {
         }
     }
 
-    /// Records that a debtor is waiting for a higher fencing limit.
+    /// Records that a debtor is waiting for more fencing tokens (a higher fencing limit).
     pub(super) fn owe_limit(&mut self, peer: PeerId) {
         self.owed.get_or_insert_default().insert(peer);
     }
@@ -72,13 +72,13 @@ impl<C: Credit> Debtors<C> {
         self.owed.is_some()
     }
 
-    /// Returns `true` if `peer` is waiting for a higher fencing limit.
+    /// Returns `true` if `peer` is waiting for more fencing tokens (a higher fencing limit).
     #[cfg(feature = "testing")]
     pub(super) fn is_owed_limit(&self, peer: PeerId) -> bool {
         self.owed.as_ref().is_some_and(|owed| owed.contains(&peer))
     }
 
-    /// Returns the debtors that are waiting for a higher fencing limit.
+    /// Returns the debtors that are waiting for more fencing tokens (a higher fencing limit).
     pub(super) fn owed(&self) -> Vec<PeerId> {
         self.owed
             .iter()

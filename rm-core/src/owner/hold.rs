@@ -1,9 +1,9 @@
 //! The table of local holds. A hold keeps its credit on this node, like a PROTECT pin in Motr.
 //!
-//! The table is dense and indexed by token, so acquiring or releasing takes one access. Tokens come
-//! from a slab that hands out the lowest free slots, so the table grows only to the peak number of
-//! holders. Waiting requests have tokens too, so indexes can be large under contention. Holds with
-//! large indexes are stored in a map.
+//! The table is dense and indexed by request token, so acquiring or releasing takes one access.
+//! Tokens come from a slab that hands out the lowest free slots, so the table grows only to the
+//! peak number of holders. Waiting requests have tokens too, so indexes can be large under
+//! contention. Holds with large indexes are stored in a map.
 
 use core::hash::{Hash, Hasher};
 use core::time::Duration;
@@ -74,7 +74,8 @@ impl<C: Credit> Ties<C> {
         }
     }
 
-    /// Merges the attributes of two holds. Both must have the same promise to yield.
+    /// Merges the attributes of two holds. Both holders must have promised to yield within the same
+    /// time, or neither.
     fn merge(&mut self, other: Self) {
         self.told = sum(&self.told, &other.told);
         let due = self.overdue_at.into_iter().chain(other.overdue_at);

@@ -229,8 +229,8 @@ impl<T: ResourceType> Owner<T> {
     }
 
     fn on_busy(&mut self, from: PeerId, order: Order, more: Blockers) {
-        // The recall was sent either for a request queued here or for a step of the creditor's
-        // recall.
+        // The debtor is answering a recall that was sent either for a request queued here or to
+        // pass on this owner's own recall from its creditor.
         let (busy, blockers) = if let Some(waiting) = self.waiting.get_mut(order) {
             (&mut waiting.busy, &mut waiting.blockers)
         } else if let Some(step) = self.recall.iter_mut().find(|r| r.step.order == order) {
@@ -297,9 +297,9 @@ impl<T: ResourceType> Owner<T> {
     /// reservation. This is the case if that request needs all of the resource's credit and still
     /// lacks some. The request has then already recalled every loan, and reserves all free credit.
     ///
-    /// No request can be decided in that case, so `balance` can be skipped. Otherwise, if a writer
-    /// waits for thousands of readers that cache credit, each return would trigger a scan of all
-    /// those readers.
+    /// If returned credit only adds to a reservation, no request can be decided, so `balance` can
+    /// be skipped. Otherwise, if a writer waits for thousands of readers that cache credit, each
+    /// return would trigger a scan of all those readers.
     fn is_collecting(&self, from: PeerId) -> bool {
         let Some(oldest) = self.waiting.first() else {
             return false;
@@ -309,9 +309,9 @@ impl<T: ResourceType> Owner<T> {
                 Some(self.has_already(oldest.asker, oldest.group))
             }
             Asker::Debtor(peer, _) => {
-                // The shortcut does not apply in three cases. An unresponsive debtor reserves
+                // `balance` cannot be skipped in three cases. An unresponsive debtor reserves
                 // nothing. A debtor that has just returned credit lacks more than before. A debtor
-                // with another request may need this reservation for that request.
+                // with a second request may need the reserved credit for that request.
                 let is_alone = self.waiting.wants_of(peer) == 1;
                 let debtor = self.debtors.get(peer);
                 debtor
@@ -377,10 +377,10 @@ impl<T: ResourceType> Owner<T> {
             && core::mem::replace(loan, id) != id
             && is_loan
         {
-            // The old fencing limit belonged to the previous loan. The creditor tracks only the new
-            // loan's limit. If this node fails, the creditor skips only the tokens up to that
-            // limit. In addition, a limit request made under the previous loan may never be
-            // answered.
+            // The old upper limit on fencing tokens belonged to the previous loan. The creditor
+            // tracks only the new loan's limit. If this node fails, the creditor skips only the
+            // tokens up to that limit. In addition, a request for a higher limit under the previous
+            // loan may never be answered.
             self.fence.forget_limit();
         }
         self.borrowed = borrowed;
@@ -429,15 +429,15 @@ impl<T: ResourceType> Owner<T> {
         fx: &mut Effects<T>,
     ) -> Result<(), PeerMisbehaved> {
         check_steps(&steps)?;
-        // An orphaned loan cannot shrink.
+        // A loan cannot shrink while it is being claimed at a new root.
         if self.present_loan() == Some(id) && !self.has_claim() {
             self.replace_recall(steps, fx);
         }
         Ok(())
     }
 
-    /// Replaces the steps of the creditor's recall. If a request appears in both the old and the
-    /// new recall, its step keeps its busy state and blockers.
+    /// Replaces the creditor's recall, which has one entry (step) per request. If a request appears
+    /// in both the old and the new recall, its entry keeps its busy state and blockers.
     fn replace_recall(&mut self, steps: Steps<T::Credit>, fx: &mut Effects<T>) {
         let was_recalled = self.is_recalled();
         let mut old = core::mem::take(&mut self.recall);
@@ -476,8 +476,8 @@ impl<T: ResourceType> Owner<T> {
     }
 
     fn on_limit(&mut self, id: LoanId, limit: u64, fx: &mut Effects<T>) {
-        // A claim reports how much of the previous limit was used, so the limit must not be raised
-        // while the claim is pending.
+        // A claim reports how many fencing tokens were used under the previous limit, so the limit
+        // must not be raised while the claim is pending.
         if self.present_loan() == Some(id) && !self.has_claim() {
             self.raise_limit(limit, fx);
         }
@@ -526,7 +526,7 @@ fn closes<L>(want: &PendingWant<L>, order: Order, version: Version) -> bool {
     want.order == order && want.version == version
 }
 
-/// Checks that the recall steps are sorted by request order and that there are not too many.
+/// Checks that a recall's entries are sorted by request order and that there are not too many.
 fn check_steps<C>(steps: &Steps<C>) -> Result<(), PeerMisbehaved> {
     let sorted = steps.windows(2).all(|pair| pair[0].order < pair[1].order);
     if sorted && steps.len() <= STEPS_MAX {

@@ -25,7 +25,7 @@
 //! **Fairness.** All requests are totally ordered. A waiting request blocks only newer requests. A
 //! held lock blocks every conflicting request.
 //!
-//! **Cancellation.** A canceled request is removed from the queue. The same run of `balance` frees
+//! **Cancellation.** A canceled request is removed from the queue. The same call to `balance` frees
 //! its reserved credit and withdraws its wants and recalls.
 //!
 //! **Shutdown.** An owner can be shut down immediately ([`Owner::shut_down`]) or gracefully
@@ -150,7 +150,8 @@ pub struct Owner<T: ResourceType> {
     is_revoked: bool,
     /// At a debtor, the loan that the current root has not yet confirmed.
     orphan: Option<Box<Orphan<T::Credit>>>,
-    /// At a root, the claims and barriers that are left over from taking over the resource.
+    /// At a root, the unanswered claims and reserved queue positions that are left over from taking
+    /// over the resource.
     succession: Option<Box<Succession<T::Credit>>>,
     /// The graceful shutdown's position in the request order, if a shutdown has started. See
     /// `shutdown`.
@@ -187,7 +188,7 @@ struct Debtor<C> {
     id: Option<LoanId>,
     /// The fencing limit: the highest token that may be issued under this loan.
     limit: u64,
-    /// The number of exclusive holds that the next fencing limit allows.
+    /// The number of fencing tokens (one per exclusive hold) that the debtor will get next.
     room: u64,
     /// The time of the debtor's last request for a higher fencing limit.
     asked_at: Option<Time>,
@@ -199,7 +200,7 @@ struct Debtor<C> {
     name: LoanName,
     /// The loan holder, if the loan belongs to a debtor that has no session with this root yet.
     absent: Option<LoanHolder>,
-    /// The unsatisfied steps of the last recall sent to this debtor.
+    /// The unsatisfied entries of the last recall sent to this debtor.
     sent: Steps<C>,
 }
 
@@ -223,7 +224,8 @@ impl<C: Credit> Debtor<C> {
         self.unresponsive || self.name == LoanName::Forgotten
     }
 
-    /// Creates a debtor without a loan. Its first fencing limit will allow `room` exclusive holds.
+    /// Creates a debtor without a loan. Its first loan will come with enough fencing tokens for
+    /// `room` exclusive holds.
     fn new(room: u64) -> Self {
         Self {
             loan: C::empty(),
@@ -244,11 +246,12 @@ impl<C: Credit> Debtor<C> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct RecallStep<C> {
     step: Step<C>,
-    /// Whether the creditor has been told that this step cannot be satisfied immediately.
+    /// Whether the creditor has been told that this part of its recall cannot be satisfied
+    /// immediately.
     busy_sent: bool,
     /// Debtors that reported that they cannot return the credit immediately.
     busy: SmallVec<[PeerId; 1]>,
-    /// The blockers that those debtors reported.
+    /// The blockers reported by the debtors in `busy`.
     blockers: Blockers,
 }
 

@@ -28,10 +28,10 @@ use crate::time::Time;
 /// wait behind the older ones anyway.
 pub(super) const MISSED_MAX: usize = 64;
 
-/// If there are fewer holds than this, every holder is checked after each walk over the queue.
+/// If there are fewer holds than this, every holder is checked after each pass over the queue.
 const HOLDS_FEW: usize = 16;
 
-/// The amount that a request or recall step still lacks after a walk over the queue.
+/// The credit that a request or recall entry still lacks after a pass over the queue.
 pub(super) struct Missed<L> {
     pub(super) order: Order,
     pub(super) level: L,

@@ -56,10 +56,11 @@ struct Index {
 /// The start of a queue's tail, the part in which requests can only wait.
 #[derive(Clone, Debug)]
 pub(super) struct Tail {
-    /// Requests that are ordered after this key are in the tail.
+    /// Requests that are ordered after this key are in the queue's tail, where they can only wait.
     pub(super) after: Order,
-    /// Debtors for which credit is reserved. Their later requests are not in the tail, because the
-    /// reserved credit may satisfy them.
+    /// Debtors for which credit is reserved. Their later requests do not count as part of the
+    /// queue's tail (the requests that can only wait), because the reserved credit may satisfy
+    /// them.
     pub(super) reserved_for: SmallVec<[PeerId; 2]>,
 }
 
@@ -326,7 +327,7 @@ impl<L> WaitQueue<L> {
         self.index.as_ref().is_some_and(|index| index.empty > 0)
     }
 
-    /// Drops the index, including the recorded start of the queue's tail.
+    /// Drops the queue's lookup index, including the position from which requests can only wait.
     pub(super) fn forget_index(&mut self) {
         self.index = None;
     }
@@ -376,22 +377,23 @@ impl<L> WaitQueue<L> {
         }
     }
 
-    /// Removes all requests for a walk (a pass over the queue). The caller reinserts each visited
-    /// request that still waits with [`keep`](Self::keep), and the unvisited ones with
+    /// Removes all requests for a pass over the queue. The caller reinserts each processed request
+    /// that still waits with [`keep`](Self::keep), and the unprocessed ones with
     /// [`end_walk`](Self::end_walk).
     pub(super) fn start_walk(&mut self) -> VecDeque<Box<Waiting<L>>> {
         core::mem::take(&mut self.items)
     }
 
-    /// Reinserts a visited request that keeps waiting.
+    /// Reinserts a request that the current pass has processed and that keeps waiting.
     pub(super) fn keep(&mut self, item: Box<Waiting<L>>) {
         self.items.push_back(item);
     }
 
-    /// Ends a pass over the queue and reinserts the requests that were not visited.
+    /// Ends a pass over the queue and reinserts the requests that the pass did not reach.
     pub(super) fn end_walk(&mut self, mut unseen: VecDeque<Box<Waiting<L>>>) {
         if !unseen.is_empty() {
-            // Move the visited requests, because they are few and the unvisited ones may be many.
+            // Move the processed requests, because they are few and the unprocessed ones may be
+            // many.
             for item in self.items.drain(..).rev() {
                 unseen.push_front(item);
             }

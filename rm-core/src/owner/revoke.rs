@@ -8,8 +8,8 @@
 //!   exceed the loan's limit. The debtor is notified if it is reachable, but the old holder may
 //!   still be running.
 //!
-//! When the access rules change, [`Owner::enforce`] cooperatively revokes the loans that they no
-//! longer allow.
+//! When the access rules change, [`Owner::enforce`] asks debtors to give up the loans that the
+//! rules no longer allow.
 //!
 //! **Fairness.** A revocation is not a request. It does not enter the queue, and waiting requests
 //! keep their positions.
@@ -148,8 +148,8 @@ impl<T: ResourceType> Owner<T> {
             return;
         }
         if self.is_orphan() {
-            // An orphaned loan cannot shrink, so drop it entirely. If the new root confirms the
-            // claim, the confirmed credit is then returned.
+            // A loan that awaits confirmation by a new root cannot shrink, so drop it entirely. If
+            // the new root confirms the claim, the confirmed credit is then returned.
             self.lose_orphan(LostReason::Revoked, fx);
             return;
         }

@@ -16,8 +16,8 @@ impl<T: ResourceType> Owner<T> {
     /// Resets the loan IDs before a session with a different creditor, or with a new incarnation of
     /// the same one. The new creditor's loan IDs are unrelated to the old ones and may be smaller.
     ///
-    /// This is unnecessary if the creditor is a root, because a root's epoch increases with each
-    /// restart. A loan with a pending claim keeps its ID.
+    /// The reset is unnecessary if the creditor is a root, because a root's epoch increases with
+    /// each restart. A loan with a pending claim keeps its ID.
     ///
     /// # Panics
     ///
@@ -52,7 +52,7 @@ impl<T: ResourceType> Owner<T> {
             self.lose_loan(why, fx);
         }
         if let Some(orphan) = &mut self.orphan {
-            // The orphaned loan ends with the session on which it was claimed. The root may have
+            // An unconfirmed loan ends with the session on which it was claimed. The root may have
             // confirmed the claim, and reclaims the credit when the session ends.
             orphan.claim = None;
         }

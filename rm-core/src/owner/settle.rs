@@ -2,7 +2,8 @@
 //! queue, and sends the `Return`, `Want`, `Grant` and `Recall` messages.
 //!
 //! The message order matters. A return is sent before any `Busy`, `Unwant` or `Want` from the same
-//! run, so that the creditor's ledger never shows more credit than the debtor has asked to keep.
+//! call to `balance`, so that the creditor's ledger never shows more credit than the debtor has
+//! asked to keep.
 
 use smallvec::SmallVec;
 
@@ -37,7 +38,7 @@ impl<T: ResourceType> Owner<T> {
     /// Adds the policy's extra credit to the grants, using only credit that no request is waiting
     /// for.
     fn add_extra(&mut self, walk: &mut Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
-        // Add the extra credit to each debtor's last grant. The number of grants per walk is
+        // Add the extra credit to each debtor's last grant. The number of grants per pass is
         // bounded.
         for index in 0..walk.grants.len() {
             let peer = walk.grants[index].peer;
@@ -82,7 +83,7 @@ impl<T: ResourceType> Owner<T> {
             self.cached = self.cached.less(&walk.free);
             walk.free = T::Credit::empty();
         }
-        // An orphaned loan cannot shrink.
+        // A loan cannot shrink while it is being claimed at a new root.
         let Some(creditor) = self.creditor().filter(|_| !self.is_orphan()) else {
             return;
         };
@@ -93,8 +94,8 @@ impl<T: ResourceType> Owner<T> {
         walk.free = walk.free.less(&surplus);
         let give = sum(&walk.give, &surplus);
         self.give(&give, fx);
-        // Drop the recall steps that are satisfied. Only a grant could make them unsatisfied again,
-        // and a grant replaces all steps.
+        // Drop the entries of the creditor's recall that are satisfied. Only a grant could make
+        // them unsatisfied again, and a grant replaces all entries.
         let borrowed = &self.borrowed;
         self.recall
             .retain(|recalled| !Self::has_met(borrowed, &recalled.step.keep));
@@ -133,8 +134,8 @@ impl<T: ResourceType> Owner<T> {
         );
         self.forget_class();
         if T::PROTECTS_VALUE && !Self::may_read(give, &self.capital) {
-            // The returned credit includes none of the write credit, which protects the value. The
-            // value must therefore not be recorded as returned.
+            // The returned credit includes none of the credit needed to write the resource's value.
+            // The value must therefore not be recorded as returned.
             return;
         }
         if !Self::may_read(&self.borrowed, &self.capital) {
@@ -176,8 +177,8 @@ impl<T: ResourceType> Owner<T> {
             let place = walk
                 .wanted
                 .binary_search_by_key(&want.order, |wanted| wanted.0);
-            // If the walk stopped early, keep asking for credit for the requests that it did not
-            // visit.
+            // If the pass over the queue stopped early, keep asking for credit for the requests
+            // that it did not reach.
             let is_unseen = walk.is_cut && self.waiting.find(want.order).is_ok();
             let is_wanted = place.is_ok() || is_unseen;
             if !is_wanted {
@@ -200,8 +201,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Creates a plan for each debtor with a pending recall. The recall is then withdrawn, unless
-    /// this pass over the queue has asked for the credit again.
+    /// Adds each debtor with a pending recall to the planned changes of this pass over the queue.
+    /// The recall is then withdrawn, unless the pass has asked for the credit again.
     fn plan_recalled(&self, walk: &mut Walk<T::Credit, T::Level>) {
         if self.recalling > 0 && !walk.is_cut {
             let recalled = self
@@ -214,12 +215,12 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Sends the grants, each with the recall steps for its debtor. Sends a separate recall to
-    /// every other debtor whose steps have changed.
+    /// Sends the grants, each with the current recall for its debtor. Sends a separate recall to
+    /// every other debtor whose recall has changed.
     fn send_to_debtors(&mut self, mut walk: Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
         self.plan_recalled(&mut walk);
-        // Sort by peer to match the plans. The stable sort preserves the order of each peer's
-        // grants.
+        // Sort by peer, the same order as `walk.plans`. The stable sort preserves the order of each
+        // peer's grants.
         let mut grants = core::mem::take(&mut walk.grants);
         grants.sort_by_key(|grant| grant.peer);
         let mut grants = grants.into_iter().peekable();
@@ -239,8 +240,8 @@ impl<T: ResourceType> Owner<T> {
             if debtor.absent.is_some() {
                 continue;
             }
-            // `sent` contains only unsatisfied steps, so an empty list is sent only to withdraw a
-            // recall that is still in effect.
+            // `sent` contains only the unsatisfied entries of the last recall, so an empty list is
+            // sent only to withdraw a recall that is still in effect.
             if mine.is_empty() && (walk.is_cut || plan.steps == debtor.sent) {
                 continue;
             }
@@ -269,8 +270,8 @@ impl<T: ResourceType> Owner<T> {
                 ..
             } in mine
             {
-                // Send the value even for an existing loan. The debtor may be returning all of its
-                // credit, in which case it has forgotten the value.
+                // Send the resource's value even for an existing loan. The debtor may be returning
+                // all of its credit, in which case it has forgotten the value.
                 let value = self.known.value.clone();
                 fx.send(
                     peer,

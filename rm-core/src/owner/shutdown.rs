@@ -15,7 +15,7 @@
 //! stays in that state even if late messages arrive.
 //!
 //! **Fairness.** The shutdown is the last item in each pass over the queue. The creditor's recall
-//! steps come first, so that its `try` requests are answered. The shutdown's own recall carries its
+//! comes first, so that its `try` requests are answered. The shutdown's own recall carries its
 //! position in the request order. A debtor therefore still serves older requests from its loan,
 //! while newer requests wait. Otherwise a continuously busy debtor would never return its credit.
 //!
@@ -116,9 +116,10 @@ impl<T: ResourceType> Owner<T> {
     }
 }
 
-/// Returns the ordering key for the shutdown's recall step. Steps must be sorted and this one comes
-/// last, so the key is moved past any newer step from the creditor. Returns `None` if no later key
-/// exists, which defers the recall until the creditor's step is satisfied.
+/// Returns the ordering key for the entry that a shutdown adds to its recalls. Entries must be
+/// sorted and this one comes last, so the key is moved past any newer entry in the creditor's
+/// recall (`steps`). Returns `None` if no later key exists, which defers the recall until the
+/// creditor's entry is satisfied.
 fn behind<C>(order: Order, steps: &[RecallStep<C>]) -> Option<Order> {
     let Some(last) = steps.last().map(|last| last.step.order) else {
         return Some(order);

@@ -6,10 +6,10 @@
 //! input therefore does not depend on the length of the tail. Requests also join and leave the tail
 //! without a walk.
 //!
-//! **Invariant.** A walk over the whole queue would make no additional decision. This is strictly
-//! true as long as a recall can list every request (up to [`STEPS_MAX`]), and builds with debug
-//! assertions verify it. In longer queues, credit for the tail is requested after earlier requests
-//! have been served.
+//! **Invariant.** A pass over the whole queue would decide no more than one that stops early. This
+//! is strictly true as long as a recall can list every request (up to [`STEPS_MAX`]), and builds
+//! with debug assertions verify it. In longer queues, credit for the last requests is requested
+//! after earlier requests have been served.
 
 use super::queue::Tail;
 use super::walk::Walk;
@@ -22,7 +22,7 @@ use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
 impl<T: ResourceType> Owner<T> {
-    /// Checks whether all requests after `last`, the most recently visited one, can only wait. If
+    /// Checks whether all requests after `last`, the most recently processed one, can only wait. If
     /// so, returns them as the queue's tail.
     pub(super) fn tail_behind(
         &self,

@@ -71,8 +71,8 @@ impl RootTerm {
     }
 }
 
-/// The claims and barriers that are left over from a root change. An owner drops this state as soon
-/// as it is empty.
+/// The unanswered claims and reserved queue positions that are left over from a root change. An
+/// owner drops this state as soon as it is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Succession<C> {
     /// Unanswered claims, oldest first, with at most one per session.
@@ -80,7 +80,7 @@ pub(super) struct Succession<C> {
     /// The sorted ordering keys of the requests that were waiting at the previous root. They act as
     /// barriers that hold back newer requests.
     pub(super) bars: Vec<Order>,
-    /// The time at which the barriers in `bars` expire.
+    /// The time at which the queue positions reserved in `bars` expire.
     pub(super) barred_until: Time,
 }
 
@@ -391,8 +391,8 @@ impl<T: ResourceType> Owner<T> {
     fn bar(&mut self, now: Time, mut orders: Vec<Order>) {
         orders.sort_unstable();
         orders.dedup();
-        // If a requester has already resent its requests, they are in the queue and need no barrier
-        // to keep their position.
+        // If a requester has already resent its requests to this new root, they are in the queue
+        // and their positions no longer need to be reserved.
         orders.retain(|order| self.waiting.iter().all(|w| w.order.party != order.party));
         if !orders.is_empty() {
             let succession = self.succession_mut();
@@ -423,8 +423,9 @@ impl<T: ResourceType> Owner<T> {
         (!left.bars.is_empty()).then_some(left.barred_until)
     }
 
-    /// Removes the barriers that hold queue positions for this requester, up to `order`. A debtor
-    /// resends its requests in order, so an older request that has not arrived by now has ended.
+    /// Releases the queue positions that were reserved for this requester after a root change, up
+    /// to `order`. A debtor resends its requests in order, so an older request that has not arrived
+    /// by now has ended.
     pub(super) fn lift_bars(&mut self, order: Order) {
         if let Some(left) = &mut self.succession {
             left.bars
@@ -433,7 +434,8 @@ impl<T: ResourceType> Owner<T> {
         self.end_succession();
     }
 
-    /// Removes the barriers inherited from the previous root's queue, if they have expired.
+    /// Releases the queue positions reserved for requests from the previous root's queue, if the
+    /// reservations have expired.
     pub(super) fn lift_late_bars(&mut self, now: Time) {
         if let Some(left) = &mut self.succession
             && left.barred_until <= now

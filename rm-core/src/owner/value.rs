@@ -39,8 +39,8 @@ pub(super) struct KnownValue {
     pub(super) value: Option<Arc<Value>>,
     /// Whether the value has yet to be sent to the creditor.
     pub(super) is_news: bool,
-    /// Whether `value` is only a receipt, a copy of the last value returned to the creditor. In
-    /// that case the debtor has no credit and has not written since the return.
+    /// Whether `value` is only a receipt, a copy of the last value returned to the creditor. If so,
+    /// the debtor has no credit and has not written since the return.
     pub(super) is_receipt: bool,
 }
 
@@ -61,8 +61,8 @@ impl<T: ResourceType> Owner<T> {
         self.known.value.clone().or_else(nothing_written)
     }
 
-    /// Initializes a new debtor with an empty receipt, which records that the root has seen all
-    /// writes from this node.
+    /// Records that the root has seen all of this new debtor's writes to the resource's value, by
+    /// storing an empty receipt (a copy of the last value returned).
     pub(crate) const fn start_with_receipt(&mut self) {
         self.known.is_receipt = T::PROTECTS_VALUE;
     }
@@ -188,8 +188,9 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns the value if it should be sent back by returning the spare credit. Without that
-    /// return, the creditor would mark the value as possibly stale if this owner failed.
+    /// Returns the resource's value if this owner should send it to the creditor by returning its
+    /// unused credit. Without that return, the creditor would mark the value as possibly stale if
+    /// this owner failed.
     #[must_use]
     pub fn unreturned_value(&self) -> Option<&Arc<Value>> {
         self.value().filter(|_| self.can_prevent_doubt())
@@ -242,7 +243,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Called when the last of the credit that protects the value has been returned. Forgets the
-    /// value, or keeps it as a receipt if the type sets `PROTECTS_VALUE`.
+    /// value, or keeps a copy for a later claim if the type sets `PROTECTS_VALUE`.
     pub(super) fn on_write_credit_returned(&mut self) {
         if T::PROTECTS_VALUE {
             self.known.is_receipt = true;

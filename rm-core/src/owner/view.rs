@@ -33,7 +33,7 @@ pub(crate) struct LinkNumber {
 /// available because the root is never a debtor.
 pub(crate) const OWN_LINK: u8 = 0;
 
-/// Whether a link number is a loan ID or a request version.
+/// Whether a `LinkNumber` is a loan ID or a request version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NumberKind {
     Loan,
@@ -82,8 +82,8 @@ pub(crate) enum FenceHashing {
     Kept,
 }
 
-/// Hashes a request's ordering key. Within one exploration, the sequence number identifies a
-/// request. The timestamp is hashed too, because a shutdown's recall step can have a later
+/// Hashes a request's ordering key. Within one state-space exploration, the sequence number
+/// identifies a request. The timestamp is hashed too, because a shutdown's recall can have a later
 /// timestamp than the shutdown. The priority class is hashed because it can change for a group
 /// request.
 pub(crate) fn hash_order<H: Hasher>(order: &Order, state: &mut H) {
@@ -108,12 +108,12 @@ impl<T: ResourceType> Owner<T> {
             })
     }
 
-    /// Returns the unsatisfied steps of the creditor's recall.
+    /// Returns the unsatisfied entries of the creditor's recall, one per request.
     pub(crate) fn recall_steps(&self) -> impl Iterator<Item = &Step<T::Credit>> {
         self.recall.iter().map(|recalled| &recalled.step)
     }
 
-    /// Returns the unsatisfied recall steps that were last sent to each debtor.
+    /// Returns the unsatisfied entries of the last recall sent to each debtor.
     pub(crate) fn sent_steps(&self) -> impl Iterator<Item = (PeerId, &Step<T::Credit>)> {
         self.debtors
             .loan_holders()
@@ -138,7 +138,7 @@ impl<T: ResourceType> Owner<T> {
             learned,
             capital: _,
             borrowed,
-            // These are derived from the other fields.
+            // The next three fields are derived from the others.
             cached: _,
             lent: _,
             recalling: _,
@@ -188,7 +188,7 @@ impl<T: ResourceType> Owner<T> {
                 numbers.note_loan(OWN_LINK, *dead);
             }
         }
-        // Explored models have a single view, so both fields are `None`.
+        // The state-space explorer never changes views, so `orphan` and `succession` are `None`.
         (orphan, succession).hash(state);
         if clocks == FenceHashing::Kept {
             state.write_u64(fence.now());
@@ -294,7 +294,7 @@ fn hash_waiting<L: Hash, H: Hasher>(item: &Waiting<L>, numbers: &mut LinkNumbers
         since: _,
         asker,
         level,
-        // This is derived from `level`.
+        // `is_empty` is derived from the `level` field.
         is_empty: _,
         try_only,
         deadline,
@@ -349,7 +349,7 @@ pub(crate) fn hash_value<H: Hasher>(
     }
 }
 
-/// Hashes a recall step. The leading byte distinguishes a step from the end of a list.
+/// Hashes one entry of a recall. The leading byte distinguishes an entry from the end of a list.
 pub(crate) fn hash_step<C: Hash, H: Hasher>(step: &Step<C>, state: &mut H) {
     let Step {
         order,

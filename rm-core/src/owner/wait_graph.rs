@@ -6,9 +6,9 @@
 //! requests wait behind that one. Second, a conflicting *older request* may have reserved the free
 //! credit (its barrier pin).
 //!
-//! **Limits.** Only the oldest [`ITEMS_MAX`] requests and recall steps are examined, because newer
-//! ones wait behind them anyway. Each is compared with the others and with up to [`HOLDS_MAX`]
-//! holds. No work is done if nothing is waiting.
+//! **Limits.** Only the oldest [`ITEMS_MAX`] requests and recall entries are examined, because
+//! newer ones wait behind them anyway. Each is compared with the others and with up to
+//! [`HOLDS_MAX`] holds. No work is done if nothing is waiting.
 
 use super::walk::Walk;
 use super::{Asker, Owner, Waiting};
@@ -17,7 +17,7 @@ use crate::id::{Order, PeerId, Token};
 use crate::inspect::EDGES_MAX;
 use crate::resource::{Lending, ResourceType};
 
-/// Maximum number of requests and recall steps to examine.
+/// Maximum number of waiting requests and recall entries to examine.
 const ITEMS_MAX: usize = 64;
 
 /// Maximum number of holds to examine.
@@ -50,8 +50,8 @@ impl WaitGraph {
     }
 }
 
-/// A vertex of the wait-for graph: a waiting request, or a step of the creditor's recall. Such a
-/// step represents a request on another node.
+/// A vertex of the wait-for graph: a waiting request, or an entry (step) in the creditor's recall.
+/// Such an entry represents a request on another node.
 enum WaitVertex<'a, T: ResourceType> {
     Request(&'a Waiting<T::Level>),
     Step(Order, &'a T::Credit),
@@ -117,7 +117,7 @@ impl<T: ResourceType> Owner<T> {
         steps.map(|step| step.order).collect()
     }
 
-    /// Returns the waiting requests and the creditor's recall steps, sorted by order.
+    /// Returns the waiting requests and the entries of the creditor's recall, in request order.
     fn items(&self) -> Vec<WaitVertex<'_, T>> {
         let requests = self.waiting.iter().take(ITEMS_MAX).map(WaitVertex::Request);
         let steps = self.recall.iter().take(ITEMS_MAX);

@@ -13,19 +13,20 @@ use crate::id::{Class, GroupId, Note, Order, PeerId, Version};
 use crate::message::{Blockers, Step, Steps};
 use crate::resource::{Lending, ResourceType};
 
-/// The working state of one walk over the wait queue.
+/// The working state of one pass over the wait queue.
 pub(super) struct Walk<C, L> {
     /// The cached credit that is not yet granted or reserved.
     pub(super) free: C,
-    /// The expected size of the loan from the creditor, once all visited items are served.
+    /// The expected size of the loan from the creditor, once all requests processed so far are
+    /// served.
     pub(super) loan: L,
-    /// The part of the loan that the visited recall steps take back.
+    /// The part of the loan that the recall entries processed so far take back.
     pub(super) owed: L,
     /// The credit to return to the creditor now.
     pub(super) give: C,
     /// The total credit that debtors keep after the recalls planned so far.
     pub(super) keep_total: C,
-    /// The projected state of each debtor that the walk has affected.
+    /// The projected state of each debtor that this pass over the queue has affected.
     pub(super) plans: BTreeMap<PeerId, DebtorPlan<C, L>>,
     /// For each group, an amount that covers what its older conversions still lack. The key `None`
     /// stands for conversions without a group.
@@ -34,23 +35,24 @@ pub(super) struct Walk<C, L> {
     pub(super) wanted: SmallVec<[(Order, L); 1]>,
     /// The grants to debtors, in the order in which they were made.
     pub(super) grants: SmallVec<[PendingGrant<C>; 1]>,
-    /// Recall steps that cannot be satisfied immediately.
+    /// The entries of the creditor's recall that cannot be satisfied immediately.
     pub(super) busy: Vec<(Order, Blockers)>,
-    /// Whether a granted conversion has released credit that older items may need.
+    /// Whether a granted conversion has released credit that older requests may need.
     pub(super) gave_back: bool,
-    /// The amounts that waiting items lack, oldest first. Used to notify holders.
+    /// The credit that waiting requests and recalls lack, oldest first. Used to notify holders.
     pub(super) missed: Vec<Missed<L>>,
-    /// The amounts that visited items could not get, each with the requesting debtor, if any.
+    /// The amounts that the queue entries processed so far could not get, each with the requesting
+    /// debtor, if any.
     unmet: Vec<(Option<PeerId>, L)>,
     /// The smallest amount that covers what the waiting requests still lack. Conversions and group
     /// members are not included.
     missed_by_new: L,
     /// The number of requests that were granted or denied.
     pub(super) served: usize,
-    /// Whether the walk stopped after serving the maximum number of requests. The free credit is
-    /// then kept for the unvisited requests.
+    /// Whether the pass stopped after serving the maximum number of requests. The free credit is
+    /// then kept for the unprocessed requests.
     pub(super) is_cut: bool,
-    /// The number of visited requests that keep waiting.
+    /// The number of requests that were processed in this pass and keep waiting.
     pub(super) waits: usize,
     /// The number of `try` requests counted in `waits`.
     pub(super) tries: usize,
@@ -66,9 +68,9 @@ pub(super) struct DebtorPlan<C, L> {
     pub(super) projected: L,
     /// The credit reserved here for the debtor's requests.
     pub(super) laid: C,
-    /// The number of the debtor's requests that the walk has visited and that keep waiting.
+    /// The number of the debtor's requests that were processed in this pass and keep waiting.
     pub(super) wants: usize,
-    /// The recall steps to send to the debtor.
+    /// The entries of the recall to send to the debtor.
     pub(super) steps: Steps<C>,
 }
 
@@ -148,7 +150,7 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         }
     }
 
-    /// Records the amount that a waiting item lacks.
+    /// Records the credit that a waiting request or recall lacks.
     pub(super) fn note_missed(&mut self, missed: Missed<L>) {
         if missed.converts.is_none() && missed.group.is_none() {
             self.missed_by_new = self.missed_by_new.at_least(&missed.level);
@@ -158,8 +160,9 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         }
     }
 
-    /// Returns `true` if there is no need to record more waiting items. Either the recorded items
-    /// already contend for all credit, or the limit for contention notices has been reached.
+    /// Returns `true` if there is no need to record more waiting requests for notifying holders.
+    /// Either the recorded requests already contend for all credit, or their maximum number has
+    /// been reached.
     pub(super) fn is_missed_enough(&self, capital: &C) -> bool {
         self.missed.len() >= MISSED_MAX || self.missed_by_new.reaches(&L::of(capital))
     }
@@ -179,7 +182,8 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         }
     }
 
-    /// Returns the plan for a debtor, initializing it from the ledger on first use.
+    /// Returns a debtor's planned state for this pass, initializing it from the ledger on first
+    /// use.
     pub(super) fn plan<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,
@@ -200,11 +204,11 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         })
     }
 
-    /// Records that an item could not get the amount `miss`. `debtor` is the requesting debtor, if
-    /// any.
+    /// Records that a request or recall could not get the amount `miss`. `debtor` is the requesting
+    /// debtor, if any.
     pub(super) fn note_unmet(&mut self, debtor: Option<PeerId>, miss: &L) {
-        // Credit can be reserved only for a debtor that has a plan, so there is nothing to record
-        // until a plan exists.
+        // Credit can be reserved only for a debtor that is listed in `plans`, so there is nothing
+        // to record while `plans` is empty.
         if !self.plans.is_empty() && !miss.is_zero() {
             self.unmet.push((debtor, miss.clone()));
         }
@@ -213,10 +217,11 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
     /// Returns the credit that a debtor's request can take from what is reserved for that debtor's
     /// older requests. Returns `None` unless that credit covers all of `tail`.
     ///
-    /// Credit that other requesters' older items are waiting for is excluded. The debtor may
-    /// already have sent a withdrawal of its older request, in which case that credit belongs to
-    /// those items. Those items are older than this request but not older than the reservations,
-    /// because an item that lacks credit leaves none of that credit for later items.
+    /// Reserved credit is excluded if older requests from other nodes are waiting for it. The
+    /// debtor may already have withdrawn the request for which the credit was reserved, in which
+    /// case the credit belongs to those other requests. They are older than this request but not
+    /// older than the reservation, because a request that lacks credit leaves none of that credit
+    /// for later ones.
     pub(super) fn take_from_reserved<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,
@@ -260,7 +265,7 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         miss: impl Fn(&C) -> C,
     ) {
         // Consumable credit is never recalled, even if an older request received it in this same
-        // walk.
+        // pass.
         if T::LENDING == Lending::UsedUp || self.keep_total.is_empty() {
             return;
         }

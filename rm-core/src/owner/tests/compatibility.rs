@@ -210,7 +210,7 @@ fn moved(fx: &Fx) -> Vec<(PeerId, u64, Option<CompatibilityClass>)> {
     fx.as_slice().iter().filter_map(moved).collect()
 }
 
-/// Returns the levels requested from the creditor.
+/// Returns the amounts requested from the creditor.
 fn wanted(fx: &Fx) -> Vec<Cars> {
     let wanted = |effect: &Effect<Bridge>| match effect {
         Effect::Send {

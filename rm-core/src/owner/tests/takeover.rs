@@ -575,8 +575,8 @@ fn root_activated_in_later_view_uses_that_views_epoch() {
     assert_eq!(owner.loan_id(DEBTOR), Some(loan(later, 1)));
 }
 
-/// The resource table relies on this equivalence when it creates a new root for a resource that is
-/// known to be free.
+/// Activating a root with all credit free is equivalent to creating a new root. The resource table
+/// relies on this for a resource that is known to be free.
 #[test]
 fn activation_with_free_opening_equals_a_new_root() {
     for fence in [0, 7, epoch_start(EPOCH) + 10, epoch_start(EPOCH + 1)] {

@@ -381,7 +381,7 @@ fn pending_limit_request_is_dropped_when_loan_ends() {
         unreachable!("expected a grant")
     };
     hear(DEBTOR, want(1, 4));
-    // The token range is too small for more than one debtor.
+    // The range of fencing tokens is too small for more than one debtor.
     let lent = hear(CREDITOR, Message::Grant(Grant { limit: 100, ..some }));
     let [Message::Grant(lent)] = &*lent else {
         panic!("expected a grant from the relay: {lent:?}")
