@@ -110,7 +110,8 @@ impl Simulation {
     }
 
     fn tick(&mut self) -> Result<(), String> {
-        // Observe first, because a cycle within a single node is detected immediately.
+        // Record the wait-for graph first, because a cycle within a single node is detected
+        // immediately.
         self.observe()?;
         self.net.advance(TICK);
         for _ in 0..self.random.usize(..40) {
@@ -299,9 +300,9 @@ impl Simulation {
     /// Returns the tasks that block a waiting task: transactions that hold the lock in a
     /// conflicting mode, and tasks with an older conflicting request.
     ///
-    /// As seen from other nodes, a request shares the queue position of the oldest request on its
-    /// own node that asks for at least as much. If `by_node` is set, a remote request blocks the
-    /// task only if it is ahead of that position.
+    /// Other nodes see a request at the queue position of the oldest request from the same node
+    /// that asks for at least as much credit. If `by_node` is set, a request on another node blocks
+    /// the task only if it is ahead of that position.
     fn blockers_of(
         &self,
         index: usize,
@@ -358,7 +359,8 @@ fn simulate(seeds: u64, is_ordered: bool, drops_probes: bool) -> (usize, usize) 
 #[test]
 fn every_victim_was_in_a_deadlock_and_no_deadlock_persists() {
     let (victims, done) = simulate(12, false, false);
-    // The number of victims per completed transaction depends on the seed. It is about one.
+    // The number of transactions denied because of a deadlock depends on the seed. It is about one
+    // per completed transaction.
     assert!(victims > 0 && 3 * done > victims);
 }
 

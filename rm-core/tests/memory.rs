@@ -106,8 +106,8 @@ fn bytes_each(domain: &Domain, made_by: impl Fn(u64) -> Item) -> [u64; 2] {
             .expect("no protocol violation");
     }
     let used = each();
-    // Two sweeps visit every resource once. The first visit clears its used flag, and the second
-    // compacts it.
+    // Visiting every resource once takes two sweeps. The first visit clears a resource's used flag,
+    // and the second visit compacts the resource.
     for _ in 0..5 {
         domain.sweep();
     }
@@ -202,7 +202,7 @@ fn a_resource_at_rest_is_small() {
     assert!(once <= 250, "{once}");
     assert!(held.iter().all(|&bytes| bytes <= 400), "{held:?}");
     assert!(kept[1] <= 300, "{kept:?}");
-    // About six of these bytes belong to the index of the debtor's resources.
+    // About six bytes per lent lock go to the index of the debtor's resources.
     assert!(lent.iter().all(|&bytes| bytes <= 160), "{lent:?}");
     assert!(cached[1] <= 200, "{cached:?}");
 }

@@ -120,12 +120,12 @@ pub(crate) fn is_unprintable(c: char) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BadIdentity {
-    /// The name is empty.
+    /// The name in the certificate is empty.
     #[error(
         "the name in the certificate is empty: reissue it with a name of 1 to {IDENTITY_BYTES_MAX} bytes"
     )]
     Empty,
-    /// The name is too long.
+    /// The name in the certificate is too long.
     #[error(
         "the name in the certificate has {bytes} bytes: reissue it with a name of at most \
          {IDENTITY_BYTES_MAX} bytes"

@@ -213,13 +213,13 @@ pub enum BadRule {
     /// A list is empty, so the rule would match nothing.
     #[error("`{key}` is empty: add an entry, or remove the rule")]
     Empty {
-        /// The key of the empty list.
+        /// The name of the rule's empty list, such as `who`.
         key: &'static str,
     },
     /// A list is too long.
     #[error("`{key}` has more than {ENTRIES_MAX} entries: split the rule in two")]
     TooMany {
-        /// The key of the list.
+        /// The name of the rule's overlong list, such as `who`.
         key: &'static str,
     },
     /// An entry in `who` is neither an identity nor a valid pattern.
@@ -356,7 +356,8 @@ impl Rules {
     /// Checks whether `identity` may perform `action` on at least one resource of a type.
     ///
     /// # Errors
-    /// Returns [`Forbidden`] if no rule allows that, or if a rule denies it for all names.
+    /// Returns [`Forbidden`] if no rule allows the action on a resource of the type, or if a rule
+    /// denies the action for all names.
     pub fn check_any_of_type(
         &self,
         identity: &Identity,

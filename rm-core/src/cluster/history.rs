@@ -35,8 +35,8 @@ use crate::view::{Member, MemberState, RootId, View};
 /// Maximum number of past views that a member retains.
 pub const PAST_MAX: usize = 8;
 
-/// The nominal duration that a member reports when all loans have expired but resource values may
-/// have been lost. A duration of zero would mean that no value was lost.
+/// The nominal remaining wait that a member reports when all loans have expired but resource values
+/// may have been lost. A duration of zero would mean that no value was lost.
 const DOUBT: Duration = Duration::from_nanos(1);
 
 /// Whether this member is the root of a resource and, if so, whether it is ready to lend.
@@ -70,12 +70,12 @@ struct Past {
     activation: Option<Arc<Activation>>,
 }
 
-/// The information that this member had when it started to serve the resources that a view newly
-/// assigned to it.
+/// A snapshot of what this member knew when it activated a view, that is, when it started to serve
+/// the resources that the view newly assigned to it.
 #[derive(Clone, Debug)]
 struct Activation {
     view: Arc<View>,
-    /// The state of resources that no report covers.
+    /// The state to assume for a resource that no member's report covers.
     lost: MissingLedger,
     /// Whether there may be resources that no report covers.
     may_be_lost: bool,
@@ -103,7 +103,7 @@ struct Testimony {
     /// The newest view in which the member was active as the resource's root.
     version: u32,
     absent: MissingLedger,
-    /// The roots to which the resource was assigned after that view.
+    /// The roots to which the resource was assigned after the view in `version`.
     given: Vec<RootId>,
 }
 
@@ -133,7 +133,7 @@ impl History {
         self.past.push(Past { view, activation });
     }
 
-    /// Records that this member's predecessor was the only root in `view`.
+    /// Records that the process that this member replaces was the only root in `view`.
     pub(crate) fn inherit(&mut self, view: Arc<View>, missing: &MissingValues) {
         let activation = |lost, doubted_types| Activation {
             view: Arc::clone(&view),
@@ -183,8 +183,8 @@ impl History {
         former_lease: Duration,
         pseudo_debtors: &mut PseudoDebtors,
     ) {
-        // The set of resource types can be empty here, because this member's own resources already
-        // record whether their values are possibly stale.
+        // This member's own report need not list resource types with possibly stale values, because
+        // each of its resources already records whether its value is possibly stale.
         let own = (self.me, now, self.reported(now, &BTreeSet::new()));
         let Some(present) = self.past.last_mut() else {
             return;
@@ -219,8 +219,9 @@ impl History {
         present.activation = Some(Arc::new(activation));
     }
 
-    /// Stops waiting for the loans that no report covered when view `epoch` was activated, because
-    /// those loans have ended. Returns the pseudo debtor (placeholder) that represented them.
+    /// Stops waiting for unreported loans, because they have ended. These are the loans that no
+    /// member had reported when view `epoch` was activated. Returns the pseudo debtor (placeholder)
+    /// that represented them.
     pub(crate) fn end_lost(&mut self, now: Time, epoch: u32) -> Option<PeerId> {
         let mut past = self.past.iter_mut();
         let past = past.find(|past| past.view.epoch() == epoch)?;
@@ -271,7 +272,7 @@ impl History {
         let before = views.filter(|(view, _)| view.epoch() < present.epoch());
         let (newest, _) = before.max_by_key(|(view, _)| view.epoch())?;
         if newest.epoch() + 1 != present.epoch() {
-            // An intermediate view may have had other members.
+            // No member reported the immediately preceding view, which may have had other members.
             return None;
         }
         let was_active = |id: RootId| {
@@ -298,8 +299,8 @@ impl History {
         let mut is_mine = false;
         for past in self.past.iter().rev().take_while(mine) {
             is_mine = true;
-            // Use the first activation since this member became the root, because that activation
-            // opened the ledger.
+            // Use the earliest view that this member activated since it became the resource's root,
+            // because the resource's ledger was opened in that view.
             opened = past.activation.as_ref().or(opened);
         }
         match opened {
@@ -357,7 +358,8 @@ impl Activation {
         }
     }
 
-    /// Returns the fields `remaining` and `doubted_types` of a [`ReportedPast`].
+    /// Returns the `remaining` and `doubted_types` fields of the [`ReportedPast`] that describes
+    /// this activated view to other members.
     fn reported(&self, now: Time, doubted: &BTreeSet<TypeId>) -> (Duration, BTreeSet<TypeId>) {
         let types = &self.doubted_types | doubted;
         if self.has_doubts() || types.len() > DOUBTED_TYPES_MAX {
@@ -470,7 +472,7 @@ enum Since {
 /// A view qualifies if reports have arrived from all its members, and from the members of every
 /// later view that was adopted. A view that no reporting member adopted can be ignored. It was
 /// never active, because activation requires all its members to adopt it, and those include the
-/// members of the first view.
+/// members of the qualifying view.
 fn known_since(told: &[MemberHistory], present: &View) -> Option<Since> {
     if present.is_founding() {
         return Some(Since::Founding);
@@ -482,7 +484,8 @@ fn known_since(told: &[MemberHistory], present: &View) -> Option<Since> {
     };
     let views = told.iter().flat_map(|told| &told.past);
     let views: BTreeMap<_, _> = views.map(|(view, _)| (view.epoch(), view)).collect();
-    // In a young cluster, no member has dropped a view from its history yet.
+    // The cluster is young if it has had so few views that no member has dropped one from its
+    // history yet.
     let age = present.epoch().checked_sub(present.founded());
     let is_young = age.is_some_and(|age| age < PAST_MAX as u32);
     for (&epoch, view) in views.iter().rev() {

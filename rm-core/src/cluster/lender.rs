@@ -1,9 +1,10 @@
 //! The lender: the part of a cluster member that acts as a root and hands resources over when the
 //! view changes.
 //!
-//! The lender drives a [`Domain`] with the role [`Root`](crate::runtime::Role::Root) that has no
-//! local holds. The member's own process borrows from the lender like any other debtor, so its
-//! holds survive an eviction of the lender.
+//! The lender drives a [`Domain`] (a node's set of resources) that has the role
+//! [`Root`](crate::runtime::Role::Root) and holds no locks itself. The member's own process borrows
+//! from the lender like any other debtor, so its locks survive if the lender is evicted from the
+//! cluster.
 //!
 //! # Steps of a view change
 //!
@@ -80,7 +81,8 @@ pub struct Frozen {
     reason = "a driver must handle every variant"
 )]
 pub enum Adopted {
-    /// This registration is no longer a member. The lender has shut down and dropped its ledgers.
+    /// The view does not include this lender's registration. The lender has shut down and dropped
+    /// its ledgers.
     Evicted,
     /// The view changes nothing. It is not newer than the current view, or it precedes the view in
     /// which this registration joined.
@@ -94,8 +96,8 @@ pub enum Adopted {
 struct Copy {
     version: u32,
     given: Vec<RootId>,
-    /// Whether the ledger was active at this member. If `false`, another member reported the
-    /// ledger.
+    /// Whether this member served the resource from this ledger. If `false`, the copy came from
+    /// another member's report.
     is_own: bool,
     ledger: Ledger<Opaque>,
     /// The expiry time of each loan, on this node's clock.
@@ -104,8 +106,8 @@ struct Copy {
 
 type Key = (TypeId, ResourceKey);
 
-/// Maximum number of resources opened in one tick. This takes a few hundred microseconds, during
-/// which the driver's other work has to wait.
+/// Maximum number of resources whose ledgers are opened in one timer tick. Opening that many takes
+/// a few hundred microseconds, during which the driver's other work has to wait.
 const LEDGERS_MAX: usize = 1 << 8;
 
 /// The part of a cluster member that acts as a root. See the [module
@@ -134,13 +136,14 @@ pub struct Lender {
     /// while this lender may need to wait for claims.
     claimed: BTreeSet<Incarnation>,
     lists: Lists,
-    /// The number of times that the wait for earlier loans ended early because all borrowers had
-    /// claimed their loans.
+    /// How many times this lender stopped waiting for a previous root's loans before they expired,
+    /// because all borrowers had claimed their loans.
     settled: u64,
     /// The ledgers that the previous process saved. They are kept until the first view shows
     /// whether they are still up to date.
     saved: Option<SavedLedgers>,
-    /// The loans in the predecessor's ledgers, if the predecessor was a standalone server.
+    /// The loans taken over from the process that this lender replaces, if that process was a
+    /// standalone server.
     inherited: Option<InheritedLoans>,
     /// The resource types whose reported ledgers were dropped because the type is not registered at
     /// this member.
@@ -188,8 +191,8 @@ impl Lender {
     /// Declares that only the borrowers in `former` may have credit lent before the first view.
     /// Once they have claimed their loans, other requests no longer need to wait.
     ///
-    /// Use this only if the lender is the sole member of its views, because other members may have
-    /// made unreported loans. Call it before the first view is adopted.
+    /// Declare the former borrowers only if this lender is the sole member of its views, because
+    /// other members may have made unreported loans. Call this before the first view is adopted.
     pub fn know_borrowers(&mut self, former: BTreeSet<Incarnation>) {
         self.first_borrowers = Some(former);
     }
@@ -272,7 +275,8 @@ impl Lender {
     /// Corrects a report from a member that runs the first release. Values are marked as possibly
     /// stale for all resource types that were added after that release.
     ///
-    /// Such a member drops the ledgers of these types, but still reports that no value was lost.
+    /// A member that runs the first release drops the ledgers of resource types that it does not
+    /// know, but still reports that no value was lost.
     fn doubt_later_types(&self, report: &mut Report) {
         let Some(domain) = self.domain.upgrade().filter(|_| !report.keeps_borrowers) else {
             return;
@@ -350,7 +354,7 @@ impl Lender {
     /// Records that member `from` has received a part of this member's report.
     pub fn on_report_ack(&mut self, from: RootId, epoch: u32, part: u32, is_active: bool) {
         if self.reporting.on_ack(from, epoch, part, is_active) {
-            // The receiver now has newer versions of the ledgers that were handed to it.
+            // Once the acknowledging member is active, its ledgers supersede the copies sent to it.
             let view = self.history.view().map(Arc::clone);
             let is_its = |(type_id, key): &Key| {
                 let root = view.as_ref().and_then(|view| view.root_id(*type_id, key));
@@ -443,29 +447,29 @@ impl Lender {
         self.lists.leave(incarnation);
     }
 
-    /// Returns `true` if borrowers have been waiting for sessions for longer than `timeout`
-    /// without an acknowledgment from any member.
+    /// Returns `true` if new borrowers have waited for a session for longer than `timeout` because
+    /// no other member has acknowledged their entries in this member's borrower list.
     #[must_use]
     pub fn keeps_borrowers_waiting(&self, now: Time, timeout: Duration) -> bool {
         self.lists.is_stuck(now, timeout)
     }
 
-    /// Returns `true` if no member acknowledges new borrowers, so a new view with the same members
-    /// is needed. A new view unblocks the borrowers, because no borrower list has been announced in
-    /// it yet.
+    /// Returns `true` if a new view with the same members is needed, because new borrowers are
+    /// blocked until another member acknowledges them and none does. A new view unblocks the
+    /// borrowers, because no borrower list has been announced in it yet.
     ///
-    /// The timeout is half a lease, which is long enough for a dead member to be removed from the
-    /// view. A shorter timeout could insert an extra view just before that removal. The dead
-    /// member's successors would then lack a borrower list, because they rely on the list from the
-    /// last view that contained the member.
+    /// New borrowers count as blocked after half a lease, which is long enough for a dead member to
+    /// be removed from the view. A shorter timeout could insert an extra view just before that
+    /// removal. The dead member's successors would then lack its borrower list, because they rely
+    /// on the list from the last view that contained the member.
     #[must_use]
     pub fn needs_epoch(&self, now: Time) -> bool {
         let lease = self.view().map(|view| view.lease().length());
         lease.is_some_and(|lease| self.keeps_borrowers_waiting(now, lease / 2))
     }
 
-    /// Returns how many times the wait for earlier loans ended early because all borrowers had
-    /// claimed their loans.
+    /// Returns how many times this lender stopped waiting for a previous root's loans before they
+    /// expired, because all borrowers had claimed their loans.
     #[must_use]
     pub const fn settled(&self) -> u64 {
         self.settled
@@ -476,7 +480,8 @@ impl Lender {
         let Some(domain) = self.domain.upgrade().filter(|_| !self.is_over) else {
             return;
         };
-        // Until all ledgers are open, any pseudo debtor may still be assigned more loans.
+        // Until all ledgers are open, any pseudo debtor (a placeholder for a debtor without a
+        // session) may still be assigned more loans.
         if self.pending.is_none() {
             domain.on_debtors_down(self.pseudo_debtors.take_over(now));
         }

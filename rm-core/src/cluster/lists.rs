@@ -98,8 +98,8 @@ struct AnnouncedList {
     readers: BTreeMap<RootId, Reader>,
     /// At least one member has acknowledged all changes before this sequence number.
     taken: u64,
-    /// The entries that no member has acknowledged, each with its sequence number and the time at
-    /// which it started waiting.
+    /// The borrowers whose list entries no member has acknowledged, each with the entry's sequence
+    /// number and the time at which the borrower started waiting.
     open: BTreeMap<Incarnation, (u64, Time)>,
     /// The time at which the oldest unacknowledged borrower started waiting. Remains set if the
     /// borrower gives up.
@@ -191,7 +191,7 @@ impl Lists {
     }
 
     /// Returns `true` if credit may be lent to `incarnation`. This is the case unless its entry in
-    /// the announced list is still waiting for an acknowledgment.
+    /// the borrower list is still waiting for another member's acknowledgment.
     pub(super) fn is_listed(&self, incarnation: Incarnation) -> bool {
         let told = self.told.as_ref();
         told.is_none_or(|told| !told.open.contains_key(&incarnation))
@@ -222,8 +222,8 @@ impl Lists {
         }
     }
 
-    /// Returns `true` if borrowers have waited for longer than `timeout` without an acknowledgment
-    /// from any member.
+    /// Returns `true` if new borrowers have waited for longer than `timeout` for any member to
+    /// acknowledge their list entries.
     pub(super) fn is_stuck(&self, now: Time, timeout: Duration) -> bool {
         let unheard = self.told.as_ref().and_then(|told| told.unheard);
         unheard.is_some_and(|since| now.since(since) > timeout)

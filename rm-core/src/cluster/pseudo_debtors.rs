@@ -29,7 +29,7 @@ pub const fn is_pseudo_debtor(peer: PeerId) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PseudoDebtor {
     pub(crate) holder: LoanHolder,
-    /// The time at which its loans expire, on this node's clock.
+    /// The time at which the pseudo debtor's loans expire, on this node's clock.
     pub(crate) until: Time,
 }
 

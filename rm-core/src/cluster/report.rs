@@ -72,8 +72,8 @@ pub struct ReportedPast {
     /// The resource types whose values may have been lost. If this set is not empty, all unreported
     /// loans have expired and no other type has lost a value.
     ///
-    /// In that case, `remaining` is one nanosecond, so that older versions treat the values of all
-    /// types as possibly stale.
+    /// If `doubted_types` is not empty, `remaining` is one nanosecond, so that older versions treat
+    /// the values of all types as possibly stale.
     pub doubted_types: BTreeSet<TypeId>,
 }
 
@@ -88,7 +88,7 @@ pub struct ReportedLedger {
     pub type_id: TypeId,
     /// The name of the resource.
     pub key: ResourceKey,
-    /// The newest view in which the ledger was active.
+    /// The epoch of the newest view in which a root served the resource from this ledger.
     pub version: u32,
     /// The roots to which the ledger has been assigned since the view in `version`, including the
     /// receiver.

@@ -33,8 +33,8 @@ struct UnsentReports {
     next: usize,
     /// The time at which the first unacknowledged part was last sent.
     said: Option<Time>,
-    /// Whether the receiver is active in this view, and has therefore taken over the ledgers sent
-    /// to it.
+    /// Whether the receiver has activated the current view, and has therefore taken over the
+    /// ledgers sent to it.
     is_active: bool,
 }
 
@@ -48,7 +48,7 @@ struct ReceivedReports {
     arrived: Time,
     keeps_borrowers: bool,
     kept: Vec<KeptBorrowers>,
-    /// Whether the latest part must be acknowledged again.
+    /// Whether the most recently received part of the report must be acknowledged again.
     is_ack_due: bool,
 }
 
@@ -119,8 +119,8 @@ impl Reporting {
         Arrival::Fresh(report.books)
     }
 
-    /// Records that a member has received a part. Returns `true` if this is the first
-    /// acknowledgment to report that the member is active.
+    /// Records that a member has received a part of this member's report. Returns `true` if this is
+    /// the first acknowledgment to state that the member has activated the view.
     pub(crate) fn on_ack(&mut self, from: RootId, epoch: u32, part: u32, is_active: bool) -> bool {
         let Some(outgoing) = self.outgoing.get_mut(&from) else {
             return false;
@@ -153,8 +153,8 @@ impl Reporting {
         core::mem::take(&mut incoming.is_ack_due).then(|| (self.epoch, incoming.parts - 1))
     }
 
-    /// Returns the part to send to member `to` now, if any. The last part is retransmitted until
-    /// that member is active.
+    /// Returns the part of the report to send to member `to` now, if any. The last part is
+    /// retransmitted until that member has activated the view.
     pub(crate) fn say(&mut self, now: Time, to: RootId) -> Option<Report> {
         let outgoing = self.outgoing.get_mut(&to)?;
         if outgoing.next_send_time(self.again)? > now {
@@ -163,7 +163,8 @@ impl Reporting {
         outgoing.said = Some(now);
         match outgoing.parts.get(outgoing.next) {
             Some(part) => Some(part.clone()),
-            // The member has all parts. An empty part only asks whether the member is active.
+            // The member has the whole report. Resend the last part without content, only to ask
+            // whether the member has activated the view.
             None => outgoing.parts.last().map(Report::without_content),
         }
     }
@@ -263,7 +264,7 @@ pub(crate) fn parts(
     };
     let mut parts = vec![Report { past, ..part(0) }];
     for list in kept {
-        // An empty list also needs a part.
+        // Even an empty borrower list takes up one part of the report.
         let count = list.parties.len().div_ceil(RUNS_MAX).max(1);
         for piece in 0..count {
             let runs = list.parties.iter().skip(piece * RUNS_MAX).take(RUNS_MAX);

@@ -38,11 +38,12 @@
 //!
 //! # Why a node never relies on a membership that has ended
 //!
-//! The node sent its last successful write before the evicting node observed that write. The
-//! membership is valid until `M` after the write was sent, and the eviction starts `M` after the
-//! observation. Each side corrects for the drift of its own clock. The comparison in the
-//! transaction guarantees that no later write has succeeded. If a write is still in flight, the
-//! record is gone when it arrives. The argument does not depend on the coordinator's own timers.
+//! An evicted node sent its last successful heartbeat before the evicting node observed that write.
+//! The membership is valid for one membership lease `M` after the write was sent, and the eviction
+//! starts `M` after the observation. Each side corrects for the drift of its own clock. The
+//! comparison in the evicting transaction guarantees that no later write has succeeded. If a write
+//! is still in flight, the node's record is gone when it arrives. The argument does not depend on
+//! the coordinator's own timers.
 //!
 //! # Loss of the store's history
 //!
@@ -127,7 +128,7 @@ struct Registration {
     is_member: bool,
     /// The time until which the last successful heartbeat keeps the membership valid.
     good_until: Option<Time>,
-    /// The time at which the last successful answer arrived.
+    /// The time at which the last successful answer from the cluster coordinator arrived.
     answered: Time,
     /// The send time of the heartbeat in flight, if any.
     beating: Option<Time>,
@@ -141,7 +142,7 @@ struct Proposing {
     is_in_flight: bool,
     /// The time since which a view change has been pending.
     due_since: Option<Time>,
-    /// The earliest time to propose the change. Updated by each poll.
+    /// The earliest time to propose the pending view change. Updated by each poll.
     at: Option<Time>,
     /// The end of the backoff period that follows the result of the last proposal.
     not_before: Time,
@@ -157,7 +158,8 @@ pub struct Coordination {
     run: u64,
     attempt: u32,
     record: Record,
-    /// Whether the record has changed and must be written without waiting for the next heartbeat.
+    /// Whether this node's registration record has changed and must be written without waiting for
+    /// the next heartbeat.
     has_news: bool,
     phase: MembershipPhase,
     is_connected: bool,
@@ -216,8 +218,8 @@ impl Coordination {
     /// Returns the time until which the membership is valid, exclusive. Returns `None` if the node
     /// is not a member or has given up its membership.
     ///
-    /// Compare the result with the clock before each use. After that time the node is suspended,
-    /// and no event signals the suspension.
+    /// Compare the returned time with the clock before each use. Once that time has passed, the
+    /// node is suspended, and no event signals the suspension.
     #[must_use]
     pub fn good_until(&self) -> Option<Time> {
         match self.phase {
@@ -257,7 +259,8 @@ impl Coordination {
         self.refusal.as_ref()
     }
 
-    /// Returns `true` if the refusal is permanent and requires an operator's intervention.
+    /// Returns `true` if this node is permanently barred from joining the cluster, so that an
+    /// operator must intervene.
     #[must_use]
     pub const fn is_refused_permanently(&self) -> bool {
         matches!(self.refusal, Some(Refusal::OtherLease { .. }))
@@ -469,8 +472,9 @@ impl Coordination {
         (self.record.lease.member_length() / 16).max(GUARD)
     }
 
-    /// Returns `true` if the stored record of `reg` has the state `Left`. The stored record must be
-    /// checked because a delayed earlier heartbeat may have overwritten that state.
+    /// Returns `true` if the coordinator's record of registration `reg` has the state `Left`. The
+    /// stored record must be checked because a delayed earlier heartbeat may have overwritten that
+    /// state.
     fn is_known_to_leave(&self, reg: u64) -> bool {
         let entry = self.liveness.entry(reg);
         entry.is_some_and(|entry| entry.record.state == RecordState::Left)

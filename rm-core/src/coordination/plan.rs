@@ -100,8 +100,8 @@ impl Coordination {
                 members.push(entry.record.member(&member.name, member.reg));
             } else {
                 // Do not propose a view yet. The member cannot be evicted, because it may still
-                // rely on its membership. It cannot be kept either, because it has no record to
-                // compare.
+                // rely on its membership. It cannot be kept either, because the transaction must
+                // check that its registration record exists, and the record is gone.
                 return None;
             }
         }
@@ -175,7 +175,8 @@ impl Coordination {
         let mut compares = vec![self.view_is_unchanged()];
         let mut changes = Vec::new();
         for reg in plan.evicted {
-            // A deleted record needs no comparison, because its creation revision is never reused.
+            // The transaction need not check a record that is already deleted, because its creation
+            // revision is never reused.
             if let Some(entry) = self.liveness.entry(reg) {
                 let key = Key::Record(entry.key.clone());
                 compares.push(Compare::Modified(key, entry.modified));
@@ -189,8 +190,8 @@ impl Coordination {
         let stored = self.stored.as_ref().map(|stored| &stored.value);
         let next = stored.map_or(Some(first_epoch), |view| view.epoch().checked_add(1))?;
         let epoch = next.max(self.recovery.epoch_floor.checked_add(1)?);
-        // This cannot fail, because each member was validated and all names and registrations are
-        // distinct.
+        // Creating the view cannot fail, because each member was validated and all names and
+        // registrations are distinct.
         let view = View::new(epoch, self.record.lease.length(), plan.members).ok()?;
         // If there is no stored view, this node is founding a cluster. A node that remembers an
         // earlier cluster writes a reset view instead.

@@ -12,9 +12,9 @@
 //!   view until the old members have stopped renewing leases, and until at most one current lease
 //!   remains of the leases that they renewed.
 //!
-//! The wait is stored at the cluster coordinator, so it also applies to nodes that remember no
-//! cluster and to nodes that restart during the wait. A node does not need to be registered to
-//! write a reset view.
+//! The required wait after a reset is stored at the cluster coordinator, so it also applies to
+//! nodes that remember no cluster and to nodes that restart during the wait. A node does not need
+//! to be registered to write a reset view.
 //!
 //! A node that remembers no cluster cannot distinguish a coordinator that has lost its data from a
 //! new one. It founds a cluster and grants locks until a node that remembers the old cluster
@@ -31,8 +31,8 @@ use super::{Command, Coordination, MembershipPhase};
 
 /// Number of epochs to skip after an epoch that was read from a data directory.
 ///
-/// The directory is written in the background, and the cluster may have advanced after the node
-/// stopped. A cluster has at most one new epoch per second.
+/// The margin is needed because the data directory is written in the background, and the cluster
+/// may have advanced after the node stopped. A cluster has at most one new epoch per second.
 pub const EPOCH_MARGIN: u32 = 64;
 
 /// A summary of a view. A node uses it to check whether a later view descends from that view.
@@ -43,7 +43,8 @@ pub struct SeenView {
     pub epoch: u32,
     /// The cluster's first epoch, or 0 if it is unknown.
     pub founded: u32,
-    /// The view's origin, if it has one.
+    /// The view's origin, which identifies the first view in its unbroken sequence of views, if
+    /// known.
     pub origin: Option<Origin>,
     /// The longest lease duration that may apply to a client's lock during this view.
     pub lease: Duration,
@@ -61,7 +62,8 @@ impl SeenView {
 
     /// Returns `true` if `origin` may belong to the same sequence of views as this view.
     ///
-    /// Older versions drop the origin when they write a view, so a missing origin matches.
+    /// A missing origin always matches, because older versions omit the origin when they write a
+    /// view.
     #[must_use]
     pub fn matches_origin(&self, origin: Option<Origin>) -> bool {
         origin.is_none() || origin == self.origin
@@ -128,8 +130,8 @@ impl Remembered {
             }
             Self::Registration { reg, minute, .. } => {
                 let is_listed = (view.members().iter()).any(|it| it.name == name && it.reg == reg);
-                // The older version that wrote this data directory does not set an origin when it
-                // founds a cluster.
+                // A data directory that records only a registration was written by an older
+                // version, which does not set an `Origin` when it creates a cluster.
                 let is_founded_later = view.founded() > minute.saturating_add(1)
                     || (view.origin().is_some() && view.founded() >= minute);
                 snapshot.revision >= reg && (is_listed || !is_founded_later)
@@ -145,8 +147,8 @@ pub(super) struct Recovery {
     remembered: Option<Remembered>,
     /// Whether `remembered` was read from a data directory.
     is_from_disk: bool,
-    /// Whether a reset view must be written because the stored view does not descend from
-    /// `remembered`.
+    /// Whether the stored view does not descend from `remembered`, so that the cluster must be
+    /// reset by writing a view without members.
     pub(super) needs_reset: bool,
     /// The node grants locks only in epochs above this one.
     pub(super) epoch_floor: u32,
@@ -159,7 +161,8 @@ impl Recovery {
     }
 }
 
-/// Returns the longest lease of the replaced clusters if `view` is a reset view.
+/// Returns the longest lease of the replaced clusters if `view` is a reset view (the empty view
+/// written after the coordinator lost data).
 fn former_lease(view: &View) -> Option<Duration> {
     let origin = view.origin().filter(|it| it.epoch == view.epoch())?;
     (!origin.former_lease.is_zero()).then_some(origin.former_lease)
@@ -189,7 +192,8 @@ impl Coordination {
         self.view.as_ref().map(SeenView::of)
     }
 
-    /// If the stored view is a reset view, returns how long the cluster must stay without members.
+    /// Returns how long the cluster must stay without members, if the stored view is a reset view
+    /// (the empty view written after the coordinator lost data).
     #[must_use]
     pub fn reset_wait(&self) -> Option<Duration> {
         let view = &self.stored.as_ref()?.value;
@@ -217,7 +221,8 @@ impl Coordination {
         let origin = stored.and_then(View::origin);
         let was_reset = (self.seen_view()).is_some_and(|seen| !seen.matches_origin(origin));
         if self.recovery.needs_reset || was_reset {
-            // The coordinator may now reuse these registration numbers for other processes.
+            // After losing data, the coordinator may reuse the registration numbers of dead
+            // processes for other processes.
             self.dead.clear();
             if matches!(self.phase, MembershipPhase::In(life) if life.is_member) {
                 self.fall_out(now);
@@ -225,13 +230,14 @@ impl Coordination {
         }
     }
 
-    /// Returns the time at which to write a reset view, if one is needed.
+    /// Returns the time at which to write the view that resets the cluster after data loss, if a
+    /// reset is needed.
     pub(super) fn reset_at(&self) -> Option<Time> {
         let is_due = self.recovery.needs_reset && !self.proposing.is_in_flight;
         is_due.then_some(self.proposing.not_before)
     }
 
-    /// Returns the proposal of a reset view, if one is due now.
+    /// Returns the proposal that resets the cluster after data loss, if one is due now.
     pub(super) fn reset(&mut self, now: Time, first_epoch: u32) -> Option<Command> {
         self.reset_at().filter(|&at| at <= now)?;
         // If no valid view can be built, retry later instead of spinning.

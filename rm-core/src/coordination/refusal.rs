@@ -43,7 +43,7 @@ pub enum Refusal {
          still hold locks under the old leases; it resumes automatically"
     )]
     Reset {
-        /// The duration of the wait.
+        /// How long the cluster admits no members.
         wait: Duration,
     },
 }

@@ -370,7 +370,7 @@ fn resets(mut room: Room, remembered: Remembered) -> bool {
     room.nodes[0].reset_wait().is_some()
 }
 
-/// Returns a cluster whose view has no origin, as if an older version had written it.
+/// Returns a cluster whose view lacks an `Origin`, as if an older version had written it.
 fn without_origin() -> Room {
     let mut room = Room::of(&["a"]);
     let stored = room.store.0.view.as_mut().unwrap();

@@ -102,8 +102,8 @@ pub struct CreditorSession {
     welcome_due: bool,
     /// The send time of the newest lease renewal that has not been answered yet.
     answer: Option<u64>,
-    /// Identifies the newest answer to a lease renewal that the debtor has confirmed receiving.
-    /// `None` if the debtor has not renewed yet.
+    /// Identifies the newest renewal response that the debtor has confirmed receiving. `None` if
+    /// the debtor has not renewed its lease yet.
     heard: Option<u64>,
     /// The last time at which the debtor proved that it receives packets.
     proof: Option<Time>,
@@ -172,7 +172,8 @@ impl CreditorSession {
             }
             Body::Gone { .. } => Err(Misbehaviour::Unexpected { packet: "Gone" }),
             Body::Hello(_) => Err(Misbehaviour::Unexpected { packet: "Hello" }),
-            // The driver handles these packets.
+            // The driver, not the session, handles commands, queries and the other packets listed
+            // here.
             Body::Command { .. }
             | Body::Commanded { .. }
             | Body::Inspect { .. }
@@ -297,9 +298,9 @@ impl CreditorSession {
     /// Returns the next packet to send, or `None` if there is none. Call this when the connection
     /// is writable.
     ///
-    /// All effects must have been applied first, and `membership` must be current. `batch` limits
-    /// the credit messages in one packet. If [`is_connected`](Self::is_connected) returns `false`
-    /// afterward, close the connection.
+    /// Apply all session effects before this call, and pass an up-to-date `membership`. `batch`
+    /// limits the credit messages in one packet. If [`is_connected`](Self::is_connected) returns
+    /// `false` afterward, close the connection.
     #[must_use]
     pub fn transmit(&mut self, membership: Membership, batch: Window) -> Option<Body> {
         if !self.link.is_open() {
@@ -338,9 +339,10 @@ impl CreditorSession {
     /// Returns `true` if credit may be lent now. The connection must be open, and the debtor must
     /// have proved within the last half lease that it receives packets.
     ///
-    /// Without this check, a link that works in only one direction would leave credit with a debtor
-    /// that cannot use it. The proof is either a new acknowledgment, or a lease renewal that
-    /// confirms the receipt of a newer answer. The caller must check its own membership separately.
+    /// Lending requires proof that the debtor receives packets. Otherwise a link that works in only
+    /// one direction would leave credit with a debtor that cannot use it. The proof is either a new
+    /// acknowledgment, or a lease renewal that confirms the receipt of a newer answer. The caller
+    /// must check its own membership separately.
     #[must_use]
     pub fn may_lend(&self, now: Time) -> bool {
         let silence: Duration = self.terms.silence();

@@ -122,14 +122,15 @@ struct Live {
 struct Claims {
     /// The epoch of the view in which the claims were made.
     epoch: u32,
-    /// The sequence number of the last item that must be sent before the notification.
+    /// The sequence number of the last message that must be sent before announcing that all claims
+    /// are complete.
     last: u64,
-    /// Whether the notification has been sent over the current connection.
+    /// Whether the end of the claims has been announced over the current connection.
     is_said: bool,
 }
 
 impl Live {
-    /// Returns the notification packet once all claims have been sent.
+    /// Returns the `ClaimsSaid` packet once all claims have been sent.
     fn next_claims(&mut self, outgoing: &Outgoing) -> Option<Body> {
         let claims = self.claims.as_mut().filter(|claims| !claims.is_said)?;
         let have_left = outgoing.last_sent() >= claims.last || !outgoing.has_unsent();
@@ -159,7 +160,8 @@ impl DebtorSession {
             Body::Gone { reason } => self.terminate(TerminationReason::Gone { reason }, None, fx),
             Body::Hello(_) => self.end(unexpected("Hello"), fx),
             Body::ClaimsSaid { .. } => self.end(unexpected("ClaimsSaid"), fx),
-            // The driver handles these packets.
+            // The driver, not the session, handles commands, queries and the other packets listed
+            // here.
             Body::Command { .. }
             | Body::Commanded { .. }
             | Body::Inspect { .. }
@@ -300,7 +302,8 @@ impl DebtorSession {
                 first.then(|| Body::Hello(hello.clone()))
             }
             DebtorState::Live(live) => {
-                // The next tick terminates the session.
+                // Send nothing once the lease has ended. The next timer tick terminates the
+                // session.
                 if live.lease.is_over(now) {
                     return None;
                 }

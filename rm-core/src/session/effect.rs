@@ -140,7 +140,7 @@ pub enum EndReason {
     /// Debtor only: the creditor did not answer in time on a new connection.
     #[error("the creditor did not answer in time")]
     Unanswered,
-    /// The peer sent a message that its recipient on this node rejected as a protocol violation.
+    /// The peer sent a message that this node rejected as a protocol violation while processing it.
     #[error("the other side violated the protocol: {why}")]
     Wronged {
         /// A description of the violation.

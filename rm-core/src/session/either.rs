@@ -84,8 +84,8 @@ impl Session {
         matches!(self, Self::Creditor(session) if session.owes_answer())
     }
 
-    /// Returns the next packet to send. Only a debtor calls `now`. `membership` matters only if the
-    /// session [has a renewal to answer](Self::owes_answer).
+    /// Returns the next packet to send. The `now` closure is called only on the debtor's side.
+    /// `membership` matters only if the session [has a renewal to answer](Self::owes_answer).
     pub fn transmit(&mut self, now: impl FnOnce() -> Time, membership: Membership) -> Option<Body> {
         match self {
             Self::Creditor(session) => session.transmit(membership, BATCH),

@@ -15,12 +15,14 @@
 //! * `wait(T) = T (1 + rho) + g`. This duration elapses on the local clock only after `T` has
 //!   elapsed in real time.
 //!
-//! The debtor's lease thus ends no later than `s + L`, and reclaiming starts no earlier than
-//! `r + L`. A lost answer shortens the debtor's lease but never the creditor's wait. The guard
-//! interval `g` allows for timer granularity. All rounding is in the safe direction.
+//! The debtor's lease ends no later than `s + L`, where `s` is the renewal's send time. Reclaiming
+//! starts no earlier than `r + L`, where `r` is its receipt time. A lost answer shortens the
+//! debtor's lease but never the creditor's wait. The guard interval `g` allows for timer
+//! granularity. All rounding is in the safe direction.
 //!
-//! An answer may grant less than `L`, because a creditor can lend borrowed credit only while its
-//! own lease is valid. Both sides then use the granted duration in place of `L`.
+//! The answer to a renewal may grant less than the full lease duration `L`, because a creditor can
+//! lend borrowed credit only while its own lease is valid. Both sides then use the granted duration
+//! in place of `L`.
 //!
 //! # Invariants
 //!
@@ -252,8 +254,8 @@ impl DebtorLease {
     /// Handles the answer to the renewal that was sent at time `sent`. The answer makes the lease
     /// valid for `length` from that time.
     ///
-    /// `length` is capped at `L`. An answer has no effect if it matches no outstanding renewal or
-    /// arrives after the lease has expired.
+    /// `length` is capped at the full lease duration. An answer has no effect if it matches no
+    /// outstanding renewal or arrives after the lease has expired.
     pub fn on_renew_ack(&mut self, now: Time, sent: Time, length: Duration) -> Renewed {
         if self.is_over(now) {
             return Renewed::Unchanged;
@@ -276,8 +278,8 @@ impl DebtorLease {
         let longer = self
             .trust
             .is_none_or(|trust| fresh.deadline > trust.deadline);
-        // An answer that arrives after its own deadline must not make the lease valid, even for an
-        // instant.
+        // If the lease that an answer grants has already expired on arrival, it must not become
+        // valid, even for an instant.
         if !longer || now >= fresh.deadline {
             return Renewed::Unchanged;
         }

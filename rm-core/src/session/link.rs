@@ -202,7 +202,7 @@ impl SessionLink {
     /// Ends the link in an orderly way. The queued items are sent over the current connection
     /// regardless of the in-flight limit, followed by the final packet.
     ///
-    /// If the link is not open, this is the same as [`end`](Self::end) without a final packet.
+    /// If the link is not open, this call behaves like [`end`](Self::end) without a final packet.
     pub(super) fn part(&mut self, final_packet: Body) {
         if self.is_open() {
             self.phase = LinkPhase::Over(Some(Box::new(final_packet)));

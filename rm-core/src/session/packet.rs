@@ -54,8 +54,8 @@ pub enum Body {
         /// Human-readable reason for the disconnect.
         reason: String,
     },
-    /// Sends an operator command to the peer, which answers with `Commanded`. Commands affect other
-    /// users.
+    /// Sends an operator command to the peer, which answers with `Commanded`. Unlike a query, a
+    /// command affects other users.
     Command {
         /// The request ID, which the answer echoes.
         id: u64,
@@ -69,8 +69,8 @@ pub enum Body {
         /// The outcome of the command.
         outcome: Outcome,
     },
-    /// From the debtor: announces that it has claimed, over this session, all its loans from
-    /// resources that the given view assigns to the creditor.
+    /// From the debtor: announces that it has sent all its claims over this session. This covers
+    /// every resource that the view of `epoch` assigns to the creditor.
     ClaimsSaid {
         /// The epoch of the view.
         epoch: u32,
@@ -102,8 +102,8 @@ pub enum Body {
     },
     /// Either side: asks whether a hold is still valid. Answered with `Inspected`.
     ///
-    /// It is encoded as a `Show` query with an additional fencing token. Older versions treat it as
-    /// a plain `Show` query.
+    /// A `CheckHold` packet is encoded as a `Show` query with an additional fencing token. Older
+    /// versions treat it as a plain `Show` query.
     CheckHold {
         /// The request ID, which the answer echoes.
         id: u64,
@@ -208,8 +208,7 @@ pub struct Hello {
 pub struct Capital {
     /// The ID of the resource type.
     pub type_id: TypeId,
-    /// The capital (total credit) that the type defines for a resource named `any`, which serves as
-    /// a sample.
+    /// The capital (total credit) of a sample resource of this type, whose name is `any`.
     pub amount: Opaque,
 }
 

@@ -13,9 +13,10 @@
 //!
 //! An identity may use at most half of the session limit, so that it cannot lock out all others.
 //!
-//! Only open sessions are tracked. A late hello for an untracked session is answered with `Gone` if
-//! the debtor had received any messages in that session. Otherwise the hello opens a session that
-//! is never renewed. No credit is lent over such a session, and it ends when its lease expires.
+//! Only open sessions are tracked. A delayed `Hello` for an untracked session is answered with
+//! `Gone` if the debtor had received any messages in that session. Otherwise the `Hello` opens a
+//! session that is never renewed. No credit is lent over that session, and it ends when its lease
+//! expires.
 
 use core::time::Duration;
 use std::collections::BTreeMap;

@@ -374,7 +374,7 @@ impl Outgoing {
     fn waiting(&self) -> Window {
         Window {
             items: self.kept.len() - self.numbered,
-            // This includes items that await retransmission, which only causes an earlier merge.
+            // The bytes include items awaiting retransmission. At worst, merging starts early.
             bytes: self.bytes - self.sent_bytes,
         }
     }

@@ -67,7 +67,7 @@ fn want(level: RwCredit) -> Item {
     }))
 }
 
-/// Creates a root domain whose host has these changing rules.
+/// Creates a root domain whose access rules allow the first check and deny all later ones.
 fn root() -> (Domain, Arc<Changing>) {
     let host = Arc::new(Changing {
         fake_host: FakeHost::default(),

@@ -22,8 +22,8 @@ use crate::single_node;
 /// Enough resources to put several in each shard.
 const MANY: usize = 600;
 
-/// An upper bound on the visit count of an operation that checks each shard or only a few
-/// resources.
+/// An upper bound on the number of resource accesses by an operation that checks each shard or only
+/// a few resources.
 const FEW: usize = 20;
 
 const LEASE: Duration = Duration::from_secs(15);
@@ -83,7 +83,7 @@ fn ending_a_session_visits_only_its_own_resources() {
     read(&mut net, 2, "lock/1");
     read(&mut net, 2, "own");
     for _ in 0..4 {
-        // After these sweeps, the resources are idle and need no further attention.
+        // Sweep until the resources are idle, so that they cause no further background work.
         net.advance(Duration::from_secs(1));
         net.sweep();
     }
@@ -165,7 +165,7 @@ fn client_waiting_for_a_release_visits_only_held_resources() {
 
 /// The work done by a joining member that takes over half of the locks.
 struct Joined {
-    /// The maximum number of resources visited in a single step.
+    /// The maximum number of resource accesses in a single call to the lender.
     probes: usize,
     /// The number of timer wakeups until all inherited loans are reclaimed.
     wakes: usize,
@@ -302,7 +302,7 @@ fn member_reports_borrowers_only_after_inherited_loans_expire() {
 #[test]
 fn joining_member_opens_transferred_ledgers_in_batches() {
     let Joined { probes, .. } = join(6_000);
-    // A step visits each of 256 resources several times.
+    // One call to the lender opens up to 256 resources and accesses each several times.
     assert!(probes < 2_000, "{probes} in one step");
 }
 

@@ -121,7 +121,8 @@ fn cycle_is_found_after_a_second_with_four_messages_per_member() {
             .collect();
         let youngest: Vec<_> = (1..=nodes).map(|node| node == nodes).collect();
         assert_eq!(victims, youngest);
-        // The probes of the other transactions stop at a younger transaction.
+        // The probes of all transactions but the youngest stop when they reach a younger
+        // transaction.
         let others = 2 * (nodes - 1);
         println!("a cycle of {nodes}: {} messages", net.probes_sent());
         assert_eq!(net.probes_sent() as usize, 4 * nodes + others, "of {nodes}");
@@ -334,7 +335,8 @@ fn recalling_request_waits_behind_older_requests_at_the_debtor() {
 
 #[test]
 fn no_request_is_denied_if_a_waiter_cancels_after_the_probe_has_passed() {
-    // The probe of the youngest transaction has passed the oldest one but has not returned yet.
+    // The youngest transaction's deadlock probe has passed through the oldest transaction, but has
+    // not returned to its sender yet.
     for probes in 6..10 {
         let mut net = star(3);
         let mut ring = ring(&mut net, 3);

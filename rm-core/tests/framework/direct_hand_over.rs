@@ -19,10 +19,10 @@
 //! * [`Rule::Confirmed`]: the receiver uses the credit only after the creditor confirms the
 //!   transfer. This is safe, but again takes four messages.
 //!
-//! A safe protocol with three messages needs a lease between the two debtors. Any two clients that
+//! A safe handover with three messages needs a lease between the two debtors. Any two clients that
 //! might want the same lock would have to open a session in advance. Clients would also accept
-//! credit from other clients, so any client could forge credit. If two clients are that close to
-//! each other, one can already borrow from the other, which then acts as a relay.
+//! credit from other clients, so any client could forge credit. If two clients are that closely
+//! coupled, one can already borrow from the other, which then acts as a relay.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -85,8 +85,8 @@ struct World {
     /// For each debtor, the time until which it considers its lease valid.
     trusted: [u8; 2],
     a_holds: bool,
-    /// `Some` if `b` has the unit. The inner value is the time until which `b` may use the unit, or
-    /// `None` if its own lease applies.
+    /// `Some` if debtor `b` has the unit of credit. The inner value is the time until which `b` may
+    /// use the unit, or `None` if its own lease applies.
     b_has: Option<Option<u8>>,
     is_confirmed: bool,
     b_wants: bool,

@@ -26,8 +26,8 @@ use rm_rwlock::{RwCredit, RwLockType};
 
 use crate::single_node::{CREDITOR, DEBTOR, ROOT, order};
 
-/// A resource type other than the read-write lock, with a single share and no intent unit for
-/// upgrades.
+/// A resource type other than the read-write lock. It has a single unit of read credit, and no
+/// extra unit with which a reader can reserve an upgrade.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Mutual;
 
@@ -101,7 +101,7 @@ fn now_or_never<T: ResourceType<Credit = RwCredit, Level = RwCredit>>(
     }
 }
 
-/// Builds a request for the credit `level` of the read-write lock `name`.
+/// Builds a request for the read-write lock `name`. `level` is the credit to request.
 fn want(name: &str, level: RwCredit) -> Item {
     Item {
         type_id: RwLockType::ID,

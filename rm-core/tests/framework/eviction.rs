@@ -207,7 +207,8 @@ fn least_recently_used_resources_are_evicted_first() {
         read(&mut net, &name(number));
         net.advance(Duration::from_secs(1));
     }
-    // Query the root, because a check at the debtor would count as a use.
+    // Ask the root which locks are still lent, because inspecting a lock at the debtor would count
+    // as using it.
     let is_lent = |number: &u32| {
         !net.domain(0)
             .debtors(RwLockType::ID, &key(&name(*number)))
@@ -215,7 +216,7 @@ fn least_recently_used_resources_are_evicted_first() {
     };
     let stayed = |numbers: core::ops::Range<u32>| numbers.filter(is_lent).count();
     let (first, second, last) = (stayed(0..256), stayed(256..512), stayed(512..768));
-    // Exact LRU would give 0, 256 and 256.
+    // With exact LRU eviction, 0, 256 and 256 locks of the three groups would stay cached.
     assert!(
         first <= 100 && second >= 160 && last >= 230,
         "{first}, {second}, {last}"

@@ -327,7 +327,7 @@ fn inspecting_the_ledger_does_not_close_the_fast_path() {
     let reader = read(&lock);
     assert_eq!(held(&lock), (READ, 1));
     assert!(reader.value().is_ok() && reader.valid_for().is_none());
-    // Bypass the mutex, because the slow path would reopen the fast path.
+    // Acquire through the fast path directly, because the slow path would reopen the fast path.
     let second = Held::pass(lock.clone(), FastPath::Shared).expect("the fast path is open");
     assert_eq!(held(&lock), (READ, 1));
     drop((reader, second));

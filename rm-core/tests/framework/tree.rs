@@ -243,8 +243,8 @@ fn unused_credit_is_returned_through_the_whole_tree_and_evicted() {
         write(&mut net, node, "x");
     }
     assert_eq!(net.domain(1).totals().loans, 1);
-    // Each node returns its credit once its own debtor has returned it and the idle time has
-    // passed.
+    // Each node returns its credit after its own debtor has returned that credit and the idle
+    // timeout has passed.
     for _ in 0..3 {
         sweeps(&mut net);
         net.advance(Duration::from_secs(601));
@@ -288,7 +288,7 @@ fn relay_uses_new_loan_ids_after_evicting_a_resource() {
         0,
         "the resource was evicted"
     );
-    // The leaf kept its handle, so it remembers the earlier loan IDs.
+    // The leaf node kept its lock handle, so it remembers the earlier loan IDs.
     now(&mut net, async { drop(leaf.write().await.expect("free")) });
     net.check("x");
 }
@@ -478,8 +478,8 @@ fn relay_reclaims_the_credit_of_a_dead_debtor() {
     let before = write(&mut net, 2, "x");
     sweeps(&mut net);
     net.end(2);
-    // The relay may request a higher limit for fencing tokens, because its counter jumped to the
-    // limit that it had given the dead debtor.
+    // The relay may ask the root for more fencing tokens, because it must skip all the tokens that
+    // it had allotted to the dead debtor.
     net.settle();
     net.check("x");
     let after = write(&mut net, 1, "x");

@@ -82,10 +82,11 @@ struct World {
     owner: Owner<RwLockType>,
     now: Time,
     callers: BTreeMap<u32, (Token, Caller)>,
-    /// The last number used as a token generation or as a creditor session ID.
+    /// A counter for the generation of each request's `Token` and for creditor session IDs.
+    /// Contains the last number used.
     next: u32,
     epoch: u32,
-    /// The largest exclusive token so far.
+    /// The largest fencing token granted for exclusive access so far.
     highest: u64,
 }
 
@@ -280,7 +281,7 @@ impl World {
         }
     }
 
-    /// Splits a hold, unless it belongs to a group. Holds of group members cannot be split or
+    /// Splits a hold, unless it belongs to a group of requests. Such holds cannot be split or
     /// merged.
     fn split(&mut self, token: Token) -> Option<Event<RwLockType>> {
         let hold = self.owner.hold(token).expect("the caller has a hold");
@@ -339,8 +340,8 @@ impl World {
                 ..self.random.order()
             };
             let mut own = self.owner.waiting().filter(|w| w.token.is_some());
-            // Ignore the key's `class` field, because it can change for a request that belongs to a
-            // group.
+            // Compare ordering keys without their `class` field, which can change for a request
+            // that belongs to a group.
             let is_other = |other: Order| Order { class, ..other } != order;
             own.all(|w| is_other(w.order)).then_some(order)
         })
@@ -446,7 +447,7 @@ impl World {
     fn on_token(&mut self, fence: u64, caller: Caller) {
         assert_ne!(fence, 0, "no token is zero");
         if self.owner.is_root() && !fence.is_multiple_of(2) {
-            // A downgrade may keep its token.
+            // A hold that is downgraded may keep its fencing token.
             let may_be_its_own = caller == Caller::Converts && fence == self.highest;
             assert!(
                 fence > self.highest || may_be_its_own,
@@ -478,7 +479,7 @@ impl World {
         }
         let owner = &self.owner;
         let idle = holds.is_empty() && waiting == 0 && owner.lent().is_empty();
-        // A root must keep state that exists nowhere else.
+        // A root that stores a non-empty value is not idle, because the value exists nowhere else.
         let is_valued = owner.value().is_some_and(|value| !value.bytes.is_empty());
         let is_settled =
             !owner.is_inactive() && !owner.has_claim() && owner.next_deadline().is_none();
@@ -502,8 +503,8 @@ fn blockers(random: &mut Random) -> rm_core::message::Blockers {
     (0..random.below(12)).map(|_| blocker.clone()).collect()
 }
 
-/// Generates the entries (steps) of a recall message. They are usually sorted, as a correct
-/// creditor would send them.
+/// Generates the entries of a recall message, each of which states how much credit the debtor may
+/// keep. They are usually sorted, as a correct creditor would send them.
 fn steps(random: &mut Random) -> rm_core::message::Steps<RwCredit> {
     let count = match random.below(20) {
         0 => STEPS_MAX as u64 + 1,

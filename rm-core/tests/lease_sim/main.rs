@@ -89,7 +89,8 @@ struct World {
     connect_at: Option<u64>,
     /// The number of times a session was resumed on a new connection.
     resumed: usize,
-    /// The lease deadline according to the deliberately broken rules, on the debtor's clock.
+    /// The lease deadline on the debtor's clock, as computed by the deliberately broken lease rules
+    /// that test the checker.
     broken_validity: Option<Time>,
     creditors: BTreeMap<usize, CreditorSession>,
     /// The connection that each creditor session uses.
@@ -430,8 +431,8 @@ impl World {
         };
         let pipe = &mut self.connections.last_mut().expect("it is connected").up;
         while let Some(body) = session.transmit(local, batch) {
-            // Under the broken rules, the lease may still be valid, so suppress the disconnect
-            // message.
+            // The deliberately broken lease rules may still consider the lease valid. In that case,
+            // do not send the `Bye` packet.
             if !(trusts && matches!(body, Body::Bye { .. })) {
                 pipe.send(self.now, body, &mut self.random);
             }

@@ -173,8 +173,8 @@ fn root_dies_and_loses_its_ledger_while_an_orphan_may_be_lost() {
     explore(plan);
 }
 
-/// Returns a plan for the given roots in which nodes may skip views and return spare credit, one
-/// orphaned loan may be lost, and one session may end.
+/// Returns a test plan with the given root for each epoch. Nodes may skip views and return spare
+/// credit, one loan whose root has moved may be lost, and one session may end.
 fn everything(roots: &[usize]) -> Plan {
     let mut plan = plan(roots, [&[READ, capital()], &[capital(), READ, capital()]]);
     plan.skips = true;

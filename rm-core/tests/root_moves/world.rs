@@ -1,10 +1,10 @@
 //! The explored model: two lenders, two debtors, one resource, and the views that move the
 //! resource.
 //!
-//! The owners are real, and their environment is reduced to a minimum. Sessions deliver messages in
-//! order and exactly once. A receiver delays any message from a later epoch than its own. Lenders
-//! exchange reports and ledger copies. Time does not advance. Instead, lease expiry is a step,
-//! which is enabled only when no debtor can still rely on the lease.
+//! The model runs real `Owner` state machines in a minimal environment. Sessions deliver messages
+//! in order and exactly once. A receiver delays any message from a later epoch than its own.
+//! Lenders exchange reports and ledger copies. Time does not advance. Instead, lease expiry is a
+//! state transition, which is enabled only when no debtor can still rely on the lease.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -40,7 +40,8 @@ pub(crate) struct Plan {
     pub(crate) asks: [Vec<RwCredit>; PAIR],
     /// Whether nodes may skip views.
     pub(crate) skips: bool,
-    /// The maximum number of orphaned loans that may be lost.
+    /// The maximum number of orphaned loans (loans that no new root has confirmed yet) that may be
+    /// lost.
     pub(crate) losses: u8,
     /// The maximum number of sessions that may end.
     pub(crate) ends: u8,
@@ -96,12 +97,12 @@ pub(crate) struct World {
     /// The messages in flight from debtors to lenders. `down` has the opposite direction.
     up: [[VecDeque<Mail>; PAIR]; PAIR],
     down: [[VecDeque<Mail>; PAIR]; PAIR],
-    /// How many sessions each pair has had.
+    /// How many sessions each debtor has had with each lender.
     sessions: [[u64; PAIR]; PAIR],
     is_dead: bool,
     losses: u8,
     ends: u8,
-    /// The largest writer token, and the largest token of any kind.
+    /// The largest fencing token granted to a writer, and the largest granted to any holder.
     pub(crate) tokens: (u64, u64),
 }
 
@@ -211,7 +212,7 @@ impl World {
         !(self.plan.death && lender == self.plan.roots[0] && epoch > 1)
     }
 
-    /// Returns `true` if the debtor may use credit from that loan, now or in the future.
+    /// Returns `true` if the debtor may use credit from `loan`, now or in the future.
     fn is_valid(&self, debtor: usize, loan: LoanId, epoch: u32) -> bool {
         let Debtor {
             owner, epoch: own, ..

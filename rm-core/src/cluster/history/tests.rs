@@ -101,7 +101,7 @@ fn resource_without_ledger_is_immediately_free_at_new_member() {
         RootStatus::Active(MissingLedger::Free)
     );
     assert_eq!(b.grace(at(5)), Duration::ZERO);
-    // The same holds when the resource moves again.
+    // The resource's state is also preserved when it moves to a third member.
     let mut c = History::new(id("c", 3));
     let third = view(3, &[("a", 1), ("b", 2), ("c", 3)]);
     a.adopt(Arc::clone(&third));

@@ -20,23 +20,27 @@ use crate::view::RootId;
 pub(super) struct PendingActivation {
     /// The resources with a ledger that are still to be opened.
     keys: VecDeque<Key>,
-    /// The shards that may contain resources without a ledger. Set once all of `keys` are open.
+    /// The shards of the resource table that may contain resources without a ledger. Set once the
+    /// ledgers of all `keys` are open.
     shards: Option<Vec<(TypeId, usize)>>,
-    /// The pseudo debtor that is assumed to have the credit if a ledger cannot be decoded.
+    /// The pseudo debtor (placeholder) to which a resource's credit is assumed to be lent if its
+    /// ledger cannot be decoded.
     unknown: PeerId,
     /// Whether all ledgers so far could be decoded.
     is_readable: bool,
-    /// The pseudo debtors, keyed by loan holder, expiry time and index. The index distinguishes
-    /// loans in one ledger that have the same holder and expiry time.
+    /// The pseudo debtors (placeholders for debtors without a session), keyed by loan holder,
+    /// expiry time and index. The index distinguishes loans in one ledger that have the same holder
+    /// and expiry time.
     peers: BTreeMap<(LoanHolder, Time, usize), PeerId>,
-    /// The longest lease under which any of the credit was lent.
+    /// The longest lease under which any credit in the ledgers being opened was lent.
     lease: Duration,
-    /// The time at which the next batch is due.
+    /// The time at which to open the next batch of ledgers.
     pub(super) due: Time,
 }
 
 impl PendingActivation {
-    /// Returns one pseudo debtor for each loan in `copy`.
+    /// Returns a pseudo debtor (a placeholder for a debtor without a session) for each loan in the
+    /// ledger `copy`.
     fn peers_of(
         &mut self,
         now: Time,
@@ -58,8 +62,9 @@ impl PendingActivation {
 }
 
 impl Lender {
-    /// Opens the ledgers if all members have reported and the membership is valid. Opens one batch
-    /// now and leaves the rest to later ticks.
+    /// Opens the ledgers of the current view, so that lending can resume, if all members have
+    /// reported and this member's membership is valid. Opens one batch now and leaves the rest to
+    /// later ticks.
     pub(super) fn activate(&mut self, now: Time) {
         let Some(domain) = self.domain.upgrade().filter(|_| !self.is_over) else {
             return;
@@ -154,7 +159,8 @@ impl Lender {
         });
     }
 
-    /// Opens a batch of up to roughly `most` resources, starting with those that have a ledger.
+    /// Continues to activate the current view by making roughly `most` more resources ready to
+    /// lend, starting with those that have a ledger.
     pub(super) fn go_on(&mut self, now: Time, domain: &Domain, most: usize) {
         let (Some(mut pending), Some(view)) = (self.pending.take(), self.view().cloned()) else {
             return;
@@ -180,7 +186,8 @@ impl Lender {
         }
         if pending.keys.is_empty() {
             let shards = pending.shards.get_or_insert_with(|| {
-                // All copies are open, so a resource created from here on cannot have a copy.
+                // All ledger copies have been restored, so a resource created from here on cannot
+                // have a copy.
                 domain.set_term(&self.history);
                 domain.shards()
             });

@@ -48,8 +48,8 @@ impl Lender {
             // unknown.
             let until = |loan: &LedgerLoan<Opaque>| match is_collapsed {
                 true => last,
-                // If the holder has no entry, it was a pseudo debtor that has expired, and its
-                // loans are being reclaimed.
+                // A loan holder that is missing from `ends` was a pseudo debtor (placeholder) that
+                // has expired, and its loans are being reclaimed.
                 false => ends.get(&loan.lessee).copied().unwrap_or(Time::ZERO),
             };
             let until = ledger.loans.iter().map(until).collect();
@@ -61,8 +61,8 @@ impl Lender {
                 until,
             };
             let copies = self.copies.entry((type_id, key)).or_default();
-            // Keep at most one copy that originated at this member. The new copy supersedes all
-            // others.
+            // Keep at most one copy of the ledger that originated at this member. The new copy
+            // supersedes all others.
             copies.clear();
             copies.push(copy);
         }

@@ -35,7 +35,7 @@ const SAVED_LOANS_MAX: u64 = 16_384;
 pub struct SavedLedgers {
     /// The last epoch in which the ledgers are known to be up to date.
     ///
-    /// `None` means that the ledgers apply to the first view of a new cluster.
+    /// An epoch of `None` means that the saved ledgers apply to the first view of a new cluster.
     pub epoch: Option<u32>,
     /// The longest lease under which a loan in the ledgers may be valid.
     pub lease: Duration,
@@ -64,7 +64,8 @@ pub enum MissingValues {
 pub(super) struct InheritedLoans {
     /// The time at which the last of the loans expires.
     until: Time,
-    /// The pseudo debtors of the loans. Set once all ledgers are open.
+    /// The pseudo debtors (placeholders) to which the inherited loans are assigned. Set once all
+    /// ledgers are open.
     debtors: Option<Vec<PeerId>>,
 }
 
@@ -77,9 +78,9 @@ impl InheritedLoans {
 impl Lender {
     /// Shuts down the lender and returns its ledgers, provided that it was the only root.
     ///
-    /// Otherwise, returns `None` and changes nothing. `frozen` has the same meaning as in
-    /// [`adopt`](Self::adopt). A lender that never adopted a view returns its predecessor's
-    /// ledgers.
+    /// Returns `None` and changes nothing if this lender was not the only root. `frozen` has the
+    /// same meaning as in [`adopt`](Self::adopt). A lender that never adopted a view returns its
+    /// predecessor's ledgers.
     pub fn save(
         &mut self,
         now: Time,
@@ -126,8 +127,8 @@ impl Lender {
 
     /// Gives a new lender the ledgers of its predecessor. Call this before the first view.
     ///
-    /// The driver must guarantee that no other lender has used these ledgers, and that the
-    /// predecessor no longer renews leases.
+    /// The driver must guarantee that no other lender has used the ledgers in `saved`, and that the
+    /// lender that saved them no longer renews leases.
     pub fn succeed(&mut self, saved: SavedLedgers) {
         self.saved = Some(saved);
     }
@@ -179,7 +180,8 @@ impl Lender {
         });
     }
 
-    /// Creates the two synthetic views that represent the predecessor in this lender's history.
+    /// Creates two synthetic views that stand for the replaced process in this lender's history:
+    /// one in which this lender was the only root, and one without a root.
     fn views_before(&self, first: &View) -> Option<(View, View)> {
         let me = Member {
             state: MemberState::Full,
@@ -191,7 +193,8 @@ impl Lender {
         Some((alone, View::new(epoch + 1, lease, Vec::new()).ok()?))
     }
 
-    /// Records the pseudo debtors of the inherited loans, when the first view becomes active.
+    /// Records the pseudo debtors (placeholders) to which the predecessor's loans are assigned.
+    /// Called when the first view becomes active.
     pub(super) fn note_inherited_debtors(&mut self, debtors: impl Iterator<Item = PeerId>) {
         if let Some(loans) = &mut self.inherited {
             loans.debtors.get_or_insert_with(|| debtors.collect());

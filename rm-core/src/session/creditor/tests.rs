@@ -9,7 +9,8 @@ const L: Duration = Duration::from_secs(10);
 /// How long the creditor waits before reclaiming credit under a lease of `L`, in milliseconds.
 const WAIT: u64 = 10_220;
 
-/// A session that was accepted at time 0 and has sent its welcome, with its effects.
+/// A test fixture with a session and the effects that it has reported. The session was accepted at
+/// time 0 and has sent its `Welcome`.
 struct Bench {
     session: CreditorSession,
     fx: SessionEffects,
@@ -330,7 +331,8 @@ fn lending_on_new_connection_requires_new_proof_of_receipt() {
     bench.sent();
     assert!(!bench.session.may_lend(ms(201)));
     bench.fx = SessionEffects::new();
-    // The debtor has received no newer answer, but it has received the welcome.
+    // This renewal confirms no newer answer than before, but it shows that the debtor received the
+    // `Welcome` on the new connection.
     let renewal = Body::Renew {
         sent: 78,
         heard: 77,
@@ -516,8 +518,8 @@ fn loan_claimed_under_longer_lease_is_not_reclaimed_early() {
     lease.on_claim(claimed, 2 * L);
     let until = claimed.after(LeaseTerms::wait(2 * L));
     assert_eq!(lease.take_back_at(), until);
-    // An answer grants at most the current lease and does not shorten the lease of the claimed
-    // loan.
+    // Answering a renewal grants at most the current lease duration, and must not shorten the
+    // longer lease of the claimed loan.
     lease.on_renew(claimed);
     lease.on_answer(L);
     assert_eq!(lease.take_back_at(), until);

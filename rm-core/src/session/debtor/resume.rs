@@ -52,7 +52,8 @@ impl DebtorSession {
             Body::Gone { reason } => self.end(EndReason::Gone { reason }, fx),
             Body::Hello(_) => self.end(unexpected("Hello"), fx),
             Body::ClaimsSaid { .. } => self.end(unexpected("ClaimsSaid"), fx),
-            // The driver handles these packets.
+            // The driver, not the session, handles commands, queries and the other packets listed
+            // here.
             Body::Command { .. }
             | Body::Commanded { .. }
             | Body::Inspect { .. }
@@ -65,7 +66,7 @@ impl DebtorSession {
             Body::Refuse { code, text } => {
                 let why = EndReason::Refused(Refusal { code, text });
                 match code {
-                    // These refusals may be temporary.
+                    // A refusal for one of the following reasons may be temporary.
                     RefuseCode::Limit | RefuseCode::Stamp | RefuseCode::Stopping => {
                         self.disconnect(why, fx);
                     }

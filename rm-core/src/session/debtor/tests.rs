@@ -126,7 +126,8 @@ fn welcome_back(next_expected: u64) -> Body {
     })
 }
 
-/// Returns a renewal sent at `at` that confirms the answer to the renewal sent at `heard`.
+/// Returns a renewal packet with send time `at`. The packet confirms that the debtor received the
+/// answer to its earlier renewal, sent at time `heard`.
 fn renew_after(at: u64, heard: Option<u64>) -> Body {
     Body::Renew {
         sent: ms(at).as_nanos(),
@@ -134,8 +135,8 @@ fn renew_after(at: u64, heard: Option<u64>) -> Body {
     }
 }
 
-/// Returns a renewal sent at `at`. Renewals after 100 ms confirm the answer to the renewal sent at
-/// 100 ms.
+/// Returns a renewal packet with send time `at`. If `at` is later than 100 ms, the packet confirms
+/// that the debtor received the answer to the renewal sent at 100 ms.
 fn renew(at: u64) -> Body {
     renew_after(at, (at > 100).then_some(100))
 }
@@ -447,7 +448,7 @@ fn debtor_keeps_renewing_without_answers_and_confirms_last_answer() {
     let mut bench = Bench::live();
     bench.tick(2_600);
     assert_eq!(bench.sent(2_600), [renew_after(2_600, Some(100))]);
-    // This is half a lease after the answer that arrived at 110 ms.
+    // The tick comes half a lease after the creditor's last answer, which arrived at 110 ms.
     assert_eq!(bench.tick(5_110), [Silent]);
     assert_eq!(bench.sent(5_110), [renew_after(5_110, Some(100))]);
     assert_eq!(bench.packet(5_300, ack(2_600)), [Heard, extended(2_600)]);

@@ -108,7 +108,7 @@ fn renewal_and_jeopardy_follow_granted_duration() {
     lease.on_renew_ack(ms(1), ms(0), Duration::from_secs(2));
     assert_eq!(lease.renew_at(), ms(500));
     assert_eq!(lease.jeopardy_at(), Some(ms(1_940 - 500)));
-    // The short interval continues until an answer grants a longer lease.
+    // The debtor keeps renewing every 500 ms until the creditor grants a longer lease.
     lease.on_renew_sent(ms(500));
     assert_eq!(lease.renew_at(), ms(1_000));
     lease.on_renew_ack(ms(600), ms(500), L);

@@ -2,8 +2,8 @@
 //!
 //! A new member starts granting unclaimed credit one lease period after it joins. It starts
 //! immediately if it founded the cluster or takes over from a member that is already granting. The
-//! following conditions must therefore hold whenever a node from the lost cluster considers itself
-//! a member of a new one:
+//! following conditions must therefore hold whenever a node that was in the cluster before the data
+//! loss considers itself a member of a new cluster:
 //!
 //! * its epoch is above all epochs of the lost cluster;
 //! * its view is not marked as founded, and has no member of a view from before the reset;
@@ -65,7 +65,8 @@ impl World {
         if loss == Loss::FoundedByNewNode && self.random.percent(50) {
             self.overtake_lost_epoch()?;
         }
-        // Nodes also restart and lose their connection during the wait.
+        // Nodes also restart and lose their connection while the reset cluster waits for old leases
+        // to expire.
         self.next_fault = self.now.after(M / 2);
         self.go_on(self.now.after(LEASE), &[Fault::Kill, Fault::Disconnect])?;
         self.go_on(self.now.after(HEALED_AFTER), &[])?;
@@ -73,7 +74,7 @@ impl World {
     }
 
     /// Lets the new cluster's founder catch up with the lost cluster's epoch before any other node
-    /// connects. The two clusters can then be told apart only by their origin.
+    /// connects. The two clusters can then be told apart only by the `Origin` of their views.
     fn overtake_lost_epoch(&mut self) -> Result<(), String> {
         let cuts = std::mem::take(&mut self.repair_at);
         let lost = self.lost.as_ref().map(|lost| lost.last_view.epoch());

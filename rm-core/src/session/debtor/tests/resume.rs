@@ -53,7 +53,8 @@ fn debtor_can_reconnect_after_broken_or_unanswered_connection() {
     );
     bench.reconnect(400);
     bench.sent(400);
-    // The timeout is a quarter of the lease, which is shorter than the configured timeout.
+    // Resuming times out after a quarter of the lease, which is shorter than the configured
+    // timeout.
     assert_eq!(bench.session.next_tick(), Some(ms(2_900)));
     assert_eq!(bench.tick(2_900), [Disconnected(EndReason::Unanswered)]);
     assert!(!bench.session.is_connected());
@@ -190,7 +191,7 @@ fn claims_announcement_follows_claims_on_each_connection() {
     bench.session.say_claims(7);
     assert_eq!(bench.sent(200), [data(0, 1, &[want(1)]), said.clone()]);
     assert_eq!(bench.sent(210), []);
-    // The announcement may have been lost with the connection.
+    // The announcement that all claims are complete may have been lost with the connection.
     bench.disconnect(220);
     bench.reconnect(300);
     bench.sent(300);
