@@ -1,14 +1,15 @@
 //! The host agent (`rmd --agent`): where it listens, and how `rmctl` discovers it.
 //!
-//! An agent is a relay that the processes of one machine reach over a Unix socket. When a process
-//! releases a lock, the lock's credit stays cached at the agent, under the agent's lease. The next
-//! process can then acquire the lock without network traffic.
+//! An agent is a relay (a server that borrows from another server) for the processes of one
+//! machine, which reach it over a Unix socket. When a process releases a lock, the lock's credit
+//! stays cached at the agent, under the agent's lease. The next process can then acquire the lock
+//! without network traffic.
 //!
 //! # Default socket
 //!
-//! The socket is named `agent.sock`. It is in the runtime directory that the service manager
-//! created, if there is one. Otherwise it is in `/run/rm` for root, and in `$XDG_RUNTIME_DIR/rm`
-//! for other users.
+//! The agent's socket is named `agent.sock`. It is in the runtime directory that the service
+//! manager created, if there is one. Otherwise it is in `/run/rm` for root, and in
+//! `$XDG_RUNTIME_DIR/rm` for other users.
 //!
 //! # Trusted sockets
 //!

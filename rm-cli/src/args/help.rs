@@ -10,9 +10,9 @@ use clap::Command;
 /// The maximum width of help text, in columns.
 const WIDTH_MAX: usize = 100;
 
-/// The headings, each with the names of its commands. Every visible command is in exactly one
-/// group. A command that this build does not include is skipped, so the first command of a group
-/// must exist in every build.
+/// The headings of `rmctl --help`, each with the names of its commands. Every visible command is in
+/// exactly one group. A command that this build does not include is skipped, so the first command
+/// of a group must exist in every build.
 pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ("Use locks", &["lock", "hold", "wait", "counter", "dlm"]),
     (

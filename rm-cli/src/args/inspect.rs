@@ -146,7 +146,7 @@ terminal.";
 /// The sort order of the locks in `rmctl top`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Sort {
-    /// Most credit moves first
+    /// Most grants and recalls first
     Moves,
     /// Most recalls first
     Recalls,

@@ -112,7 +112,7 @@ pub(crate) enum RmctlCommand {
     /// Manage lockspaces and run programs written for libdlm, such as lvmlockd
     #[cfg(target_os = "linux")]
     Dlm(DlmArgs),
-    /// Run named operations that lock the entities they work on, and list them
+    /// Run and list operations, which are named commands that lock what they work on
     Op(OpArgs),
     /// Read and change objects in atomic transactions across servers
     Txn(TxnArgs),

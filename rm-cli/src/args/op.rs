@@ -18,7 +18,7 @@ pub(crate) struct OpArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OpCommand {
-    /// Run a command while holding entities; fails immediately if one is in use
+    /// Run a command while locking the named entities; fails immediately if one is in use
     #[command(after_help = RUN_HELP)]
     Run(RunArgs),
     /// List the journal entries of running and unfinished operations
@@ -48,20 +48,20 @@ pub(crate) enum OpCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct RunArgs {
-    /// An entity to hold exclusively, such as vol/v0
+    /// An entity (a named thing that the operation works on) to lock exclusively, such as vol/v0
     #[arg(long, value_name = "ENTITY", value_parser = OsStringValueParser::new().try_map(name_of), required_unless_present = "beside")]
     pub(crate) alone: Vec<ResourceKey>,
-    /// An entity to share with other operations that name it with --beside, such as cluster
+    /// An entity to lock in shared mode, such as cluster. Other --beside operations can share it
     #[arg(long, value_name = "ENTITY", value_parser = OsStringValueParser::new().try_map(name_of))]
     pub(crate) beside: Vec<ResourceKey>,
     /// Send SIGTERM once the command has run for this long, and SIGKILL shortly after
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) limit: Option<Duration>,
-    /// Wait up to this long for entities that are in use
+    /// Wait up to this long for entities that other operations have locked
     #[arg(short, long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
-    /// Object server that stores the journal. The operation is recorded there, and is refused if an
-    /// unfinished operation used one of its entities
+    /// Object server that stores the journal of operations. This operation is recorded there, and
+    /// is refused if an unfinished operation used any of the same entities
     #[arg(long, value_name = "NODE")]
     pub(crate) journal: Option<String>,
     /// Start even though the operation with this ID did not finish

@@ -89,7 +89,7 @@ pub(crate) struct GetArgs {
     /// escapes, and \N for an absent object
     #[arg(long)]
     pub(crate) escaped: bool,
-    /// How long the read may take, including the wait for transactions [default: at most 10]
+    /// Timeout for the read, including the wait for transactions [default: at most 10]
     #[arg(short, long, alias = "timeout", value_name = "SECS", value_parser = parse_timeout)]
     pub(crate) wait: Option<Duration>,
     /// The objects
@@ -131,9 +131,9 @@ pub(crate) struct MarkArgs {
 pub(crate) enum MarkCommand {
     /// List the marks
     Ls,
-    /// Delete the mark of a lock, so that the server accepts lower tokens again
+    /// Delete a lock's fencing mark, so that the server accepts lower tokens again
     Reset {
-        /// Confirm that the mark no longer protects against earlier holders (required)
+        /// Confirm that earlier holders' fencing tokens will be accepted again (required)
         #[arg(long, required = true)]
         force: bool,
         /// Reason to record in the audit log
@@ -146,7 +146,7 @@ pub(crate) enum MarkCommand {
         #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
         name: ResourceKey,
     },
-    /// Raise the marks to the tokens of every enclosing 'rmctl lock' and 'rmctl op run'
+    /// Raise the fencing marks to the tokens of every enclosing 'rmctl lock' and 'rmctl op run'
     Raise,
 }
 

@@ -1,9 +1,9 @@
 //! An emulation of the configfs files that describe the kernel's lock manager: its cluster name,
 //! hosts and lockspaces.
 //!
-//! `lvmlockd` reads these files from `/sys/kernel/config/dlm/cluster`. The daemon maintains an
-//! equivalent tree next to its socket, and `rmctl dlm exec` makes that tree appear at the kernel's
-//! path.
+//! `lvmlockd` reads the lock manager's configfs files from `/sys/kernel/config/dlm/cluster`. The
+//! daemon maintains an equivalent tree next to its socket, and `rmctl dlm exec` makes that tree
+//! appear at the kernel's path.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

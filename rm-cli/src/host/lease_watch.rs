@@ -3,10 +3,10 @@
 //!
 //! # Invariants
 //!
-//! The command receives SIGTERM one eighth of a lease before the locks are lost, and SIGKILL when
-//! they are lost. No other node can acquire the locks before then. The caller passes the time as an
-//! argument. The caller reads the clock at least every 250 ms instead of relying on the runtime's
-//! timers, which stop while the machine is suspended.
+//! The supervised command receives SIGTERM one eighth of a lease before its locks are lost, and
+//! SIGKILL when they are lost. No other node can acquire the locks before then. The caller passes
+//! in the remaining time, and reads the clock at least every 250 ms instead of relying on the
+//! runtime's timers, which stop while the machine is suspended.
 //!
 //! A command started by `rmctl op run` can also have a time limit. The command gets SIGTERM at the
 //! limit, never earlier, and SIGKILL after a grace period, during which the locks are still held.
@@ -17,9 +17,9 @@ use rustix::process::Signal;
 
 use crate::args::OnLost;
 
-/// Maximum interval between two checks.
+/// Maximum interval between two checks of the remaining lease time.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(250);
-/// Minimum interval between two checks, which is the timer resolution.
+/// Minimum interval between two lease checks, which is the timer resolution.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
 /// The state of a running command's locks.
@@ -27,7 +27,7 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(1);
 pub(crate) struct LeaseWatch {
     on_lost: OnLost,
     lease: Duration,
-    /// The longest remaining validity that the locks have had so far.
+    /// The longest remaining lease time that has been observed for the locks so far.
     longest_validity: Duration,
     stage: LeaseHealth,
     is_operation: bool,
@@ -42,7 +42,7 @@ enum LeaseHealth {
     Lost,
 }
 
-/// The action to take.
+/// The signal and the message that are due when a command's lease or time limit runs out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WatchAction {
     /// The signal to send to the command's process group.
@@ -52,7 +52,7 @@ pub(crate) struct WatchAction {
 }
 
 impl LeaseWatch {
-    /// Creates a watch for locks with the given lease duration.
+    /// Creates a lease monitor for locks with the given lease duration.
     pub(crate) fn new(on_lost: OnLost, lease: Duration) -> Self {
         Self {
             on_lost,
@@ -64,7 +64,8 @@ impl LeaseWatch {
         }
     }
 
-    /// Creates a watch for the command of `rmctl op run`. The command may run for at most `limit`.
+    /// Creates a lease monitor for the command of `rmctl op run`, which may run for at most
+    /// `limit`.
     pub(crate) fn for_operation(lease: Duration, limit: Option<Duration>) -> Self {
         Self {
             is_operation: true,
@@ -117,8 +118,8 @@ impl LeaseWatch {
     /// Returns how long before the locks expire the command should be warned.
     ///
     /// A relay cannot extend a client's lease beyond the end of its own, so locks may be valid for
-    /// far less time than the announced lease duration. The margin must be shorter than the time
-    /// that remains while renewals succeed.
+    /// far less time than the announced lease duration. The warning margin must be shorter than the
+    /// time normally left on the lease, or the warning would fire even while renewals succeed.
     fn margin(&self) -> Duration {
         (self.lease / 8).min(self.longest_validity / 4)
     }

@@ -19,7 +19,7 @@ impl Exit {
     pub(crate) const OK: Self = Self(0);
     /// The demo detected a violation.
     pub(crate) const VIOLATED: Self = Self(1);
-    /// The action was blocked, and was not completed or only partly completed.
+    /// The requested action was blocked, so it was done only partly or not at all.
     pub(crate) const NOT_DONE: Self = Self(1);
     /// The arguments are invalid.
     pub(crate) const USAGE: Self = Self(64);
@@ -37,7 +37,7 @@ impl Exit {
     pub(crate) const CONFIG: Self = Self(78);
     /// The lock was lost, or was about to be, while the command ran.
     pub(crate) const LOST: Self = Self(113);
-    /// The outcome is unknown.
+    /// The outcome is unknown: the change may or may not have been made.
     pub(crate) const UNKNOWN: Self = Self(114);
     /// The command was found but could not be executed.
     pub(crate) const NOT_EXECUTABLE: Self = Self(126);

@@ -34,8 +34,8 @@ pub(crate) async fn connect_as(endpoints: &[String], name: String) -> Result<Cli
 /// Connects with a timeout derived from how long `wanted` allows waiting for locks. If connecting
 /// is slow, prints a notice with the reason.
 ///
-/// A cluster that was reset admits no clients for a while, but is certain to admit them later. In
-/// that case, this function retries for as long as the command may wait.
+/// After its state is reset, a cluster refuses clients for a while, but is certain to admit them
+/// later. In that case, this function retries for as long as the command may wait for locks.
 pub(crate) async fn connect_for(
     endpoints: &[String],
     wanted: &ModeArgs,

@@ -1,7 +1,7 @@
 //! Detects servers that predate counters and six-mode locks.
 //!
-//! Such a server refuses an unknown resource type without giving a reason, exactly as it refuses a
-//! request that exceeds its limits. Only its status distinguishes the two cases.
+//! A server that predates a resource type refuses it without giving a reason, exactly as it refuses
+//! a request that exceeds its limits. Only the server's status report distinguishes the two cases.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use super::servers::Servers;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, escape_text};
 
-/// The name of a statistic in the server's status. Every release that supports counters and
-/// six-mode locks reports it.
+/// A statistic whose presence in a server's status shows that the server supports counters and
+/// six-mode locks.
 const MARKER: &str = "grants";
 
 /// Timeout for the status query, which delays the report of a refusal.
@@ -40,7 +40,8 @@ pub(crate) async fn explain(
     done
 }
 
-/// Returns the names of the old servers, or none if they cannot be queried.
+/// Returns the names of servers that predate counters and six-mode locks, or none if the query
+/// fails.
 async fn find(endpoints: &[String]) -> Vec<String> {
     let Ok(mut servers) = Servers::open(endpoints, Output::new(false).quiet()).await else {
         return Vec::new();

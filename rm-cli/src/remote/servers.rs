@@ -2,9 +2,9 @@
 //! starting from any one server.
 //!
 //! For a standalone server, only that server is queried. In a cluster every member is queried,
-//! because each member knows only the locks that it serves as their root. A relay knows only its
-//! own subtree, so the query goes to its creditor (the server that it borrows from), which queries
-//! the relay in turn.
+//! because each member knows only its own share of the locks. A relay knows only its own subtree,
+//! so the query goes to its creditor (the server that it borrows from), which queries the relay in
+//! turn.
 //!
 //! An unresponsive member is reported and the others are still queried, because a partial result is
 //! more useful than none during an incident.
@@ -37,7 +37,7 @@ const HOPS_MAX: usize = 8;
 #[cfg(feature = "http")]
 type Listed = (Vec<Summary>, bool);
 
-/// A warning that a server's current state limits what its responses mean.
+/// A warning that a server's responses may be misleading because of its current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Caveat {
     /// The server grants nothing, regardless of who holds the lock.
@@ -334,7 +334,7 @@ impl Servers {
         }
     }
 
-    /// Returns a warning, if there is one, about the root server of `name` or about a relay on the
+    /// Returns any warning about the state of the server that manages `name`, or of a relay on the
     /// path to that server.
     pub(crate) async fn caveat_of(
         &mut self,
@@ -381,11 +381,11 @@ impl Servers {
 }
 
 impl ServerConnection {
-    /// Returns the caveat for this server's current state, if any.
+    /// Returns a warning if this server's current state makes its responses misleading.
     async fn caveat(&mut self) -> Option<Caveat> {
         match self.asked.ask(Query::Members).await {
             Ok(Answer::Members(members)) => caveat(&members),
-            // Omit the caveat on errors, because the main query has already succeeded.
+            // Omit the warning if this query fails, because the main query has already succeeded.
             _ => None,
         }
     }
@@ -393,7 +393,7 @@ impl ServerConnection {
 
 fn caveat(members: &MembersView) -> Option<Caveat> {
     let name = escape_text(&members.node);
-    // A departing cluster member needs no caveat, because the other members take over its locks.
+    // A departing cluster member needs no warning, because the other members take over its locks.
     let is_leaving = members.standing == NodeState::Leaving && members.role != NodeRole::Member;
     if let Some(text) = suspension(members) {
         return Some(Caveat::Closed(text));
@@ -443,9 +443,9 @@ pub(crate) async fn find_suspension(addresses: &[String]) -> Result<Option<Strin
     Ok(members.ok().as_ref().and_then(suspension))
 }
 
-/// Finds the root server of `name` for each of `types`. `regs` holds the registration numbers of
-/// the connected servers. Returns the indexes in `regs` of the connected roots, and a message for
-/// each root that is not connected.
+/// Finds the root server (the member that manages the resource) of `name` for each of `types`.
+/// `regs` identifies the connected servers by registration number. Returns the indexes in `regs` of
+/// the connected roots, and a message for each root that is not connected.
 fn roots(
     view: Option<&View>,
     regs: &[u64],
@@ -488,8 +488,8 @@ async fn discover_cluster(operator: &mut Operator) -> Result<MembersView, Failur
     }
 }
 
-/// Returns the addresses to use for data that servers store and relays do not. If no endpoint was
-/// given and this machine has an agent, returns the addresses of the agent's upstream server.
+/// Returns the addresses of a server that can store objects, which a relay cannot. If no endpoint
+/// was given and this machine has an agent, these are the addresses of the agent's upstream server.
 pub(crate) async fn past_agent(endpoints: &[String]) -> Result<Vec<String>, Failure> {
     let mut known = addresses(endpoints)?;
     if endpoints.iter().all(String::is_empty) && agent::found().is_some() {

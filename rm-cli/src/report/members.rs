@@ -33,7 +33,7 @@ pub(crate) struct MembersLine {
     lease_ms: u64,
     /// The members in the server's view.
     members: Vec<MemberLine>,
-    /// The members whose recovery reports the server is still waiting for.
+    /// The members that have not yet sent this server the reports that it needs to finish recovery.
     missing: Vec<String>,
     /// How much longer the server's membership is known to be valid, in milliseconds. Null if it
     /// never expires.
@@ -41,8 +41,8 @@ pub(crate) struct MembersLine {
     /// The cluster coordinator, which stores the member list, and the state of the connection to
     /// it.
     coordinator: CoordinatorLine,
-    /// The remaining grace period in milliseconds, during which unreported credit may still be in
-    /// use.
+    /// The remaining grace period in milliseconds. Until it ends, earlier loans that have not been
+    /// reported to this server may still be in use.
     grace_ms: u64,
 }
 
@@ -147,9 +147,9 @@ fn describe_coordinator(coordinator: &CoordinatorView) -> String {
     text
 }
 
-/// Returns a member's state. The responding server is shown as leaving as soon as it reports that
-/// itself, because the view records the change only later, or never if the server is the only
-/// member.
+/// Returns a member's state. A server that reports that it is leaving is shown as `leaving` even if
+/// the view still lists it as `full`. The view records the change only later, or never if the
+/// server is the only member.
 fn state(view: &MembersView, member: &Member) -> &'static str {
     let is_itself = member.reg == view.reg;
     match member.state {

@@ -4,8 +4,8 @@
 //! * *cached*: acquires and releases a lock that this client has cached, which sends no message.
 //! * *hand-over*: acquires a lock that another client has cached, so the server must recall it.
 //!
-//! Each scenario gets a third of the time. Every run uses new lock names and returns all credit at
-//! the end.
+//! Each benchmark scenario gets a third of the total time. Every invocation uses new lock names and
+//! returns all credit at the end.
 
 use std::time::Duration;
 

@@ -37,7 +37,8 @@ pub(crate) struct SpaceLine {
     name: String,
     /// The exact name, as hexadecimal bytes.
     name_hex: String,
-    /// The number of locks in the lockspace that programs on this host hold or have orphaned.
+    /// The number of locks in the lockspace that programs on this host hold, or left held when they
+    /// exited.
     locks: u64,
 }
 

@@ -1,11 +1,12 @@
 //! `rmctl drain`: makes a server hand over its locks and stop.
 //!
-//! The command is sent to the server itself. The server refuses new requests, recalls its credit,
-//! and waits for holders until the given timeout. `rmctl` polls the server and exits when the
-//! server is gone. A standalone server is gone when it no longer responds. A cluster member must
-//! also have left the other members' view.
+//! The drain request is sent to the server that is to stop. That server refuses new requests,
+//! recalls its credit, and waits for holders until the given timeout. `rmctl` polls the server and
+//! exits when the server is gone. A standalone server is gone when it no longer responds. A cluster
+//! member must also have left the other members' view.
 //!
-//! Objects are not handed over, so the command first reports which objects will become unreachable.
+//! A draining server does not hand its stored objects over to another server, so the command first
+//! reports which objects will become unreachable.
 //!
 //! The JSON output is one [`DrainEvent`] per line. Its format is stable.
 
@@ -158,7 +159,8 @@ async fn unreachable_objects(endpoints: &[String], node: &str) -> Option<DrainEv
     let (objects, keys) = match status.map_err(|error| maintenance_failure(node, error)) {
         Ok(status) if status.objects == 0 => return None,
         Ok(status) => (Some(status.objects), status.keys),
-        // An older server reveals that it stores objects only by rejecting this query.
+        // An older server's status does not show whether it stores objects. If it does, it rejects
+        // this query with a protocol error.
         Err(failure) if keeps_objects.is_none() && failure.exit != Exit::PROTOCOL => return None,
         Err(_) => (None, Vec::new()),
     };

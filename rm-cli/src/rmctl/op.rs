@@ -1,4 +1,5 @@
-//! `rmctl op`: runs commands as operations and inspects their journals.
+//! `rmctl op`: runs commands as operations (named jobs that lock what they work on), and inspects
+//! the journals that record unfinished operations.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::io::output::{self, Output, duration, escape_text, plural, table};
 
 mod run;
 
-/// An entity that a running or abandoned operation has recorded in its journal.
+/// A journal entry, which records that a running or abandoned operation works on an entity (a named
+/// thing such as a volume).
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct OperationLine {
     /// The entity name in human-readable form.

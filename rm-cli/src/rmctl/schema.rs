@@ -1,9 +1,9 @@
 //! `rmctl schema`: prints the schema of the `--json` output. Its Markdown form is
 //! `docs/reference/json.md`.
 //!
-//! Both forms are generated from the structs that the commands serialize, so they cannot diverge
-//! from the code. One test compares the generated page with the file, and another validates each
-//! command's output against its schema.
+//! The JSON and Markdown schemas are generated from the structs that the commands serialize, so
+//! they cannot diverge from the code. One test compares the generated page with the committed file,
+//! and another validates each command's output against its schema.
 
 use std::fmt::Write as _;
 

@@ -35,7 +35,7 @@ pub(crate) enum ServeEvent {
     },
     /// More holds or loans blocked the shutdown than were listed.
     MoreInTheWay {
-        /// The number that were not listed.
+        /// The number of blocking holds and loans that were not listed.
         count: u64,
     },
     /// The server is running standalone, possibly as the creditor of relays.

@@ -42,8 +42,8 @@ impl LivenessCheck {
     /// runs to completion.
     pub(crate) async fn beats(&self) -> bool {
         let look = async {
-            // Relaxed is enough: the result of a check that starts later is read under the mutex,
-            // or is not used.
+            // Relaxed is enough. This value only decides whether a later check can answer this
+            // call, and that check's result is read under the mutex.
             let asked = self.begun.load(Ordering::Relaxed);
             let mut turn = Arc::clone(&self.turn).lock_owned().await;
             if *turn > asked {

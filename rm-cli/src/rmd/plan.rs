@@ -33,7 +33,7 @@ const LOG_TARGET: &str = "rm_net::cli::serve::plan";
 /// The startup plan, derived from a consistent set of settings.
 pub(super) struct ServePlan {
     /// The data directory. A standalone server stores its epoch there. A cluster member stores
-    /// state that lets it skip a wait after a crash.
+    /// state that shortens its recovery after a crash.
     pub(super) data_dir: Option<PathBuf>,
     pub(super) coordinator: Coordinator,
     /// The transport for outgoing and incoming connections.
@@ -87,7 +87,8 @@ impl ServePlan {
         let data_dir = match (&coordinator, &*args.creditor) {
             (Coordinator::Standalone, []) => Some(data_dir(args.data_dir.clone(), variable)?),
             (Coordinator::Standalone, _) => None,
-            // For a member, the data directory only avoids a wait after a crash, so it is optional.
+            // A cluster member uses the data directory only to recover sooner after a crash, so the
+            // directory is optional.
             #[cfg(feature = "etcd")]
             (Coordinator::Etcd(_), _) => {
                 let given = args.data_dir.is_some() || env::var_os("STATE_DIRECTORY").is_some();
@@ -133,7 +134,8 @@ impl ServePlan {
             tracing::warn!(target: LOG_TARGET, "{warning}");
         }
         for warning in &self.rule_warnings {
-            // A rule that protects nothing is reported regardless of the log filter.
+            // Warnings about access rules that match nothing go to the audit log, which cannot be
+            // filtered out.
             tracing::warn!(target: "rm::audit", "{warning}");
         }
         #[cfg(all(feature = "etcd", feature = "tls"))]

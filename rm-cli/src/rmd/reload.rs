@@ -82,7 +82,8 @@ impl Reload<'_> {
             );
         } else {
             let node = self.node.clone();
-            // This visits every resource, so run it on another thread to keep handling signals.
+            // Applying the rules checks every resource, so do it on another thread to keep handling
+            // signals.
             let enforced = tokio::task::spawn_blocking(move || node.set_rules(plan.rules)).await;
             enforced.map_err(|error| Failure::new(Exit::SYSTEM, error.to_string()))?;
         }

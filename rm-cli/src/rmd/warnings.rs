@@ -1,8 +1,8 @@
 //! Warnings about settings that are valid, but have no effect or probably do not do what was
 //! intended.
 //!
-//! These are not errors, because a server with such settings works, and one file may be shared by
-//! servers with different roles.
+//! Ineffective settings are not errors, because the server still works, and one file may be shared
+//! by servers with different roles.
 
 use std::env;
 use std::path::Path;

@@ -107,7 +107,7 @@ fn stopping_server_reports_only_held_locks_as_busy() {
 fn wait_after_server_crash_is_explained_on_stderr() {
     let mut daemon = Daemon::start_with_lease("60s");
     let mut holder = daemon.hold(&["x"], "read line");
-    // Kill the holder, so that no client can report that the lock is free.
+    // Kill the holder, so that no client can tell the restarted server that the lock is free.
     holder.child.kill().expect("killed");
     daemon.kill_and_start_again("60s");
     let waiting = Running::start(daemon.rmctl(&["lock", "x", "--", "true"]));

@@ -1,6 +1,6 @@
-//! Multi-process tests of the six classic scenarios, a barrier and a restart. Each reader and
-//! writer is a separate `rmctl hold` process. The server runs in the test process, so that the
-//! tests can inspect its ledger.
+//! Multi-process tests of six basic reader and writer scenarios, writer starvation and a server
+//! restart. Each reader and writer is a separate `rmctl hold` process. The server runs in the test
+//! process, so that the tests can inspect its ledger (its record of credit).
 //!
 //! The tests observe the server's ledger and the output of `rmctl`, and never rely on elapsed time.
 //! `rm-tests` runs the same scenarios and counts every message (`docs/internals/conformance.md`
@@ -175,8 +175,8 @@ fn owned(labels: &[&str]) -> Vec<String> {
     labels.iter().copied().map(String::from).collect()
 }
 
-/// Returns how much of `free` a reader gets or keeps when there are other readers. This is one
-/// share plus a sixteenth of the rest.
+/// Returns how much of the credit `free` a reader gets or keeps when there are other readers. This
+/// is the credit for one read lock, plus a sixteenth of the rest.
 fn share_and_slice(free: RwCredit) -> RwCredit {
     let slice = free.less(&READ).slice(16);
     READ.join(&slice).expect("part of the free credit")
@@ -276,8 +276,8 @@ fn write_when_another_process_writes() {
     server.end();
 }
 
-/// The first reader uses only one of the shares that it has borrowed, so shares are available. The
-/// late reader must still wait, because the writer asked first.
+/// The first reader uses only part of the credit that it has borrowed, so there is enough for
+/// another reader. The late reader must still wait, because the writer asked first.
 #[test]
 fn reader_waits_behind_waiting_writer_of_another_process() {
     let server = Server::start();

@@ -182,7 +182,8 @@ fn why_reports_paused_holder_as_unresponsive_not_unreachable() {
         count(&told["waits"]) == 1
     });
     assert_eq!(told["holders"][0]["kind"], "silent", "{told}");
-    // The holder may only be busy and could still renew its lease.
+    // The unresponsive holder is still connected and could renew its lease, so no expiry is
+    // reported.
     assert!(told["holders"][0]["lease_left_ms"].is_null(), "{told}");
     let text = ok(&daemon.run(&["why", "x"]));
     assert!(text.contains("is busy, stopped or cut off"), "{text}");

@@ -2,12 +2,14 @@
 //! individually and together. Money must be conserved, and each transfer must be applied once or
 //! not at all, matching the outcome that its client received.
 //!
-//! Each transfer also writes a marker on the servers of its two accounts, and a ledger entry. Only
-//! the client that makes the transfer writes these objects, and it does so unconditionally. A
-//! duplicated or late transfer therefore shows up in the markers, and a lost one in the ledger.
+//! Each transfer also writes a marker object on the servers of its two accounts, and adds an entry
+//! to a stored list of transfers. Only the client that makes the transfer writes these objects, and
+//! it does so unconditionally. A duplicated or late transfer therefore shows up in the markers, and
+//! a lost one in the list.
 //!
-//! Each transfer adds its amount to a per-client counter. Meanwhile one record moves between two
-//! servers by deletion and creation, and every snapshot must find it exactly once.
+//! Each transfer adds its amount to a per-client counter. Meanwhile a separate task moves one
+//! object between two servers by deleting and recreating it, and every snapshot must find that
+//! object exactly once.
 //!
 //! A failure prints `RM_SEED=n`, which reproduces the same choice of transfers and kills.
 //! `RM_LONG=n` runs each test for `n` minutes instead of 15 seconds.
@@ -258,7 +260,7 @@ impl Mover {
         }
     }
 
-    /// Compares the stored ledger with the outcomes that this client received.
+    /// Compares the stored list of transfers with the outcomes that this client received.
     async fn check(&self) {
         let Transfers { done, refused, .. } = &self.history;
         let turnover = self
@@ -321,7 +323,8 @@ async fn audit(client: Client, nodes: usize, is_over: Arc<AtomicBool>) -> usize 
     looks
 }
 
-/// Moves the one `owner` record to the other server, and checks that a snapshot finds it once.
+/// Repeatedly moves the `owner` object between two servers, and checks that each snapshot finds it
+/// on exactly one.
 async fn move_record(client: Client, is_over: Arc<AtomicBool>) {
     let places = [object(0, "owner"), object(1, "owner")];
     while !is_over.load(Ordering::Relaxed) {

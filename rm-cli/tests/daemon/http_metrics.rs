@@ -47,7 +47,7 @@ fn crashed_holder_counts_as_lost_lease_but_clean_release_does_not() {
     until(&page, "rmd_leases_lost_total", 0.0);
     holder.child.kill().expect("killed");
     until(&page, "rmd_leases_lost_total", 1.0);
-    // Both sessions have ended.
+    // The sessions of both clients have ended.
     until(&page, "rmd_sessions", 0.0);
     until(&page, "rmd_leases_lost_total", 1.0);
 }
@@ -58,7 +58,7 @@ fn a_forced_release_and_the_wait_that_it_ends_are_counted() {
     let _holder = daemon.hold(&["a"], "exec sleep 600");
     let mut waiter = Running::start(daemon.rmctl(&["lock", "a", "--", "true"]));
     until(&page, "rm_lock_waiting{type=\"rw-lock\"}", 1.0);
-    // The second request has not been granted yet.
+    // Only the holder's wait is counted, because the waiter has not been granted the lock yet.
     until(&page, "rmd_wait_seconds_count", 1.0);
     until(&page, "rmd_wait_seconds_sum", 0.0);
     let release = ["release", "--force", "--reason", "a test", "a"];

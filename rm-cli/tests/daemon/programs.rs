@@ -212,8 +212,8 @@ fn requests_wait_for_the_replacement_of_a_stopping_server() {
     let mut holder = daemon.hold(&["x"], "read line");
     daemon.signal(Signal::TERM);
     until_it_grants_nothing(&daemon);
-    // The command waits for its full timeout and then queries the reason. A rejected request would
-    // not do so.
+    // The request is queued, not rejected: the command waits for its full timeout and then asks the
+    // server why.
     let late = daemon.run(&["lock", "-w", "0.2", "y", "--", "true"]);
     assert_eq!(code(&late), Some(75), "{}", stderr(&late));
     assert!(stderr(&late).contains("its replacement will grant them"));

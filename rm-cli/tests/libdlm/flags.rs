@@ -67,7 +67,8 @@ fn lkf_noorder_and_lkf_headque_pass_a_request_that_has_waited_long_at_another_ho
     eventually("the writer blocks new readers", || {
         reader.lock(1, WAIT | NOQUEUE, Mode::Pr) == "busy"
     });
-    // The writer must have waited longer than the default priority limit, which is one second.
+    // `LKF_HEADQUE` must overtake even a writer that has waited for over a second, which is the
+    // default limit for overtaking.
     std::thread::sleep(Duration::from_millis(1200));
     assert_eq!(reader.lock(2, WAIT | HEADQUE, Mode::Pr), "granted");
     assert_eq!(reader.lock(3, HEADQUE, Mode::Ex), "pending");

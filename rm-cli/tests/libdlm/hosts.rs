@@ -79,7 +79,8 @@ fn a_join_waits_for_an_agent_that_is_still_connecting() {
 async fn a_join_waits_for_the_next_check_of_an_agent_that_polls() {
     let server = Daemon::start();
     let host = host(&server);
-    // An agent of an earlier version holds this lock without a label, and polls once per second.
+    // Imitate an older agent, which holds this lock without a label and checks for new hosts once
+    // per second.
     let client = Client::connect(&server.address).await.expect("connected");
     let census = client.dlm_lock("default/hosts");
     let _member = census.lock(Mode::Cr).await.expect("free");

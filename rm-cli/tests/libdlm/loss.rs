@@ -66,7 +66,8 @@ fn a_program_gets_sigterm_in_each_outage() {
     let mut program = Program::holding(&host, 0);
     program.ok("report-sigterm");
     for outage in 1..=2 {
-        // A new lock needs an answer from the server.
+        // Taking a new lock needs an answer from the server, which shows that the server is
+        // reachable.
         let lock = format!("dlm_ls_lock {outage} {WAIT:x} 5 lock{outage}");
         assert_eq!(program.ask(&lock), "granted");
         server.signal(Signal::STOP);
@@ -133,7 +134,7 @@ fn a_lockspace_whose_lock_is_revoked_keeps_no_orphan() {
     let host = host(&server);
     let mut holder = Program::holding(&host, PERSISTENT);
     assert_eq!(holder.lock(1, WAIT | PERSISTENT, Mode::Nl), "granted");
-    // This conversion waits for the first lock.
+    // This conversion to EX is blocked by the program's own first lock.
     assert_eq!(holder.lock(1, CONVERT | PERSISTENT, Mode::Ex), "pending");
     revoke(&server, "default/");
     assert_killed(holder);
@@ -232,8 +233,8 @@ fn an_agent_refuses_locks_to_a_program_that_it_has_no_way_to_kill() {
     };
     let mut program = Program::join(&host);
     program.ok("change-user");
-    // Without a free file descriptor, the library cannot create the kill switch that lets the agent
-    // kill the program.
+    // Without a free file descriptor, the library cannot create the socket through which the agent
+    // can kill the program.
     program.ok("no-more-files");
     let refused = program.lock(0, 0, Mode::Ex);
     assert!(refused.starts_with("error"), "{refused}");

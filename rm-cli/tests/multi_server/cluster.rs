@@ -139,7 +139,8 @@ fn operator_queries_work_throughout_a_coordinator_outage() {
         return;
     };
     cluster.etcd.kill();
-    // After one lease period, the sessions between the members have also ended.
+    // Keep querying for over one lease period, by which time the sessions between members have
+    // ended too.
     let start = Instant::now();
     while start.elapsed() < Duration::from_secs(9) {
         let status = cluster.servers[0].run(&["status"]);
@@ -201,8 +202,8 @@ fn lock_and_why_report_suspended_servers_during_coordinator_outage() {
     };
     cluster.etcd.kill();
     let start = Instant::now();
-    // Each server grants locks until its own membership expires, and any server may be the lock's
-    // root.
+    // Each server grants locks until its own membership expires, and any of them may manage the
+    // lock.
     for server in &cluster.servers {
         while objects(&server.run(&["--json", "members"]))[0]["standing"] != "suspended" {
             assert!(start.elapsed() < TIMEOUT, "the server was never suspended");
@@ -223,7 +224,7 @@ fn ls_columns_align_across_servers() {
     let Some(cluster) = Cluster::start() else {
         return;
     };
-    // Use enough locks that each server is the root of some.
+    // Use enough locks that each server manages some of them.
     let names: Vec<String> = (0..24).map(|number| format!("x{number}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let _holder = cluster.servers[0].hold(&names, "read line");
@@ -241,7 +242,7 @@ fn ls_is_sorted_by_name_over_all_servers() {
     let Some(cluster) = Cluster::start() else {
         return;
     };
-    // Use enough locks that each server is the root of some.
+    // Use enough locks that each server manages some of them.
     let names: Vec<String> = (10..34).map(|number| format!("x{number}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let _holder = cluster.servers[0].hold(&names, "read line");
@@ -278,7 +279,7 @@ fn queries_about_a_lock_reach_its_root_from_any_server() {
     let Some(cluster) = Cluster::start() else {
         return;
     };
-    // Use enough locks that each member is the root of some.
+    // Use enough locks that each member manages some of them.
     let names: Vec<_> = (0..6).map(|index| format!("lock/{index}")).collect();
     let locks: Vec<_> = names.iter().map(String::as_str).collect();
     let mut flags = vec!["--label", "nightly"];
@@ -304,7 +305,7 @@ fn drained_server_leaves_and_held_locks_survive() {
         return;
     };
     let leaving = cluster.servers.remove(0);
-    // Use enough locks that the leaving server is the root of some.
+    // Use enough locks that the leaving server manages some of them.
     let names: Vec<_> = (0..8).map(|index| format!("lock/{index}")).collect();
     let locks: Vec<_> = names.iter().map(String::as_str).collect();
     let mut holder = cluster.servers[0].hold(&locks, "read line");
@@ -357,7 +358,8 @@ fn locks_of_dead_member_are_not_reported_free_before_takeover() {
     assert_eq!(code(&free), Some(0), "{}", stderr(&free));
 }
 
-/// The lease for tests that distinguish waiting for claims from waiting for the lease to expire.
+/// A lease long enough to show whether a takeover waits only for the clients' claims or for the
+/// lease to expire.
 const LONG_LEASE: Duration = Duration::from_secs(24);
 
 impl Cluster {
@@ -365,8 +367,8 @@ impl Cluster {
     /// ended.
     fn start_for_successors() -> Option<Self> {
         let cluster = Self::start_with_lease(&format!("{}s", LONG_LEASE.as_secs()))?;
-        // New members may have to wait for their predecessors' leases to expire. Until then they
-        // cannot list all borrowers.
+        // New members may have to wait for leases granted by earlier members to expire. Until then,
+        // they do not know all debtors.
         let first: Vec<_> = (0..24).map(|number| format!("first/{number}")).collect();
         let args: Vec<_> = ["lock"]
             .into_iter()
@@ -377,7 +379,7 @@ impl Cluster {
         Some(cluster)
     }
 
-    /// Holds six locks, so that each member is the root of at least one.
+    /// Holds six locks, so that each member manages at least one.
     fn hold_six(&self, from: usize, script: &str) -> Running {
         let names: Vec<_> = (from..from + 6)
             .map(|number| format!("lock/{number}"))
@@ -395,7 +397,7 @@ impl Cluster {
     }
 
     /// Asserts that unused locks are granted well before the killed member's lease expires, even if
-    /// that member was their root.
+    /// that member managed them.
     fn assert_new_locks_wait_for_no_lease(&self, killed: Instant) {
         for name in (12..24).map(|number| format!("lock/{number}")) {
             let output = self.servers[0].run(&["lock", "-w", "60", &name, "--", "true"]);
@@ -415,7 +417,8 @@ fn takeover_does_not_wait_for_lease_of_a_watching_operator() {
     };
     let watcher = Running::start(cluster.servers[2].rmctl(&["watch", "x"]));
     assert!(watcher.lines.next().is_some());
-    // Before this client gets a loan, another member has learned about all earlier clients.
+    // A loan to this client implies that another member has learned about all earlier clients,
+    // including the watcher.
     let _holder = cluster.hold_six(0, "read line");
     let killed = cluster.kill_last();
     cluster.assert_new_locks_wait_for_no_lease(killed);

@@ -52,7 +52,7 @@ fn each_member_shows_cluster_wide_locks_and_waits_and_names_unresponsive_members
             count == 2 && status["ready"] == true
         });
     }
-    // Use enough locks that each member is the root of some.
+    // Use enough locks that each member manages some of them.
     let wanted: Vec<String> = (0..16).map(|number| format!("x{number:02}")).collect();
     let all: Vec<&str> = wanted.iter().map(String::as_str).collect();
     let _holder = first.hold(&all, "exec sleep 600");

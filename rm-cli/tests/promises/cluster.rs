@@ -89,7 +89,7 @@ impl ProcessCluster {
         self.members.push(start_member(name, &self.etcd.endpoint()));
     }
 
-    /// Returns the names of `count` locks whose root is `c`.
+    /// Returns the names of `count` locks that member `c` manages.
     fn locks_of_c(&self, count: usize) -> Vec<String> {
         let view = self.holder.domain().view().expect("the client has a view");
         let is_at_c = |name: &String| {
@@ -113,8 +113,8 @@ impl ProcessCluster {
         guards.collect()
     }
 
-    /// Asserts that locks whose root is `c` stay held during and after `fault`. A competing client
-    /// must get them only after they are released, and with larger fencing tokens.
+    /// Asserts that locks managed by member `c` stay held during and after `fault`. A competing
+    /// client must get them only after they are released, and with larger fencing tokens.
     fn assert_locks_survive(mut self, fault: impl FnOnce(&mut Self)) {
         let names = self.locks_of_c(20);
         let guards = self.write_all(&self.holder, &names);
@@ -193,7 +193,7 @@ fn a_client_that_pauses_while_its_root_dies_blocks_others_for_a_bounded_time_and
     let start = Instant::now();
     let guards = cluster.write_all(&cluster.rival, &names);
     let (waited, membership) = (start.elapsed(), LEASE * 4 / 15);
-    // Installing the new view, which excludes the dead root, can take another second.
+    // Installing the new view, which excludes the killed member, can take another second.
     let bound = (membership + LEASE).mul_f64(1.02) + Duration::from_secs(1) + SLACK;
     assert!((LEASE / 2..bound).contains(&waited), "{waited:?}");
     paused.signal(Signal::CONT);

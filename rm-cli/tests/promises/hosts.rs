@@ -75,7 +75,7 @@ fn the_on_lost_command_runs_before_another_host_gets_an_orphaned_lock() {
     let cut_off = agent_via(&mut server, &proxy.endpoint, "4s", &flags);
     let other = Agent::with(&server, "4s", &["--dlm"]);
     let program = Library::NoThreads.compile(directory.path());
-    // The program takes the lock of this name with `LKF_PERSISTENT`.
+    // Given the name `kept`, the program takes the lock with `LKF_PERSISTENT`.
     let holder = Running::start(run_at(&cut_off, &program, &["hold", "kept"]));
     assert_eq!(holder.lines.next().as_deref(), Some("held"));
     drop(holder);

@@ -13,7 +13,7 @@ use crate::{SLACK, hold, joined, spawn_write, write};
 
 const LEASE: Duration = Duration::from_secs(3);
 
-/// The fixed margin that both sides add to the margin for clock drift.
+/// The fixed safety margin that client and server each add to their allowance for clock drift.
 const MARGIN: Duration = Duration::from_millis(20);
 
 #[tokio::test]

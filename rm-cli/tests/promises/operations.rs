@@ -58,7 +58,7 @@ fn request(client: &Client) -> OperationRequest {
     request.journal("n1").wait(TIMEOUT)
 }
 
-/// Returns the unfinished operation that blocks `v0`, if there is one.
+/// Returns the unfinished operation that prevents a new operation on `v0`, if there is one.
 async fn blocker(client: &Client) -> Option<OperationId> {
     match request(client).await {
         Err(BeginError::LeftBehind { id, .. }) => Some(id),
@@ -74,7 +74,7 @@ async fn blocker(client: &Client) -> Option<OperationId> {
     }
 }
 
-/// A participant that runs a closure before the first write to the journal commits.
+/// A transaction hook that runs a closure before the first write to the operation journal commits.
 struct OnFirstWrite(Mutex<Option<Box<dyn FnOnce() + Send>>>);
 
 impl Participant for OnFirstWrite {
@@ -104,8 +104,8 @@ async fn hooked_server(hook: impl FnOnce() + Send + 'static) -> (Node, String, T
     (node, address, dir)
 }
 
-/// Polls `begin` until it has been woken `wakeups` times, and then drops it. If it completes
-/// earlier, retracts the operation and returns `false`.
+/// Polls `request.begin()` until it has been woken `wakeups` times, and then drops the future. If
+/// it completes earlier, rolls the operation back and returns `false`.
 async fn drop_begin_after(request: OperationRequest, wakeups: usize) -> bool {
     let (mut begin, mut polls) = (Box::pin(request.begin()), 0);
     let completed = poll_fn(|cx| {

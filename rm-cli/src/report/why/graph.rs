@@ -1,9 +1,9 @@
 //! The wait-for graph of one resource, built from a server's view of that resource.
 //!
 //! A request has an edge to each older request that it is queued behind, and to each holder that
-//! was asked to release the resource for that request. Both kinds of edge come from the ledgers
-//! that decide which requests are granted, at the servers and at the holders' own nodes. If a node
-//! runs an older version and does not report an edge, the edge is omitted, never guessed.
+//! was asked to release the resource for that request. The edges are read from the same state that
+//! decides which requests are granted, at the servers and at the holders' own nodes. If a node runs
+//! an older version and does not report an edge, the edge is omitted, never guessed.
 
 use std::time::Duration;
 
@@ -245,8 +245,8 @@ fn is_below(entry: &Entry, debtor: &str) -> bool {
 }
 
 /// Returns `true` if other entries show how the debtor in `cache` uses its credit. Returns `false`
-/// if that credit was recalled but the recall has not yet reached any caching node below the
-/// debtor. In that case, the debtor itself is the blocker.
+/// if that credit was recalled, but the recall has not yet reached any of the debtor's own debtors
+/// that cache it. In that case, the debtor itself is the blocker.
 fn is_detailed(view: &ResourceView, cache: &Entry) -> bool {
     let tells = |kind| of_kind(view, kind).any(|entry| is_below(entry, &cache.node));
     let is_blocking = |entry: &Entry| !entry.wanted_by.is_empty() || entry.lease_left.is_some();

@@ -121,11 +121,11 @@ struct WaitLine {
 
 #[derive(JsonSchema, Serialize)]
 struct PathLine {
-    /// Whether the path is a confirmed deadlock: the last link waits for the first, and matching
-    /// nodes and labels identify each link as a single task.
+    /// Whether the path is a confirmed deadlock. The last holder in `links` waits for the first,
+    /// and each hold and the request that follows it have the same node and label.
     deadlock: bool,
-    /// Whether the path is a possible deadlock: the last link may wait for the first, but the
-    /// labels do not confirm it.
+    /// Whether the path is a possible deadlock. The last holder in `links` may be waiting for the
+    /// first, but the request labels do not confirm it.
     perhaps: bool,
     /// For a cycle of lock transactions, the index in `links` of the youngest transaction, whose
     /// request is denied automatically. Null if the path is not a cycle or a request has no

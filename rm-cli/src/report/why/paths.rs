@@ -1,10 +1,11 @@
 //! Search for wait-for paths across resources. A path starts at a holder that is itself waiting,
 //! and ends at the final blocker or in a cycle.
 //!
-//! A hold is matched with a request for another resource by node or by label. Labels are needed
-//! because one task may use two nodes, as with nested `rmctl lock` commands. One node may also run
-//! unrelated tasks, which a server cannot distinguish. A cycle is therefore confirmed only if the
-//! node and a non-empty label match at every step.
+//! To find what a holder is waiting for, the search looks for requests for other resources that
+//! have the holder's node or label. Labels are needed because one task may use two nodes, as with
+//! nested `rmctl lock` commands. One node may also run unrelated tasks, which a server cannot
+//! distinguish. A cycle is therefore confirmed only if the node and a non-empty label match for
+//! every holder on it.
 //!
 //! **Limits.** The search queries at most [`NAMES_MAX`] resources, to a depth of [`DEPTH_MAX`], in
 //! at most [`STEPS_MAX`] steps. It reports at most [`PATHS_MAX`] paths.
@@ -22,7 +23,8 @@ use crate::remote::servers::Servers;
 const NAMES_MAX: usize = 16;
 /// Maximum number of holders on one path.
 const DEPTH_MAX: usize = 8;
-/// Maximum number of holder visits. A holder counts once for each path that reaches it.
+/// Maximum number of holders that the search examines. A holder counts once per path that reaches
+/// it.
 const STEPS_MAX: usize = 4_096;
 /// Maximum number of paths to report.
 const PATHS_MAX: usize = 8;
@@ -81,12 +83,13 @@ const fn may_wait(holder: &GraphHolder) -> bool {
 #[derive(Clone, Debug)]
 pub(crate) struct Path {
     pub(crate) links: Vec<WaitingHolder>,
-    /// The node and label of the last holder, if it matches the first waiter and so closes a cycle.
+    /// The node and label of the holder at the end of the path, if that holder may have made the
+    /// path's first request. The path is then a cycle.
     pub(crate) closing: Option<(String, String)>,
 }
 
 impl Path {
-    /// Returns `true` if the last link waits for a holder that may be the first link.
+    /// Returns `true` if the last holder on the path waits for a holder that may be the first one.
     pub(crate) const fn is_cycle(&self) -> bool {
         self.closing.is_some()
     }
@@ -101,8 +104,8 @@ impl Path {
         born.iter().position(|one| one == latest)
     }
 
-    /// Returns `true` if the path is a cycle, and node and label identify each step as a single
-    /// task.
+    /// Returns `true` if the path is a cycle, and each holder on it has the same node and non-empty
+    /// label as the request that it is assumed to have made.
     pub(crate) fn is_deadlock(&self) -> bool {
         let Some(((node, label), first)) = self.closing.as_ref().zip(self.links.first()) else {
             return false;

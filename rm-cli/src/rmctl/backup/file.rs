@@ -28,7 +28,7 @@ pub(super) struct BackupManifest {
 pub(super) struct BackedUpServer {
     #[prost(string, tag = "1")]
     pub(super) name: String,
-    /// The identity of the server's database.
+    /// The unique ID of the server's object database.
     #[prost(bytes = "bytes", tag = "2")]
     pub(super) home: Bytes,
 }

@@ -3,7 +3,7 @@
 //! The command asks all servers to pause their commits, and resumes them only after all have
 //! paused. Each server confirms that it was still paused when it was resumed. This proves that the
 //! pauses overlapped, so the snapshots opened during the pauses are consistent. If the pauses did
-//! not overlap, the backup starts over. Chunks are written to a temporary file, which is renamed
+//! not overlap, the backup starts over. The data is written to a temporary file, which is renamed
 //! once it is complete and synced.
 
 use std::fs::File;

@@ -42,9 +42,11 @@ pub(crate) struct RestoreLine {
     other_servers: Vec<String>,
     /// The directory to which the previous database was moved. Null if there was none.
     replaced: Option<String>,
-    /// The number of objects that differed in the previous database. Null if unknown.
+    /// The number of objects that differ between the replaced database and the backup. Null if
+    /// unknown.
     lost_changes: Option<u64>,
-    /// The human-readable names of up to 100 of the objects that differed.
+    /// The human-readable names of up to 100 objects that differ between the replaced database and
+    /// the backup.
     lost_objects: Vec<String>,
 }
 

@@ -22,7 +22,7 @@ use crate::remote::connect::connect_as;
 /// Number of tasks of each kind per client.
 const AUDITORS: usize = 3;
 const CREATORS: usize = 3;
-/// Number of times the private lock is acquired between pauses.
+/// Number of times that a client acquires its own uncontended lock between pauses.
 const PRIVATE_BURST: u32 = 100;
 /// Interval at which a client reports its counters.
 const REPORT_EVERY: Duration = Duration::from_millis(250);

@@ -168,7 +168,7 @@ async fn follow(
     timeout(limit, work).await.unwrap_or_else(|_| Err(stuck()))
 }
 
-/// Totals from the server's ledgers after all clients have disconnected.
+/// Totals from the server's credit accounts after all clients have disconnected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Ledgers {
     loans: u64,

@@ -16,7 +16,7 @@ pub(super) struct DemoCounts {
     pub(super) reads: u64,
     /// Operations completed under write locks.
     pub(super) writes: u64,
-    /// The write operations that transferred money in the ledger.
+    /// The number of write operations that transferred money between the demo's accounts.
     pub(super) transfers: u64,
     /// The number of times a file was found in an inconsistent state.
     pub(super) violations: u64,

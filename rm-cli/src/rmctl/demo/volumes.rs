@@ -1,7 +1,7 @@
 //! The demo's volumes. A snapshot takes a read lock on its source volume, and deletion takes the
 //! write lock.
 //!
-//! This models a volume service, in which many snapshots may copy a volume concurrently, and
+//! The demo models a volume service, in which many snapshots may copy a volume concurrently, and
 //! deletion must wait until the last copy has finished. Here a volume is a file with a checksum.
 //! Deletion truncates, removes and recreates the file, with pauses in between. A snapshot must see
 //! the same valid file before and after copying.

@@ -29,7 +29,7 @@ use crate::io::output::{self, Output};
 #[derive(Debug)]
 pub(crate) struct Taken {
     guards: Guards,
-    /// Provides the reason for a forced release. `None` for file locks and operations.
+    /// Used to look up why a lock was forcibly released. `None` for file locks and `rmctl op run`.
     domain: Option<Domain>,
     /// The addresses of the lock service.
     issuer: Vec<String>,
@@ -43,11 +43,12 @@ enum Guards {
     Operation(Box<Working>),
 }
 
-/// A running operation, with the details that are exported to its command.
+/// An operation that `rmctl op run` has started, with the details that its command receives in
+/// environment variables.
 #[derive(Debug)]
 pub(crate) struct Working {
     pub(crate) operation: Operation,
-    /// The name and fencing token of each entity that the operation has locked.
+    /// The name and fencing token of each lock that the operation holds.
     pub(crate) tokens: Vec<(Vec<u8>, u64)>,
     /// The object server that stores the operation's journal.
     pub(crate) journal: Option<String>,
@@ -104,7 +105,7 @@ pub(crate) async fn take(
             let key = ResourceKey::new(&name).ok();
             let mut cause = None;
             if let AcquireError::Busy { holders } | AcquireError::Timeout { holders, .. } = &mut why
-                // The server may know only the holder's node, so query for details.
+                // The error may name only the holder's node, so query the server for details.
                 && !holders.iter().any(|one| one.kind == BlockerKind::Holder && !one.mode.is_empty())
                 && let Some(key) = key
             {
@@ -225,7 +226,7 @@ impl Taken {
         }
     }
 
-    /// Returns the operation, if the locks belong to one.
+    /// Returns the operation that holds the locks, if they were taken by `rmctl op run`.
     pub(crate) fn operation(&self) -> Option<&Working> {
         match &self.guards {
             Guards::Operation(working) => Some(working),
@@ -233,7 +234,8 @@ impl Taken {
         }
     }
 
-    /// Returns the operation, if any, so that the caller can finish it.
+    /// Returns the `rmctl op run` operation that holds the locks, if any, so that the caller can
+    /// finish it.
     pub(crate) fn into_operation(self) -> Option<Operation> {
         match self.guards {
             Guards::Operation(working) => Some(working.operation),

@@ -71,7 +71,7 @@ pub(crate) async fn supervise(
                 (*has_started, is_reported) = (started, true);
                 guard.started = Instant::now();
             }
-            // The check in the next iteration handles the loss.
+            // The lease check in the next iteration handles the lost lock.
             _ = taken.lost(), if !guard.watch.is_over() => {}
             signal = signals.next() => match signal {
                 Signal::CONT => is_resumed = true,

@@ -124,7 +124,7 @@ pub(crate) fn export(taken: &Taken, command: &mut Command) {
     if taken.mode().eq_ignore_ascii_case(NULL_MODE) {
         return;
     }
-    // A plain lock inside an operation leaves the operation's variables in place.
+    // An `rmctl lock` nested in `rmctl op run` keeps the variables that `op run` has set.
     let operation = taken.operation().map(|working| {
         let id = working.operation.id().to_string();
         command.env("RM_OP", &id).env_remove("RM_JOURNAL");
@@ -200,7 +200,8 @@ pub(crate) fn innermost_locks() -> Result<NamedTokens, Failure> {
         )
     })?;
     let names = names.as_bytes();
-    // A name that contains a newline is always locked on its own, and also appears in `RM_HOLDS`.
+    // Names are separated by newlines, so a name that contains one is always the only lock of its
+    // call. Recognize such a name by finding it in `RM_HOLDS`.
     if let [token] = tokens[..] {
         let mut held = CallHolds::inherited()?
             .into_iter()

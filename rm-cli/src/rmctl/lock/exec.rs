@@ -8,11 +8,12 @@
 //! exits.
 //!
 //! The parent-death signal is cleared by a change of user (`runuser`, `setpriv`, a set-user-ID
-//! command), and the command's children do not inherit it. The [watchdog](super::watchdog) covers
-//! both cases. It receives the command's process group once the command has been spawned.
+//! command), and the command's children do not inherit it. A separate [watchdog](super::watchdog)
+//! process covers both cases by killing the command's process group, whose ID it receives once the
+//! command has been spawned.
 //!
-//! The intermediate process also reports whether `exec` succeeded, over a close-on-exec pipe. The
-//! exit code is not enough, because the command itself may exit with 126 or 127.
+//! The copy of `rmctl` that calls `exec` reports over a close-on-exec pipe whether the call
+//! succeeded. The exit code is not enough, because the command itself may exit with 126 or 127.
 //!
 //! On Linux, the parent-death signal is tied to the *thread* that spawned the process. `rmctl`
 //! spawns it from the main thread, which lives as long as `rmctl` itself.
@@ -34,8 +35,9 @@ use tokio::net::unix::pipe;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, readable};
 
-/// The first argument of the intermediate process. It is followed by `text` or `json`, the expected
-/// parent PID, the descriptor of the report pipe, and the command.
+/// The first argument of the copy of `rmctl` that executes the command. It is followed by `text` or
+/// `json`, the expected parent PID, the descriptor of the pipe that reports the result of `exec`,
+/// and the command.
 pub(crate) const EXEC: &str = "__exec";
 
 /// Written to the report pipe just before `exec`.
@@ -50,7 +52,7 @@ const HAS_PARENT_DEATH_SIGNAL: bool = cfg!(any(
     target_os = "linux"
 ));
 
-/// The pipe over which the intermediate process reports whether the command started.
+/// The pipe over which the child process reports whether it could `exec` the command.
 #[derive(Debug)]
 pub(crate) struct StartReport {
     reader: pipe::Receiver,

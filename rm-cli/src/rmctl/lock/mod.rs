@@ -48,7 +48,7 @@ pub(crate) const FORWARDED_SIGNALS: [Signal; 2] = [Signal::USR1, Signal::USR2];
 /// Runs this process as a helper of `rmctl lock`, if it was started as one. Returns `None`
 /// otherwise.
 ///
-/// A helper is recognized by its first argument. A helper reads none of `rmctl`'s flags,
+/// A helper process is recognized by its first argument. It reads none of `rmctl`'s flags,
 /// environment variables or files. These settings were valid when the lock was requested, and later
 /// changes to them must not prevent the command from running.
 pub(crate) fn run_if_reexecuted() -> Option<ExitCode> {

@@ -1,7 +1,9 @@
-//! `rmctl op run`: runs a command as an operation.
+//! `rmctl op run`: runs a command as an operation, which is a named job that locks what it works on
+//! and can be recorded in a journal.
 //!
-//! The command's outcome determines what happens to the journal entries. They are removed if the
-//! command succeeds, kept if it fails, and retracted if it never starts.
+//! The command's outcome determines what happens to the operation's journal entries. They are
+//! removed if the command succeeds, and kept if it fails. If it never starts, the journal is
+//! restored to its earlier state.
 
 use rm_node::Client;
 use rm_node::internal::host_name;
@@ -52,7 +54,7 @@ pub(super) async fn run(
     let mut signals = Signals::listen(&wanted)
         .map_err(|error| Failure::system("cannot listen for signals", &error))?;
     let name = format!("rmctl@{}/{}", host_name(), std::process::id());
-    // An agent does not serve objects, so connect to its upstream servers if a journal is needed.
+    // The host agent stores no objects, so connect to its upstream servers if a journal is needed.
     let servers = match &args.journal {
         Some(_) => Some(past_agent(endpoints).await?),
         None => None,

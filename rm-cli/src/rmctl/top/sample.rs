@@ -2,7 +2,7 @@
 //! longest-waiting requests.
 //!
 //! Servers report cumulative counts, so rates are computed from the difference between two samples.
-//! Each server tracks only its busiest locks, in a top-k sketch. A lock that entered the sketch
+//! Each server tracks only its busiest locks, in a fixed-size table. A lock that entered the table
 //! between the two samples has no rate yet.
 
 use std::collections::HashMap;
@@ -71,7 +71,8 @@ pub(super) struct HotLine {
     pub(super) grants: u64,
     /// The number of recalls since the server started tracking this lock.
     pub(super) recalls: u64,
-    /// An upper bound on the grants and recalls that happened before tracking started.
+    /// An upper bound on the number of grants and recalls before the server started tracking this
+    /// lock.
     pub(super) uncertain: u64,
     /// Grants per second.
     pub(super) grants_per_s: f64,

@@ -55,7 +55,8 @@ struct SumEntry {
 }
 
 impl CommittedLine {
-    /// Returns the sums, one per line, or the version if there are none.
+    /// Returns the results of `--add`, one per line, or the new version if there are no such
+    /// results.
     fn text(&self) -> String {
         if self.sums.is_empty() {
             return format!("done: version {}", self.version);
@@ -157,8 +158,8 @@ pub(super) async fn run(
     if let Ok(line) = &result
         && let Err(failure) = output.print(line, || line.text())
     {
-        // Exit successfully anyway, because an error code would make a script repeat the
-        // transaction.
+        // The transaction is committed, so exit successfully although printing failed. An error
+        // code would make a script repeat the transaction.
         let (id, text) = (&line.id, line.text().replace('\n', ", "));
         let notice = format!(
             "{}, but transaction {id} is committed ({text})",
@@ -231,8 +232,8 @@ async fn interruptible<T>(
         Failure::new(Exit::signaled(signal.as_raw()), error)
     };
     if !admin.has_connected(coordinator) {
-        // The transaction has not been sent. The runtime has only one thread, so it cannot be sent
-        // before this function returns and drops it.
+        // The transaction has not been sent. The runtime has only one thread, so the commit future
+        // cannot send it before this function returns and drops that future.
         return Err(aborted());
     }
     let unknown = || CommitError::Unknown {

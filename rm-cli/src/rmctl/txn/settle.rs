@@ -68,8 +68,8 @@ pub(super) async fn run(
     Ok(Exit::OK)
 }
 
-/// Returns the failure for a transaction whose outcome is unknown, with advice on how to settle it.
-/// Only the unresponsive servers in `silent` may know the outcome.
+/// Returns the failure for a transaction whose outcome is unknown, with advice on how to resolve
+/// it. Only the unresponsive servers in `silent` may know the outcome.
 fn undecided(silent: &[String], entries: &[(String, PendingTransaction)]) -> Failure {
     let names = entries.iter().flat_map(|(node, entry)| {
         let keys = entry.keys.iter();

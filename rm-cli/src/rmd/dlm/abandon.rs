@@ -1,9 +1,9 @@
 //! Emergency exit for an agent whose locks may still be in use.
 //!
 //! A normal exit runs destructors, which release every lock and disconnect from the servers, so
-//! other hosts get the locks immediately. This exit runs no destructors. The locks stay with this
-//! host until its lease expires, as they do after a crash. The `--dlm-on-lost` command or the
-//! service manager has until then to reset the host.
+//! other hosts get the locks immediately. An emergency exit runs no destructors. The locks stay
+//! with this host until its lease expires, as they do after a crash. The `--dlm-on-lost` command or
+//! the service manager has until then to reset the host.
 
 use std::time::{Duration, Instant};
 use std::{panic, process, thread};

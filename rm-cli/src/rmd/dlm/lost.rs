@@ -6,7 +6,8 @@
 //! that outlive a program, such as an active volume. That command runs when the first of these
 //! signals is due, even if the program has exited and left orphaned locks.
 //!
-//! All of this depends only on this host's clock, and needs no message from a server.
+//! The signals and the `--dlm-on-lost` command are triggered by this host's clock, and need no
+//! message from a server.
 
 use std::convert::Infallible;
 use std::process::{Child, Command};
@@ -53,8 +54,7 @@ impl LeaseLength {
 /// Supervises a program, and returns when its connection should be closed.
 ///
 /// Closing the connection releases the program's locks. If a killed program still has valid locks,
-/// this function therefore waits until the program's last process exits and the kernel closes the
-/// connection.
+/// this function waits until the program's last process exits and the kernel closes the connection.
 pub(crate) async fn watch_program(
     shared: &DlmContext,
     space: &Lockspace,
@@ -106,7 +106,7 @@ pub(crate) async fn watch_host(shared: &DlmContext) -> Infallible {
     let [longest, shortest] = CHECK_INTERVALS;
     let (mut losses, mut was_due) = (0, false);
     loop {
-        // This also keeps the lease length current for `watch_program`.
+        // Calling `get` also updates the lease duration estimate that `watch_program` uses.
         let margin = shared.lease.get() / 8;
         let left = manager.valid_for(margin).unwrap_or(Duration::MAX);
         let until_due = left.saturating_sub(margin);

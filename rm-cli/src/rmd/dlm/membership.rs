@@ -1,7 +1,8 @@
 //! Keeps the emulated configfs [`Files`] up to date with the lockspaces that this host has joined,
 //! and with whether other hosts have joined them too.
 //!
-//! `lvmlockd` allows `vgremove`, `vgrename` and `vgexport` only if the files list no other host.
+//! `lvmlockd` allows `vgremove`, `vgrename` and `vgexport` only if configfs lists no other host in
+//! the lockspace.
 //!
 //! **Invariant.** The files show this host as the sole member only while a [`Census`] (a check for
 //! other members) prevents other hosts from joining. The files may list another host that has
@@ -27,9 +28,11 @@ const LOG_TARGET: &str = "rm_net::cli::dlm::membership";
 /// Delay before the next census (check for other members) after a membership change. The delay is
 /// short because the change may still have been in progress.
 const RECHECK_SOON: Duration = Duration::from_secs(1);
-/// The normal delay between censuses. Each census sends a message to every other host.
+/// The normal delay between checks for other lockspace members. Each check sends a message to every
+/// other host.
 const RECHECK: Duration = Duration::from_secs(10);
-/// The shortest delay between two censuses, or two attempts to write the files.
+/// The shortest delay between two checks for other members, or two attempts to write the configfs
+/// files.
 const PAUSE: Duration = Duration::from_millis(20);
 /// How long a join waits so that older agents notice it. Those agents check only once per second.
 const OLD_AGENT_DELAY: Duration = Duration::from_millis(1500);
@@ -45,7 +48,8 @@ pub(crate) struct LockspaceMembership {
 struct ShownSpace {
     space: Lockspace,
     task: JoinHandle<()>,
-    /// Becomes `true` once the files on every host show that this host has joined.
+    /// Becomes `true` once the emulated configfs files on every host show that this host has
+    /// joined.
     is_visible: watch::Receiver<bool>,
 }
 
@@ -61,7 +65,8 @@ impl LockspaceMembership {
         self.spaces.lock().unpoisoned()
     }
 
-    /// Adds a lockspace to the files, and waits until the files of all hosts show the join.
+    /// Adds a lockspace to the emulated configfs files, and waits until every host's files show
+    /// that this host has joined.
     pub(crate) async fn show(&self, space: &Lockspace) -> io::Result<()> {
         let Some(name) = file_name(space.name()) else {
             return Ok(());
@@ -91,8 +96,8 @@ impl LockspaceMembership {
         Ok(is_visible)
     }
 
-    /// Removes a lockspace from the files, and waits until this module has dropped its handles to
-    /// the lockspace.
+    /// Removes a lockspace from the emulated configfs files, and waits until this module has
+    /// dropped its handles to the lockspace.
     pub(crate) async fn hide(&self, name: &[u8]) {
         let Some(name) = file_name(name) else { return };
         let Some(shown) = self.spaces().remove(name) else {
@@ -116,7 +121,7 @@ fn is_valid(space: &Lockspace) -> bool {
     space.valid_for() != Some(Duration::ZERO)
 }
 
-/// Updates the files of one lockspace until it is lost.
+/// Keeps the emulated configfs files of a lockspace up to date until the lockspace is lost.
 async fn follow(files: Arc<Files>, name: String, space: Lockspace, visible: watch::Sender<bool>) {
     let mut recheck = RECHECK;
     while is_valid(&space) {
@@ -142,7 +147,7 @@ async fn follow(files: Arc<Files>, name: String, space: Lockspace, visible: watc
     }
 }
 
-/// Writes the files of a lockspace, and retries until that succeeds.
+/// Writes the emulated configfs files of a lockspace, and retries until that succeeds.
 async fn write(files: &Files, name: &str, is_alone: bool) {
     let mut pause = PAUSE;
     while let Err(error) = files.show(name, is_alone) {

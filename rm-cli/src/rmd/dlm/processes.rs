@@ -1,8 +1,8 @@
 //! Tracks the processes that use one connection, so that the agent can kill them.
 //!
-//! A forked child shares its parent's connection. The agent identifies the child by the credentials
-//! attached to its registration packet. A child that uses an older library does not register, and
-//! is identified by its first call instead.
+//! A forked child shares its parent's connection. The child announces itself with a registration
+//! packet, and the agent identifies it by the attached credentials. A child that uses an older
+//! library sends no such packet, and is identified by its first call instead.
 
 use std::os::fd::OwnedFd;
 use std::sync::{Mutex, MutexGuard};
@@ -46,7 +46,8 @@ impl Processes {
         self.0.lock().unpoisoned()
     }
 
-    /// Records the sender of a call, and the kill switch that it sent, if any.
+    /// Records the process that made a call. `kill_switch` is the socket, if it sent one, through
+    /// which the agent can make the kernel kill that process.
     pub(crate) fn add(&self, id: Pid, kill_switch: Option<OwnedFd>) -> Result<(), Code> {
         let all = &mut self.list().all;
         if let Some(known) = all.iter_mut().find(|it| it.id == id && !it.has_exited()) {

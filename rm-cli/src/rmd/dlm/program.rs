@@ -1,4 +1,5 @@
-//! Serves one program that has opened a lockspace: handles its calls and sends it notices.
+//! Serves one program that has opened a lockspace: handles its calls, and sends it notices
+//! (completion and blocking callbacks).
 //!
 //! One task serves both of the program's sockets, one for calls and one for notices. When the call
 //! socket closes, for example because the program exits, the task ends and the program's locks are
@@ -92,7 +93,8 @@ async fn enter(shared: &DlmContext, open: &packet::Open) -> Result<Lockspace, Co
         _ => return Err(Code::Invalid),
     };
     if let Err(error) = shared.membership.show(&space).await {
-        // Without the files, lvmlockd would conclude that no other host is in the lockspace.
+        // Without the configfs files, lvmlockd would conclude that no other host is in the
+        // lockspace.
         tracing::error!(target: LOG_TARGET, %error, "cannot create the files of a lockspace; refusing the join");
         if open.how != 0 {
             let _ = shared.leave(name, false).await;
@@ -289,7 +291,8 @@ impl Program {
         Ok(0)
     }
 
-    /// Waits for the program to attach its notice socket, and then sends notices on it.
+    /// Waits for the program to connect its second socket, and then sends completion and blocking
+    /// notices on it.
     async fn tell(&self, attached: oneshot::Receiver<PacketSocket>) -> io::Result<()> {
         let Ok(socket) = attached.await else {
             return std::future::pending().await;
@@ -320,14 +323,15 @@ fn to_packet(notice: Notice) -> Option<packet::Notice> {
             callback,
             ..packet::Notice::default()
         }),
-        // A demotion to NL is reported by a flag on the grant, and a lost lock is reported by other
-        // means.
+        // `libdlm` reports a demotion to the null mode as a flag on the grant, and has no notice
+        // for a lost lock.
         _ => None,
     }
 }
 
 fn outcome(done: &Completion) -> packet::Notice {
-    // If the value is empty and possibly stale, leave the program's value block unchanged.
+    // If the lock's value is empty and possibly stale, leave the program's copy (its lock value
+    // block) unchanged.
     let value = done.value.as_ref();
     let value = value.filter(|value| !value.is_doubtful() || !value.bytes.is_empty());
     let bytes = value.map(|value| {

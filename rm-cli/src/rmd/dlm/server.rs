@@ -34,7 +34,8 @@ pub(crate) const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The server for `libdlm` programs, which runs until it is dropped.
 ///
-/// Dropping it while a lock is held [exits the process](abandon), so drop it before the node stops.
+/// Dropping the server while a lock is held [exits the process](abandon), so drop it before the
+/// node stops.
 #[derive(Debug)]
 pub(crate) struct DlmServer {
     task: AbortHandle,
@@ -97,7 +98,8 @@ impl DlmServer {
             }
         }
         if shared.manager.holds_any() {
-            // A lock that was converting is released only when its task runs.
+            // A lock with a pending mode conversion is released only when its task runs, so give it
+            // time.
             tokio::time::sleep(SHUTDOWN_POLL_INTERVAL).await;
         }
     }
@@ -169,7 +171,7 @@ pub(crate) struct DlmContext {
     waiting: Mutex<UnattachedPrograms>,
 }
 
-/// The programs that have not yet attached their notice socket.
+/// The programs that have not yet connected their second socket, which carries notices.
 #[derive(Debug, Default)]
 struct UnattachedPrograms {
     last: u64,
@@ -192,7 +194,7 @@ impl DlmContext {
         Ok(())
     }
 
-    /// Assigns a program the number that it must present to attach its notice socket.
+    /// Assigns a program the number that it must present when it connects its socket for notices.
     pub(crate) fn wait_for_notices(
         self: &Arc<Self>,
         process: Pid,
@@ -206,7 +208,8 @@ impl DlmContext {
         Expected { shared, number }
     }
 
-    /// Removes and returns the waiting program with this number, if it belongs to `process`.
+    /// Removes and returns the program that was assigned this number for connecting its notice
+    /// socket, if the program belongs to `process`.
     pub(crate) fn take_waiting(
         &self,
         number: u64,

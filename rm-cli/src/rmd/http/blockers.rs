@@ -1,9 +1,9 @@
 //! Computes the blockers of each waiting request: the holders and older requests that it conflicts
 //! with.
 //!
-//! The result is only for diagnostics. The server grants requests based on credit, whereas this
-//! module compares mode names. The module treats two readers as compatible and all other pairs as
-//! conflicting.
+//! The computed blockers are only for diagnostics. The server grants requests based on credit,
+//! whereas this module compares mode names. The module treats two readers as compatible and all
+//! other pairs as conflicting.
 
 use rm_core::id::{Class, Order};
 use rm_core::inspect::{Entry, EntryKind};

@@ -193,7 +193,8 @@ async fn graph(
             all.members.creditor
         ));
     }
-    // If the resource's root server is unresponsive, there is no other source for its state.
+    // If the member that manages the resource is unresponsive, there is no other source for its
+    // state.
     let view = match all.servers.show(type_id, key).await {
         Err(_) if !all.silent.is_empty() => None,
         view => view?,

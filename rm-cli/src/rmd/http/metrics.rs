@@ -392,7 +392,7 @@ fn count(name: &str, value: u64) -> bool {
         "unknown" => counter!("rmd_unknown_messages_total").absolute(value),
         "views_adopted" => counter!("rmd_views_adopted_total").absolute(value),
         OBJECTS_SUSPENDED => set("rmd_objects_suspended", value),
-        // Only `rmctl drain` needs this.
+        // Only `rmctl drain` uses this status counter.
         KEEPS_OBJECTS => {}
         "grants" => counter!("rmd_grants_total").absolute(value),
         "leases_lost" => counter!("rmd_leases_lost_total").absolute(value),

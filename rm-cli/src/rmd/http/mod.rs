@@ -1,6 +1,6 @@
 //! The HTTP interface of `rmd`: a status page, the JSON data behind it, metrics and health checks.
 //!
-//! This file accepts connections and enforces the limits below.
+//! This file accepts HTTP connections and enforces limits on connections, requests and queries.
 //!
 //! | Module | Contents |
 //! |---|---|

@@ -1,8 +1,8 @@
 //! Detects rule entries that cannot match anything, or do not match what their author intended.
 //!
-//! Such entries are only reported, never reinterpreted. This way, a file keeps its meaning across
-//! versions, and an allow rule never starts to grant more. Each function returns a message with the
-//! problem and its remedy.
+//! Ineffective rule entries are only reported, never reinterpreted. This way, a file keeps its
+//! meaning across versions, and an allow rule never starts to grant more. Each function returns a
+//! message with the problem and its remedy.
 
 use std::net::IpAddr;
 

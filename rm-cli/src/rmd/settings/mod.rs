@@ -83,7 +83,7 @@ impl DaemonSettings {
     pub(crate) fn load(argv: &[OsString]) -> Result<Self, SettingsError> {
         let given = match command().try_get_matches_from(argv) {
             Ok(given) => given,
-            // The file may supply the missing arguments.
+            // The configuration file may supply the missing arguments.
             Err(error) if is_combination_error(&error) => command()
                 .ignore_errors(true)
                 .try_get_matches_from(argv)
@@ -351,7 +351,7 @@ fn explain_conflict(
     file: &File,
 ) -> Failure {
     let text = in_one_line(error);
-    // The cause is an entry whose removal resolves the error, or at least changes it.
+    // Blame the file entry whose removal resolves the error, or at least changes it.
     let suspects = from_file.iter().filter_map(|(entry, _)| {
         let others = from_file.iter().filter(|(it, _)| it.key != entry.key);
         match parse_all(argv, others) {

@@ -365,7 +365,7 @@ fn databases_of_the_previous_release_open_intact_and_become_private() {
     assert_eq!(values, vec![Some("1".to_owned()); 3]);
     let (version, _) = servers.put(&["n0:a=3", "n1:b=3", "--if", "n1:b@1"]);
     assert_eq!(version, 3);
-    // `n0` remembers which database `n2` had, from a table that the previous release wrote.
+    // `n0` reads the ID of `n2`'s former database from a table that the previous release wrote.
     servers.start_again(2);
     assert_fails(&servers.txn(0, &["get", "n2:c"]), 75, "suspended");
 }

@@ -295,7 +295,7 @@ fn server_with_deleted_database_reports_old_outcomes_as_unknown() {
     let settle = ["settle", &id, "--reason", "its disk is lost"];
     let output = servers.txn(0, &settle);
     assert_eq!(code(&output), Some(1), "{}", stderr(&output));
-    // The third server either has not received the transaction yet or has also prepared it.
+    // The third server either has not received the transaction yet or, like `n1`, has prepared it.
     let start = Instant::now();
     while servers.until_listed(|lines| Some(in_state(lines, "prepared", "n1").is_some())) {
         let output = servers.txn(0, &[&settle[..], &["--force", "--abort"]].concat());
@@ -320,8 +320,8 @@ fn objects_unblock_promptly_when_coordinator_returns_after_long_outage() {
 
 #[test]
 fn transaction_waiting_for_a_server_is_listed_and_aborts_when_canceled() {
-    // Start both servers first. A database created after the transaction could not confirm that the
-    // transaction never committed.
+    // Start both servers first. A server whose database is newer than the transaction could not
+    // confirm that the transaction never committed.
     let mut servers = Servers::start(2);
     servers.all[1] = None;
     let runtime = Runtime::new().expect("a runtime");

@@ -56,8 +56,8 @@ fn denied_request_exits_with_77_and_names_rule_and_identity() {
     }
 }
 
-/// The rules must check a loan by its lock mode, not its credit, because a protected reader holds
-/// part of the same credit that a writer needs.
+/// Access rules must classify a loan by its lock mode, not by its credit, because a lock in
+/// protected read (PR) mode holds part of the same credit that a writer needs.
 #[test]
 fn read_only_identity_keeps_protected_read_across_rules_reload() {
     let (_dir, path) = file(RULES);
