@@ -93,9 +93,9 @@ pub enum Outcome {
     },
     /// The command must be sent to another node.
     Elsewhere {
-        /// The name of that node.
+        /// The name of the node that must receive the command.
         node: String,
-        /// The address of that node.
+        /// The address of the node that must receive the command.
         address: String,
     },
     /// The node is draining. Its connections close when it exits.

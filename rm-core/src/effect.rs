@@ -1,4 +1,5 @@
-//! Effects: the actions that an owner asks its caller to perform, in order.
+//! Effects: the actions that an owner (one resource's state machine) asks its caller to perform, in
+//! order.
 //!
 //! The caller passes its own list of effects with each input and applies the effects before the
 //! next input to that owner. Messages to the same peer must be sent in list order.
@@ -31,7 +32,7 @@ pub enum Effect<T: ResourceType> {
     Grant {
         /// The request.
         token: Token,
-        /// Its fencing token.
+        /// The fencing token of the granted request.
         fence: u64,
     },
     /// Notify a local holder that its hold is permanently lost. A pending conversion of the hold

@@ -29,7 +29,7 @@ pub enum Denied {
     /// younger of the two.
     #[error("another holder is also converting, and each waits for the other")]
     WouldDeadlock {
-        /// The blockers, as far as they are known.
+        /// The holders or requests that block this request, as far as they are known.
         blockers: Blockers,
     },
     /// Lock transactions are deadlocked, and this request's transaction is the youngest in the
@@ -52,7 +52,7 @@ pub enum Denied {
     /// limits.
     #[error("refused: the request exceeds the resource's capital or a limit")]
     Refused,
-    /// The creditor does not know the resource type or disagrees about its capital.
+    /// The creditor does not know the resource type or disagrees about its capital (total credit).
     #[error("the creditor does not know the resource type or disagrees about its capital")]
     Unlike {
         /// The creditor's description of its own definition of the type.
@@ -133,7 +133,7 @@ pub enum PeerMisbehaved {
     /// A credit could not be decoded.
     #[error("sent bytes that encode no credit of the resource's type")]
     MalformedCredit,
-    /// A recall has too many steps, or its steps are not sorted by request order.
+    /// A recall lists too many requests, or does not list them in the global request order.
     #[error("sent a recall with unsorted steps or too many steps")]
     MalformedRecall,
     /// The peer returned more credit than it had borrowed.

@@ -16,7 +16,8 @@ use crate::resource::ResourceType;
 pub enum Event<T: ResourceType> {
     /// A local request.
     Acquire(Request<T::Level>),
-    /// Every member has adopted the view, so a recovering root becomes active.
+    /// Every cluster member has adopted the view, so a root that was recovering its loans becomes
+    /// active.
     Activate {
         /// The epoch of the view.
         epoch: u32,
@@ -85,14 +86,14 @@ pub enum Event<T: ResourceType> {
     /// The deadline of an orphaned loan has passed. Such a loan has lost its creditor and can no
     /// longer be renewed.
     OrphanLost {
-        /// The reason why its holds are lost.
+        /// The reason why the holds on the loan's credit are lost.
         why: LostReason,
     },
     /// A hold is reduced to a part of its credit.
     Reduce {
         /// The hold.
         token: Token,
-        /// The credit that it keeps.
+        /// The credit that the hold keeps.
         keep: T::Credit,
     },
     /// A holder releases its hold.

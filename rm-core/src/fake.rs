@@ -21,7 +21,7 @@ use crate::time::Time;
 #[derive(Debug, Default)]
 pub struct FakeClock(AtomicU64);
 
-// Relaxed ordering suffices because threads do not synchronize through the clock.
+// Relaxed ordering suffices because threads do not synchronize through this fake clock.
 impl FakeClock {
     /// Sets the time, which must not move backward.
     pub fn set(&self, now: Time) {
@@ -145,7 +145,7 @@ struct Mail<N> {
 pub struct MailCounts {
     /// The number of session messages.
     pub messages: u64,
-    /// The number of those messages that returned credit.
+    /// The number of session messages that returned credit.
     pub returns: u64,
     /// The number of deadlock probes.
     pub looks: u64,

@@ -14,8 +14,8 @@
 //! a dead debtor, it advances its own clock past that debtor's limit. Later tokens are therefore
 //! larger than any token that the debtor may have issued.
 
-/// The number of exclusive holds that a new loan allows before the debtor must request a higher
-/// limit.
+/// The number of fencing tokens for exclusive holds that a debtor may issue under a new loan before
+/// it must request more.
 pub const ROOM_MIN: u64 = 1 << 12;
 /// Maximum number of exclusive holds that one increase of the fencing limit can allow.
 pub const ROOM_MAX: u64 = 1 << 24;
@@ -25,9 +25,10 @@ pub const ROOM_MAX: u64 = 1 << 24;
 pub struct FenceClock {
     now: u64,
     limit: u64,
-    /// A debtor requests a higher limit when its remaining token range falls to this size.
+    /// A debtor requests a higher fencing token limit when its remaining token range falls to this
+    /// size.
     low: u64,
-    /// Whether a request for a higher limit is outstanding.
+    /// Whether a request for a higher fencing token limit is outstanding.
     asked: bool,
 }
 
@@ -38,9 +39,9 @@ pub const fn epoch_start(epoch: u32) -> u64 {
 }
 
 impl FenceClock {
-    /// Creates a root's clock, which may count to the end of its epoch. The clock starts at the
-    /// larger of `highest` and the start of the epoch. `highest` is the largest value that any
-    /// evicted owner of the resource had seen.
+    /// Creates a root's fencing clock, which may count to the end of its epoch. The clock starts at
+    /// the larger of `highest` and the start of the epoch. `highest` is the largest clock value
+    /// that the resource had seen before it was evicted from memory.
     #[must_use]
     pub const fn root(epoch: u32, highest: u64) -> Self {
         let start = epoch_start(epoch);
@@ -70,13 +71,14 @@ impl FenceClock {
         self.now
     }
 
-    /// Returns the limit, above which no token is issued.
+    /// Returns the limit above which no fencing token is issued.
     #[must_use]
     pub const fn limit(&self) -> u64 {
         self.limit
     }
 
-    /// Returns `true` if the token range allows one more hold that advances the clock.
+    /// Returns `true` if a fencing token is left for one more hold that advances the clock, such as
+    /// an exclusive hold.
     #[must_use]
     pub const fn has_room(&self) -> bool {
         // Avoid `now + 2`, which could overflow because a peer can send any value.
@@ -90,16 +92,16 @@ impl FenceClock {
         !self.asked && self.is_low()
     }
 
-    /// Returns `true` if a request for a higher limit is outstanding.
+    /// Returns `true` if a request for a higher fencing token limit is outstanding.
     pub(crate) const fn is_asked(&self) -> bool {
         self.asked
     }
 
-    /// Returns the clock value at which the token range becomes low or exhausted. From this value
-    /// on, tokens must not be issued without involving the owner. Leaves a margin of one spare
-    /// token.
+    /// Returns the clock value at which the range of fencing tokens becomes low or exhausted. From
+    /// this value on, the lock-free fast path must leave issuing tokens to the resource's state
+    /// machine. The result leaves a margin of one spare token.
     pub(crate) const fn quiet_end(&self) -> u64 {
-        // One token may be skipped if it is unknown whether that token was used.
+        // Keep a spare fencing token, because one is skipped if it is unknown whether it was used.
         let room = self.limit.saturating_sub(3);
         let low = self.limit.saturating_sub(self.low);
         if self.asked || room < low { room } else { low }
@@ -127,7 +129,7 @@ impl FenceClock {
         }
     }
 
-    /// Applies a higher limit from the creditor.
+    /// Applies a higher fencing token limit from the creditor.
     pub(crate) const fn raise_limit(&mut self, limit: u64) {
         if limit > self.limit {
             self.limit = limit;
@@ -136,14 +138,14 @@ impl FenceClock {
         }
     }
 
-    /// Clears the limit when the loan ends.
+    /// Clears the fencing token limit when the loan ends.
     pub(crate) const fn forget_limit(&mut self) {
         self.limit = 0;
         self.low = 0;
         self.asked = false;
     }
 
-    /// Records that a higher limit has been requested.
+    /// Records that a higher fencing token limit has been requested.
     pub(crate) const fn mark_asked(&mut self) {
         self.asked = true;
     }

@@ -80,7 +80,7 @@ pub struct Order {
     pub stamp: Stamp,
     /// The process incarnation that created the request.
     pub party: Incarnation,
-    /// The sequence number of the request within that incarnation.
+    /// The sequence number of the request within the process incarnation that created it.
     pub seq: u64,
 }
 
@@ -139,7 +139,7 @@ impl fmt::Display for Token {
 pub struct LoanId {
     /// The creditor's epoch when the loan was opened.
     pub epoch: u32,
-    /// The sequence number of the loan within that epoch.
+    /// The sequence number of the loan within the epoch in which it was opened.
     pub counter: u32,
 }
 
@@ -165,7 +165,7 @@ pub struct TypeId(pub u32);
 #[derive(PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ResourceKey(SmallVec<[u8; 23]>);
 
-// The derived implementation would copy byte by byte.
+// A derived `Clone` would copy the key byte by byte.
 impl Clone for ResourceKey {
     #[inline]
     fn clone(&self) -> Self {
@@ -242,7 +242,7 @@ impl BadName {
 
 /// A human-readable description of a request.
 ///
-/// The description is informational, except that the label
+/// A `Note` is informational, except that the label
 /// [`READ_ONLY_LABEL`](crate::value::READ_ONLY_LABEL) affects how the request is handled.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]

@@ -157,8 +157,8 @@ pub struct Entry {
     /// For a holder, the number of guards that share the hold. This is 0 if the number is unknown
     /// or the entry is not a holder.
     pub guards: u32,
-    /// The name of the debtor that reported this entry to the answering node. Empty if that debtor
-    /// is `node` itself.
+    /// The name of the debtor that reported this entry to the answering node. Empty if the entry
+    /// belongs to that debtor itself.
     pub via: String,
     /// For a waiting request, up to [`EDGES_MAX`] older requests that block it. Indirect blockers
     /// are omitted if other entries already imply them.
@@ -217,9 +217,10 @@ pub enum EntryKind {
 pub struct TopView {
     /// The name of the answering node.
     pub node: String,
-    /// How long the node has been collecting these counts.
+    /// How long the node has been counting credit transfers.
     pub uptime: Duration,
-    /// Up to [`TOP_MAX`] resources with the most credit transfers in that time, busiest first.
+    /// Up to [`TOP_MAX`] resources with the most credit transfers since counting began, busiest
+    /// first.
     pub hot: Vec<HotResource>,
     /// Up to [`TOP_MAX`] requests that have waited longest, longest first.
     pub waits: Vec<LongWait>,
@@ -227,7 +228,8 @@ pub struct TopView {
     pub omitted: u64,
 }
 
-/// The credit transfers of one resource, as estimated by a fixed-size sketch.
+/// The credit transfers of one resource, as estimated by a fixed-size table of the busiest
+/// resources.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::exhaustive_structs,
@@ -240,12 +242,13 @@ pub struct HotResource {
     pub type_name: String,
     /// The name of the resource.
     pub key: ResourceKey,
-    /// The number of loans opened or increased since the resource entered the sketch.
+    /// The number of loans opened or increased since the resource entered the table of busiest
+    /// resources.
     pub grants: u64,
-    /// The number of recalls sent since the resource entered the sketch.
+    /// The number of recalls sent since the resource entered the table of busiest resources.
     pub recalls: u64,
-    /// An upper bound on the number of grants and recalls before the resource entered the sketch.
-    /// It equals the count of the sketch entry that this resource replaced.
+    /// An upper bound on the number of grants and recalls before the resource entered the table of
+    /// busiest resources. It equals the count of the table entry that this resource replaced.
     pub uncertain: u64,
 }
 
@@ -265,7 +268,7 @@ pub struct LongWait {
     /// The name of the node that created the request, as stated by the request.
     pub node: String,
     /// The name of the debtor that forwarded the request to the answering node. Empty if that
-    /// debtor is `node` itself.
+    /// debtor created the request itself.
     pub via: String,
     /// The requested mode, such as `write`.
     pub mode: String,
@@ -314,7 +317,7 @@ pub struct StatusView {
     pub standing: NodeState,
     /// The epoch of the view that the node has adopted.
     pub view_epoch: u32,
-    /// The number of members in that view.
+    /// The number of members in the view that the node has adopted.
     pub members: u32,
     /// Whether the node can reach its cluster coordinator. Always `true` if it needs none.
     pub is_coordinator_connected: bool,
@@ -341,7 +344,7 @@ pub enum NodeState {
     #[default]
     Active,
     /// The node is recovering. It has taken over resources from other roots and is waiting for
-    /// their reports.
+    /// those roots to report their loans.
     Gathering,
     /// The node does not know whether it is still a member, so it neither lends credit nor extends
     /// leases.
@@ -366,7 +369,8 @@ pub use self::NodeState as Standing;
 pub struct MembersView {
     /// The name of the answering node.
     pub node: String,
-    /// The node's registration number, or 0 if it has none.
+    /// The number under which the node is registered with the cluster coordinator, or 0 if it has
+    /// none.
     pub reg: u64,
     /// The node's role.
     pub role: NodeRole,
@@ -374,7 +378,7 @@ pub struct MembersView {
     pub standing: NodeState,
     /// The node's current view, if any. The view includes the cluster's lease duration.
     pub view: Option<Arc<View>>,
-    /// The members whose reports the node is still waiting for.
+    /// The members whose handover reports (their ledgers of loans) the node is still waiting for.
     pub missing: Vec<String>,
     /// How long the node's membership remains valid. `None` means indefinitely, and zero means that
     /// it has expired.

@@ -134,8 +134,8 @@ pub struct Opening<C> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "constructed by the caller")]
 pub struct Inherited<C> {
-    /// A pseudo peer ID that represents the absent debtor. No session and no other loan in the
-    /// opening may use this ID. No messages are sent to it.
+    /// A placeholder peer ID that represents the absent debtor. No session and no other inherited
+    /// loan of the resource may use this ID. No messages are sent to it.
     pub peer: PeerId,
     /// The holder of the loan.
     pub lessee: LoanHolder,

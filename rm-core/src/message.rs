@@ -74,13 +74,13 @@ pub enum Message<C, L = C> {
         /// The upper limit of the debtor's fencing tokens.
         limit: u64,
     },
-    /// Creditor to debtor: recalls credit, replacing any earlier recall. An empty list of steps
-    /// cancels the recall.
+    /// Creditor to debtor: recalls credit on behalf of a list of waiting requests (`steps`),
+    /// replacing any earlier recall. An empty list cancels the recall.
     Recall {
         /// The loan that is recalled.
         loan: LoanId,
-        /// The steps of the recall. Each names a request and the amount to which the loan must
-        /// shrink to satisfy that request.
+        /// One entry for each request on whose behalf credit is recalled. Each entry gives the
+        /// amount to which the loan must shrink to satisfy that request.
         steps: Steps<C>,
     },
     /// Debtor to creditor: returns credit.
@@ -170,22 +170,22 @@ pub struct Grant<C> {
     pub limit: u64,
     /// The value attached to the resource, if any.
     pub value: Option<Arc<Value>>,
-    /// The compatibility class of `delta`, if it has one.
+    /// The compatibility class of the granted credit, if it has one.
     pub colour: Option<CompatibilityClass>,
 }
 
 /// A debtor's request to the new root, asking it to take over a loan from the previous root.
 ///
-/// The claim overrides whatever the ledger records about that debtor. After the claim, the debtor
-/// resends its pending requests for credit.
+/// A claim overrides whatever the root's ledger records about the claiming debtor. After the claim,
+/// the debtor resends its pending requests for credit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_structs,
     reason = "the wire format encodes every field"
 )]
 pub struct Claim<C> {
-    /// The epoch of the debtor's current view, in which the receiver is the root. Together with
-    /// `loan`, it identifies the claim.
+    /// The epoch of the debtor's current view, in which the receiver is the root. The epoch and the
+    /// loan ID together identify the claim.
     pub epoch: u32,
     /// The ID that the previous creditor gave the loan. The new root uses it only to find the loan
     /// in a ledger.
@@ -196,7 +196,7 @@ pub struct Claim<C> {
     pub fence: u64,
     /// The value attached to the resource, as known to the debtor.
     pub value: Option<Arc<Value>>,
-    /// The compatibility class of `amount`, if it has one.
+    /// The compatibility class of the claimed credit, if it has one.
     pub colour: Option<CompatibilityClass>,
 }
 
@@ -232,12 +232,12 @@ pub enum Unclaimed {
     Refused,
 }
 
-/// The contents of a recall: one step per request, sorted by request order. Each step recalls at
-/// least as much credit as the previous one.
+/// The contents of a recall: one entry (step) per waiting request, sorted by request order. Each
+/// step recalls at least as much credit as the previous one.
 pub type Steps<C> = SmallVec<[Step<C>; 1]>;
 
-/// One step of a recall. It asks the debtor to shrink its loan to `keep` on behalf of the request
-/// `order`.
+/// The part of a recall that concerns one waiting request. It asks the debtor to shrink its loan to
+/// `keep` on behalf of the request `order`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_structs,

@@ -72,8 +72,8 @@ const fn at_least_one(parts: u32) -> NonZeroU32 {
 
 /// A policy decision or observation that is counted for metrics.
 ///
-/// These events are counted under every policy. Requests that are served from the cache are never
-/// counted.
+/// Decisions are counted under every lending policy. Requests that are served from the cache are
+/// never counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[repr(u8)]

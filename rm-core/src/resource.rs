@@ -81,7 +81,8 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
 
     /// Whether the resource exists mainly to store its [value](crate::value), as a counter does.
     ///
-    /// If so, nodes use extra memory to avoid having to mark the value as possibly stale:
+    /// If this constant is `true`, nodes use extra memory to avoid having to mark the resource's
+    /// value as possibly stale:
     ///
     /// * A node that returns its credit remembers the value, in case the return is lost in a change
     ///   of root.
@@ -117,8 +118,8 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// running out. `left` is the unused part of this epoch's [opening credit](Self::opening). By
     /// default, returns `true` only if no credit is left.
     ///
-    /// Regardless of the result, the root enters the next epoch if a request is waiting for more
-    /// credit than is left.
+    /// Whatever this method returns, the root enters the next epoch if a request is waiting for
+    /// more credit than is left.
     fn runs_low(left: &Self::Credit, opening: &Self::Credit) -> bool {
         let _ = opening;
         left.is_empty()
@@ -137,11 +138,11 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// Returns the part of the capital (the resource's total credit) that a holder needs in order
     /// to write the resource's [value](crate::value). The default is the entire capital.
     ///
-    /// To read the value, a holder needs some of this part. To write the value, it needs all of
-    /// this part. Override this method if writers can coexist with readers that ignore the value,
-    /// as in a six-mode lock. Return the part that makes writers conflict with the readers that do
-    /// use the value. The part must consist of whole components of the capital, as for
-    /// [`coloured`](Self::coloured).
+    /// To read the resource's value, a holder needs some of the credit that this method returns. To
+    /// write the value, it needs all of that credit. Override this method if writers can coexist
+    /// with readers that ignore the value, as in a six-mode lock. Return the credit that makes
+    /// writers conflict with the readers that do use the value. It must consist of whole components
+    /// of the capital (total credit), as for [`coloured`](Self::coloured).
     fn written_with(capital: &Self::Credit) -> Self::Credit {
         capital.clone()
     }
@@ -165,12 +166,13 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         !loan.is_empty()
     }
 
-    /// Returns the level (requested amount) of a shared hold, such as a read lock. Any number of
-    /// holders on one node can share a single hold of this level. The default is `None`.
+    /// Returns the amount that a shared hold, such as a read lock, requests. Any number of holders
+    /// on one node can share a single hold of this amount. The default is `None`.
     ///
-    /// Requests for this level that [opt in](crate::runtime::Ask::fast_path) take a lock-free fast
-    /// path while the credit is cached and no request is waiting. Holds of this level must not
-    /// conflict with each other, and so must not [advance the fencing counter](Self::ticks).
+    /// Requests for the shared amount that [opt in](crate::runtime::Ask::fast_path) take a
+    /// lock-free fast path while the credit is cached and no request is waiting. Holds of this
+    /// amount must not conflict with each other, and so must not [advance the fencing
+    /// counter](Self::ticks).
     fn shared(capital: &Self::Credit) -> Option<Self::Level> {
         let _ = capital;
         None
@@ -180,7 +182,8 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// resource's credit. The default is `None`. The result is used only if
     /// [`shared`](Self::shared) also returns a level.
     ///
-    /// As with [`shared`](Self::shared), requests for this level can opt in to the fast path.
+    /// As with [`shared`](Self::shared), requests for the exclusive amount can opt in to the
+    /// lock-free fast path.
     fn sole(capital: &Self::Credit) -> Option<Self::Level> {
         let _ = capital;
         None
@@ -189,11 +192,12 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// Returns the part of the capital (the resource's total credit) that is subject to
     /// compatibility classes. The default is empty.
     ///
-    /// Requests in the same class share this credit like any other credit. Requests in different
-    /// classes exclude each other, however little they need. All of this credit is in one class at
-    /// a time, and only an owner that has all of it free can change the class. Use classes for two
-    /// modes that conflict with each other but not with themselves, when neither mode is stronger
-    /// than the other. [`InClass`](crate::credit::InClass) is a level type for such modes.
+    /// Requests in the same compatibility class share the credit that this method returns like any
+    /// other credit. Requests in different classes exclude each other, however little they need.
+    /// All of this credit is in one class at a time, and only an owner that has all of it free can
+    /// change the class. Use classes for two modes that conflict with each other but not with
+    /// themselves, when neither mode is stronger than the other.
+    /// [`InClass`](crate::credit::InClass) represents requests in such modes.
     ///
     /// The returned part must consist of whole components of the capital: each component is either
     /// included entirely or left out. The portion of any credit that is subject to classes is
@@ -205,27 +209,28 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
 
     /// Returns the compatibility class that a request needs, or `None` if any class is acceptable.
     ///
-    /// The class is ignored when levels are compared. The laws of [`Level`] apply to the rest of
-    /// the level, and the methods of that trait must preserve the class of `self`.
+    /// The compatibility class is ignored when levels (requested amounts) are compared. The laws of
+    /// [`Level`] apply to the rest of the level, and the methods of that trait must preserve the
+    /// class of `self`.
     fn colour_of(ask: &Self::Level) -> Option<CompatibilityClass> {
         let _ = ask;
         None
     }
 
-    /// Returns `level` with the given compatibility class. If no request ever uses that class, the
-    /// result may be any level.
+    /// Returns the requested amount `level` with the given compatibility class. If no request ever
+    /// uses that class, the result may be any amount.
     fn in_colour(level: Self::Level, class: CompatibilityClass) -> Self::Level {
         let _ = class;
         level
     }
 
     /// Returns the permission that a request needs under the access rules. Return
-    /// [`Access::Exclusive`] if the request excludes other requests for the same level. An identity
-    /// with read-only permission never receives that much credit.
+    /// [`Access::Exclusive`] if the request excludes other requests for the same amount. An
+    /// identity with read-only permission never receives that much credit.
     ///
     /// The default is [`Access::Exclusive`], which is always safe and treats every use of the
-    /// resource as a write. The result must be monotonic: a larger level never needs less access
-    /// than a smaller one. This also applies to a loan that grows in steps.
+    /// resource as a write. The result must be monotonic: a larger request never needs less access
+    /// than a smaller one. This also applies to a loan that grows through several grants.
     fn access(ask: &Self::Level, capital: &Self::Credit) -> Access {
         let _ = (ask, capital);
         Access::Exclusive

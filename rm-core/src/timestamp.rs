@@ -27,8 +27,8 @@ const SHRINK: u64 = 64;
 /// step backward means that the clock was set back.
 const DISORDER: u64 = 1_000_000_000;
 
-/// A hybrid logical clock, which tracks the highest timestamp seen and the lead over the local
-/// clock.
+/// A hybrid logical clock, which tracks the highest timestamp seen and how far timestamps run ahead
+/// of the local clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HybridClock {
     highest: Stamp,
@@ -49,8 +49,8 @@ impl HybridClock {
         self.highest
     }
 
-    /// Returns the time on which new timestamps are based: `now` plus the current lead over the
-    /// local clock.
+    /// Returns the time on which new timestamps are based: `now` plus the offset by which
+    /// timestamps currently run ahead of the local clock.
     fn read(&mut self, now: Time) -> Time {
         let now = now.as_nanos();
         let is_set_back = now.saturating_add(DISORDER) < self.clock;
@@ -80,8 +80,8 @@ impl HybridClock {
     /// Returns `true` if a peer's timestamp is so far ahead that adopting it would distort the
     /// request order.
     ///
-    /// The timestamp is compared with the clock rather than with the highest timestamp seen.
-    /// Otherwise each packet could move the bound.
+    /// The peer's timestamp is compared with the local clock rather than with the highest timestamp
+    /// seen. Otherwise each packet could raise the limit further.
     #[must_use]
     pub fn is_poisoned(&self, now: Time, other: Stamp, ahead_max: Duration) -> bool {
         other.0 > now.as_nanos().saturating_add(saturating_nanos(ahead_max))
@@ -113,7 +113,7 @@ mod tests {
         assert!(first > LEAD);
         let minute = 60 * SECOND;
         let later = clock.next(Time::from_nanos(minute)).0 - first;
-        // The lead has shrunk a little.
+        // The offset by which timestamps run ahead of the local clock has shrunk a little.
         assert!((minute - minute / 60..minute).contains(&later), "{later}");
     }
 

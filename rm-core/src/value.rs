@@ -26,10 +26,10 @@ pub const VALUE_BYTES_MAX: usize = 64 * 1024;
 /// The label that marks a request as only reading the resource's value. It applies to resource
 /// types that set [`PROTECTS_VALUE`](crate::resource::ResourceType::PROTECTS_VALUE).
 ///
-/// The request waits like any other. When a creditor could grant the request, it instead denies it
-/// as busy and includes the value in the denial's blocker. The reader borrows nothing, so a crash
-/// of the reader cannot make the value possibly stale. The request is granted normally if its own
-/// node has the credit or if the creditor runs an older version.
+/// A request with this label waits like any other. When a creditor could grant the request, it
+/// instead denies it as busy and includes the resource's value in the denial. The reader borrows
+/// nothing, so a crash of the reader cannot make the value possibly stale. The request is granted
+/// normally if its own node has the credit or if the creditor runs an older version.
 pub const READ_ONLY_LABEL: &str = "read-only";
 
 /// The value of a resource, with its version and state.

@@ -115,8 +115,9 @@ pub struct View {
 
 /// Identifies an unbroken sequence of views by its first view.
 ///
-/// The origin tells a cluster apart from one that was founded under the same name after the
-/// coordinator lost its data. Only the coordinator stores it; it is not sent to clients.
+/// The origin distinguishes a cluster from one that was founded under the same name after the
+/// cluster coordinator lost its data. Only the coordinator stores the origin; it is not sent to
+/// clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "a store writes each field")]
 pub struct Origin {

@@ -116,8 +116,8 @@ pub enum AcquireError {
     ///   [`Transaction::retry`](super::Transaction::retry).
     #[error("deadlock: {}", deadlock(holders))]
     WouldDeadlock {
-        /// The known blockers. For a cycle of transactions, these are all its other members, and
-        /// each one blocks the preceding one.
+        /// The known blockers. For a cycle of transactions, these are the other transactions in the
+        /// cycle, and each one blocks the one listed before it.
         holders: Vec<Holder>,
     },
 }

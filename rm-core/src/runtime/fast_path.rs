@@ -36,7 +36,8 @@
 //! the mutex and reopens the fast path with the current deadline.
 //!
 //! **Fork.** Without a lease, the fast path stores a number that identifies the process in place of
-//! a deadline. A single comparison therefore both skips the clock read and rejects a forked child.
+//! a deadline. A single comparison with the current process's number therefore both avoids reading
+//! the clock and rejects a forked child.
 //!
 //! **Sharding.** A word that several threads update frequently bounces between their CPU caches.
 //! After [`DUE`] entries, the next caller takes the mutex, and the resource checks how quickly
@@ -66,7 +67,7 @@ const INSIDE_EXCLUSIVE: u64 = 1 << 1;
 /// Set if shared holders are counted in the per-thread shards instead of the main atomic word. Used
 /// only in the main word.
 const SHARDED: u64 = 1 << 2;
-/// Set if an exclusive holder may enter when there are no other holders.
+/// Set if an exclusive holder may enter the fast path when there are no other holders.
 const SOLE: u64 = 1 << 3;
 /// The increment of the holder count for one shared holder.
 const ONE: u64 = 1 << 8;
@@ -75,16 +76,17 @@ const COUNT: u64 = FULL | (FULL - ONE);
 /// The holder count at which no more shared holders are admitted, even through the mutex. It is
 /// half of the counter's range.
 const FULL: u64 = 1 << 31;
-/// The holder count at which even `share` refuses to add a holder. The remaining range is headroom
-/// for threads that have incremented the count and are about to undo the increment.
+/// The holder count at which even `share`, which clones an existing guard, refuses to add a holder.
+/// The remaining range is headroom for threads that have incremented the count and are about to
+/// undo the increment.
 const SHARERS_MAX: u64 = FULL + FULL / 2;
 /// The increment of the entry count. That count records how often the fast path was entered since
 /// it was opened.
 const ENTRY: u64 = 1 << 32;
-/// The entry count at which contention is re-evaluated. Once it is reached, callers fall back to
-/// the mutex, so the count never grows much further.
+/// The number of fast-path entries after which contention is re-evaluated. Once it is reached,
+/// callers fall back to the mutex, so the count never grows much further.
 const DUE: u64 = if IS_MODELLED { ENTRY << 2 } else { ENTRY << 16 };
-/// Mask for the entry count, including entries beyond `DUE`.
+/// Mask for the number of fast-path entries, including entries beyond the `DUE` threshold.
 const ENTRIES: u64 = !(ENTRY - 1);
 /// Mask that detects whether the entry count has reached `DUE`. If any of these bits is set, the
 /// next caller falls back to the mutex.
@@ -155,7 +157,7 @@ pub(super) trait Lease {
 pub(super) struct FastPathTerms {
     /// Whether an exclusive holder may also enter.
     pub(super) sole: bool,
-    /// Whether shared holders enter through the shards.
+    /// Whether shared holders are counted in per-thread atomic words instead of the main word.
     pub(super) sharded: bool,
     /// The fencing clock. `clock_end` is the end of the range of tokens that may be issued without
     /// consulting the owner.
@@ -172,8 +174,8 @@ pub(super) struct FastPathTerms {
 pub(super) struct Inside {
     pub(super) alone: bool,
     pub(super) shared: bool,
-    /// Whether the holder count in any of the atomic words has reached `FULL`. If so, no more
-    /// holders may be admitted.
+    /// Whether the holder count in any of the atomic words has reached its limit, `FULL`. If so, no
+    /// more holders may be admitted.
     pub(super) is_full: bool,
     /// The number of times that the fast path was entered since it was opened.
     pub(super) entries: u64,
@@ -254,7 +256,8 @@ impl FastPathState {
         if former & BARS != 0 || self.is_over(lease) {
             return Err(refused(self.leave(pass)));
         }
-        // Relaxed: the acquiring RMW above has already made the clock visible.
+        // Relaxed: the acquiring read-modify-write above has already made the fencing clock
+        // visible.
         Ok((pass, self.clock.load(Ordering::Relaxed)))
     }
 
@@ -301,8 +304,8 @@ impl FastPathState {
     pub(super) fn leave(&self, pass: Pass) -> bool {
         match pass {
             Pass::Exclusive => {
-                // Advance the clock as late as possible, because `close` assumes that an exclusive
-                // holder has not done so yet. Relaxed: there is no other holder.
+                // Advance the fencing clock as late as possible, because `close` assumes that an
+                // exclusive holder has not done so yet. Relaxed: there is no other holder.
                 let clock = self.clock.load(Ordering::Relaxed);
                 self.clock.store(clock + 2, Ordering::Relaxed);
                 self.leave_exclusive()
@@ -358,8 +361,8 @@ impl FastPathState {
         let mut shared = former & COUNT;
         let mut entries = (former & ENTRIES) / ENTRY;
         for shard in self.shards() {
-            // Include shards that are already closed, because holders that entered while sharding
-            // was on may remain.
+            // Include per-thread words that are already closed, because holders that entered
+            // through them earlier may remain.
             let former = shard.fetch_or(CLOSED, Ordering::Acquire);
             shared |= former & COUNT;
             if former & CLOSED == 0 {
@@ -419,7 +422,7 @@ impl FastPathState {
             until,
         } = opening;
         let mut pass = None;
-        // The entrant is counted like any other holder.
+        // The caller that is admitted on opening is counted like any other holder.
         let (mut single, mut shard) = (0, None);
         match entrant {
             Some(FastPath::Sole) => {
@@ -461,8 +464,8 @@ impl FastPathState {
         pass
     }
 
-    /// Removes the exclusive holder from a closed fast path. The holder now has its own slot and
-    /// will not call `leave`.
+    /// Removes the exclusive holder from a closed fast path. The holder is now tracked individually
+    /// under the mutex and will not call `leave`.
     pub(super) fn forget_exclusive(&self) {
         // Relaxed: the holder has not left, so there are no writes to synchronize with.
         self.word.fetch_and(!INSIDE_EXCLUSIVE, Ordering::Relaxed);
@@ -503,8 +506,8 @@ impl FastPathState {
     }
 }
 
-/// Returns the refusal for a caller that incremented the holder count and then backed out.
-/// `is_last` is `true` if it was the last to leave.
+/// Returns the error for a caller that incremented the holder count and then undid the increment.
+/// `is_last` is `true` if it was the last to leave the fast path.
 #[cold]
 const fn refused(is_last: bool) -> FastPathRefusal {
     if is_last {
@@ -531,7 +534,8 @@ fn open_word(word: &AtomicU64, plus: u64) {
 /// worthwhile.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Contention {
-    /// The last time that the entry count was found to have reached `DUE`.
+    /// The last time that the fast path's entry count was found to have reached the `DUE`
+    /// threshold.
     due_at: Time,
     /// The number of the thread that last saw the entry count reach `DUE`, starting at 1. Zero if
     /// the count has never reached `DUE`.

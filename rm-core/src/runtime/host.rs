@@ -77,8 +77,8 @@ pub trait Host: Send + Sync + 'static {
     /// Returns a number that increases whenever the access rules change. Requests that were allowed
     /// under an earlier generation are checked again.
     ///
-    /// The host must first change the rules, then increase this number, and then call
-    /// [`Domain::enforce`](super::Domain::enforce).
+    /// The host must first change the access rules, then increase the generation number, and then
+    /// call [`Domain::enforce`](super::Domain::enforce).
     fn rules_generation(&self) -> u64 {
         0
     }

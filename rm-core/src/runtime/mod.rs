@@ -32,8 +32,8 @@
 //!
 //! # Layers
 //!
-//! The table lists the lowest layer first. A module imports only from the rows above its own, and
-//! the files of a folder do not import each other in a cycle.
+//! The table of modules lists the lowest layer first. A module imports only from the rows above its
+//! own, and the files of a folder do not import each other in a cycle.
 //!
 //! | Modules | Contents |
 //! |---|---|

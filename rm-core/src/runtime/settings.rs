@@ -49,8 +49,8 @@ pub struct DomainSettings {
     /// Maximum memory per type for a debtor's cached resources, in bytes. It is enforced like
     /// `cached_max`.
     ///
-    /// The usage is an estimate that excludes names longer than 23 bytes and memory allocated by
-    /// the credit itself. Defaults to 256 MiB.
+    /// The memory usage is an estimate that excludes names longer than 23 bytes and memory
+    /// allocated by the credit itself. Defaults to 256 MiB.
     pub cached_bytes_max: usize,
     /// Approximate number of resources per batch, for operations on a large number of resources.
     /// Batches run 10 ms apart. Defaults to 4,096.

@@ -41,7 +41,7 @@ pub const TARGET: &str = "rm::lock";
 
 /// Provides the trace context for requests that do not specify one.
 ///
-/// It is called once for each request that misses the cache, inside the request's own span.
+/// The source is called once for each request that misses the cache, inside the request's own span.
 pub trait Source: Send + Sync + 'static {
     /// Returns the context of the current span, if there is one.
     fn current(&self) -> Option<TraceContext>;

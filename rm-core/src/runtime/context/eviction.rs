@@ -1,7 +1,8 @@
 //! The eviction policy for cached credit: sampled LRU, in which cache hits halve a resource's
 //! effective age.
 //!
-//! The sweep that visits the resources and applies this policy is in `table::reclaim`.
+//! The periodic sweep that examines each resource and applies the eviction policy is in
+//! `table::reclaim`.
 
 use core::time::Duration;
 
@@ -23,14 +24,14 @@ pub(in crate::runtime) struct CacheBudget {
     pub(in crate::runtime) bytes: u64,
 }
 
-/// The age of a resource, kept between sweeps. The struct is packed because every compact ledger
-/// has one.
+/// How long a resource has been unused, kept between eviction sweeps. The struct is packed because
+/// every idle resource stores one in its compact form.
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(Rust, packed)]
 pub(in crate::runtime) struct Age {
-    /// The last time that a sweep found the resource in use.
+    /// The last time that an eviction sweep found the resource in use.
     used_at: Tick,
-    /// The number of sweeps that found a cache hit since the previous sweep.
+    /// The number of eviction sweeps that found a cache hit since the previous sweep.
     reuses: u8,
 }
 
@@ -50,18 +51,18 @@ impl Tick {
     }
 }
 
-/// The usage of a resource, as observed by a sweep.
+/// The usage of a resource, as observed by an eviction sweep.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::runtime) struct Occupancy {
     pub(in crate::runtime) used: Use,
-    /// Whether the cache has served a request since the sweep's last visit.
+    /// Whether the cache has served a request since the eviction sweep last examined the resource.
     pub(in crate::runtime) from_cache: bool,
-    /// Whether one caller holds the resource and nothing has happened since the last visit. If so,
-    /// the ledger can be compacted.
+    /// Whether one caller holds the resource and nothing has happened since the eviction sweep last
+    /// examined it. If so, the resource's state can be compacted to save memory.
     pub(in crate::runtime) is_only_held: bool,
 }
 
-/// How recently a resource was used, relative to the sweep's last visit.
+/// How recently a resource was used, relative to when the eviction sweep last examined it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::runtime) enum Use {
     No,
@@ -70,12 +71,12 @@ pub(in crate::runtime) enum Use {
     Now,
 }
 
-/// The action that a sweep takes on a resource.
+/// The action that an eviction sweep takes on a resource.
 pub(in crate::runtime) enum EvictionVerdict<C> {
     /// Return the unused credit to the creditor, because the resource has been idle for too long.
     Return,
-    /// Return the unused credit only if the cache is over its limit. Contains the resource's
-    /// effective age.
+    /// Return the unused credit only if the cache is over its limit. Contains the resource's idle
+    /// time, discounted for cache hits.
     ReturnIfCrowded(u32),
     /// Free the resource and keep its compact ledger in the shard.
     CompactInShard(CompactOwner<C>, Age),
@@ -85,7 +86,7 @@ pub(in crate::runtime) enum EvictionVerdict<C> {
     Evict,
 }
 
-/// The state of one sweep.
+/// The state of one eviction sweep.
 pub(in crate::runtime) struct Round {
     pub(in crate::runtime) now: Tick,
     /// Whether this node is a root and therefore has no borrowed credit.
@@ -99,18 +100,18 @@ pub(in crate::runtime) struct Round {
     /// cluster member, eviction can therefore lose information while unrecorded loans may still
     /// exist.
     pub(in crate::runtime) may_evict: bool,
-    /// Whether any credit was used or transferred since the last sweep.
+    /// Whether any credit was used or transferred since the last eviction sweep.
     pub(in crate::runtime) is_busy: bool,
 }
 
 impl Age {
-    /// Resets the age of a resource. Called when the sweep finds that it is held, or was used
-    /// without a cache hit.
+    /// Resets the idle time of a resource. Called when the eviction sweep finds that the resource
+    /// is held, or was used without a cache hit.
     pub(in crate::runtime) const fn refresh(&mut self, now: Tick) {
         self.used_at = now;
     }
 
-    /// Records a use that the sweep observed.
+    /// Records that the eviction sweep found the resource to have been used.
     pub(in crate::runtime) fn on_use(&mut self, found: Occupancy, now: Tick) {
         self.used_at = now;
         if found.from_cache {

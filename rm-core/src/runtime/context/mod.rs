@@ -76,7 +76,8 @@ pub(super) struct DomainContext {
     pub(super) term: Mutex<Option<Arc<History>>>,
     /// On a cluster member, the time until which this node may lend, in nanoseconds.
     pub(super) good_until: AtomicU64,
-    /// Whether any request has had to wait because `good_until` had passed.
+    /// Whether any request has had to wait because this node's permission to lend (`good_until`)
+    /// had expired.
     pub(super) has_suspended: AtomicBool,
     pub(super) ended: Arc<EndedSessions>,
     pub(super) stamps: Mutex<HybridClock>,

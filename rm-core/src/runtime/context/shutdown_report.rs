@@ -119,13 +119,14 @@ impl ShutdownReport {
     }
 }
 
-/// The resource types for which a graceful shutdown has started, each with the `Order` of its
-/// shutdown.
+/// The resource types for which a graceful shutdown has started, each with the shutdown's position
+/// in the global request order.
 #[derive(Default)]
 pub(in crate::runtime) struct ShutDownTypes(Mutex<BTreeMap<TypeId, Order>>);
 
 impl ShutDownTypes {
-    /// Returns the `Order` of the type's graceful shutdown, if one has started.
+    /// Returns the position of the type's graceful shutdown in the global request order, if the
+    /// shutdown has started.
     pub(in crate::runtime) fn of(&self, type_id: TypeId) -> Option<Order> {
         self.0.lock().get(&type_id).copied()
     }

@@ -35,8 +35,8 @@ impl Jobs {
 
 /// The deadlines of all resources in a domain, with at most one entry per resource.
 ///
-/// An entry can fire even though its request has been granted in the meantime. The resource then
-/// does nothing.
+/// A timer entry can fire even though its request has been granted in the meantime. The resource
+/// then does nothing.
 #[derive(Default)]
 pub(in crate::runtime) struct Timers {
     entries: Mutex<Entries>,

@@ -19,7 +19,8 @@ use crate::time::Time;
 
 /// The state that all handles, requests and holds of a transaction share.
 pub(in crate::runtime) struct TransactionState {
-    /// The `Order` assigned at creation, which serves as both ID and age. A smaller value is older.
+    /// The position in the global request order at which the transaction was created. It serves as
+    /// both ID and age, and a smaller value is older.
     pub(in crate::runtime) born: Order,
     timers: Arc<Timers>,
     probes: Arc<DueProbes>,
@@ -140,7 +141,7 @@ impl Drop for DeadlockSearch {
 /// A reference to the transaction of a request or hold, stored in its slot.
 pub(in crate::runtime) struct TransactionRef {
     pub(in crate::runtime) transaction: Arc<TransactionState>,
-    /// The deadlock search, while the request is waiting.
+    /// The deadlock detection state, while the request is waiting.
     pub(in crate::runtime) search: Option<Arc<DeadlockSearch>>,
     /// Whether the slot holds credit. If so, dropping this reference counts as a release.
     pub(in crate::runtime) holds: bool,

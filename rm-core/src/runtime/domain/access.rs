@@ -2,10 +2,10 @@
 //! and each claim, and again whenever the rules change.
 //!
 //! **Invariant.** Credit that the current rules forbid never stays granted for long. A rule change
-//! first increments the generation number and then visits every resource. A request that was
-//! checked against the old rules may reach its resource before or after that visit. If it arrives
-//! before, the visit finds it. If it arrives after, the new generation number causes it to be
-//! checked again.
+//! first increments the rules' generation number and then scans every resource. A request that was
+//! checked against the old rules may reach its resource before or after the scan does. If it
+//! arrives before, the scan finds it. If it arrives after, the new generation number causes it to
+//! be checked again.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -107,9 +107,9 @@ impl<T: ResourceType> Table<T> {
         })
     }
 
-    /// Calls `f` for every live resource in a shard, and for every compact resource with a loan
-    /// that the rules forbid. The shard's lock is not held during the calls. Returns the number of
-    /// resources visited.
+    /// Calls `f` for every allocated resource in a shard, and for every compacted (idle) resource
+    /// with a loan that the access rules forbid. The shard's lock is not held during the calls.
+    /// Returns the number of calls.
     fn each_that_may_lend_too_much(&self, shard: usize, f: impl FnMut(&Arc<Resource<T>>)) -> usize {
         let shard = &self.shards[shard];
         let (live, woken) = {

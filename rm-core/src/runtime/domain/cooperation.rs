@@ -18,7 +18,7 @@ use crate::sync::IS_MODELLED;
 
 #[track_caller]
 fn assert_may_block(context: &DomainContext) {
-    // An inherited request fails without blocking.
+    // In a forked child, a request fails without blocking, so the check does not apply.
     assert!(
         context.is_inherited() || context.host.may_block(),
         "`blocking` would stall every other task on this thread; await the request, or call \
@@ -33,8 +33,8 @@ impl<T: ResourceType> Resource<T> {
     #[doc(hidden)]
     #[inline(always)]
     pub fn poll_pass(&self, cx: &mut Context<'_>) -> Poll<()> {
-        // Skip the check in loom models. They have no async runtime, and each access to the fast
-        // path's atomic word enlarges their state space.
+        // Skip the yield check in loom models. They have no async runtime, and each access to the
+        // fast path's atomic word enlarges their state space.
         if !IS_MODELLED && self.fast_path().is_yield_check_due() {
             return self.poll_proceed(cx);
         }

@@ -3,8 +3,9 @@
 //!
 //! [`follow`] decides how to route a probe. This file provides it with the node's state.
 //!
-//! **Locking.** Each query locks one resource, only for the duration of that query. No lock is held
-//! when this code sends a probe or starts to deny a deadlock victim's request.
+//! **Locking.** Each lookup of wait-for edges locks one resource, only for the duration of that
+//! lookup. No lock is held when this code sends a probe or starts to deny a deadlock victim's
+//! request.
 
 use std::sync::Arc;
 
@@ -87,7 +88,8 @@ impl Domain {
         };
         let type_name = |type_id| self.table(type_id).map_or("", |table| table.type_name());
         let cycle = Arc::new(Cycle::of(&path, type_name));
-        // The first edge of the path belongs to the transaction that sent the probe.
+        // The first wait-for edge in the probe's path belongs to the transaction that sent the
+        // probe.
         let Some(victim) = path.first() else {
             return;
         };

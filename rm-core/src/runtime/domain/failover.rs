@@ -60,7 +60,7 @@ impl Domain {
     }
 
     /// Removes all resources that now belong to another root and returns their current ledgers.
-    /// Resources that were still recovering have no ledger and are simply dropped.
+    /// Resources whose loans were still being recovered have no ledger and are simply dropped.
     pub(crate) fn give_up(
         &self,
         is_mine: &IsMine<'_>,
@@ -72,9 +72,9 @@ impl Domain {
         ledgers
     }
 
-    /// Opens one resource from a ledger, assigning its loans to the placeholder debtor IDs in
-    /// `peers`. If the ledger is unreadable, records all of the resource's credit as lent to
-    /// `unknown` and returns `false`.
+    /// Activates one resource from its previous root's ledger, assigning the loans to the
+    /// placeholder debtor IDs in `peers`. If the ledger is unreadable, records all of the
+    /// resource's credit as lent to `unknown` and returns `false`.
     pub(crate) fn open(
         &self,
         (type_id, key): (TypeId, &ResourceKey),
@@ -104,8 +104,9 @@ impl Domain {
         self.table(type_id).is_some()
     }
 
-    /// Opens the resources of one shard that are still recovering. No ledger arrived for them, so
-    /// `term` determines their initial state. Returns the number of resources visited.
+    /// Activates the resources of one shard that are still waiting for their previous root's
+    /// ledger. No ledger arrived for them, so the view history `term` determines their initial
+    /// state. Returns the number of resources examined.
     pub(crate) fn open_recovering(
         &self,
         now: Time,
@@ -133,8 +134,9 @@ impl<T: ResourceType> LenderTable for Table<T> {
                     Some(resource)
                 });
                 let gone = gone.collect();
-                // Restore the shard's flag. Each exported ledger records whether its own value may
-                // be stale, and that must not affect the resources that stay in the shard.
+                // Restore the shard's flag for possibly stale values. Each exported ledger records
+                // whether its own value may be stale, and that must not affect the resources that
+                // stay in the shard.
                 shard.numbers.is_doubtful = is_doubtful;
                 gone
             };
@@ -221,8 +223,9 @@ impl<T: ResourceType> Table<T> {
 }
 
 impl<T: ResourceType> Resource<T> {
-    /// Shuts down the resource's owner so that it makes no further decisions. If the resource was
-    /// open, returns its ledger and whether the ledger's loans were merged into one.
+    /// Shuts down the resource's state machine so that it makes no further decisions. Unless the
+    /// resource was still recovering, returns its ledger and whether the ledger's loans were merged
+    /// into one.
     fn close_loan(&self, holder: &LoanHolders<'_>) -> Option<(Ledger<Opaque>, bool)> {
         let mut ledger = None;
         self.lend(|owner, _, fx| {
@@ -241,13 +244,13 @@ impl<T: ResourceType> Resource<T> {
         ledger
     }
 
-    /// Returns `true` if the resource is recovering and has not been opened yet. A compact resource
-    /// is never recovering.
+    /// Returns `true` if the resource is still recovering its loans after a change of root. A
+    /// compacted resource is never recovering.
     fn is_recovering(&self) -> bool {
         self.is_awake() && self.with_owner(|owner| owner.is_recovering())
     }
 
-    /// Opens the resource unless it is already open.
+    /// Activates the resource with the initial state `opening`, unless it is already active.
     fn open(&self, opening: Opening<T::Credit>) {
         let epoch = self.context().epoch();
         self.lend(|owner, now, fx| {

@@ -161,7 +161,8 @@ fn answer(
                 table.waits(prefix, names, &mut longest, is_visible);
             }
             longest.trim();
-            // Filter after releasing the sketch's lock, because `is_visible` may be slow.
+            // Filter after releasing the lock on the table of busiest resources, because
+            // `is_visible` may be slow.
             let mut hot = context.hottest(prefix);
             hot.retain(|resource| is_visible(resource.type_id, &resource.key));
             hot.truncate(limit);
@@ -239,7 +240,7 @@ impl<T: ResourceType> AnyInspect for Table<T> {
         longest: &mut Longest,
         is_visible: &Visible<'_>,
     ) {
-        // Compact resources have no waiters.
+        // Skip compacted (idle) resources, which have no waiters.
         self.each_awake(|resource| {
             let key = resource.key();
             if !key.as_bytes().starts_with(prefix) || !is_visible(T::ID, key) {
@@ -308,8 +309,8 @@ impl<T: ResourceType> Table<T> {
 
 /// Returns a summary of a resource, or `None` if it is idle.
 fn summary<T: ResourceType>(place: &ShardEntry<T>) -> Option<Summary> {
-    // Only live resources need the check. A compact ledger is never empty, because an empty one
-    // would have been evicted.
+    // Only a resource in full form needs the idle check. A compacted one is never empty, because an
+    // empty one would have been evicted.
     if let ShardEntry::Live(resource, _) = place
         && resource.is_awake()
         && resource.with_owner(Owner::is_idle)

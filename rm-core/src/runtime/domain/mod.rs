@@ -265,8 +265,8 @@ impl Domain {
 
     /// Returns `true` if the domain belongs to a process that this one was forked from.
     ///
-    /// Requests then fail with [`AcquireError::Inherited`], and all guards are invalid. Dropping or
-    /// stopping the domain has no effect on the parent.
+    /// In a forked child, requests fail with [`AcquireError::Inherited`], and all guards are
+    /// invalid. Dropping or stopping the domain there has no effect on the parent.
     #[must_use]
     pub fn is_inherited(&self) -> bool {
         self.context().is_inherited()
@@ -319,8 +319,8 @@ impl Domain {
         self.context().routes().view().cloned()
     }
 
-    /// Ends the grace period. The leases granted by the previous process incarnation have expired,
-    /// so any credit that it lent is available again.
+    /// Ends the grace period after a restart. The leases granted by the previous process
+    /// incarnation have expired, so any credit that it lent is available again.
     #[doc(hidden)]
     pub fn end_grace(&self) {
         if let Role::Root { grace, .. } = &mut *self.context().role.lock() {
@@ -463,7 +463,7 @@ impl Domain {
             .store(until.as_nanos(), Ordering::Release);
     }
 
-    /// Passes an event to all tables.
+    /// Passes an event to the resource table of every type.
     pub(super) fn tell(&self, event: NodeEvent<'_>) {
         self.each(|table| table.on_event(event));
     }

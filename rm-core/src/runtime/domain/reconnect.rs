@@ -5,16 +5,16 @@
 //! very many resources. Resources are therefore connected in [batches](super::batches), starting
 //! with those in use.
 //!
-//! **Ordering.** An unconnected resource has no creditor and sends no messages. A request for such
-//! a resource connects it first. As a result, a request never overtakes its resource's claim and
-//! never waits for all other resources to be connected.
+//! **Ordering.** A resource that has not been connected to the new session has no creditor and
+//! sends no messages. A request for such a resource connects it first. As a result, a request never
+//! overtakes its resource's claim and never waits for all other resources to be connected.
 //!
 //! **Completion.** Once all claims have been answered, the creditor is notified
 //! ([`Host::on_claims_said`](crate::runtime::Host::on_claims_said)). The creditor may then lend out
 //! credit that it had assumed to be on loan, so the notification must not be sent early. The queue
-//! therefore counts the scans that are still adding resources to it: one when the session starts,
-//! and one for each view that is being adopted. The notification also waits for the answers,
-//! because a claim must be repeated if the creditor has a newer view.
+//! of resources to connect therefore counts the scans that are still adding to it: one when the
+//! session starts, and one for each view that is being adopted. The notification also waits for the
+//! answers, because a claim must be repeated if the creditor has a newer view.
 //!
 //! **Backpressure.** Connecting pauses while the session's send queue is nearly full or too many
 //! claims are unanswered. The second limit bounds how much a root must send once it starts
@@ -57,7 +57,7 @@ impl BatchJob for ConnectAll {
         let Some(claimed) = link.connects.finish(is_over) else {
             return BatchProgress::More;
         };
-        // Without a cluster view, no creditor waits for this notification.
+        // Without a cluster view, no creditor waits to be told that all claims are complete.
         if let Some(epoch) = claimed.filter(|&epoch| epoch > 0 && !is_over) {
             host.on_claims_said(link.peer, epoch);
             host.flush(link.peer);
@@ -82,8 +82,8 @@ impl Domain {
             let mut routes = self.context().routes();
             routes.add(root, peer, lease, &self.context().ended)
         };
-        // Rearm the timer for the new lease. This also covers loans that are later orphaned from
-        // this session, because they cannot expire before the lease does.
+        // Rearm the timer for the new lease. This also covers this session's loans if their root
+        // changes later, because they cannot expire before the lease does.
         self.context().host.rearm();
         self.tell(NodeEvent::CreditorUp(&link));
         self.connect_all(&link);
@@ -106,7 +106,7 @@ impl Domain {
     }
 
     /// Adopts a cluster view, so that each resource is borrowed from its root in that view. A loan
-    /// from any other root becomes an orphaned loan, which the new root is asked to take over.
+    /// from any other root is orphaned, and this node asks the new root to take it over.
     ///
     /// Returns `None` and changes nothing unless the view is newer than the current one. Otherwise
     /// returns the sessions with peers that are no longer members. No credit depends on those
@@ -140,8 +140,8 @@ impl Domain {
     /// [`begin_listing`](crate::runtime::routing::connect_queue::ConnectQueue::begin_listing) and
     /// then queued all resources.
     pub(super) fn connect_all(&self, link: &Arc<CreditorLink>) {
-        // If a view is adopted after this point, the adoption starts its own scan before any
-        // resource uses that view.
+        // If this node switches to a new view after this point, it starts another scan to queue
+        // resources before any resource uses that view.
         let epoch = self.context().routes().epoch();
         link.connects.end_listing(epoch);
         if link.connects.begin() {

@@ -94,7 +94,7 @@ impl Domain {
 
     /// Reports that the session with the creditor has ended. All credit borrowed over it is lost.
     ///
-    /// Loans to debtors came from that credit, so they are removed from the ledgers too. The
+    /// Loans to debtors came from the lost credit, so they are removed from the ledgers too. The
     /// debtors do not know this yet, and their sessions must also be ended
     /// ([`on_debtor_down`](Self::on_debtor_down)). Until then, the node must neither send the
     /// creditor a disconnect message nor open a new session with it. Either would let the creditor
@@ -105,8 +105,8 @@ impl Domain {
     pub fn on_creditor_down(&self, peer: PeerId, why: LostReason) {
         let former = self.context().routes().remove(peer);
         if let Some(link) = former {
-            // Check for expiry first, so that it is recorded as the reason. Either way, the lease
-            // is now invalid for every resource.
+            // Check for lease expiry first, so that expiry is recorded as the reason for the loss.
+            // Expired or not, the lease is now invalid for every resource.
             link.lease.is_good(self.context().host.now());
             link.lease.end();
         }

@@ -231,8 +231,8 @@ impl<T: ResourceType> Resource<T> {
     /// Starts a graceful shutdown of this resource without waiting for it to finish, like
     /// [`Domain::shut_down_gracefully`] for this resource alone.
     ///
-    /// From now on this node refuses requests for the resource. Waiting requests are denied, and
-    /// current holders keep their holds. The name can be used again after the first
+    /// After this call, the node refuses requests for the resource. Waiting requests are denied,
+    /// and current holders keep their holds. The name can be used again after the first
     /// [sweep](Domain::sweep) that finds the resource unused on this node.
     pub fn close(&self) {
         if self.is_inherited() {
@@ -253,7 +253,7 @@ impl<T: ResourceType> Resource<T> {
 impl Domain {
     /// Gracefully shuts down all resources in `scope`.
     ///
-    /// From now on, those resources refuse requests with
+    /// After this call, the resources in `scope` refuse requests with
     /// [`ShuttingDown`](crate::runtime::AcquireError::ShuttingDown) and lend nothing. Waiting
     /// requests are denied and loans are recalled. The shutdown waits for current holders and
     /// returns borrowed credit as it becomes free.

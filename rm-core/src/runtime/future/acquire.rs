@@ -89,7 +89,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
     /// Makes the request part of a lock transaction, which enables deadlock detection. The request
     /// gets its own hold instead of using the fast path.
     pub fn transaction(mut self, of: &Transaction) -> Self {
-        // Always set a label, so that this is not mistaken for a request without options.
+        // Always set a label, so that the request is not mistaken for one without options.
         self.ask
             .options()
             .label

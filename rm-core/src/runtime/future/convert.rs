@@ -48,9 +48,9 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         self.resource.with_owner(|owner| owner.level_held(&credit))
     }
 
-    /// Converts the hold to the level (requested amount) `to`. The new level may be higher than,
-    /// lower than or incomparable with the current one. The hold keeps its current credit until the
-    /// additional credit arrives. Nothing happens until the first poll.
+    /// Converts the hold to the amount `to`. The new amount may be larger than, smaller than or
+    /// incomparable with the current one. The hold keeps its current credit until the additional
+    /// credit arrives. Nothing happens until the first poll.
     ///
     /// # Cancel safety
     ///
@@ -69,7 +69,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// * [`AcquireError::BadRequest`] if the hold is shared with other guards.
     /// * [`AcquireError::SessionLost`] if the hold was lost.
     ///
-    /// In the first three cases, the hold is unchanged.
+    /// The hold is unchanged after a `WouldDeadlock`, `Refused` or `BadRequest` error.
     pub const fn convert(&mut self, to: T::Level) -> Convert<T, R, &mut Self> {
         Convert::new(self, to)
     }
@@ -189,8 +189,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         Ok(())
     }
 
-    /// Returns the guard's slot token, or `None` if the hold is shared. An exclusive fast-path hold
-    /// is moved to its own slot.
+    /// Returns the token of the slot that tracks this guard's hold, or `None` if the hold is
+    /// shared. An exclusive fast-path hold has no slot yet and is given one.
     fn own(&mut self) -> Option<Token> {
         let token = self.resource.own(self.claim)?;
         self.claim = HoldKey::Slot(token);

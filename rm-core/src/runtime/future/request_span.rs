@@ -17,7 +17,7 @@ use crate::trace::TraceContext;
 
 /// The tracing and metrics state of an in-flight request that is not served from the cache.
 ///
-/// It exists only if a tracing subscriber or an observer is interested.
+/// This state exists only if a tracing subscriber or a metrics observer is interested.
 pub(super) struct RequestTelemetry {
     span: Span,
     mode: &'static str,

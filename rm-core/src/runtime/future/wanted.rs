@@ -4,8 +4,8 @@
 //! Notifications are edge-triggered and follow the order of the owner's decisions. Wakers run after
 //! the lock is released.
 //!
-//! **Cancellation.** Dropping one of these futures has no effect. The next future reports any event
-//! that the dropped one did not.
+//! **Cancellation.** Dropping a notification future has no effect. The next future reports any
+//! event that the dropped one did not.
 
 use core::fmt;
 use core::future::Future;

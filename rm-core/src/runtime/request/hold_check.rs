@@ -1,8 +1,8 @@
 //! Queries that check whether the hold with a given fencing token is still live.
 //!
-//! The root's ledger cannot determine this, because successive holders in one process share one
-//! loan. The query therefore follows the chain of loans from the root to the node that issued the
-//! token.
+//! The root's ledger cannot tell whether a hold is live, because successive holders in one process
+//! share one loan. The query therefore follows the chain of loans from the root to the node that
+//! issued the fencing token.
 
 use std::sync::Arc;
 
@@ -59,7 +59,8 @@ impl HoldState {
     /// Returns the state of `token` at a node, given the node's fencing `clock` and the tokens of
     /// its current holds.
     pub fn of(token: u64, clock: u64, held: impl IntoIterator<Item = u64>) -> Self {
-        // An exclusive hold moves the clock past its own token.
+        // An exclusive hold advances the fencing clock past its own token, so only a still higher
+        // clock value implies a later hold.
         let by_clock = if clock > token.saturating_add(token % 2) {
             Self::Superseded(clock)
         } else {

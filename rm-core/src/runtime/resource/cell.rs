@@ -10,13 +10,14 @@
 //! ledger. Nor is the ledger expanded when the reclaimer (the periodic sweep) frees a resource that
 //! has no handles.
 //!
-//! **Invariants.** A compact cell has no callers except that single holder. It has no deadline and
-//! no graceful shutdown, and its fast path is closed. Compaction therefore loses only the state
-//! that it deliberately discards, and every event must lock the resource. Releases and the
-//! reclaimer operate directly on the compact form. Locking the cell for any other purpose expands
-//! the ledger.
+//! **Invariants.** A compacted resource has no callers except at most one holder. It has no
+//! deadline and no graceful shutdown, and its fast path is closed. Compaction therefore loses only
+//! the state that it deliberately discards, and every event must lock the resource. Releases and
+//! the eviction sweep operate directly on the compact form. Locking the resource for any other
+//! purpose expands the ledger.
 //!
-//! **Cost.** Expanding rebuilds the owner from the compact form, once after each idle period.
+//! **Cost.** Expanding a compact ledger rebuilds the resource's state machine, once after each idle
+//! period.
 
 use core::mem;
 use core::ops::{Deref, DerefMut};
@@ -124,7 +125,7 @@ impl<T: ResourceType> Resource<T> {
     /// Returns the previous state, which the caller must drop without holding a lock.
     pub(in crate::runtime) fn compact_in_cell(&self) -> Option<Box<ResourceState<T>>> {
         let mut inner = self.lock();
-        // Relaxed: the flag is only set while the mutex is held.
+        // Relaxed: the `used` flag is only set while the mutex is held.
         let is_used = inner.leave_closed() || self.used.load(Ordering::Relaxed);
         let compact = inner.compacted().filter(|_| !is_used)?;
         self.replace(inner, compact)
@@ -185,7 +186,7 @@ impl<T: ResourceType> Resource<T> {
         else {
             return None;
         };
-        // Relaxed: the flag is only set while the mutex is held.
+        // Relaxed: the `used` flag is only set while the mutex is held.
         let was_used = self.used.swap(false, Ordering::Relaxed);
         if was_used || hold.is_some() {
             ledger.age.refresh(round.now);
@@ -286,8 +287,8 @@ impl<T: ResourceType> ResourceState<T> {
             age,
             drains,
             kept,
-            // These counters are not kept here, because they are added to the totals for all
-            // resources.
+            // The request counters are not kept in the compact form, because they are added to the
+            // totals for all resources.
             cached_acquires: _,
             visited_at: _,
             asked_acquires,

@@ -23,9 +23,10 @@ use crate::runtime::stats::totals::Totals;
 pub(in crate::runtime) struct CompactLedger<T: ResourceType> {
     pub(in crate::runtime) owner: CompactOwner<T::Credit>,
     pub(in crate::runtime) age: Age,
-    /// Whether this ledger counts as one cache miss in the statistics. The miss is the request for
-    /// the hold that existed at compaction. This stays `true` after the release. It is always
-    /// `false` once the resource is freed, because the count then moves to the shard's totals.
+    /// Whether this ledger counts as one cache miss in the statistics. The miss is the request
+    /// whose hold existed when the ledger was compacted. The flag stays `true` after that hold is
+    /// released. It is always `false` once the resource is freed, because the count then moves to
+    /// the shard's totals.
     pub(super) has_asked: bool,
 }
 

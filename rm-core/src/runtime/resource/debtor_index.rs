@@ -14,8 +14,9 @@
 //! valid. Each entry thus costs at most a few resource accesses, and a list's capacity never
 //! exceeds a small multiple of the shard's peak resource count.
 //!
-//! **Cost.** Each resource access is a CPU cache miss. A long list therefore skips the full check
-//! if a sample of its entries is valid and the list is no longer than the shard's resource count.
+//! **Cost.** Checking an index entry against its resource is a CPU cache miss. A debtor's long list
+//! of entries is therefore not checked in full if a sample of the entries is valid and the list is
+//! no longer than the shard's resource count.
 
 use std::collections::BTreeMap;
 
@@ -118,8 +119,8 @@ impl DebtorResources {
         2 * self.0.len() > self.0.capacity()
     }
 
-    /// Returns `true` if the list is of a suitable length for sampling and all sampled entries are
-    /// valid. The entries are sorted by hash, so the sample is effectively random.
+    /// Returns `true` if the debtor's list is of a suitable length for sampling and all sampled
+    /// entries are valid. The entries are sorted by hash, so the sample is effectively random.
     fn has_valid_sample(&self, resources: usize, is_true: impl FnMut(NameHash) -> bool) -> bool {
         let count = self.0.len();
         let mut sample = (0..SAMPLE).map(|part| self.0[part * count / SAMPLE]);

@@ -5,11 +5,11 @@
 //! that they were given. A fast-path guard can therefore look up its hold in the ledger until it
 //! leaves.
 //!
-//! **Opening.** The fast path opens in two cases. First, a request that finds it closed opens it
-//! and enters immediately, provided that the owner has no pending decisions. Second, it is reopened
-//! after an input if it was open before and there are still no pending decisions. If the fast-path
-//! holders have lost their hold, the fast path stays closed until the last one has left, so that no
-//! new caller shares the lost hold.
+//! **Opening.** The fast path opens only if the resource's state machine has no pending decisions,
+//! and in two cases. First, a request that finds the fast path closed opens it and enters
+//! immediately. Second, the fast path is reopened after an input if it was open before. If the
+//! fast-path holders have lost their hold, the fast path stays closed until the last one has left,
+//! so that no new caller shares the lost hold.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ use super::{ClockPrecision, Resource, ResourceState};
 pub(in crate::runtime) enum HoldKey {
     /// The holder entered through the fast path and leaves through it.
     FastPath(Pass),
-    /// The holder has a slot.
+    /// The holder is tracked individually, in the slot with this token.
     Slot(Token),
 }
 
@@ -231,7 +231,7 @@ impl<T: ResourceType> ResourceState<T> {
             Inside { shared: true, .. } => Some(FastPath::Shared),
             Inside { .. } => None,
         };
-        // First, if all fast-path holders have left, put their credit back in the cache.
+        // If all fast-path holders have left, first put their credit back in the cache.
         if path.is_none()
             && let Some(Recorded { token, .. }) = passing.recorded.take()
         {
@@ -282,7 +282,8 @@ impl<T: ResourceType> ResourceState<T> {
         };
         let opening = FastPathTerms {
             sole,
-            // Do not shard for an exclusive holder, which checks only the main atomic word.
+            // Do not use per-thread atomic words for an exclusive holder, which checks only the
+            // main word.
             sharded: self.passing.contention.is_hot() && entrant != Some(FastPath::Sole),
             clock: self.owner.fence().now(),
             clock_end: self.owner.fast_path_fence_bound(),
@@ -364,7 +365,8 @@ impl<T: ResourceType> ResourceState<T> {
 
     /// Ends a hold and frees its slot. The hold may already have been lost.
     pub(super) fn end(&mut self, now: Time, token: Token) {
-        // The slot can still be converting if a conversion's future was leaked instead of dropped.
+        // The hold can still be waiting for a conversion if the conversion's future was leaked
+        // instead of dropped.
         if let Some(SlotState::Held(_) | SlotState::Converting(_) | SlotState::Unconverted(..)) =
             self.slots.remove(token)
         {

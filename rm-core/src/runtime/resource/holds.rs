@@ -33,8 +33,8 @@ impl<T: ResourceType> Resource<T> {
         held.map_or_else(|_| T::Credit::empty(), |(credit, _)| credit)
     }
 
-    /// Gives a hold its own slot if it has none yet, and returns the slot's token. Returns `None`
-    /// if the hold is shared.
+    /// Gives a hold its own slot (per-caller state) if it has none yet, and returns the slot's
+    /// token. Returns `None` if the hold is shared.
     pub(in crate::runtime) fn own(&self, claim: HoldKey) -> Option<Token> {
         if self.is_inherited() {
             return None;
@@ -301,7 +301,8 @@ impl<T: ResourceType> ResourceState<T> {
         })
     }
 
-    /// Releases `part`, which the kept credit must cover.
+    /// Releases `part` of the credit that the node holds without a guard. That credit must cover
+    /// `part`.
     fn give_back(&mut self, now: Time, part: &T::Credit) {
         let mut left = part.clone();
         for token in core::mem::take(&mut self.kept) {

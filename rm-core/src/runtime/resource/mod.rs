@@ -90,7 +90,7 @@ pub struct Resource<T: ResourceType> {
     /// The lock-free fast path.
     fast_path: FastPathState,
     inner: Mutex<ResourceCell<T>>,
-    /// Whether the resource has been used since the last eviction sweep visited it.
+    /// Whether the resource has been used since the eviction sweep last examined it.
     used: AtomicBool,
     /// Whether the capital (total credit) differs from the type's default, which is the capital of
     /// the resource named `any`. If so, the capital is included in requests and claims sent to the
@@ -106,8 +106,8 @@ pub(super) struct ResourceState<T: ResourceType> {
     /// The session over which the owner borrowed its credit. Its lease limits the use of that
     /// credit. `None` at a root.
     link: Option<Arc<CreditorLink>>,
-    /// The session over which an orphaned loan was claimed from its new root. It replaces `link`
-    /// once the claim is confirmed.
+    /// The session over which a loan from a previous root was claimed from the new root. It
+    /// replaces `link` once the claim is confirmed.
     next_link: Option<Arc<CreditorLink>>,
     /// The unanswered claim on the session `next_link`, if any.
     open_claim: Option<Box<OpenClaim>>,
@@ -125,7 +125,7 @@ pub(super) struct ResourceState<T: ResourceType> {
     kept: SmallVec<[Token; 1]>,
     /// The number of local requests served from the cache.
     cached_acquires: u64,
-    /// The value of `cached_acquires` when the last eviction sweep visited this resource.
+    /// The value of `cached_acquires` when the eviction sweep last examined this resource.
     visited_at: u64,
     /// The number of local requests that missed the cache.
     asked_acquires: u64,
@@ -182,8 +182,8 @@ impl<T: ResourceType> Resource<T> {
     /// Releases a hold and keeps its credit cached, provided that no other request is affected.
     /// Returns `true` on success.
     ///
-    /// This does not read the clock. Credit with an expired lease can safely stay in the cache,
-    /// because every acquisition checks the lease.
+    /// This method does not read the clock. Credit with an expired lease can safely stay in the
+    /// cache, because every acquisition checks the lease.
     fn release_immediately(&self, token: Token, ending_hold: &mut Option<EndingHold>) -> bool {
         let Some(mut inner) = self.lock_or_release(token, ending_hold) else {
             return true;
@@ -427,7 +427,7 @@ impl<T: ResourceType> Due for Resource<T> {
     fn on_due(&self, due: Time) {
         self.input(|inner, now| {
             inner.armed = None;
-            // Use a time no earlier than the caller's. Otherwise the same deadline would fire again
+            // Use a time no earlier than `due`. Otherwise the same deadline would fire again
             // immediately.
             inner.owner.on_deadline(now.max(due), &mut inner.fx);
         });

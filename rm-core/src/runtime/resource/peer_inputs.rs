@@ -71,8 +71,8 @@ impl<T: ResourceType> Resource<T> {
         transition.released_by = released_by;
         let (inner, now) = (&mut *transition.inner, transition.now);
         if asked.is_some() {
-            // Update the debtor's responsiveness now. A resource is notified of changes only while
-            // the debtor is waiting for it.
+            // Record now whether the debtor is unresponsive, because a resource is notified of such
+            // changes only while the debtor is waiting for it.
             inner.set_unresponsive(now, from, is_unresponsive);
         }
         let result = inner.owner.on_message(now, origin, decoded, &mut inner.fx);

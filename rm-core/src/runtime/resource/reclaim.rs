@@ -19,7 +19,7 @@ impl<T: ResourceType> Resource<T> {
         inner.seen = seen;
     }
 
-    /// Inspects the resource for the reclaimer. This does not count as a use.
+    /// Inspects the resource for the eviction sweep. This does not count as a use of the resource.
     pub(in crate::runtime) fn visit<R>(
         &self,
         f: impl FnOnce(Occupancy, &mut Age, &Owner<T>) -> R,
@@ -29,7 +29,7 @@ impl<T: ResourceType> Resource<T> {
         let was_open = inner.leave_closed();
         let from_cache = inner.cached_acquires != inner.visited_at;
         inner.visited_at = inner.cached_acquires;
-        // Relaxed: the flag is only set while the mutex is held.
+        // Relaxed: the `used` flag is only set while the mutex is held.
         let was_used = self.used.swap(false, Ordering::Relaxed) || was_open;
         let is_only_held = !was_used && !inner.slots.is_empty() && inner.compacted().is_some();
         let ResourceState {

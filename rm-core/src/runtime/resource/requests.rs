@@ -53,7 +53,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Acquires cached credit, or else starts a request, while locking the mutex only once. This is
-    /// for plain requests without a tracing span.
+    /// for requests that have no per-hold options and no tracing span.
     pub(in crate::runtime) fn take_or_start(&self, ask: &Ask<T::Level>, waker: &Waker) -> Started {
         let (mut inner, now) = self.lock_with_valid_lease();
         let taken = now.and_then(|now| inner.take(self, now, &ask.level, ask.door, None));
@@ -160,7 +160,7 @@ impl<T: ResourceType> Resource<T> {
             None => Some(self.context.recent()),
             Some(link) => Some(self.context.host.now()).filter(|&now| link.lease.is_good(now)),
         };
-        // Relaxed: the flag is only a hint for the eviction sweep.
+        // Relaxed: the `used` flag is only a hint for the eviction sweep.
         self.used.store(true, Ordering::Relaxed);
         (inner, now)
     }

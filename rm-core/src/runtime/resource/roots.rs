@@ -61,8 +61,8 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Locks the resource for a request, connecting it first if it is still waiting to be
-    /// connected.
+    /// Locks the resource for a request. If the resource is still queued for a new creditor
+    /// session, connects it to that session first.
     pub(super) fn enter_to_ask(&self) -> Transition<'_, T> {
         self.ready_to_ask(self.enter(ClockPrecision::Exact))
     }
@@ -91,8 +91,8 @@ impl<T: ResourceType> Resource<T> {
             inner.seen = view.epoch();
             let former = inner.next_link.as_ref().or(inner.link.as_ref());
             let former = former.map(|link| link.root);
-            // An orphaned loan that has not been claimed yet still refers to its previous root,
-            // which may have become the root again.
+            // A loan whose root changed, and that has not been claimed yet, still refers to its
+            // previous root. That member may have become the root again.
             let is_its = former.is_some() && former == root && !inner.is_cut_off();
             if adoption.is_next && is_its {
                 inner.owner.on_view(view.epoch());
@@ -193,8 +193,8 @@ impl<T: ResourceType> ResourceState<T> {
         }
     }
 
-    /// Switches to the session over which the loan was claimed, once the loan is no longer an
-    /// orphan.
+    /// Switches to the session over which the loan was claimed, once the loan is no longer waiting
+    /// for its new root's confirmation.
     pub(super) fn settle_link(&mut self) {
         if self.next_link.is_some() && !self.owner.is_orphan() {
             self.link = self.next_link.take();
@@ -209,7 +209,7 @@ impl<T: ResourceType> ResourceState<T> {
         if !self.owner.is_orphan() {
             return self.lose_creditor(now, why);
         }
-        // Any claim in flight will still be answered.
+        // The new root will still answer any claim that is in flight for this loan.
         self.owner.on_orphan_lost(now, why, &mut self.fx);
         self.link = None;
         self.fx.push(Effect::Leaving);

@@ -36,8 +36,8 @@ struct Slot {
 struct SlotExtras {
     /// The watchers to wake at the next state change.
     watchers: Vec<(WatcherId, Waker)>,
-    /// The number of requests that have started waiting for this hold. `notice` is the latest one,
-    /// with the time at which this node learned of it.
+    /// The number of requests that have started waiting for this hold. The `notice` field has the
+    /// latest such request, with the time at which this node learned of it.
     notices: u32,
     notice: Option<(Conflict, Time)>,
     /// The holder whose release freed the credit that was granted to this caller.
@@ -120,8 +120,8 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    /// Creates empty slots whose tokens start at `generation`. The resource's previous slots used
-    /// the earlier generations.
+    /// Creates an empty set of caller slots whose tokens start at `generation`. The resource's
+    /// previous slots used the earlier generations.
     pub(in crate::runtime) fn after(generation: u32) -> Self {
         Self {
             generation,
@@ -226,7 +226,8 @@ impl Slots {
     }
 
     /// Returns the sequence number, contents and arrival time of the latest notification about a
-    /// waiter. Returns `None` if its number equals `told`, meaning that it was already reported.
+    /// waiter. Returns `None` if the sequence number equals `told`, the last one that the guard
+    /// reported.
     pub(super) fn notice(&self, token: Token, told: u32) -> Option<(u32, &Conflict, Time)> {
         let audience = self.slot(token)?.audience.as_deref()?;
         let news = audience.notice.as_ref();

@@ -1,8 +1,8 @@
 //! The processing of one input to a resource, from locking it to waking the callers.
 //!
-//! This file carries out the owner's effects. Under the lock, it appends messages to the sessions'
-//! send queues and stores outcomes in the callers' slots. After unlocking, it wakes callers,
-//! flushes the queues and emits tracing events.
+//! This file carries out the effects (requested actions) of the resource's state machine. Under the
+//! lock, it appends messages to the sessions' send queues and stores outcomes in the callers'
+//! slots. After unlocking, it wakes callers, flushes the queues and emits tracing events.
 
 use core::convert::Infallible;
 use core::task::Waker;
@@ -93,7 +93,7 @@ impl<T: ResourceType> Resource<T> {
     /// record when they occurred.
     pub(super) fn enter(&self, clock: ClockPrecision) -> Transition<'_, T> {
         let transition = self.enter_unused(clock);
-        // Relaxed: the flag is only a hint for the eviction sweep.
+        // Relaxed: the `used` flag is only a hint for the eviction sweep.
         self.used.store(true, Ordering::Relaxed);
         transition
     }
@@ -187,8 +187,8 @@ impl<T: ResourceType> Resource<T> {
             kept,
             ..
         } = inner;
-        // Do not keep the buffer for reuse, because it would be larger than the rest of the
-        // resource.
+        // Do not keep the buffer of effects for reuse, because it would be larger than the rest of
+        // the resource.
         for effect in core::mem::take(fx).drain() {
             let wake = match effect {
                 Effect::Deny { token, why } => slots.deny(token, why),
@@ -203,7 +203,7 @@ impl<T: ResourceType> Resource<T> {
                     after.on_lost(why);
                     let wake = slots.set(token, SlotState::Lost(why));
                     if let Some(index) = kept.iter().position(|&one| one == token) {
-                        // A kept hold has no caller to free its slot.
+                        // A hold that was handed over to the node has no caller to free its slot.
                         kept.swap_remove(index);
                         slots.remove(token);
                     }

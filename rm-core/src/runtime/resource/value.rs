@@ -1,6 +1,7 @@
 //! Reading and writing a resource's value.
 //!
-//! Both first check the lease, so a hold whose lease has expired can neither read nor write.
+//! Reads and writes first check the lease, so a hold whose lease has expired can neither read nor
+//! write the value.
 
 use std::sync::Arc;
 

@@ -20,10 +20,10 @@ struct ConnectList<R> {
     /// Resources that only have cached credit.
     unused: VecDeque<R>,
     is_in_flight: bool,
-    /// The number of scans that are still adding resources.
+    /// The number of scans of the resource tables that are still adding resources to this queue.
     listings: usize,
     /// The epoch of the view for which all resources have been queued. Cleared when the creditor is
-    /// notified.
+    /// told that all claims are complete.
     listed: Option<u32>,
 }
 
@@ -51,14 +51,15 @@ impl<R> ConnectQueue<R> {
         queue.push_back(resource);
     }
 
-    /// Registers the start of a scan that adds resources.
+    /// Registers the start of a scan of the resource tables that adds resources to this queue.
     pub(super) fn begin_listing(&self) {
         let mut list = self.list.lock();
         list.listings += 1;
         list.listed = None;
     }
 
-    /// Registers the end of a scan. `epoch` identifies the view that the resources use.
+    /// Registers the end of a scan that added resources to this queue. `epoch` identifies the view
+    /// that the resources use.
     pub(in crate::runtime) fn end_listing(&self, epoch: u32) {
         let mut list = self.list.lock();
         list.listings -= 1;

@@ -26,13 +26,14 @@ pub struct LeaseDeadline {
 /// deadline.
 #[derive(Debug, Default)]
 struct Dependents {
-    /// The record to update when the lease ends, and this session's number in that record.
+    /// The set of ended sessions to update when the lease ends, and the number of the lease's
+    /// session.
     told: Option<(Arc<EndedSessions>, u64)>,
     /// Other leases that end together with this one, because their loans were claimed over this
     /// lease's session.
     along: Vec<Weak<LeaseDeadline>>,
-    /// The latest deferred extension. Extensions are deferred while some of the lease's loans are
-    /// being moved to another root.
+    /// The latest deadline from a lease extension that has been deferred. Extensions are deferred
+    /// while some of the lease's loans are being moved to another root.
     held: Option<Time>,
 }
 
@@ -76,7 +77,8 @@ impl EndedSessions {
 /// Allocates a domain's session numbers. Each number is used once, and the number modulo [`LANES`]
 /// selects the session's word in [`EndedSessions`].
 ///
-/// For each word, this stores the last number issued and that session's lease.
+/// For each atomic word of `EndedSessions`, this type stores the last session number issued and
+/// that session's lease.
 #[derive(Debug, Default)]
 pub(super) struct SessionNumbers(Vec<(u64, Weak<LeaseDeadline>)>);
 
@@ -93,7 +95,8 @@ impl SessionNumbers {
                 self.0.push((self.0.len() as u64, Weak::new()));
                 return self.0.len() - 1;
             }
-            // All words are in use, so share one with the session that has the lowest number.
+            // All words of `EndedSessions` are in use, so share one with the session that has the
+            // lowest number.
             let oldest = (0..LANES).min_by_key(|&lane| self.0[lane].0);
             oldest.unwrap_or_default()
         });
@@ -137,12 +140,12 @@ impl LeaseDeadline {
         Self::until(self.deadline().unwrap_or(Time::ZERO))
     }
 
-    /// Defers extensions until [`resume`](Self::resume) is called.
+    /// Defers extensions of the lease until [`resume`](Self::resume) is called.
     pub(in crate::runtime) fn hold(&self) {
         self.dependents.lock().held.get_or_insert(Time::ZERO);
     }
 
-    /// Stops deferring extensions, and applies any that arrived in the meantime.
+    /// Stops deferring extensions of the lease, and applies any that arrived in the meantime.
     pub(in crate::runtime) fn resume(&self) {
         let held = self.dependents.lock().held.take();
         if let Some(deadline) = held.filter(|&held| held > Time::ZERO) {
@@ -279,8 +282,8 @@ mod tests {
             assert!(ended.has_ended(number));
         }
         assert!(living.iter().all(|(_, number)| !ended.has_ended(*number)));
-        // With one more session than there are words, the last session shares a word, and its end
-        // is still detected.
+        // With one more session than `EndedSessions` has words, the last session shares a word, and
+        // its end is still detected.
         let (_last, _) = begin();
         let (lease, number) = begin();
         assert!(!ended.has_ended(number));

@@ -64,7 +64,8 @@ pub(in crate::runtime) fn any_resource() -> ResourceKey {
     ResourceKey::new(b"any").expect("a three-byte name is valid")
 }
 
-/// Tags that tell the requester which of the two kinds of mismatch occurred.
+/// Tags that tell the requester whether the type's capital (total credit) differs or the type is
+/// unknown.
 const CAPITAL: &str = "capital";
 const TYPE: &str = "type";
 

@@ -11,15 +11,15 @@
 //! lease extensions on all sessions are deferred while the resources are visited
 //! ([`LeaseDeadline::hold`]), and the orphan gets a separate `LeaseDeadline` with the same time.
 //!
-//! A claim ends with the session that it was sent over. All orphans that move from one session to
-//! the same new root therefore share one `LeaseDeadline`, which ends when the new root's session
-//! does ([`LeaseDeadline::take_along`]).
+//! A claim ends with the session that it was sent over. All loans that move from one session to the
+//! same new root therefore share one `LeaseDeadline`, which ends when the new root's session does
+//! ([`LeaseDeadline::take_along`]).
 //!
 //! # Expiry
 //!
-//! The domain's timer watches the lease deadline of every link. This is necessary because an
-//! orphaned loan has no session that could report its expiry. In addition, a session's task may be
-//! blocked on the network when the lease expires.
+//! The domain's timer watches every lease deadline. This is necessary because an orphaned loan (one
+//! whose root has changed) has no session that could report its expiry. In addition, a session's
+//! task may be blocked on the network when the lease expires.
 
 use std::sync::{Arc, Weak};
 
@@ -45,8 +45,8 @@ pub(in crate::runtime) trait Connect: Send + Sync {
     fn holds_over(&self, peer: PeerId) -> u64;
 }
 
-/// A session with a creditor, as seen by resources. An orphaned loan also gets a link, which
-/// carries its lease.
+/// A session with a creditor, as seen by resources. An orphaned loan (one whose root has changed)
+/// also gets a `CreditorLink`, which carries its lease.
 #[derive(Debug)]
 pub(in crate::runtime) struct CreditorLink {
     pub(in crate::runtime) peer: PeerId,
@@ -114,12 +114,14 @@ impl core::fmt::Debug for HeldResource {
 pub(in crate::runtime) struct Routes {
     view: Option<Arc<View>>,
     links: SmallVec<[Arc<CreditorLink>; 1]>,
-    /// Links whose root has left the view. They are kept until all resources have been notified.
+    /// Sessions with roots that have left the view. They are kept until all resources have been
+    /// notified.
     leaving: Vec<Arc<CreditorLink>>,
-    /// The links of orphaned loans, keyed by the loans' previous session and new root.
+    /// The `CreditorLink`s of loans whose root has changed, keyed by the loans' previous session
+    /// and new root.
     orphans: Vec<(u64, RootId, Arc<CreditorLink>)>,
-    /// The links that are watched for lease expiry. A link stays here until the resources are told
-    /// that it has ended.
+    /// The `CreditorLink`s that are watched for lease expiry. Each stays here until the resources
+    /// are told that its lease has ended.
     watched: Vec<Weak<CreditorLink>>,
     numbers: SessionNumbers,
     /// Whether resources are currently being notified of a new view.
@@ -177,7 +179,7 @@ impl Routes {
     pub(in crate::runtime) fn lacks_root(&self) -> bool {
         let mut orphans = self.orphans.iter();
         orphans.any(|(_, to, orphan)| {
-            // If only this list refers to the link, no resource depends on it.
+            // If only the `orphans` list refers to this `CreditorLink`, no resource depends on it.
             Arc::strong_count(orphan) > 1
                 && orphan.lease.why_over().is_none()
                 && !self.links.iter().any(|link| link.root == *to)
@@ -196,7 +198,7 @@ impl Routes {
     ) -> impl Iterator<Item = &Arc<LeaseDeadline>> {
         self.remove_unused_orphans();
         let orphans = self.orphans.iter().map(|(_, _, link)| link);
-        // A resource keeps using its old link until it is notified of the view.
+        // A resource keeps using its old session until it is notified of the new view.
         let all = self.links.iter().chain(&self.leaving);
         all.chain(orphans).map(|link| &link.lease)
     }
@@ -222,7 +224,7 @@ impl Routes {
         has_expired
     }
 
-    /// Removes the orphan links that no resource refers to.
+    /// Removes the entries of `orphans` (loans whose root has changed) that no resource refers to.
     fn remove_unused_orphans(&mut self) {
         self.orphans
             .retain(|(_, _, link)| Arc::strong_count(link) > 1);
@@ -303,8 +305,8 @@ impl Routes {
         self.is_adopting = true;
         let is_next = former != 0 && view.epoch() == former + 1;
         self.view = Some(Arc::clone(view));
-        // Remove only the unused links, because orphaned loans from an earlier view may still be in
-        // use if their root has not changed.
+        // Remove only the unused entries of `orphans`. Loans that were orphaned by an earlier view
+        // may still be in use if their root has not changed again.
         self.remove_unused_orphans();
         let links = core::mem::take(&mut self.links);
         let (links, leaving): (Vec<_>, Vec<_>) =
@@ -315,8 +317,8 @@ impl Routes {
         Some(Adoption { view, is_next })
     }
 
-    /// Returns the link for an orphaned loan that was borrowed over the session `former` and is
-    /// moving to `root`.
+    /// Returns the `CreditorLink`, and thus the lease, for a loan that was borrowed over the
+    /// session `former` and is moving to `root`.
     pub(in crate::runtime) fn orphan(
         &mut self,
         former: &CreditorLink,

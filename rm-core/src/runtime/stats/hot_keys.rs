@@ -17,8 +17,8 @@
 //! smallest counter. The smallest count grows with each revolution of the hand, and never exceeds
 //! `1 / SLOTS` of all transfers.
 //!
-//! **Threads.** If the sketch is locked, the transfer is not counted. A diagnostic counter does not
-//! justify waiting while a resource's lock is held.
+//! **Threads.** If another thread has locked the counters, the credit transfer is not counted. A
+//! diagnostic counter does not justify waiting while a resource's lock is held.
 
 use std::sync::Mutex;
 
@@ -41,7 +41,8 @@ pub(in crate::runtime) struct Moved {
     pub(in crate::runtime) recalls: u64,
 }
 
-/// The sketch of the hottest resources. It allocates memory at the first transfer.
+/// Approximate counts for the resources with the most credit transfers. Memory is allocated at the
+/// first transfer.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct HotKeys(Mutex<Sketch>);
 
@@ -53,10 +54,10 @@ struct Sketch {
     /// earlier.
     weights: Vec<u64>,
     resources: Vec<CountedResource>,
-    /// A lower bound on all weights.
+    /// A lower bound on the total count (weight) of every slot.
     floor: u64,
-    /// The position of the search for the smallest weight. All earlier slots have a weight above
-    /// `floor`.
+    /// The position of the search for the slot with the smallest total count. All earlier slots
+    /// have a count above `floor`.
     hand: usize,
 }
 
@@ -149,7 +150,7 @@ impl Sketch {
         slot
     }
 
-    /// Returns the first slot with the smallest weight.
+    /// Returns the first slot with the smallest total count.
     fn lightest(&mut self) -> usize {
         while self.weights[self.hand] > self.floor {
             self.hand = (self.hand + 1) % SLOTS;

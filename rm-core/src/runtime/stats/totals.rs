@@ -117,8 +117,8 @@ pub(in crate::runtime) struct DomainCounters {
     recalls_received: AtomicU64,
     looks: AtomicU64,
     deadlocks: AtomicU64,
-    /// A histogram of the wait times of grants that had to wait. `waited` is their sum in
-    /// nanoseconds.
+    /// A histogram of the wait times of requests that were not granted immediately. The `waited`
+    /// field is the sum of those times in nanoseconds.
     waits: [AtomicU64; Waits::BOUNDS.len() + 1],
     waited: AtomicU64,
 }
@@ -189,7 +189,8 @@ impl DomainCounters {
     pub(in crate::runtime) fn waits(&self) -> Waits {
         let mut counts = self.waits.each_ref().map(read);
         let waited: u64 = counts.iter().sum();
-        // Saturate, because both counts can change while they are being read.
+        // Saturate, because the grant counter and the histogram can change while they are being
+        // read.
         counts[0] += read(&self.grants).saturating_sub(waited);
         Waits::new(counts, Duration::from_nanos(read(&self.waited)))
     }

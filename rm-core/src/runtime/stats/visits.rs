@@ -1,8 +1,8 @@
 //! Test support that counts how many resources the current thread has visited, in order to check
 //! complexity bounds.
 //!
-//! An input for one session or one resource must not visit all resources. To check this, all code
-//! that iterates over a shard or locks a resource reports its visits here.
+//! An input for one session or one resource must not touch all resources. To check this, all code
+//! that iterates over a shard or locks a resource reports here how many resources it touched.
 
 #[cfg(feature = "testing")]
 use core::cell::Cell;
@@ -12,13 +12,13 @@ thread_local! {
     static VISITS: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Records `more` visits.
+/// Records that the current thread touched `more` additional resources.
 #[cfg(feature = "testing")]
 pub(in crate::runtime) fn count(more: usize) {
     VISITS.set(VISITS.get() + more);
 }
 
-/// Does nothing, because visits are counted only with the `testing` feature.
+/// Does nothing, because resource accesses are counted only with the `testing` feature.
 #[cfg(not(feature = "testing"))]
 pub(in crate::runtime) const fn count(_: usize) {}
 

@@ -44,7 +44,8 @@ pub(in crate::runtime) trait AnyTable:
     fn doubt_values(&self);
     fn return_values(&self);
     fn needs_epoch(&self) -> bool;
-    /// Runs one sweep. Returns `true` if any credit was used or transferred since the previous one.
+    /// Runs one eviction sweep. Returns `true` if any credit was used or transferred since the
+    /// previous sweep.
     fn sweep(&self) -> bool;
     fn totals(&self) -> Totals;
     fn type_name(&self) -> &'static str;
@@ -140,7 +141,8 @@ pub(in crate::runtime) trait AnyPermit {
     /// Revokes forbidden loans in one shard. Returns the number of resources visited. Resources
     /// whose debtors cannot be notified yet are added to `late`.
     fn enforce(&self, shard: usize, late: &mut Vec<ResourceKey>) -> usize;
-    /// Enforces the rules for one postponed resource. Returns `true` if it must be postponed again.
+    /// Enforces the access rules for one resource whose debtors could not be notified earlier.
+    /// Returns `true` if it must be postponed again.
     fn enforce_one(&self, key: &ResourceKey) -> bool;
     fn note_beyond_rules(&self, found: &mut BTreeSet<PeerId>);
 }
@@ -185,8 +187,8 @@ pub(crate) type IsMine<'a> = dyn Fn(TypeId, &ResourceKey) -> bool + 'a;
 /// The type-erased table operations that a cluster member uses for failover.
 pub(in crate::runtime) trait LenderTable {
     fn give_up(&self, is_mine: &IsMine<'_>, holder: &LoanHolders<'_>, ledgers: &mut Vec<GivenUp>);
-    /// Opens a resource from a ledger. If the ledger is unreadable, records all of the resource's
-    /// credit as lent to `unknown` and returns `false`.
+    /// Activates a resource from its previous root's ledger. If the ledger is unreadable, records
+    /// all of the resource's credit as lent to `unknown` and returns `false`.
     fn open(
         &self,
         key: &ResourceKey,
@@ -194,7 +196,8 @@ pub(in crate::runtime) trait LenderTable {
         peers: &[PeerId],
         unknown: PeerId,
     ) -> bool;
-    /// Opens the recovering resources of one shard. Returns the number of resources visited.
+    /// Activates the resources of one shard that are still waiting for their previous root's
+    /// ledger. Returns the number of resources examined.
     fn open_recovering(&self, now: Time, term: &History, shard: usize) -> usize;
     /// Resumes lending for the resources of one shard. Returns the number of resources visited.
     fn resume(&self, shard: usize) -> usize;

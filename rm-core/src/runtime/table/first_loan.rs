@@ -1,10 +1,10 @@
 //! An optimization for a resource's first loan, which creates the resource directly in compact
 //! form.
 //!
-//! **Invariant.** The whole operation, including queuing the grant, runs under the shard's lock. A
-//! recall therefore cannot overtake the grant. A node-wide change (a new view, a graceful shutdown
-//! or a stop) is followed by a visit to all shards, so either this code sees the change or that
-//! visit finds the loan.
+//! **Invariant.** Making the first loan, including queuing the grant, runs entirely under the
+//! shard's lock. A recall therefore cannot overtake the grant. A node-wide change (a new view, a
+//! graceful shutdown or a stop) is followed by a scan of all shards, so either this code sees the
+//! change or the scan finds the loan.
 
 use super::Table;
 use crate::access::Access;
@@ -98,7 +98,8 @@ impl<T: ResourceType> Table<T> {
             level: want.level.read_level::<T::Credit, T::Level>().ok()?,
             try_only: want.try_only,
             deadline: want.deadline,
-            // The description is not needed, because it is displayed only for waiting requests.
+            // The request's description is not needed, because it is displayed only for waiting
+            // requests.
             note: None,
         };
         let mut owner = self.new_owner(&item.key, numbers, || now);

@@ -39,8 +39,8 @@ impl<T: ResourceType> AnyTable for Table<T> {
                 return Ok(());
             }
         };
-        // A message that was checked against the old rules may arrive after `enforce` has visited
-        // the resource.
+        // A message that was checked against the old access rules may arrive after `enforce` has
+        // applied the new rules to the resource.
         let has_new_rules =
             || generation.is_some_and(|was| was != self.context.host.rules_generation());
         if self.lend_first(now, from, may_have, &item) {
@@ -81,7 +81,8 @@ impl<T: ResourceType> AnyTable for Table<T> {
         for shard in &self.shards {
             let mut shard = shard.lock();
             let mut lost = Vec::new();
-            // Compact resources learn of other events when they are expanded.
+            // Only a new view or a lost creditor affects compacted resources immediately. They
+            // catch up on other events when they are expanded.
             if let NodeEvent::Adopted(adoption) = event {
                 self.wake_moved(&mut shard, adoption);
             } else if let NodeEvent::CreditorDown(peer, _) = event {
@@ -95,7 +96,8 @@ impl<T: ResourceType> AnyTable for Table<T> {
 
     fn holds_over(&self, peer: PeerId) -> u64 {
         let mut holds = 0;
-        // Only a live resource can be held, although its ledger may be compact.
+        // Only a resource that is still allocated (live) can be held, although its ledger may be
+        // compact.
         self.each_live(|resource| holds += resource.holds_over(peer));
         holds
     }
@@ -246,7 +248,7 @@ impl<T: ResourceType> Table<T> {
     /// Removes a shard's compact resources whose credit was borrowed over the ended session with
     /// `peer`. The caller must drop them after unlocking the shard.
     fn take_borrowed(&self, shard: &mut Shard<T>, peer: PeerId) -> Vec<ShardEntry<T>> {
-        // These resources have no holders to notify.
+        // Compacted resources in the shard have no holders to notify of the loss.
         let lost = shard.take_compact(|compact| compact.ledger.owner.creditor() == Some(peer));
         let lost: Vec<_> = lost.into_iter().map(ShardEntry::of_compact).collect();
         for place in &lost {

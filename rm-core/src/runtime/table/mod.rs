@@ -75,7 +75,8 @@ pub(super) struct Table<T: ResourceType> {
     pub(super) shards: Vec<CachePadded<Mutex<Shard<T>>>>,
     /// The number of resources. The limits do not need it to be exact.
     pub(super) count: AtomicU64,
-    /// The number of live resources.
+    /// The number of live resources, which are allocated instead of being stored compactly in a
+    /// shard.
     pub(super) live: AtomicU64,
     /// One bit per shard, set if the shard may have resources or allocated memory. Sweeps skip the
     /// other shards. A bit changes only under its shard's lock. It is only a hint, so loom does not
@@ -171,9 +172,9 @@ impl<T: ResourceType> Table<T> {
         Ok(resource)
     }
 
-    /// Creates a resource using only the highest counter values that the shard has kept. If all of
-    /// its credit is assumed to be lent to unknown holders, also returns the placeholder debtor
-    /// that represents them. The caller must hold the shard's lock.
+    /// Creates a resource from the highest fencing token and loan ID that the shard has kept for
+    /// evicted resources. If all of its credit is assumed to be lent to unknown holders, also
+    /// returns the placeholder debtor that represents them. The caller must hold the shard's lock.
     fn fresh(
         &self,
         key: &ResourceKey,
@@ -182,8 +183,8 @@ impl<T: ResourceType> Table<T> {
         let owner = self.new_owner(key, numbers, || self.context.host.now());
         let absent = owner.loans().next().map(|(peer, _)| peer);
         let resource = self.resource_of(key, owner);
-        // Do this under the shard's lock. A route change updates the routes first and then visits
-        // all shards, so it cannot miss this resource.
+        // Initialize the resource's route to its root under the shard's lock. A route change
+        // updates the routes first and then scans all shards, so it cannot miss this resource.
         resource.on_new();
         if self.context.is_shut() {
             resource.shut_down();
@@ -391,7 +392,8 @@ impl<T: ResourceType> Table<T> {
     /// Marks the shard of `key` as non-empty. The caller must hold the shard's lock.
     fn note_filled(&self, key: &ResourceKey) {
         let bit = 1 << shard_of(key);
-        // Both accesses are relaxed, because the shard's lock orders the changes to its bit.
+        // Both accesses are relaxed, because the shard's lock orders the changes to the shard's bit
+        // in `filled`.
         if self.filled.load(Ordering::Relaxed) & bit == 0 {
             self.filled.fetch_or(bit, Ordering::Relaxed);
         }
@@ -407,7 +409,7 @@ impl<T: ResourceType> Table<T> {
     ) -> Result<Arc<Resource<T>>, NoResource> {
         let is_debtors = matches!(item.message, Message::Want(_) | Message::Claim(_));
         let own = self.context.debtor_resources_max as u64;
-        // This runs under a shard's lock, so it must not recount the quota.
+        // This closure runs under a shard's lock, so it must not recount the debtor's resources.
         let take = || self.quotas.lock().entry(from).or_default().take(own);
         let most = self.context.resources_max as u64;
         let debtors = if is_debtors { &[from][..] } else { &[] };

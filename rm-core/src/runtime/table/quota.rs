@@ -30,8 +30,8 @@ impl Quota {
         has_room
     }
 
-    /// Takes one unit regardless of the limit, for a request that is being refused. Sending the
-    /// refusal releases the unit again, as any other reply does.
+    /// Takes one unit of the quota regardless of the limit, for a request that is being refused.
+    /// Sending the refusal releases the unit again, as any other reply does.
     pub const fn take_to_refuse(&mut self) {
         self.count += 1;
     }

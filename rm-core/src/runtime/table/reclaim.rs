@@ -1,8 +1,8 @@
 //! The reclaimer, which evicts or compacts idle resources and returns their credit. It uses sampled
 //! LRU with a CLOCK hand.
 //!
-//! A clock hand cycles through the resources of each shard. At each resource, it applies these
-//! rules:
+//! A cursor (the *clock hand*) cycles through the resources of each shard. At each resource, it
+//! applies these rules:
 //!
 //! * An unused resource with no loans is **evicted**. The shard keeps its high-water marks.
 //! * A debtor **returns** credit that has not been used for
@@ -15,17 +15,17 @@
 //!
 //! A resource with a holder, waiter or watcher is in use and keeps its credit.
 //!
-//! **Eviction order.** Among the entries that the hand passes in one run, the reclaimer picks the
-//! least recently used. These entries are a random sample because they are placed by hash, and the
-//! oldest of a dozen is close to the oldest overall. The hand detects a use only at its next visit,
-//! so ages are accurate to one revolution.
+//! **Eviction order.** Among the entries that the clock hand (the eviction cursor) passes in one
+//! call, the least recently used are evicted first. These entries are a random sample because they
+//! are placed by hash, and the oldest of a dozen is close to the oldest overall. The hand detects a
+//! use only when it next reaches the entry, so ages are accurate to one revolution.
 //!
-//! Each visit that finds a cache hit halves the resource's effective age, up to
-//! `eviction::REUSES_MAX` times. Resources that were used only once, as in a large scan, are
-//! therefore evicted before the working set. The working set is evicted too once it has been idle
-//! for long enough. An exact LRU list would have to be updated by every thread on every use, and a
-//! scan would flush the working set out of it. Here, a use only sets a flag that it would set
-//! anyway.
+//! Each time the eviction sweep finds that a resource has had a cache hit, the resource's effective
+//! age is halved, up to `eviction::REUSES_MAX` times. Resources that were used only once, as in a
+//! large scan, are therefore evicted before the working set. The working set is evicted too once it
+//! has been idle for long enough. An exact LRU list would have to be updated by every thread on
+//! every use, and a scan would flush the working set out of it. Here, a use only sets a flag that
+//! it would set anyway.
 //!
 //! **Cost.** The hand visits [`VISITS_AT_INSERT`] entries when a resource is inserted, or
 //! [`VISITS_OVER_BUDGET`] if the cache is over its limit. It also visits [`VISITS_AT_SWEEP`]
@@ -50,24 +50,26 @@ use crate::runtime::settings::Role;
 use crate::runtime::stats::totals::Totals;
 use crate::sync::{IS_MODELLED, Mutex, Ordering};
 
-/// The number of resources visited per insertion.
+/// The number of resources considered for eviction each time a resource is inserted.
 const VISITS_AT_INSERT: usize = 2;
 
-/// The number of resources visited per insertion when the cache is over its limit.
+/// The number of resources considered for eviction per insertion when the cache is over its limit.
 const VISITS_OVER_BUDGET: usize = 16;
 
 /// Maximum number of resources that return their credit per insertion. It is more than one so that
 /// an overfull cache shrinks.
 const RETURNS_PER_INSERT: u64 = 2;
 
-/// The number of resources per shard that one sweep visits. It is small enough that the returns
-/// from all shards fit in a session's send window.
+/// The number of resources per shard that one eviction sweep examines. It is small enough that the
+/// credit returns from all shards fit in a session's send window.
 const VISITS_AT_SWEEP: usize = 256;
 
-/// Live resources are considered few if they make up at most `1 / LIVE_FEW` of all resources.
+/// Live (uncompacted) resources are considered few if they make up at most `1 / LIVE_FEW` of all
+/// resources.
 const LIVE_FEW: u64 = 16;
 
-/// Maximum number of empty buckets that the reclaimer's clock hand skips per visit.
+/// Maximum number of empty hash buckets that the eviction cursor skips while it searches for the
+/// next resource.
 const STEPS_PER_VISIT: usize = 8;
 
 impl<T: ResourceType> Table<T> {
@@ -109,7 +111,7 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// Runs the reclaimer after a resource was inserted into `shard`.
+    /// Runs a short eviction pass after a resource was inserted into `shard`.
     pub(super) fn on_insert(&self, shard: &Mutex<Shard<T>>) {
         let mut round = self.round();
         let visits = if round.excess == 0 {
@@ -121,8 +123,9 @@ impl<T: ResourceType> Table<T> {
         self.reclaim(shard, visits, &mut round);
     }
 
-    /// Runs the reclaimer after a compact resource was inserted into `shard`. At a root only live
-    /// resources can be evicted, so this does nothing while there are few of them.
+    /// Runs a short eviction pass after a compact resource was inserted into `shard`. At a root
+    /// only live (uncompacted) resources can be evicted, so this does nothing while there are few
+    /// of them.
     pub(super) fn on_insert_compact(&self, shard: &Mutex<Shard<T>>) {
         // Relaxed: exact counts are not needed.
         if self.live.load(Ordering::Relaxed) > self.count.load(Ordering::Relaxed) / LIVE_FEW {
@@ -130,7 +133,8 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// Runs one sweep. Returns `true` if any credit was used or transferred since the previous one.
+    /// Runs one eviction sweep. Returns `true` if any credit was used or transferred since the
+    /// previous sweep.
     pub(super) fn reclaim_all(&self) -> bool {
         let mut round = self.round();
         let share = round.excess.div_ceil(self.shards.len() as u64);
@@ -152,7 +156,7 @@ impl<T: ResourceType> Table<T> {
             let mut shard = shard.lock();
             shard.trim();
             if shard.len() == 0 {
-                // Relaxed: the shard's lock orders the changes to its bit.
+                // Relaxed: the shard's lock orders the changes to the shard's bit in `filled`.
                 self.filled.fetch_and(!(1 << number), Ordering::Relaxed);
             }
         }
@@ -172,11 +176,12 @@ impl<T: ResourceType> Table<T> {
         creditors.iter().all(|&peer| host.has_room(peer))
     }
 
-    /// Advances the clock hand over `visits` resources of a shard, and evicts, compacts or returns
-    /// the credit of each as needed.
+    /// Advances the eviction cursor over `visits` resources of a shard, and evicts, compacts or
+    /// returns the credit of each as needed.
     fn reclaim(&self, shard: &Mutex<Shard<T>>, visits: usize, round: &mut Round) {
         let mut returning = Vec::new();
-        // These are dropped after the lock is released.
+        // Removed resources and replaced ledgers are collected here and dropped after the lock is
+        // released.
         let (mut gone, mut emptied) = (Vec::new(), Vec::new());
         let creditors;
         {
@@ -342,7 +347,7 @@ impl<T: ResourceType> Table<T> {
                 gone.extend(self.compact_one_again(&mut shard, resource));
             }
         }
-        // Drop these after releasing the lock.
+        // Drop the resources after releasing the shard's lock.
         drop((gone, woken));
     }
 
@@ -353,7 +358,7 @@ impl<T: ResourceType> Table<T> {
     ) -> Option<ShardEntry<T>> {
         let place = shard.find(resource.key())?;
         let is_same = matches!(place, ShardEntry::Live(live, _) if Arc::ptr_eq(live, resource));
-        // The two expected references are the shard's and ours.
+        // An unused resource has exactly two references, the shard's and this function's.
         if !is_same || Arc::strong_count(resource) > 2 {
             return None;
         }

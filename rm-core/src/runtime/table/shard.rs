@@ -5,9 +5,9 @@
 //! ledger](crate::runtime::resource::compact) and takes a fifth of the memory. The table expands it
 //! before any use.
 //!
-//! The reclaimer's clock hand cycles through the entries. When the hash table grows, its entries
-//! move, so the hand may reach some of them one revolution early or late. This affects only the
-//! reclaimer's heuristics.
+//! The eviction cursor (clock hand) cycles through the entries. When the hash table grows, its
+//! entries move, so the cursor may reach some of them one revolution early or late. This affects
+//! only the eviction heuristics.
 //!
 //! **Determinism.** The hash is a fixed function of the name, so inserting the same names in the
 //! same sequence always gives the same entry order.
@@ -102,9 +102,9 @@ pub(in crate::runtime) struct HighWaterMarks {
     pub(in crate::runtime) fence: u64,
     /// The ID of the last loan that was opened.
     pub(in crate::runtime) loan: LoanId,
-    /// At a root, whether a written value may have been lost. It may have been lost by a debtor of
-    /// an evicted resource or by a previous process incarnation. The shard does not record which
-    /// resource was affected, so the values of all its new resources are possibly stale.
+    /// At a root, whether a written value may have been lost, either by a debtor of an evicted
+    /// resource or by a previous process incarnation. The shard does not record which resource was
+    /// affected, so the values of all its new resources are possibly stale.
     ///
     /// At a debtor, whether an evicted resource had a *receipt*, which is a record of the value
     /// last sent back to the creditor. New resources then start without a receipt.
@@ -140,7 +140,7 @@ pub(in crate::runtime) struct Shard<T: ResourceType> {
     places: HashTable<ShardEntry<T>>,
     /// The index from debtors to their resources.
     debtors: DebtorIndex,
-    /// The position of the reclaimer's clock hand, which is the bucket that it visited last.
+    /// The position of the eviction cursor, which is the hash bucket that it examined last.
     hand: usize,
     /// The epoch of the view that the compact resources use.
     pub(in crate::runtime) seen: u32,
@@ -200,8 +200,8 @@ impl<T: ResourceType> Shard<T> {
         let places = &self.places;
         self.debtors
             .note(debtor, concern, name, places.len(), |other| {
-                // Keep a placeholder debtor's entries until that debtor is removed. Several threads
-                // add them, so some may not be valid yet.
+                // Keep a placeholder debtor's index entries until that debtor is removed. Several
+                // threads add the entries, so some may not be valid yet.
                 other == name
                     || is_pseudo_debtor(debtor)
                     || named(places, other).any(|place| place.concerns(debtor, concern))
@@ -251,8 +251,8 @@ impl<T: ResourceType> Shard<T> {
         known.len()
     }
 
-    /// Advances the reclaimer's clock hand to the next occupied bucket. Returns `None` after
-    /// `steps` empty buckets.
+    /// Advances the eviction cursor to the next occupied bucket. Returns `None` after `steps` empty
+    /// buckets.
     pub(in crate::runtime) fn next(&mut self, steps: usize) -> Option<&mut ShardEntry<T>> {
         let buckets = self.places.num_buckets();
         for _ in 0..steps.min(buckets) {
@@ -268,8 +268,8 @@ impl<T: ResourceType> Shard<T> {
         self.at(self.hand)
     }
 
-    /// Returns the position of the reclaimer's clock hand, which is valid for [`at`](Self::at)
-    /// until the next insertion.
+    /// Returns the position of the eviction cursor, which is valid for [`at`](Self::at) until the
+    /// next insertion.
     pub(in crate::runtime) const fn hand(&self) -> usize {
         self.hand
     }
