@@ -16,8 +16,8 @@ use tokio::task::JoinSet;
 /// Serializes these tests, so that each has the whole machine.
 static MACHINE: Mutex<()> = Mutex::const_new(());
 
-/// A lease that is shorter than any of these tests. If other work delays a renewal, a lock is lost
-/// and the test fails.
+/// A lease that is shorter than the run time of any of these tests. If other work delays a renewal,
+/// a lock is lost and the test fails.
 const LEASE: Duration = Duration::from_secs(4);
 
 /// Returns the number of locks per client.
@@ -90,7 +90,7 @@ async fn client_with_many_cached_locks_keeps_held_ones_across_server_restart() {
     let held = client.rw_lock("held").write_owned().await.expect("free");
     restart(&mut cluster).await;
     until("the client is connected", || client.is_connected()).await;
-    // The server grants this lock only after it has recovered all outstanding loans.
+    // The restarted server grants a new lock only after it has recovered all outstanding loans.
     let other = cluster.client("other").await;
     let lock = other.rw_lock("another");
     drop(within("the server grants the lock", async { lock.write().await }).await);

@@ -58,7 +58,8 @@ const AGE_STEP: u64 = 1 << 32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asked(u32);
 
-/// The position of a new request in the global request order.
+/// The position of a new request in the global request order, which sorts all requests from oldest
+/// to youngest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(
     clippy::exhaustive_enums,
@@ -82,12 +83,12 @@ pub struct Options {
     pub patience: WaitMode,
     /// The position of the request in the global request order.
     pub age: Age,
-    /// The label reported to the requests that this request blocks.
+    /// The request's diagnostic label, which is reported to any request that it blocks.
     pub label: Option<String>,
     /// The group that the request belongs to.
     pub group: Option<GroupId>,
-    /// The time within which the holder promises to release its hold once the hold blocks another
-    /// request.
+    /// If set, the holder promises to release its hold within this time after the hold starts to
+    /// block another request.
     pub gives_way: Option<Duration>,
 }
 
@@ -151,7 +152,7 @@ pub struct Cluster<T: ResourceType> {
     in_flight: VecDeque<Mail<T>>,
     entries: Vec<Entry>,
     granted: Vec<Asked>,
-    /// The request for each sequence number, starting at 1.
+    /// All requests, indexed by sequence number. The first request has sequence number 1.
     ordered: Vec<Asked>,
     /// For each node, the number of notifications that cached credit is about to leave the node.
     leaving: Vec<usize>,
@@ -188,14 +189,15 @@ impl<T: ResourceType> Cluster<T> {
         }
     }
 
-    /// Creates a root with `debtors` direct debtors. Uses the `Exact` policy, so credit amounts are
-    /// predictable.
+    /// Creates a root with `debtors` direct debtors. Uses the `Exact` policy, which grants only the
+    /// requested amount, so credit amounts are predictable.
     #[must_use]
     pub fn star(resource_type: &T, debtors: usize) -> Self {
         Self::new(resource_type, Tree::star(debtors), Policy::Exact)
     }
 
-    /// Creates a root with a chain of `debtors` owners below it. Uses the `Exact` policy.
+    /// Creates a root with a chain of `debtors` owners below it. Uses the `Exact` policy, which
+    /// grants only the requested amount.
     #[must_use]
     pub fn chain(resource_type: &T, debtors: usize) -> Self {
         Self::new(resource_type, Tree::chain(debtors), Policy::Exact)
@@ -297,7 +299,7 @@ impl<T: ResourceType> Cluster<T> {
     }
 
     /// Returns `true` if a new request can be given a timestamp between `than` and the next older
-    /// request. Each gap has space for 32 such requests.
+    /// request. At most 32 requests can be inserted between two consecutive requests.
     #[must_use]
     pub fn can_be_older(&self, than: Asked) -> bool {
         self.stamp(than) - self.stamp_before(than) > 1
@@ -314,8 +316,8 @@ impl<T: ResourceType> Cluster<T> {
         older.max().unwrap_or(0)
     }
 
-    /// Requests the conversion of a hold to another level. The holder keeps its current credit
-    /// while it waits.
+    /// Requests the conversion (upgrade or downgrade) of a hold to the amount `to`. The holder
+    /// keeps its current credit while it waits.
     ///
     /// # Panics
     ///
@@ -471,9 +473,9 @@ impl<T: ResourceType> Cluster<T> {
 
     /// Terminates the session between `node` and its creditor.
     ///
-    /// Messages in flight on that link are dropped, and the creditor reclaims the node's credit.
-    /// The sessions of all nodes below `node` end too, because their credit came through the same
-    /// link. Each affected node immediately gets a new session.
+    /// Messages in flight between `node` and its creditor are dropped, and the creditor reclaims
+    /// the node's credit. The sessions of all nodes below `node` end too, because their credit came
+    /// through the same link. Each affected node immediately gets a new session.
     ///
     /// # Panics
     ///

@@ -4,7 +4,8 @@
 use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::resource::ResourceType;
 
-/// Returns the request level for the credit `ask` in the given compatibility class.
+/// Returns the level (the description of what a request needs) for the credit `ask` in the given
+/// compatibility class.
 pub(super) fn level<T: ResourceType>(
     ask: &T::Credit,
     class: Option<CompatibilityClass>,
@@ -21,11 +22,11 @@ pub(super) fn differ(one: Option<CompatibilityClass>, other: Option<Compatibilit
     one.is_some() && other.is_some() && one != other
 }
 
-/// Returns the level that a request effectively waits for when the current compatibility class is
-/// `present`.
+/// Returns the amount that a request effectively waits for when the resource's current
+/// compatibility class is `present`.
 ///
-/// A request in another class needs all the credit to which compatibility classes apply, because
-/// only then can the class be changed.
+/// A request in a class other than `present` needs all the credit to which compatibility classes
+/// apply, because the class can be changed only with all of that credit.
 pub(super) fn reckoned<T: ResourceType>(
     ask: &T::Level,
     present: Option<CompatibilityClass>,

@@ -49,7 +49,7 @@ impl Store {
         Answer::Done { revision }
     }
 
-    /// Deletes a record, as the coordinator's own cleanup does.
+    /// Deletes a record, as the cluster coordinator does when it cleans up on its own.
     pub fn clean_up(&mut self, key: &RecordKey) {
         if self.now.records.remove(key).is_some() {
             self.now.revision += 1;
@@ -133,7 +133,7 @@ pub struct Network {
     reason = "a simulator must handle every variant"
 )]
 pub enum Delivery<T> {
-    /// The outcome of the request with this ticket. Delivered once per request.
+    /// The outcome of the client request identified by the ticket `T`. Delivered once per request.
     Answer(T, Answer),
     /// The connection was established.
     Connected,
@@ -157,7 +157,8 @@ struct Client {
     is_connected: bool,
     /// The connection's generation. Updates sent on an earlier connection are dropped.
     connection: u32,
-    /// The arrival time of the most recent update. Later updates must not arrive before it.
+    /// The arrival time of the most recent store update sent to the client. Later updates must not
+    /// arrive before this time.
     news_until: Time,
 }
 

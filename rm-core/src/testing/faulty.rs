@@ -37,8 +37,8 @@ pub const LESS_LOSES_BY_ONE: u8 = 22;
 pub const LESS_LOSES_AMONG_MANY: u8 = 23;
 /// Decoding does not check the length of its input.
 pub const DECODE_IGNORES_THE_LENGTH: u8 = 24;
-/// Fault numbers from this value upward inject no bug into the credit. Tests use them to select
-/// bugs in their own resource type or level.
+/// Values of `FAULT` from this number upward inject no bug into the credit. Tests use them to
+/// select bugs in their own resource type or level type.
 pub const ELSEWHERE: u8 = 100;
 
 /// Semaphore units with at most one injected bug.

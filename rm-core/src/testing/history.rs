@@ -84,7 +84,7 @@ pub struct Record<C> {
     pub what: What<C>,
 }
 
-/// The held amount in a record: credit, optionally with a compatibility class.
+/// The amount that a history record reports as held: credit, optionally with a compatibility class.
 pub trait Amount: Clone + Debug + PartialEq {
     /// The resource's credit type.
     type Credit: Credit;

@@ -221,7 +221,7 @@ pub fn check_type<T: ResourceType>(
         capital,
         &samples,
         settings,
-        // Consumable credit is never held twice.
+        // Consumable credit is exempt, because the same credit is never held twice.
         |a, _, _| {
             let may_meet = T::LENDING == Lending::Loaned && a.conflicts(a, capital);
             !may_meet || T::ticks(a, capital)
@@ -390,8 +390,8 @@ const RANDOM_BYTES_MAX: usize = 64;
 /// A law over three amounts and the capital.
 type Law<C> = fn(&C, &C, &C, &C) -> bool;
 
-/// Returns each law's statement and predicate, in the same order as the documentation of
-/// [`Credit`].
+/// Returns each law's statement and predicate, in the order in which the documentation of
+/// [`Credit`] lists them.
 fn credit_laws<C: Credit>() -> Vec<(&'static str, Law<C>)> {
     [
         &monoid_laws()[..],

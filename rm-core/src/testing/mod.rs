@@ -80,10 +80,10 @@ pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> &str {
         .unwrap_or("panic without a message")
 }
 
-/// Returns the number of resources that `f` visits on this thread.
+/// Returns the number of resources that are accessed on this thread while `f` runs.
 ///
-/// Tests use this to bound the work that a domain does for one input. An input that concerns one
-/// session or one resource must not visit all resources.
+/// Tests use this count to bound the work that a domain does for one input. An input that concerns
+/// one session or one resource must not access all resources.
 pub fn visits(f: impl FnOnce()) -> usize {
     crate::runtime::visits_during(f)
 }

@@ -17,8 +17,8 @@ const fn is_victim<T>(outcome: &Result<T, AcquireError>) -> bool {
     matches!(outcome, Err(AcquireError::WouldDeadlock { .. }))
 }
 
-/// Locks `first`, waits at `both_hold`, and then locks `second`, all in one lock transaction.
-/// Releases both locks, and returns `true` if the second request was denied.
+/// Locks the first of `names`, waits at the barrier `both_hold`, and then locks the second, all in
+/// one lock transaction. Releases both locks, and returns `true` if the second request was denied.
 async fn lock_both(client: &Client, names: [&str; 2], both_hold: &tokio::sync::Barrier) -> bool {
     let transaction = client.lock_transaction();
     let (first, second) = (client.rw_lock(names[0]), client.rw_lock(names[1]));

@@ -222,7 +222,8 @@ async fn disconnected_client_allocates_cached_ids_without_duplicates() {
         seen.add(ids.iter());
         seen.take(&b, 2).await;
     }
-    // The client's lease and session expire at the server, but its IDs are never lent again.
+    // The lease and session of client `a` expire at the server, but the IDs lent to `a` are never
+    // lent again.
     cluster
         .until("a's session ends", |server| server.status().sessions == 1)
         .await;
@@ -256,7 +257,8 @@ async fn sequence_increases_across_clients_and_server_stops_and_crashes() {
             );
             last = next;
         }
-        // Half of the kills happen while clients are connected and may hold valid leases.
+        // In every second round, the server is killed while clients are connected and may hold
+        // valid leases.
         if life % 2 == 0 {
             a.close().await;
             b.close().await;

@@ -1,5 +1,5 @@
-//! Tests of request batching in the client. Requests that follow a batch of grants share a packet,
-//! and other requests are sent immediately.
+//! Tests of request batching in the client. Requests that are made just after a batch of grants
+//! arrives share one packet. Other requests are sent immediately.
 
 use std::time::Duration;
 
@@ -60,8 +60,8 @@ async fn grants(raw: &mut Raw, answered: usize, count: usize) -> Body {
     Body::Data { ack, first, items }
 }
 
-/// Sends grant packets with the sizes in `packets`, each followed by the packet `then`. Immediately
-/// makes two requests, and returns how many of them the client's first packet contains.
+/// Sends the client one packet of grants for each count in `packets`, each followed by the packet
+/// `then`. Then makes two requests, and returns how many of them the client's next packet contains.
 async fn first_packet_after(packets: &[usize], then: Option<Body>) -> usize {
     let (client, mut raw) = connected().await;
     let mut answered = 0;

@@ -373,7 +373,8 @@ async fn endpoints_of_different_clusters_are_refused() {
         error.to_string().contains("are different clusters"),
         "{error}"
     );
-    // An unreachable endpoint cannot be checked, so it is accepted.
+    // The client cannot check which cluster an unreachable endpoint belongs to, so it accepts the
+    // endpoint.
     let builder = Client::builder()
         .endpoint(&endpoints[0])
         .endpoint("127.0.0.1:1");

@@ -271,8 +271,8 @@ async fn client_fails_over_to_the_next_relay() {
     let lock = client.rw_lock("x");
     for _ in 0..10 {
         drop(lock.write().await.expect("granted"));
-        // Make the client's loan IDs at the first relay higher than those that the second will
-        // assign.
+        // Return the credit in each round, so that the first relay's loan IDs become higher than
+        // those that the second relay will assign.
         lock.resource().expect("a valid name").return_spare();
     }
     // The client sends nothing more to the first relay, so that relay's credit is reclaimed when

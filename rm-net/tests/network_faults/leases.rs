@@ -87,8 +87,8 @@ async fn a_holder_is_cut_off(cable: Cable) {
     let loss = watch(&guard).await;
     let why = within("the holder is notified", guard.lost()).await;
     assert_eq!(why, LostReason::LeaseExpired);
-    // The lease is renewed after each quarter of its duration, so at least three quarters remain.
-    // One quarter is allowed as slack for a busy machine.
+    // The lease is renewed after each quarter of its duration, so at least three quarters remain
+    // when the link is cut. Assert only half, to allow for a busy machine.
     assert!(loss.deadline >= cut.after(LEASE / 2));
     let (theirs, granted) = within("the waiter gets the lock", waiting)
         .await
@@ -96,7 +96,7 @@ async fn a_holder_is_cut_off(cable: Cable) {
     assert!(loss.last_valid < granted, "two clients held the lock");
     if cable != Cable::Deaf {
         // The holder could not report the loss, so the server waited a full lease from when it
-        // received the last renewal. The holder counted from the earlier time at which it sent that
+        // received the last renewal. The holder's own deadline started earlier, when it sent that
         // renewal.
         let since_sent = LeaseTerms::wait(LEASE) - LeaseTerms::local_validity(LEASE);
         assert!(granted >= loss.deadline.after(since_sent));
@@ -407,7 +407,8 @@ async fn crashed_server_grants_again_once_all_borrowers_have_claimed() {
     );
 }
 
-/// Claims a share of `x` as the node `name`. Returns the reason if the claim is rejected.
+/// Connects as the node `name` and claims part of the credit of the lock `x`. Returns the reason if
+/// the claim is rejected.
 async fn claim_share(endpoint: &str, name: &[u8]) -> Result<(), Unclaimed> {
     let mut raw = Raw::connect(endpoint).await;
     raw.say(Body::Hello(hello(name))).await;

@@ -279,7 +279,8 @@ mod hostile {
         let (mut raw, good) = lent(&cluster).await;
         let (mut beyond, mut boot, mut older) = (good.clone(), good.clone(), good.clone());
         beyond.next_expected = u64::MAX;
-        // Another process incarnation, with its own ticket.
+        // Build a hello from another process incarnation, with a ticket (proof of identity) that is
+        // valid for that incarnation.
         let another = hello(b"by hand");
         (boot.boot, boot.ticket) = (another.boot, another.ticket);
         boot.next_expected = 2;
@@ -289,7 +290,7 @@ mod hostile {
             let answer = first_answer(&cluster, &bad).await;
             assert!(matches!(answer, Some(Body::Gone { .. })), "{answer:?}");
         }
-        // The first connection still belongs to the session.
+        // The rejected attempts to resume the session have not displaced its original connection.
         raw.say(Body::Renew { sent: 2, heard: 1 }).await;
         raw.hear_until("an answer", |body| match body {
             Body::RenewAck { sent: 2, .. } => Some(()),

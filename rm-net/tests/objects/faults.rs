@@ -52,8 +52,8 @@ async fn transactions_waiting_for_an_unavailable_server_share_one_connection() {
     for done in waiting.join_all().await {
         done.expect("committed");
     }
-    // Expect the listener and the connections that it accepted from the other object server and
-    // from the client.
+    // Expect the listening socket of `n2`, plus the connections that it accepted from the other
+    // object server and from the client.
     let sockets = std::fs::read_to_string("/proc/net/unix").expect("Linux lists its Unix sockets");
     let path = servers.dir.path().join("n2.sock").display().to_string();
     let open = sockets.lines().filter(|line| line.ends_with(&path)).count();

@@ -120,7 +120,7 @@ async fn maximum_size_transaction_commits_and_larger_one_is_rejected() {
         client.object(&key).expect("a name")
     };
     let value = |number: u8| vec![number; VALUE - 252];
-    // Two such values reach a transaction's size limit at one object server.
+    // Two values of this size reach a transaction's size limit at one object server.
     let all = [("n1", 0), ("n1", 1), ("n2", 0), ("n2", 1)].map(|(node, n)| object(node, n));
     let fill = |number| {
         let all = all.iter();
@@ -414,7 +414,8 @@ async fn custom_participant_applies_changes_and_can_abort_the_transaction() {
     assert_eq!(text, "the shelf takes nothing bad");
     let good = client.transaction().put(&index, b"1").put(&ledger, b"good");
     good.await.expect("committed");
-    // A read waits until the change has been applied, although the first attempts fail.
+    // A read waits until the committed change has been applied to the storage, although the first
+    // attempts to apply it fail.
     let seen = client.snapshot([&index, &ledger]).await.expect("read");
     assert!(seen.iter().all(|seen| seen.version > 0));
     let has = shelf.has.lock().expect("not poisoned").clone();
@@ -445,8 +446,8 @@ async fn participant_applies_committed_change_despite_server_disk_failure() {
         .put(&ledger, b"good")
         .await
         .expect("committed");
-    // The change has not been applied yet. The disk failure makes the object server reload its
-    // state from disk.
+    // The committed change has not been applied to the custom storage yet. A disk failure now makes
+    // the object server reload its state from disk.
     let jammed = block_database_writes(dir.path(), "n1");
     let refused = client.transaction().put(&own, b"1").await;
     refused.expect_err("the disk rejects writes");

@@ -1,4 +1,4 @@
-//! Tests of the reported outcome of a transaction, and of the `add` step.
+//! Tests of the reported outcome of an object transaction, and of a transaction's `add` operation.
 
 use std::future::IntoFuture as _;
 use std::time::Duration;

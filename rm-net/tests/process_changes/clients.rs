@@ -62,7 +62,7 @@ fn a_child_that_drops_inherited_guards_releases_nothing() {
             wait(client.semaphore("slots", 1).acquire_owned(1)).expect("free"),
             wait(client.byte_range("file").write_owned(..)).expect("free"),
         );
-        // With a waiter, a release returns the credit to the server.
+        // Add a waiter, so that releasing the guard would return the credit to the server.
         let waiter = pending(other.rw_lock("lock").write_owned());
         wait(guards.0.wanted()).expect("a waiter");
 

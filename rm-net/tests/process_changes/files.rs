@@ -95,7 +95,8 @@ fn an_abandoned_queue_file_is_released_while_a_child_keeps_it_open() {
         until_threads_sleep();
         let _child = IdleChild::start();
 
-        // The request locks the removed queue file, and then retries with a new file.
+        // The pending request first locks the wait queue file that is removed here, and then
+        // retries with a new file.
         fs::remove_file(&queue).expect("removed");
         flock(&head, FlockOperation::Unlock).expect("unlocked");
         drop(guard);

@@ -86,7 +86,8 @@ fn a_client_reconnects_to_the_same_relative_socket_after_chdir() {
             until("the socket is removed", || !dir.join("socket").exists());
 
             let _second = enter_new_dir();
-            // The successor reaches the directory by a path that is short enough.
+            // The restarted server reaches the directory through a symlink, so that the socket path
+            // is short enough.
             let short = tempfile::tempdir().expect("a directory");
             std::os::unix::fs::symlink(&dir, short.path().join("link")).expect("a link");
             let address = format!("unix:{}/link/socket", short.path().display());

@@ -43,7 +43,8 @@ fn a_peer_sees_a_connection_end_while_a_child_keeps_it_open() {
     isolated(|| {
         let server = TestServer::start();
         let mut peer = UnixStream::connect(server.dir.path().join("socket")).expect("connected");
-        // The server accepts connections in order, so it has accepted the one above.
+        // The server accepts connections in order, so once this client is connected, `peer` has
+        // been accepted too.
         let _client = server.client();
         let _child = IdleChild::start();
         wait(server.node.stop());

@@ -1,9 +1,9 @@
 //! Real-time tests of starvation freedom. Separate processes flood a lock with reads or writes,
 //! while one client repeatedly requests the other mode and measures its wait.
 //!
-//! The simulator checks the exact bound (`docs/concepts/barrier-pins.md`). On a busy machine a 50 ms hold may
-//! take longer, so these tests allow a wait of ten holds. A lock that admits readers as they arrive
-//! would keep a writer waiting far longer.
+//! The simulator checks the exact bound (`docs/concepts/barrier-pins.md`). On a busy machine a 50
+//! ms hold may take longer, so these tests allow a wait of ten holds. A lock that admits readers as
+//! they arrive would keep a writer waiting far longer.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const LEASE: Duration = Duration::from_secs(15);
 const HOLD: Duration = Duration::from_millis(50);
 /// The number of requests that the measured client makes.
 const TIMES: u32 = 20;
-/// The extra wait that is allowed on top of the bound.
+/// The extra wait that is allowed on top of the theoretical bound, because the machine may be busy.
 const SLACK: Duration = HOLD.saturating_mul(8);
 
 /// Readers that hold the lock half of the time.
@@ -49,8 +49,8 @@ const READER: Turns = Turns {
 };
 
 /// Adjusts `turns` for the contender at `index`. Each contender gets a different hold time, less
-/// than twice the base, so that they do not synchronize behind the measured client and all release
-/// together.
+/// than twice the original. Otherwise the contenders would queue behind the measured client and
+/// then all release together.
 fn with_staggered_hold(turns: Turns, index: u32) -> Turns {
     Turns {
         hold: turns.hold + turns.hold * (index % 8) / 9,

@@ -122,7 +122,7 @@ mod before_hello {
             let mut raw = cluster.raw().await;
             let mut hello = hello(b"future");
             hello.version = 99;
-            // Also make the ticket invalid, to show that the version is checked first.
+            // Also break the proof of identity, to show that the version is checked first.
             hello.boot.0 ^= 1;
             raw.say(Body::Hello(hello)).await;
             let (code, text) = raw.refusal().await;
@@ -385,7 +385,7 @@ mod in_session {
     async fn a_return_of_more_than_was_lent_is_refused() {
         undisturbed(async |cluster| {
             let mut raw = cluster.session(b"raw").await;
-            // Another client holds a share, so the peer is lent only part of the credit.
+            // Another client holds a read lock, so the raw peer is lent only part of the credit.
             let other = cluster.client("reader").await;
             let lock = other.rw_lock("x");
             let reader = lock.read().await.expect("granted");

@@ -206,7 +206,7 @@ async fn maximum_fencing_counter_is_handled_safely() {
     let client = Client::connect(&endpoint).await.expect("connected");
     let lock = client.rw_lock("x");
     let timeout = Duration::from_millis(500);
-    // No fencing token is left for a writer.
+    // The server sent the maximum fencing counter, so no fencing token is left for a writer.
     lock.write()
         .timeout(timeout)
         .await

@@ -178,7 +178,8 @@ async fn values_survive_closing_the_client_while_disconnected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_survive_closing_the_client_while_the_link_is_stalled() {
-    // More data than the socket buffers hold, but less than the client sends when it disconnects.
+    // This many values are more data than the socket buffers hold, but less than the maximum that
+    // the client sends when it disconnects.
     const COUNT: usize = 270;
     let value = |n: usize| vec![n as u8; 60_000];
     let cluster = Cluster::with(LONG, |builder| builder.value_bytes_max(60_000)).await;

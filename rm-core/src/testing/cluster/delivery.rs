@@ -1,4 +1,5 @@
-//! Delivery of messages to owners, and the handling of the effects that the owners return.
+//! Delivery of messages to owners, and handling of the effects (outgoing messages, request outcomes
+//! and notifications) that the owners return.
 
 use super::{Asked, Cluster, MESSAGES_MAX, Mail, Outcome};
 use crate::effect::{Effect, Effects};

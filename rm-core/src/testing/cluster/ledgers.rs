@@ -53,7 +53,8 @@ impl<T: ResourceType> Cluster<T> {
             .iter()
             .filter_map(|mail| mail.message.credit());
         let all = total(here.chain(self.holds_of_all()).chain(in_flight));
-        // Joining overlapping credits fails, so this also shows that no unit is in two places.
+        // Adding two overlapping amounts of credit fails, so the sum also shows that no unit is in
+        // two places.
         let is_whole = match T::LENDING {
             Lending::Loaned => all == self.capital,
             Lending::UsedUp => self.capital.covers(&all),

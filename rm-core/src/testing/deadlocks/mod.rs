@@ -55,9 +55,9 @@ pub struct Task<L, M> {
 #[derive(Clone, Debug)]
 #[expect(clippy::exhaustive_enums, reason = "there are exactly two resources")]
 pub enum Lock<L, M> {
-    /// A request for this level of the first resource.
+    /// A request for the given amount of the first resource.
     First(L),
-    /// A request for this level of the second resource.
+    /// A request for the given amount of the second resource.
     Second(M),
 }
 

@@ -1,4 +1,4 @@
-//! One node's view of the explored model, as needed to route probes.
+//! The part of the deadlock model that one node can see, as needed to route deadlock probes.
 
 use std::cell::RefCell;
 
@@ -10,7 +10,7 @@ use crate::deadlock::schedule::ProbeSchedule;
 use crate::id::{Incarnation, Order, PeerId};
 use crate::resource::ResourceType;
 
-/// One node's view of the model. Each node runs the task with the same number.
+/// The part of the deadlock model that one node can see. Node `n` runs task `n`.
 pub(super) struct Site<'a, A: ResourceType, B: ResourceType> {
     world: &'a World<A, B>,
     node: usize,

@@ -27,7 +27,7 @@ pub(super) struct Part<T: ResourceType> {
     down: Vec<Mail<T>>,
 }
 
-/// An owner's decision on its task's request.
+/// The decision (grant or denial) that a node's owner makes on the request of the node's task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Said {
     Denied,
@@ -125,7 +125,8 @@ impl<T: ResourceType> Part<T> {
         said
     }
 
-    /// Returns the definite blockers of the request that the probe has reached.
+    /// Returns the holders and waiters that certainly block the request at which a deadlock probe
+    /// has arrived.
     pub(super) fn find_blockers(
         &self,
         node: usize,
@@ -150,7 +151,8 @@ impl<T: ResourceType> Part<T> {
         self.owners[node].asker_of(request)
     }
 
-    /// Returns `true` if the given request conflicts with the request that the probe has reached.
+    /// Returns `true` if the given request conflicts with the request at which a deadlock probe has
+    /// arrived.
     pub(super) fn do_conflict(&self, node: usize, token: Token, probe: &Probe) -> bool {
         let owner = &self.owners[node];
         let level = probe.level.read_level::<T::Credit, T::Level>();

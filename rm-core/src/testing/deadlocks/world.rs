@@ -26,7 +26,7 @@ pub(super) const fn incarnation(node: usize) -> Incarnation {
     }
 }
 
-/// Returns the request order for an action of `node` at `moment`.
+/// Returns the ordering key for a request that `node` makes at time `moment`.
 const fn order(node: usize, moment: u64) -> Order {
     Order {
         class: Class::New,
@@ -77,7 +77,7 @@ enum Stage {
 }
 
 impl TaskState {
-    /// Returns the task's pending request, if any, as a flag that is `true` for the first resource
+    /// Returns the task's pending request, if any, as a pair: whether it is for the first resource,
     /// and the request's token.
     pub(super) const fn waits_for(&self) -> Option<(bool, Token)> {
         match self.stage {
@@ -213,7 +213,8 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         self.probes
             .sort_by_key(|(to, from, probe)| (*to, *from, probe.number, probe.path.len()));
         if self.probes.is_empty() {
-            // With no probes in flight, the schedules only record finished probes and can be reset.
+            // With no probes in flight, the probe schedules describe only finished probes and can
+            // be reset.
             self.schedules.fill(ProbeSchedule::default());
         }
         for node in 0..self.task_states.len() {

@@ -1,7 +1,7 @@
 //! State fingerprints: 128-bit hashes over the owners, channels and clients.
 //!
 //! Two states with the same future behavior get the same fingerprint. `owner::view` documents which
-//! fields are omitted.
+//! fields of an owner are left out of the fingerprint.
 
 use core::hash::{Hash, Hasher};
 
@@ -41,8 +41,8 @@ impl Scratch {
         }
     }
 
-    /// Appends the rank of each recorded number. Only the relative order of the numbers affects
-    /// behavior.
+    /// Appends the rank of each recorded loan ID and want version. Only the relative order of these
+    /// numbers affects behavior.
     fn add_ranks(&mut self) {
         for numbers in self.links.iter_mut().flatten() {
             for number in numbers.iter() {
@@ -114,7 +114,7 @@ fn number_of(class: Option<CompatibilityClass>) -> u32 {
 }
 
 /// Hashes a message except for its loan IDs and want versions, which are recorded in `numbers`
-/// instead. As with owners, the message is destructured field by field.
+/// instead. The message is destructured field by field, as owners are when they are hashed.
 #[expect(clippy::too_many_lines, reason = "one arm for each message")]
 pub(super) fn hash_message<C: Credit, L: Hash>(
     message: &Message<C, L>,

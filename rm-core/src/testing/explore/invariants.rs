@@ -217,8 +217,8 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         self.owners().find_map(Owner::compatibility_class)
     }
 
-    /// Returns the level that a request waits for in a quiescent state. A request outside the
-    /// current compatibility class waits for all credit to which classes apply.
+    /// Returns the amount that a request waits for when no message is in flight. A request outside
+    /// the current compatibility class waits for all credit to which classes apply.
     fn reckoned(&self, ask: &T::Credit, class: Option<CompatibilityClass>) -> T::Level {
         reckoned::<T>(
             &level::<T>(ask, class),
@@ -269,7 +269,8 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         let plan = self.plan;
         let mut free = match T::LENDING {
             Lending::Loaned => plan.capital.less(&self.held()),
-            // Consumable credit at other nodes is never returned.
+            // Only the root's credit counts as free, because other nodes never return consumable
+            // credit.
             Lending::UsedUp => self.owner(0).cached().clone(),
         };
         for request in pending {
@@ -297,7 +298,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         let plan = self.plan;
         let is_over = |order: &Order| {
             let is_pending = pending.iter().any(|request| request.order.seq == order.seq);
-            // A graceful shutdown never counts as finished.
+            // A graceful shutdown has an ordering key like a request, but never counts as finished.
             !is_pending && !plan.is_shutdown_order(*order)
         };
         let fault = |node: usize, what: &str, order: Order| {

@@ -99,7 +99,8 @@ use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::testing::any_key;
 
-/// Default maximum number of states per run: 20 million. Each state takes 32 bytes.
+/// Default maximum number of states to explore for each request order: 20 million. Each state takes
+/// 32 bytes.
 pub const STATES_MAX: usize = 20_000_000;
 
 /// Default maximum number of steps in an execution. Scripts are finite, so a longer execution is a
@@ -197,11 +198,11 @@ impl<T: ResourceType> Explorer<T> {
 
     /// Drops queued messages that a later message supersedes, as a real session does. A new
     /// `Recall` or a `Grant` drops undelivered `Recall`s. A new `Want` or `Unwant` drops
-    /// undelivered `Want`s for the same request. This option disables the reduction, so no
-    /// interleaving is skipped.
+    /// undelivered `Want`s for the same request. This option disables partial-order reduction, so
+    /// no interleaving is skipped.
     ///
-    /// A message that is delivered before its successor is sent is not merged, so every combination
-    /// of merged and unmerged messages is explored.
+    /// A message that is delivered before the superseding message is sent is not dropped, so every
+    /// combination of dropped and delivered messages is explored.
     #[must_use]
     pub fn with_merged_registers(mut self) -> Self {
         self.plan.registers = Registers::Merged;
@@ -216,8 +217,8 @@ impl<T: ResourceType> Explorer<T> {
         self
     }
 
-    /// Sets the maximum number of states per run. Exceeding the limit is reported as a violation,
-    /// so no part of a scenario is silently skipped.
+    /// Sets the maximum number of states to explore for each request order. Exceeding the limit is
+    /// reported as a violation, so no part of a scenario is silently skipped.
     #[must_use]
     pub fn states_max(mut self, states: usize) -> Self {
         self.limits.states_max = states;
@@ -232,8 +233,8 @@ impl<T: ResourceType> Explorer<T> {
     ///
     /// # Panics
     ///
-    /// Panics if there are more than [`ORDERS_MAX`] orders, or if a listed order does not contain
-    /// each request exactly once.
+    /// Panics if there are more than [`ORDERS_MAX`] request orders, or if an explicitly listed
+    /// order does not contain each request exactly once.
     pub fn run(mut self) -> Result<Report, Violation> {
         let started = Instant::now();
         self.plan.requests = script::requests(&self.plan.clients);

@@ -13,7 +13,7 @@ use crate::resource::{Lending, ResourceType};
 use crate::testing::compatibility::level;
 use crate::time::Time;
 
-/// The parameters of one run, shared by all its states.
+/// The parameters of one run (the exploration of one request order), shared by all its states.
 #[derive(Clone, Debug)]
 pub(super) struct Plan<T: ResourceType> {
     pub(super) tree: Tree,
@@ -173,8 +173,8 @@ pub enum Reduction {
     /// search still reaches every quiescent state and every step of every owner, so it finds the
     /// same violations in a fraction of the states.
     ///
-    /// The reduction is disabled where it could hide a violation: when superseded messages are
-    /// merged, and when two requests conflict although the capital covers both.
+    /// This reduction is disabled where it could hide a violation: when superseded messages are
+    /// dropped from the queues, and when two requests conflict although the capital covers both.
     PersistentSets,
 }
 
@@ -183,10 +183,10 @@ pub enum Reduction {
 pub(super) enum Input {
     /// A message from the adjacent node `from`.
     Deliver { from: u8, message: MessageId },
-    /// A release in place of the scripted cancel step, because the request has already been
-    /// granted.
+    /// A client releases its hold. This replaces a scripted cancellation if the request has already
+    /// been granted.
     End { client: u8, step: u8 },
-    /// The client's scripted action at this step.
+    /// A client performs the step with index `step` in its script.
     Step { client: u8, step: u8 },
 }
 

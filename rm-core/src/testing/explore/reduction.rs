@@ -39,8 +39,9 @@
 //!    ends with the next request. By 3, that state is visited. By 1, taking the cluster's message
 //!    first, the executions without another request are visited too.
 //!
-//! When superseded messages are merged, a sender modifies queued messages that the receiver could
-//! consume, so argument 1 does not hold. The reduction is disabled in that case.
+//! If superseded messages are dropped from the queues, a sender modifies queued messages that the
+//! receiver could consume, so steps at different nodes are no longer independent. The reduction is
+//! disabled in that case.
 
 use smallvec::SmallVec;
 
@@ -145,7 +146,8 @@ impl<T: ResourceType> Plan<T> {
         unrest
     }
 
-    /// Returns the smallest cluster, as defined in the module documentation, that contains `node`.
+    /// Returns the smallest cluster that contains `node`. Here, a cluster is a set of nodes that
+    /// cannot receive new input from outside until one of them acts.
     fn cluster(&self, node: usize, unrest: &EnabledSteps) -> Members {
         let mut members: Members = SmallVec::from_elem(false, self.tree.len());
         members[node] = true;

@@ -149,8 +149,8 @@ impl<T: ResourceType> Plan<T> {
                 index + 1,
                 self.describe_action(&world, &store, action)
             );
-            // A panic or violation here is the fault that the search found. It is printed at the
-            // end of the trace.
+            // If this action panics or violates an invariant, that is the failure that the search
+            // found. The failure is printed at the end of the trace.
             let Ok((node, outcome)) = world.perform(self, &mut store, action) else {
                 break;
             };

@@ -267,7 +267,7 @@ impl<C> Client<C> {
         step + release.expect("a script has a release after each conversion")
     }
 
-    /// Returns the 1-based number of the client's hold that `step` belongs to.
+    /// Returns which of the client's holds `step` belongs to, counting from 1.
     pub(super) fn hold_of(&self, step: usize) -> u32 {
         let acquires = self.steps[..=step]
             .iter()
@@ -362,8 +362,8 @@ pub(super) fn requests<C: Credit>(clients: &[Client<C>]) -> Vec<Place> {
 
 /// The request orders to explore. Each order is explored in a separate run.
 ///
-/// A request's age is fixed in advance and is independent of its arrival time, so an old request
-/// can arrive late.
+/// A request's age (its position in the request order) is fixed in advance and is independent of
+/// its arrival time, so an old request can arrive late.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Orders {
@@ -378,7 +378,7 @@ pub enum Orders {
     /// A random sample of distinct orders from [`All`](Self::All), determined by the seed. If there
     /// are at most `count` orders, all of them are explored.
     Sampled {
-        /// The number of orders.
+        /// The number of request orders to sample.
         count: usize,
         /// The seed for the random sample.
         seed: u64,

@@ -99,7 +99,7 @@ impl Frame {
     }
 }
 
-/// Visits every state of one run.
+/// Visits every state that is reachable under one request order.
 pub(super) fn visit_all<T: ResourceType>(plan: &Plan<T>, limits: Limits) -> Result<Visited, Found> {
     match depth_first(plan, limits) {
         Ok(visited) => Ok(visited),
@@ -207,7 +207,8 @@ fn shorter<T: ResourceType>(plan: &Plan<T>, found: Found) -> Found {
     }
 }
 
-/// Returns the shortest path to any state on the cycle, and the shortest cycle through that state.
+/// Shortens a livelock counterexample. Returns the shortest path to any state on its cycle, and the
+/// shortest cycle through that state.
 fn shorter_cycle<T: ResourceType>(plan: &Plan<T>, found: Found) -> Found {
     let mut mover = Mover::new(plan);
     let mut world = mover.start();

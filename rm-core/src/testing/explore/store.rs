@@ -86,7 +86,7 @@ pub(super) struct Queue {
     pub(super) messages: SmallVec<[MessageId; 4]>,
     pub(super) shape: u32,
     pub(super) numbers: LinkNumbers,
-    /// The same queue without its first message, computed on first use.
+    /// This queue without its first message, computed on first use.
     rest: Option<QueueId>,
 }
 
@@ -124,7 +124,7 @@ pub(super) enum Told {
     },
     Wanted {
         token: Token,
-        /// The waiting request.
+        /// The ordering key of the waiting request.
         order: Order,
     },
 }
@@ -367,8 +367,8 @@ impl<T: ResourceType> Store<T> {
 /// Returns `true` if `new` supersedes `unsent`, so that `unsent` can be dropped.
 fn replaces<C, L>(new: &Message<C, L>, unsent: &Message<C, L>) -> bool {
     match (new, unsent) {
-        // A grant carries the current recall state, so it supersedes a recall. A grant itself is
-        // never dropped, because it transfers credit.
+        // A grant also states which credit is currently recalled, so it supersedes a recall. A
+        // grant itself is never dropped, because it transfers credit.
         (Message::Recall { .. } | Message::Grant(_), Message::Recall { .. }) => true,
         (Message::Unwant { order }, Message::Want(want)) => *order == want.order,
         (Message::Want(new), Message::Want(unsent)) => new.order == unsent.order,
@@ -397,7 +397,7 @@ fn hash_of(value: &impl Hash) -> u128 {
     hash.digest128()
 }
 
-/// Interns a shape and returns its ID.
+/// Interns the hash of a shape (a value without its loan IDs and want versions) and returns its ID.
 fn shape(shapes: &mut HashedMap<u128, u32>, hash: u128) -> u32 {
     let next = number(shapes.len());
     *shapes.entry(hash).or_insert(next)

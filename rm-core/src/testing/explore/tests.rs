@@ -55,8 +55,8 @@ fn conflicting_holds_are_reported_with_shortest_trace() {
         violation.what.starts_with("two conflicting holds at once"),
         "{violation}"
     );
-    // Three steps per client: it requests, the root receives the want, and the leaf receives the
-    // grant.
+    // The shortest trace has three steps per client: the client makes its request, the root
+    // receives the want, and the client's node receives the grant.
     assert_eq!(violation.steps, 6, "{violation}");
     assert!(
         violation

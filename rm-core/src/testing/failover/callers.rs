@@ -1,7 +1,7 @@
 //! Simulated callers, which acquire locks, check that their holds are still valid, read and write
-//! values, and release.
+//! values, and release the locks.
 //!
-//! The callers use only a domain's public API, and poll its futures manually.
+//! The simulated callers use only the public API of `Domain`, and poll its futures manually.
 
 use core::future::Future as _;
 use core::pin::Pin;
@@ -104,8 +104,8 @@ impl<T: ResourceType> Caller<T> {
         matches!(self, Self::Idle(_))
     }
 
-    /// Polls the notification futures of the caller's hold. Returns the time, on the caller's
-    /// clock, by which they must report that the hold is lost.
+    /// Polls the futures that notify the caller about its hold. Returns the time, on the caller's
+    /// clock, by which these futures must report that the hold is lost.
     pub(super) fn listen(&mut self, counts: &mut Counts) -> Result<Option<Time>, Fault> {
         let Self::Holding(Holding {
             listener: Some(listener),
@@ -298,7 +298,8 @@ fn begin<T: ResourceType>(
         stage.plan.hold.draw(stage.random)
     };
     let held = Rc::new(held);
-    // A hold with a listener is never compacted, so only every second hold gets one.
+    // A lock whose holder listens for notifications never switches to its compact representation.
+    // To test both cases, only every second hold gets a listener.
     let listens = stage.out.counts.granted.is_multiple_of(2);
     Ok(Holding {
         listener: listens.then(|| Listener::new(&held)),

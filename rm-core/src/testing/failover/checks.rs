@@ -123,7 +123,8 @@ impl<T: ResourceType> Oracle<T> {
         )))
     }
 
-    /// Returns the last number that was written to a resource, or 0 if that number is unknown.
+    /// Returns the last value that was written to a resource, as a number, or 0 if that value is
+    /// unknown.
     pub(super) fn written(&self, resource: usize) -> u64 {
         let known = &self.resources[resource];
         known

@@ -1,4 +1,4 @@
-//! The simulated host of a domain, with a drifting clock and an outgoing message queue.
+//! The simulated environment of a `Domain`, with a drifting clock and an outgoing message queue.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,7 +38,8 @@ impl Clock {
     }
 }
 
-/// The host of one domain. It queues the domain's outgoing messages until the driver takes them.
+/// The simulated environment of one `Domain`. It queues the domain's outgoing messages until the
+/// driver takes them.
 #[derive(Debug, Default)]
 pub(super) struct DriftingHost {
     now: AtomicU64,
@@ -72,8 +73,8 @@ impl DriftingHost {
         self.inner().queue.pop_front()
     }
 
-    /// Removes and returns the creditors whose claim messages have all been taken from the queue,
-    /// each with the epoch of the view.
+    /// Removes and returns the creditors for which all claims have already been taken from the
+    /// outgoing queue. Each creditor is paired with the epoch of the view.
     pub(super) fn take_claimed(&self) -> Vec<(PeerId, u32)> {
         core::mem::take(&mut self.inner().claimed)
     }

@@ -1,4 +1,4 @@
-//! Fault injection: which faults occur in a schedule, and when.
+//! Fault injection: which faults occur in a simulation run, and when.
 
 use core::time::Duration;
 
@@ -88,7 +88,7 @@ enum FollowUp {
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The fault injector of one schedule.
+/// The fault injector of one simulation run.
 #[derive(Debug)]
 pub(super) struct Faults {
     random: Random,
@@ -148,8 +148,8 @@ impl Faults {
                 self.inject_fault(world, ill)
             }
             Kind::Deaths | Kind::Heirs => {
-                // Leave time between crashes, because a lender distributes its borrower list only
-                // after it has stopped waiting for credit lent by a former root.
+                // Leave time between crashes. A member sends the list of its borrowers to other
+                // members only after it has stopped waiting for credit lent by a former root.
                 let pause = if world.plan.kind == Kind::Heirs { 4 } else { 2 };
                 self.next = world.now.after(pause * LEASE);
                 let index = self.random.below(world.plan.members as u64) as usize;
@@ -313,7 +313,8 @@ impl Faults {
         let long = LEASE + part(random, LEASE);
         let luck = random.below(3);
         let (goes, from, until, others) = match luck {
-            // The client learns of neither view change in time, and its lease is still valid.
+            // The client learns too late that the temporary member joined and left, and the
+            // client's lease is still valid.
             0 => {
                 let goes = comes.after(3 * SECOND + part(random, 2 * SECOND));
                 (
@@ -329,8 +330,8 @@ impl Faults {
                 let until = from.after(LEASE / 2 + part(random, LEASE));
                 (comes.after(long), from, until, 0..1)
             }
-            // The client receives packets only from the temporary member, and none from that
-            // member's successors.
+            // The client receives packets only from the temporary member, and none from the members
+            // that later take over its resources.
             _ => {
                 let goes = comes.after(long);
                 let from = comes.after(long - part(random, 4 * SECOND));
@@ -347,7 +348,7 @@ impl Faults {
             }
         }
         if luck == 0 {
-            // The packets sent to the client in the meantime are lost.
+            // The packets sent to the client during its partition are lost.
             let at = goes.after(SECOND);
             self.follow_ups.push((at, FollowUp::Break(client)));
         }

@@ -1,5 +1,5 @@
-//! The fault-free final phase of a schedule, in which all waiting requests must be granted and all
-//! credit must return to the roots.
+//! The fault-free final phase of a simulation run, in which all waiting requests must be granted
+//! and all credit must return to the roots.
 
 use core::time::Duration;
 
@@ -47,8 +47,8 @@ impl<T: ResourceType> World<T> {
         is_returned
     }
 
-    /// Waits for the credit of unknown debtors to expire, which takes one lease. Then returns all
-    /// unused credit and checks that it reaches the roots.
+    /// Waits one lease duration, so that any loans to debtors that the roots do not know about
+    /// expire. Then returns all unused credit and checks that it reaches the roots.
     fn return_all_credit(&mut self) -> Result<(), Fault> {
         self.go_on(self.now.after(LEASE * 3), Self::is_known)?;
         for process in &mut self.processes {
@@ -87,14 +87,15 @@ impl<T: ResourceType> World<T> {
         })
     }
 
-    /// Returns `true` if all lenders have finished waiting for unknown debtors and have sent their
-    /// reports to all members.
+    /// Returns `true` if all lenders have finished waiting for unknown debtors' loans to expire,
+    /// and have sent their handover reports to all members.
     fn is_known(&self) -> bool {
         let lives = self.processes.iter().flat_map(|process| &process.live);
         let mut lendings = lives.filter_map(|live| live.lending.as_ref());
         let borrowers = self.processes.len();
         lendings.all(|lending| {
-            // The count matches once the sessions of dead processes have ended.
+            // The number of debtors equals the number of processes once the sessions of dead
+            // processes have ended.
             lending.lender.next_tick().is_none() && lending.debtors() == borrowers
         })
     }

@@ -27,10 +27,10 @@ pub(super) enum Ticket {
     Propose(u32),
 }
 
-/// The source of a member's registration.
+/// How a process gets its registration number as a lender, if it has one.
 pub(super) enum Seat {
     Client,
-    /// A standalone server, which uses its epoch as its registration.
+    /// A standalone server, which uses its epoch as its registration number.
     Exclusive,
     Coordinated(Box<Coordination>),
 }
@@ -45,15 +45,15 @@ pub(super) struct Live<T: ResourceType> {
     pub(super) handles: Vec<Handle<T>>,
     pub(super) bell: Arc<WakeFlag>,
     pub(super) boot: Boot,
-    /// The most recent registration that has ended permanently.
+    /// The number of this process's most recent cluster registration that has ended permanently.
     pub(super) over: Option<u64>,
     pub(super) view_epoch: u32,
     pub(super) ask_at: Time,
     pub(super) sweep_at: Time,
     pub(super) good_until: Time,
     pub(super) is_draining: bool,
-    /// The local time by which a listener must be notified that its hold is lost, unless the lease
-    /// is extended.
+    /// The local time by which a holder that awaits notifications must learn that its hold is lost,
+    /// unless the lease is extended.
     pub(super) notify_by: Time,
 }
 
@@ -91,7 +91,7 @@ impl<T: ResourceType> Live<T> {
         out: &mut Outbox,
     ) -> Result<(), Fault> {
         match arrival {
-            // `World` answers view queries.
+            // Queries for the current view are answered by `World`, not here.
             Arrival::Ask { .. } => Ok(()),
             Arrival::Tell(view) => self.learn(local, &view, out),
             Arrival::At(_, _, What::Packet(packet)) if matches!(packet.body, Body::View(_)) => {

@@ -1,4 +1,4 @@
-//! The invariants that are checked after every event of a schedule, and packet formatting for
+//! The invariants that are checked after every event of a simulation run, and packet formatting for
 //! traces.
 
 use core::time::Duration;
@@ -21,7 +21,7 @@ use crate::view::View;
 /// debtor.
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum time from a successor becoming active until all live debtors have claimed their credit.
+/// Maximum time that live debtors may take to claim their credit after a new root becomes active.
 const CLAIMS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<T: ResourceType> World<T> {
@@ -82,7 +82,8 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// Checks that, in every running process, a listener is woken when its hold expires.
+    /// Checks that, in every running process, a holder that awaits notifications is woken when its
+    /// hold expires.
     fn check_notifications(&self) -> Result<(), Fault> {
         for process in &self.processes {
             let Some(live) = &process.live else {
@@ -133,14 +134,15 @@ impl<T: ResourceType> World<T> {
         if self.plan.kind == Kind::Heirs {
             self.check_successors()?;
         }
-        // If packets can be delayed, the acknowledgment of a borrower list can be delayed too.
+        // Run this check only without faults, because a fault can delay the acknowledgment that a
+        // new borrower must wait for.
         if self.plan.keeps_holds && self.out.counts.faults.is_empty() {
             self.check_sessions_are_admitted()?;
         }
         Ok(())
     }
 
-    /// Checks that a successor does not wait for a full lease when all borrowers are alive and have
+    /// Checks that a new root does not wait for a full lease when all borrowers are alive and have
     /// therefore claimed their credit.
     fn check_successors(&self) -> Result<(), Fault> {
         for process in &self.processes {
@@ -173,9 +175,9 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// Checks that roots do not wait for leases to expire as long as no member has ever left. In
+    /// Checks that no root waits for leases to expire, provided that no member has ever left. In
     /// that case, the state of every resource is known to some member. A wait of a few milliseconds
-    /// is allowed, because such a wait signals that a value may have been lost.
+    /// is allowed, because roots use such a wait to signal that a value may have been lost.
     fn check_no_grace_wait(&self) -> Result<(), Fault> {
         for process in &self.processes {
             let lending = process.live.as_ref().and_then(|live| live.lending.as_ref());

@@ -24,7 +24,8 @@ pub(super) type SharedHold<T> = Rc<Held<T, Handle<T>>>;
 pub(super) struct Listener<T: ResourceType> {
     held: SharedHold<T>,
     lost: Notification<()>,
-    /// Completes with `true` if another request wants the hold, and `false` if the hold is lost.
+    /// Completes with `true` if another request is waiting for the held lock, and `false` if the
+    /// hold is lost.
     wanted: Notification<bool>,
     was_wanted: bool,
 }

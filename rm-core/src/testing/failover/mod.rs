@@ -32,7 +32,7 @@ use super::panic_text;
 use super::random::Random;
 use crate::resource::ResourceType;
 
-/// The kind of scenario that a schedule simulates.
+/// The kind of scenario that a schedule (one seeded simulation run) simulates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_enums, reason = "constructed by tests")]
 pub enum Kind {
@@ -44,8 +44,8 @@ pub enum Kind {
     Standalone,
     /// Members crash and restart, with no other faults. No client may lose a hold.
     Deaths,
-    /// Like `Deaths`, but members borrow nothing themselves, so a successor can hear from every
-    /// borrower of a crashed member.
+    /// Like `Deaths`, but members borrow nothing themselves. Every borrower of a crashed member
+    /// therefore survives and can claim its credit from the new root.
     Heirs,
     /// A standalone server that restarts quickly. No client may lose a hold.
     Restarts,
@@ -93,7 +93,7 @@ impl Kind {
 /// Number of trailing trace lines that a failure shows.
 const TRACED: usize = 120;
 
-/// A schedule that violated an invariant.
+/// A simulation run that violated an invariant.
 ///
 /// `{}` and `{:?}` produce the same output, so a test can simply return this error.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
@@ -130,7 +130,7 @@ pub struct Schedule<'a, T: ResourceType> {
     pub seed: u64,
     /// The type of all resources. It should have a small capital.
     pub resource_type: &'a T,
-    /// A function that generates the level for each request.
+    /// A function that randomly generates the amount that each request asks for.
     pub ask: fn(&mut Random) -> T::Level,
     /// The test command that replays the schedule when it is prefixed with `RM_SEED=n`.
     pub replay: &'a str,
@@ -147,7 +147,8 @@ impl<T: ResourceType> Schedule<'_, T> {
         self.run_as(false)
     }
 
-    /// Runs the schedule with clean stops, in which servers save their ledgers.
+    /// Runs the schedule with clean stops enabled, so that servers may also shut down gracefully
+    /// and save their ledgers.
     ///
     /// # Errors
     ///

@@ -61,7 +61,7 @@ struct End {
     process: usize,
     /// The incarnation number of the process.
     incarnation: u32,
-    /// The arrival time of the last queued event. Later events must not arrive before it.
+    /// The arrival time of the last queued event. Later events must not arrive before this time.
     last: Time,
     is_closed: bool,
     /// Whether the connection has broken. Packets sent afterwards are lost, even if neither end has

@@ -1,4 +1,4 @@
-//! The parameters of a schedule, generated from its seed.
+//! The parameters of a simulation run, generated from its seed.
 
 use core::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::resource::ResourceType;
 use crate::session::Window;
 use crate::testing::random::Random;
 
-/// The lease duration in all schedules.
+/// The lease duration in all simulation runs.
 pub(super) const LEASE: Duration = Duration::from_secs(15);
 
 /// A distribution of random durations.
@@ -32,7 +32,7 @@ impl TimeRange {
     }
 }
 
-/// The parameters of one schedule.
+/// The parameters of one simulation run.
 #[derive(Clone, Debug)]
 pub(super) struct Plan<T: ResourceType> {
     pub(super) kind: Kind,
@@ -56,7 +56,7 @@ pub(super) struct Plan<T: ResourceType> {
     pub(super) gap: Duration,
     /// Whether all clocks have the maximum permitted drift.
     pub(super) extreme: bool,
-    /// Whether the schedule requires that no client loses a hold.
+    /// Whether the run fails if any client loses a hold.
     pub(super) keeps_holds: bool,
     /// Whether a standalone server may use a different lease duration after a restart.
     pub(super) changes_lease: bool,

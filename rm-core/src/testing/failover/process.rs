@@ -1,4 +1,5 @@
-//! A simulated process, which has a borrower and, if it is a member, a lender.
+//! A simulated process, which has a borrower (debtor side) and, if it is a cluster member, a lender
+//! (creditor side).
 
 use core::time::Duration;
 use std::collections::{BTreeSet, VecDeque};
@@ -22,7 +23,7 @@ use crate::testing::coordinator::Delivery;
 use crate::time::Time;
 use crate::view::{Member, MemberState, RootId, View};
 
-/// The first epoch, used when the store is empty.
+/// The first epoch, used when the cluster coordinator's store is empty.
 pub(super) const FIRST_EPOCH: u32 = 1_000;
 
 /// An input to a process.
@@ -280,12 +281,12 @@ impl<T: ResourceType> Process<T> {
             && matches!(live.seat, Seat::Exclusive)
         {
             if lending.lender.is_active() && lending.lender.grace(local).is_zero() {
-                // All leases from earlier incarnations have expired, so only the current lease
-                // duration matters.
+                // All leases granted by earlier incarnations of this server have expired, so only
+                // the current lease duration matters.
                 self.disk.lease = lending.lease();
                 lending.borrowers.on_grace_over();
             }
-            // Persist the list before sending any packet about lent credit.
+            // Persist the list of borrowers before sending any packet about lent credit.
             self.disk.borrowers = lending.borrowers.list();
         }
         live.listen(stage.out)?;

@@ -6,7 +6,7 @@ use core::time::Duration;
 use crate::credit::Opaque;
 use crate::message::{Message, Unclaimed};
 
-/// Event counters for one or more schedules.
+/// Event counters for one or more simulation runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counts {
@@ -45,7 +45,7 @@ pub struct Counts {
     /// Number of times that a root stopped waiting for earlier loans because all borrowers had
     /// claimed their credit.
     pub settled: u64,
-    /// Number of holds that were carried over to a new root.
+    /// Number of holds that survived a change of root.
     pub carried: u64,
     /// Number of sessions opened.
     pub sessions: u64,
@@ -55,7 +55,7 @@ pub struct Counts {
     pub resumptions: u64,
     /// Number of sessions whose send window overflowed.
     pub overruns: u64,
-    /// Number of times that a lease entered jeopardy.
+    /// Number of times that a lease entered jeopardy, meaning that it was close to expiring.
     pub jeopardies: u64,
     /// Number of views.
     pub views: u64,

@@ -25,7 +25,7 @@ use crate::testing::random::Random;
 use crate::time::Time;
 use crate::view::View;
 
-/// Maximum number of events in a schedule. Exceeding it indicates a livelock.
+/// Maximum number of events in a simulation run. Exceeding it indicates a livelock.
 const EVENTS_MAX: u64 = 400_000;
 
 /// The network parameters for the coordinator when no fault is active.

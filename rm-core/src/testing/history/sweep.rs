@@ -1,5 +1,5 @@
-//! Two sweeps over the holds of one resource: one checks concurrent holds, and the other checks
-//! sequential holds.
+//! Two sweeps over the holds of one resource in time order. One checks concurrent holds, and the
+//! other checks sequential holds.
 
 use std::collections::BTreeSet;
 
@@ -148,7 +148,7 @@ pub(super) fn falling_token<A: Amount>(
         }
     }
     moments.sort_unstable();
-    // For each amount, the ended hold with the highest token.
+    // For each amount, the index of the ended hold with the highest fencing token.
     let mut ended: Vec<usize> = Vec::new();
     for (at, kind, index) in moments {
         let hold = &holds[index];

@@ -1,4 +1,5 @@
-//! The laws for decoding untrusted bytes, for both credit and levels.
+//! The laws for decoding untrusted bytes into credit or into levels (descriptions of what a request
+//! needs).
 //!
 //! A peer can send any bytes, by accident or deliberately. Almost valid input is the most
 //! dangerous, so mutated encodings are tested before random bytes. A mutation truncates or extends
@@ -36,8 +37,8 @@ pub(super) fn check_bytes<V>(
         laws: [allocation_law, is_answered, canonical_law, is_value],
     } = *codec;
     let values = Rc::new(values);
-    // Check the allocation law first, because the mutated encodings below can also contain huge
-    // lengths, which could exhaust memory.
+    // Check for unbounded allocation first, because the mutated encodings below can also contain
+    // huge lengths, which could exhaust memory.
     let encodings = Rc::clone(&values).prop_map(move |value| encode(&value));
     check_lengths(allocation_law, encodings, decode, settings)?;
     let bent = (values, 0..WAYS, 0..RANDOM_BYTES_MAX, 1..=u8::MAX)
@@ -71,8 +72,8 @@ fn bent(mut bytes: Vec<u8>, way: u8, place: usize, by: u8) -> Vec<u8> {
         1 => bytes.push(by),
         2 => bytes[place] = bytes[place].wrapping_add(by),
         3 => bytes.extend_from_within(place..),
-        // Swap two parts of 1, 2, 4 or 8 bytes. They are aligned from the end because the encoding
-        // may have a header.
+        // Swap two parts of 1, 2, 4 or 8 bytes. The parts are aligned to the end of the encoding,
+        // because the encoding may start with a header.
         _ => exchange(&mut bytes, 1 << (way - 4), place, usize::from(by)),
     }
     bytes

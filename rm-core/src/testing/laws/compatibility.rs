@@ -103,8 +103,8 @@ pub(in crate::testing) fn of_requests<T: ResourceType>(
         .collect()
 }
 
-/// Returns the level for the whole capital in the given class, or `None` if the type panics. The
-/// result is unspecified for a class that the type does not have.
+/// Returns the level that requests the whole capital in the given compatibility class, or `None` if
+/// the type panics. The result is unspecified for a class that the type does not have.
 fn with_class_of<T: ResourceType>(
     capital: &T::Credit,
     class: CompatibilityClass,

@@ -1,4 +1,5 @@
-//! The laws of request levels, and of the credit that is selected to satisfy a level.
+//! The laws of levels, and of the credit that is selected to satisfy a level. A level describes how
+//! much credit a request needs.
 
 use proptest::strategy::Strategy;
 
@@ -7,7 +8,7 @@ use super::{BrokenLaw, LawSettings, check_amounts, samples};
 use crate::credit::{Credit, Level};
 use crate::resource::ResourceType;
 
-/// A law over three amounts, each available as a level and as credit.
+/// A law over three amounts, each given both as credit and as the level that requests that credit.
 type Law<T> = fn(&Sample<T>) -> bool;
 
 struct Sample<T: ResourceType> {

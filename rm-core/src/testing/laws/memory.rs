@@ -1,11 +1,11 @@
 //! The allocation law: a decoder must not allocate memory based on a length that exceeds the
 //! remaining input.
 //!
-//! A peer can claim any length. If `decode` trusts that length, a packet of a few bytes can kill
-//! the node. This check inserts lengths into valid encodings, roughly doubling the length each
-//! time. If the process's address space grows with the lengths, `decode` trusts them. The growth is
-//! visible long before memory runs out, and detecting it needs no custom allocator. Only Linux
-//! reports the peak address space size, so the check finds nothing on other platforms.
+//! A peer can put any length into an encoding. If `decode` trusts that length, a packet of a few
+//! bytes can kill the node. This check inserts lengths into valid encodings, roughly doubling the
+//! length each time. If the process's address space grows with the lengths, `decode` trusts them.
+//! The growth is visible long before memory runs out, and detecting it needs no custom allocator.
+//! Only Linux reports the peak address space size, so the check finds nothing on other platforms.
 //!
 //! If the decoder reads a length in a different format than the check wrote it, the length could be
 //! huge on the first attempt, and a failed allocation aborts the process. Eight-byte lengths are
@@ -20,29 +20,30 @@ use proptest::strategy::Strategy;
 use super::{BrokenLaw, LawSettings, run};
 use crate::credit::Malformed;
 
-/// Number of encodings into which lengths are inserted. A bug that affects one encoding usually
-/// affects all of them.
+/// Number of valid encodings into which the check inserts huge lengths. A bug that affects one
+/// encoding usually affects all of them.
 const ENCODINGS: usize = 16;
 
 /// Number of byte offsets to try in each encoding, starting at the first byte.
 const PLACES_MAX: usize = 24;
 
-/// The exponents of the claimed lengths, which are powers of two.
+/// The exponents of the lengths that the check inserts into encodings. The lengths are powers of
+/// two.
 const POWERS: Range<u32> = 16..32;
 
 /// The minimum memory growth that is attributed to the decoder, in kB. Unrelated concurrent
 /// activity in the process usually allocates less.
 const GROWTH_MIN: u64 = 16 << 10;
 
-/// Number of consecutive lengths for which memory must grow. One is not enough, because other
-/// threads also allocate.
+/// Number of consecutive inserted lengths that must each increase memory use before the check
+/// fails. One is not enough, because other threads also allocate.
 const GROWTHS: u32 = 3;
 
 /// A function that writes a power-of-two length at an offset in an encoding, or returns `None` if
 /// that is not possible.
 type Claim = fn(&[u8], usize, u32) -> Option<Vec<u8>>;
 
-/// The length formats, in the order in which they are safe to try.
+/// The formats in which a length can be encoded, in the order in which they are safe to try.
 const CLAIMS: [Claim; 3] = [eight_bytes, four_bytes, groups_of_seven_bits];
 
 /// Tests `decode` on `encodings` in which some bytes are replaced by a huge length.
@@ -79,7 +80,7 @@ pub(super) fn check_lengths<V>(
     )
 }
 
-/// Returns `true` if memory grows repeatedly as the claimed length increases.
+/// Returns `true` if memory use grows repeatedly as the length inserted into an encoding increases.
 fn grows(claim: impl Fn(u32) -> Option<Vec<u8>>, decode: impl Fn(Vec<u8>)) -> bool {
     let Some(mut before) = peak() else {
         return false;

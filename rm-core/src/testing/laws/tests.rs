@@ -102,8 +102,8 @@ fn each_law_mentions_at_least_one_amount() {
 }
 
 /// A buggy resource type. If `TICKS` is `false`, a hold that conflicts with itself never advances
-/// the fencing counter. Otherwise the type wrongly claims that only a loan of the whole capital can
-/// advance it.
+/// the fencing counter. If `TICKS` is `true`, the type wrongly declares that only a loan of the
+/// whole capital can advance the counter.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Forgetful<const TICKS: bool>;
 

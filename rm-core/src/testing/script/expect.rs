@@ -16,8 +16,8 @@ impl<T: ResourceType> Parser<'_, T> {
                     tokens.next();
                     let name = tokens.name("the name of a node")?;
                     let row = self.row(name, tokens)?;
-                    // A `books` row consumes all following commas, so it must be the last
-                    // expectation.
+                    // A row of `expect books` (a ledger assertion) contains commas itself, so it
+                    // must be the last expectation in the list.
                     return self.push(Step::Books(vec![row]));
                 }
                 Some("granted") => self.grants(tokens)?,

@@ -13,7 +13,7 @@ use crate::credit::{Credit, Level as _};
 use crate::resource::ResourceType;
 use crate::testing::any_key;
 
-/// The meaning of a word.
+/// The meaning of a word that denotes credit in a script.
 enum Meaning<C> {
     /// A fixed amount, which a preceding count multiplies.
     Amount(C),
@@ -32,8 +32,8 @@ enum Meaning<C> {
 pub struct Language<T: ResourceType> {
     resource_type: T,
     words: Vec<(&'static str, Meaning<T::Credit>)>,
-    /// Words for request levels that are not amounts of credit. Each entry has the word, an example
-    /// argument and the argument's parser.
+    /// Words for requests that do not name a fixed amount of credit, such as `any 3`. Each entry
+    /// has the word, an example argument and the argument's parser.
     levels: Vec<LevelWord<T::Level>>,
 }
 
@@ -162,7 +162,8 @@ impl<T: ResourceType> Language<T> {
         &self.resource_type
     }
 
-    /// Parses the level of a request, which is either an amount or a level word.
+    /// Parses what a request asks for, which is either an amount of credit or a word such as
+    /// `any 3`.
     pub(super) fn ask(&self, tokens: &mut Tokens<'_>) -> Reading<T::Level> {
         let named = |name| self.levels.iter().find(|(known, ..)| Some(*known) == name);
         let Some((name, example, read)) = named(tokens.peek()) else {

@@ -214,7 +214,8 @@ impl<T: ResourceType> Parser<'_, T> {
         Ok(())
     }
 
-    /// Parses a level with its wait mode, such as `try write` or `write within 5 s`.
+    /// Parses what a request asks for and how long it may wait, such as `try write` or
+    /// `write within 5 s`.
     fn ask_with_wait_mode(&self, tokens: &mut Tokens<'_>) -> Reading<(T::Level, WaitMode)> {
         let tries = tokens.take("try");
         let ask = self.language.ask(tokens)?;
@@ -229,7 +230,7 @@ impl<T: ResourceType> Parser<'_, T> {
         Ok((ask, wait_mode))
     }
 
-    /// Parses the options that follow a request's level. Each option may appear at most once.
+    /// Parses the options that follow the requested amount. Each option may appear at most once.
     fn options(&mut self, wait_mode: WaitMode, tokens: &mut Tokens<'_>) -> Reading<Options> {
         let rank = self.rank(tokens)?;
         let group = if tokens.take("in") {

@@ -296,7 +296,7 @@ impl<T: ResourceType> Play<'_, T> {
         same(what, &self.names(requests), &self.names(&found))
     }
 
-    /// Returns the script's numbers for the given requests, skipping unnamed requests.
+    /// Returns the numbers that the script uses for the given requests, skipping unnamed requests.
     fn numbers(&self, asked: &[Asked]) -> Vec<usize> {
         let number = |one: &Asked| self.asked.iter().position(|known| known == one);
         asked.iter().filter_map(number).collect()
@@ -375,7 +375,8 @@ fn is(denied: &Denied, why: Why) -> bool {
         Denied::WouldDeadlock { .. } => why == Why::Deadlock,
         // Test owners have no access rules, and all use the same resource type.
         Denied::NotAllowed { .. } | Denied::Unlike { .. } => false,
-        // Only the runtime produces these, when it reports an outcome to a caller.
+        // Only the runtime produces these two denial reasons, when it reports an outcome to a
+        // caller.
         Denied::InCircle { .. } | Denied::Lost(_) => false,
     }
 }

@@ -81,7 +81,7 @@ pub(super) struct Row<C> {
     pub(super) lent: C,
 }
 
-/// Any expectation other than `books`.
+/// Any expectation other than `expect books`, which asserts the contents of the ledgers.
 #[derive(Clone, Debug)]
 pub(super) enum Expectation<C> {
     /// The denial of `request` lists `other` as a blocker.
@@ -103,15 +103,16 @@ pub(super) enum Expectation<C> {
     },
     /// A hold was lost.
     Lost(usize),
-    /// Whether, since the last such check, a node was notified that cached credit is about to leave
-    /// it.
+    /// Whether a node was notified that cached credit is about to leave it, since the previous
+    /// `Leaving` expectation.
     Leaving {
         node: usize,
         was_told: bool,
     },
-    /// The number of messages delivered since the last such check.
+    /// The number of messages delivered since the previous `Messages` expectation.
     Messages(usize),
-    /// A node has exactly the given amount of credit in one category.
+    /// A node has exactly the given amount of credit in one ledger category, such as cached or
+    /// lent.
     Place {
         node: usize,
         place: Place,
@@ -132,7 +133,8 @@ pub(super) enum Expectation<C> {
         is: Ordering,
         second: usize,
     },
-    /// Since the last such check, a holder was notified of these waiting requests, in this order.
+    /// A holder was notified of these waiting requests, in this order, since the previous `Told`
+    /// expectation.
     Told {
         request: usize,
         of: Vec<usize>,
@@ -161,7 +163,7 @@ impl Why {
     ];
 }
 
-/// A category of credit at a node.
+/// A category of credit in a node's ledger, such as cached or lent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
     Borrowed,

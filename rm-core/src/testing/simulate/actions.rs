@@ -43,16 +43,16 @@ pub(super) struct Client<'a, T: ResourceType> {
     /// A generation counter that increases on each phase change. Actions scheduled for an earlier
     /// generation are ignored.
     pub(super) turn: u32,
-    /// Number of rounds started.
+    /// Number of rounds (request, hold and release cycles) that the client has started.
     round: u32,
-    /// The level of the current or most recent request.
+    /// The amount that the current or most recent request asks for.
     pub(super) asked: Ask<T>,
     pub(super) order: Order,
     pub(super) asked_at: u64,
     deadline: Option<u64>,
     pub(super) try_only: bool,
     group: u32,
-    /// Number of younger requests that were granted before this one.
+    /// Number of younger requests that have overtaken the client's request.
     pub(super) passed: u32,
     /// The held credit, which is empty if the client has no hold.
     pub(super) holds: T::Credit,
@@ -203,7 +203,7 @@ impl<T: ResourceType> World<'_, T> {
         self.alone = is_alone.then_some(client as u32);
     }
 
-    /// Records a new request in the client and the oracle. The caller passes it to the owner.
+    /// Records a new request in the client and the oracle, but does not submit it to the owner.
     fn ask(&mut self, client: usize, ask: Ask<T>, class: Class, phase: Phase) {
         let round = self.clients[client].round;
         let order = self.order(client, class, round);
@@ -489,7 +489,7 @@ impl<T: ResourceType> World<'_, T> {
         let waited = Duration::from_nanos(self.now - state.asked_at);
         let is_due = state.deadline == Some(self.now);
         let answered = waited < self.plan.settings.try_limit && !is_due;
-        // Consumable credit is never recalled.
+        // Consumable credit is never recalled, so even an uncontended `try` may be denied.
         let is_alone =
             T::LENDING == Lending::Loaned && self.alone == Some(client as u32) && answered;
         let is_closed = *why == Denied::ShuttingDown && self.shuts_down_above(node);

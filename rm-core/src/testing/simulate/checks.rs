@@ -116,7 +116,7 @@ impl<T: ResourceType> World<'_, T> {
                     "the system is idle, but the try request of {name} is undecided"
                 )));
             }
-            // Consumable credit is never recalled.
+            // Consumable credit is never recalled, so a request may wait while some is free.
             let asked = reckoned::<T>(&state.asked, class, &self.plan.capital);
             let need = asked.beyond(&T::Level::of(&state.holds));
             if T::LENDING == Lending::Loaned && need.draw_all(&free).is_some() {

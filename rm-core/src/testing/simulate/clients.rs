@@ -13,13 +13,13 @@ use super::duration::DurationRange;
 use crate::resource::ResourceType;
 use crate::testing::random::Random;
 
-/// The level that a request asks for.
+/// The description of how much credit a request needs.
 pub(super) type Ask<T> = <T as ResourceType>::Level;
 
-/// A function that generates the level of a request.
+/// A function that randomly generates the amount that a request asks for.
 type DrawAsk<T> = Arc<dyn Fn(&mut Random) -> Ask<T> + Send + Sync>;
 
-/// A function that generates the target level of a conversion from the currently held credit.
+/// A function that generates the target amount of a conversion from the currently held credit.
 type DrawChange<T> = Arc<dyn Fn(&mut Random, &<T as ResourceType>::Credit) -> Ask<T> + Send + Sync>;
 
 /// The nodes on which a group of clients runs.
@@ -175,7 +175,7 @@ impl<T: ResourceType> Clients<T> {
         self
     }
 
-    /// Sets the function that generates the level of each request.
+    /// Sets the function that generates the amount that each request asks for.
     #[must_use]
     pub fn asking(mut self, ask: impl Fn(&mut Random) -> Ask<T> + Send + Sync + 'static) -> Self {
         self.ask = Some(Arc::new(ask));
@@ -205,8 +205,8 @@ impl<T: ResourceType> Clients<T> {
         self
     }
 
-    /// In `percent` percent of the rounds, changes the hold halfway through to the level that
-    /// `change` returns. Uses [`reduce`] if the current hold covers that level, and [`convert`]
+    /// In `percent` percent of the rounds, changes the hold halfway through to the amount that
+    /// `change` returns. Uses [`reduce`] if the current hold covers that amount, and [`convert`]
     /// otherwise.
     ///
     /// [`reduce`]: crate::owner::Owner::reduce

@@ -10,12 +10,13 @@
 //!   unheld credit, minus the credit that older requests need, covers it. It must be granted at
 //!   most two round trips later.
 //!
-//! Together these rules bound every wait. A request waits until all older requests, and all holds
-//! granted before it propagated, have been released, plus two round trips. A request that does not
-//! conflict with its own mode gets four round trips. Each debtor is asked for the whole missing
-//! amount, so credit that arrives for this request may be recalled for an older request that then
-//! gets more than it needs. Under policies in which debtors keep all credit that was not recalled,
-//! this can repeat indefinitely, and there is no bound.
+//! Together, the three fairness rules bound every wait. A request waits until all older requests,
+//! and all holds granted before it propagated, have been released, plus two round trips. A request
+//! that does not conflict with its own mode gets four round trips. The reason is that each debtor
+//! is asked for the whole missing amount. Credit that arrives for the request may therefore be
+//! recalled for an older request, which then gets more than it needs. Under policies in which
+//! debtors keep all credit that was not recalled, this can repeat indefinitely, and there is no
+//! bound.
 //!
 //! **When propagation starts.** A request normally starts to propagate when it is made. It starts
 //! again when an older request at the same node finishes, if that request's want also covered this
@@ -23,12 +24,12 @@
 //! return crosses the grant in flight, the creditor considers the request served until the node
 //! sends a new want, at most one round trip later.
 //!
-//! These checks apply only to flat trees in which a single recall can list the requests of all
-//! clients. In a deep tree, a request can temporarily lose its position. With more clients, a
-//! request far back in the queue is not propagated at all. With consumable credit, every node has
-//! its own supply, so there is no order between nodes. A `try` never waits, so it cannot be
-//! overtaken. For types with compatibility classes, a request's needs depend on the classes of
-//! other requests, so only progress is checked.
+//! The fairness checks apply only to flat trees (all nodes borrow from the root) in which a single
+//! recall can list the requests of all clients. In a deep tree, a request can temporarily lose its
+//! position. With more clients, a request far back in the queue is not propagated at all. With
+//! consumable credit, every node has its own supply, so there is no order between nodes. A `try`
+//! never waits, so it cannot be overtaken. For types with compatibility classes, a request's needs
+//! depend on the classes of other requests, so only progress is checked.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
@@ -74,7 +75,7 @@ impl Fairness {
         }
     }
 
-    /// Disables the checks if there are too many clients.
+    /// Disables the fairness checks if there are too many clients.
     pub(super) const fn limit(&mut self, clients: usize) {
         self.is_kept &= clients <= STEPS_MAX;
     }
@@ -238,8 +239,9 @@ impl<T: ResourceType> World<'_, T> {
     /// Returns `true` if the owner at `node` knows that a request needs some of `credit`, because
     /// the request waits there or the creditor has recalled credit for it.
     ///
-    /// A want lists only the components of the loan that must grow. If the requesting node also
-    /// needs other components, it reports that need only when it has to give them up.
+    /// A want lists only those components of a multi-component credit of which the node needs more.
+    /// If the request also needs components that the node already has, the node reports that need
+    /// only when it has to return them.
     fn knows(&self, node: usize, order: Order, credit: &T::Credit) -> bool {
         self.nodes[node].owner.as_ref().is_some_and(|owner| {
             let asks_back = |step: &Step<T::Credit>| {

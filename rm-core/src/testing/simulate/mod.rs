@@ -34,9 +34,9 @@
 //!    blocks a request has been notified. An owner that is shutting down has only the credit held
 //!    at or below it.
 //!
-//! Checks 1 and 3 run once every `n / 8` events, where `n` is the number of nodes or of waiting
-//! requests, whichever is larger. Check 2 runs once every `d / 64` events for an owner with `d`
-//! debtors.
+//! The credit total and the state with no messages in flight are checked once every `n / 8` events,
+//! where `n` is the number of nodes or of waiting requests, whichever is larger. The lists of an
+//! owner with `d` debtors are checked once every `d / 64` events.
 //!
 //! **At the end**, the simulator repeats the checks above. Every request must have an outcome, no
 //! want, reservation or recall may remain, and every graceful shutdown must have completed.
@@ -148,7 +148,7 @@ struct Plan<T: ResourceType> {
     clients: Vec<Clients<T>>,
     /// The distribution of message delays.
     delay: DurationRange,
-    /// The stall frequency (one in this many messages) and the stall duration.
+    /// How often a link stalls (once in this many messages), and for how long.
     stall: (u64, DurationRange),
     /// Maximum clock skew of a node, in nanoseconds.
     skew: u64,
@@ -180,7 +180,8 @@ impl<T: ResourceType> Simulation<T> {
             // Each client has at most one pending request, so the number of clients already limits
             // the number of wants.
             wants_per_debtor_max: usize::MAX,
-            // A small token range makes owners frequently exhaust and extend their fencing limits.
+            // A small range of fencing tokens makes owners frequently exhaust and extend their
+            // range.
             fence_room: 4,
             ..Settings::default()
         };
@@ -299,8 +300,9 @@ impl<T: ResourceType> Simulation<T> {
     /// Makes the run fail if a request overtakes an older conflicting request that has had time to
     /// propagate.
     ///
-    /// The propagation time is the number of links between the two nodes, multiplied by the maximum
-    /// delay including stalls. This check is always enabled in flat trees with up to 64 clients.
+    /// A request's propagation time is the number of links between its node and the overtaking
+    /// request's node, multiplied by the maximum delay including stalls. This check is always
+    /// enabled in flat trees with up to 64 clients.
     pub fn bounding_bypass(mut self) -> Self {
         self.plan.bounds_bypass = true;
         self

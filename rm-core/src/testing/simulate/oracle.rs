@@ -26,7 +26,7 @@ pub(super) struct Oracle<T: ResourceType> {
     held_total: T::Credit,
     /// For each mode, the highest fencing token of any hold that has ended.
     ended: Vec<(Mode<T::Credit>, u64)>,
-    /// The waiting clients, grouped by requested level.
+    /// The waiting clients, grouped by requested amount.
     waiting: Vec<(T::Level, BTreeMap<Order, u32>)>,
     /// All waiting clients, in request order.
     queue: BTreeMap<Order, u32>,
@@ -104,7 +104,7 @@ impl<T: ResourceType> Oracle<T> {
             self.held.swap_remove(place);
         }
         if T::LENDING == Lending::UsedUp {
-            // Consumed credit is never held again, so its token need not be recorded.
+            // Consumed credit is never held again, so its fencing token need not be recorded.
             return;
         }
         match self.ended.iter_mut().find(|(other, _)| *other == mode) {

@@ -82,8 +82,8 @@ impl PartialEq for Scheduled {
 
 impl Eq for Scheduled {}
 
-/// The cause of an input: the length of the message chain that led to it, and the request group
-/// that started the chain.
+/// The cause of an input to an owner: the length of the message chain that led to the input, and
+/// the request group that started the chain.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cause {
     pub(super) hops: u32,
@@ -150,7 +150,8 @@ pub(super) struct World<'a, T: ResourceType> {
     values_sent: u64,
     /// The sequence number of the most recent write to the value.
     pub(super) written: Option<u64>,
-    /// The links that the current event used, identified by their debtors.
+    /// The links that the current event used. Each link is identified by the node at its debtor
+    /// end.
     pub(super) used: Vec<u32>,
     /// The event number at which the total credit was last checked. `checked_at` is the event
     /// number of the last quiescent-state check.

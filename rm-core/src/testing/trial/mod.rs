@@ -205,7 +205,7 @@ impl Trial {
     }
 
     /// Runs the scenario with each schedule, first without faults and then with each fault at each
-    /// point.
+    /// yield point.
     ///
     /// `scenario` is called once per run. It must create the nodes, the store and the tasks, and
     /// register the final checks.
@@ -261,7 +261,8 @@ pub struct Passed {
     /// The number of runs with a fault.
     pub faults: u64,
     /// The number of runs in which the failing node held a lock. If this is zero, the trial has
-    /// tested little, because the code has no [point](Node::step) at which it holds a lock.
+    /// tested little, because the code never reaches a [yield point](Node::step) while it holds a
+    /// lock.
     pub losses: u64,
 }
 
@@ -289,7 +290,8 @@ pub struct Failure {
     pub what: String,
     /// The seed of the schedule.
     pub seed: u64,
-    /// A description of the injected fault, including the node and the point.
+    /// A description of the injected fault, including the failed node and the yield point at which
+    /// it failed.
     pub fault: String,
     /// The events of the run, one per line.
     pub trace: String,

@@ -17,10 +17,10 @@ use crate::testing::random::Random;
 /// Maximum number of steps in a run. A terminating scenario needs far fewer.
 const TURNS_MAX: usize = 100_000;
 
-/// The inverse of the probability that a paused node resumes before time advances.
+/// A paused node resumes before time advances with a probability of one in this number.
 const WAKES_EARLY: u64 = 2;
 
-/// A fault to inject, with the node and the point.
+/// A fault to inject, with the node that fails and the yield point at which it fails.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Incident {
     pub(super) fault: Fault,

@@ -81,8 +81,8 @@ impl Node {
         self.world.borrow().now().since(Time::ZERO)
     }
 
-    /// Yields to the scheduler, which creates a point. Other tasks may run, messages may arrive,
-    /// and this node may fail here.
+    /// Yields to the scheduler. At this point, other tasks may run, messages may arrive, and this
+    /// node may fail.
     ///
     /// This method is cancel safe.
     pub async fn step(&self) {

@@ -359,7 +359,7 @@ impl World {
 
     fn notice(&mut self, node: usize) {
         if !self.nodes[node].session.is_taken_back {
-            // A new session from the same incarnation ends the previous session.
+            // A new session from the same process incarnation ends the previous session.
             self.take_back(node);
         }
         let now = self.now();

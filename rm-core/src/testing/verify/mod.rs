@@ -83,9 +83,9 @@ pub enum Budget {
     /// build, this takes seconds for a type with a small capital.
     #[default]
     Quick,
-    /// Also explores scenarios with four clients or three levels of owners and more request orders.
-    /// Repeats each scenario with fencing counters in the state and with superseded messages
-    /// merged, and simulates many seeds. This takes minutes.
+    /// In addition to the `Quick` checks, explores scenarios with four clients or a three-level
+    /// tree, and more request orders. Repeats each scenario with fencing counters in the state and
+    /// with superseded messages dropped, and simulates many seeds. This takes minutes.
     Thorough,
 }
 
@@ -116,7 +116,7 @@ impl Budget {
     }
 }
 
-/// Sample amounts that the clients of a type request.
+/// Samples of the amounts of credit that clients request from a resource type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Samples<C> {
     asks: Vec<C>,
@@ -202,9 +202,10 @@ impl<C: Credit> Samples<C> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Verified {
-    /// The number of amounts from which the triples for the law checks were drawn.
+    /// The number of distinct amounts on which the laws were tested. Each test case uses three of
+    /// them.
     pub amounts: usize,
-    /// The number of triples tested for each law.
+    /// The number of test cases for each law.
     pub law_cases: u32,
     /// The number of explored scenarios.
     pub scenarios: usize,
@@ -323,8 +324,8 @@ pub fn verify<T: ResourceType>(
     })
 }
 
-/// Returns the policies to test. Slices are a quarter of the capital, because a sixteenth of a
-/// small capital would be empty.
+/// Returns the lending policies to test. Those that grant extra credit use a fraction of 1/4,
+/// because a sixteenth of a small capital would be empty.
 fn policies() -> [Policy; 4] {
     [
         Policy::Exact,

@@ -34,7 +34,7 @@ impl<C: Credit> fmt::Debug for Ask<C> {
 }
 
 impl<C: Credit> Ask<C> {
-    /// Returns the request as a level.
+    /// Converts this request into the resource type's `Level`.
     pub(super) fn level<T: ResourceType<Credit = C>>(&self) -> T::Level {
         level::<T>(&self.credit, self.class)
     }

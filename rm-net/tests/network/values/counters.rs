@@ -135,8 +135,8 @@ async fn a_directory_that_is_restored_in_place_does_not_repeat_numbers() {
 async fn values_that_an_older_version_left_untouched_are_not_loaded() {
     let site = Site::new(LONG);
     site.add_in_one_run("orders").await.expect("counted");
-    // Move the files away while the next server runs, to simulate an older version that ignores
-    // them. Renaming preserves their identity.
+    // Move the ledger files away while the next server runs, to simulate an older version that
+    // ignores them. Unlike copying, renaming preserves the files' identity.
     let files = ["ledgers", "ledgers.seal"];
     let move_files = |from: &Path, to: &Path| {
         for file in files {

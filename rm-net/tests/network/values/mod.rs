@@ -171,7 +171,7 @@ async fn killed_writer_makes_value_possibly_stale() {
     let b = cluster.client("b").await;
     write(&b, b"v").await;
     let mut holder = Process::holder(&cluster.endpoint);
-    // The holder wrote another value, which is lost with it.
+    // The holder process writes a new value, which is lost when the process is killed.
     let _: u64 = holder.heard("held").await;
     holder.signal(rustix::process::Signal::KILL);
     assert_eq!(read(&b).await, doubtful(b"v"));

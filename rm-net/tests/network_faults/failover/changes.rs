@@ -111,8 +111,8 @@ async fn client_dropped_while_a_member_joins_delays_no_request() {
     }
     trio.join("c").await;
     trio.until_members().await;
-    // When this grant arrives, the client has adopted the view with the new member and has started
-    // to connect to it.
+    // By the time this lock is granted, the client has adopted the view with the new member and has
+    // started to connect to that member.
     drop(write(&client, &trio.lock_of("a")).await);
     drop(client);
     let other = trio.client("o", "b").await;

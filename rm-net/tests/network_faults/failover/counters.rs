@@ -20,7 +20,7 @@ async fn stop(trio: &mut Trio, name: &str) {
 }
 
 /// Adds 1 to each of several counters whose names start with `prefix`. A result of `None` means
-/// that the counter is in doubt.
+/// that the counter's value is possibly stale.
 async fn add_to_all(client: &Client, prefix: &str) -> Vec<Option<u128>> {
     let mut sums = Vec::new();
     for number in 0..COUNTERS {

@@ -52,7 +52,8 @@ async fn k13_lock_of_holder_that_died_with_its_root_is_granted_after_its_lease()
     drop(held);
     let (theirs, at) = granted(next(&other, &lock)).await;
     assert!(theirs.fence() > token);
-    // No node can know that the holder is dead, and its lease had at least three quarters left.
+    // No node can know that the holder is dead, so the new root must wait for the holder's lease,
+    // which had at least three quarters of its duration left.
     assert!(
         at >= killed.after(LEASE / 2),
         "the lock was granted before the lease expired"

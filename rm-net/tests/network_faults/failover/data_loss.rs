@@ -125,8 +125,8 @@ async fn a_member_on_a_copy_of_a_data_directory_does_not_evict_the_original() {
     })
     .await;
     let view = original.node.domain().view();
-    // If the copy were accepted as proof that the original is dead, the eviction would take about a
-    // second.
+    // If the copied data directory were accepted as proof that the original member is dead, that
+    // member would be evicted in about a second.
     let end = now().after(Duration::from_secs(3));
     while now() < end {
         assert_eq!(

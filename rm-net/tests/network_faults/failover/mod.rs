@@ -29,7 +29,8 @@ use rm_rwlock::OwnedWriteGuard;
 use rm_test_support::net::{now, within};
 use tokio::task::JoinHandle;
 
-/// A short lease that is still long enough for a busy machine. The membership lease is 4/15 of it.
+/// A short lease that is still long enough for a busy machine. The membership lease is 4/15 of this
+/// duration.
 const LEASE: Duration = Duration::from_secs(5);
 /// A lease that exceeds every timeout, so a request that succeeds did not wait for its expiry.
 const LONG: Duration = Duration::from_secs(75);

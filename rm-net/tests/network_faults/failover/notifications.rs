@@ -55,8 +55,8 @@ impl Partition {
         })
     }
 
-    /// Returns a name whose root changes from `c` to `a` when `c` dies. The resource key is the
-    /// name followed by `suffix`.
+    /// Returns a resource name whose root changes from member `c` to member `a` when `c` dies. The
+    /// resource key is the name followed by `suffix`.
     fn moving(&self, type_id: TypeId, prefix: &str, suffix: &str) -> String {
         let before = self.trio.node("b").domain().view().expect("a view");
         let mut survivors = before.members().to_vec();
@@ -71,7 +71,8 @@ impl Partition {
         names.find(moves).expect("the names are endless")
     }
 
-    /// Kills `c`, and asserts that every holder is notified before the successor gets `lock`.
+    /// Kills member `c`, and asserts that every holder is notified of its loss before the
+    /// `successor` client gets `lock`.
     async fn assert_notified_first(mut self, lock: &str, holders: Vec<(&str, Notified)>) {
         self.trio.kill("c").await;
         let (_guard, granted_at) = granted(next(&self.successor, lock)).await;

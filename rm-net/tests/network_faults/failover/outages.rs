@@ -13,8 +13,8 @@ use super::{LEASE, granted, next, write};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn outage_shorter_than_the_membership_lease_has_no_effect() {
-    // The membership lease is about a quarter of this lease, and the outage must be shorter than
-    // that.
+    // The outage must be shorter than the membership lease, which is about a quarter of the lease
+    // configured here.
     let Some(mut trio) = Trio::start(LEASE * 6).await else {
         return;
     };
@@ -68,7 +68,7 @@ async fn dlm_k12_outage_longer_than_membership_lease_suspends_all_and_loses_noth
     }
     assert_eq!(trio.epoch(), epoch, "no member should have been evicted");
     assert!(guard.is_valid());
-    // The lease is extended by a new response to a renewal.
+    // The guard's lease is extended when a renewal is acknowledged again.
     until("the guard's lease is renewed", || {
         guard.valid_for().is_some_and(|left| left > LEASE)
     })
@@ -84,8 +84,8 @@ async fn outage_longer_than_the_lease_causes_jeopardy_and_then_loss() {
     let lock = trio.lock_of("c");
     let guard = write(&one, &lock).await;
     let token = guard.fence();
-    // A member that holds a lock itself borrows from the same creditors as a client. Its
-    // `jeopardies` counter records each time that a lease is about to expire.
+    // A member that takes a lock for itself borrows from the same creditors as a client does. The
+    // member's `jeopardies` counter records each time that a lease is about to expire.
     let own = trio.node("a").rw_lock(trio.lock_of("b")).read_owned().await;
     let own = own.expect("free");
     let before = trio.counter("a", "jeopardies");

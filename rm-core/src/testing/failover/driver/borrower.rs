@@ -1,4 +1,5 @@
-//! The driver of a borrower, which keeps a session with each member of the view.
+//! The driver of a borrower (the debtor side of a process), which keeps a session with each cluster
+//! member in the view.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -28,7 +29,7 @@ const AGAIN_MAX: Duration = Duration::from_millis(1_600);
 /// How long a new session waits for its first responses.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A session with a member.
+/// A borrower's session with one cluster member.
 #[derive(Debug)]
 struct Upward {
     peer: PeerId,
@@ -41,7 +42,7 @@ struct Upward {
     is_welcome: bool,
 }
 
-/// The borrower of one process incarnation.
+/// The borrower (debtor side) of one process incarnation.
 #[derive(Debug)]
 pub(in crate::testing::failover) struct Borrower {
     pub(in crate::testing::failover) domain: Domain,
@@ -291,8 +292,9 @@ impl Borrower {
                     self.domain.on_root_up(root, upward.peer, trust);
                 }
                 Some(trust) if trust.extend(deadline) => {}
-                // The resources have already treated this lease as expired, so they would wait
-                // forever for a new session unless this one is terminated.
+                // The borrower's resources have already treated the session's lease as expired.
+                // They would wait forever for a new session unless the current session is
+                // terminated.
                 Some(_) => upward.session.lapse(fx),
             },
             SessionEffect::Disconnected(why) => {

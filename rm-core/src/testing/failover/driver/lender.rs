@@ -1,5 +1,5 @@
-//! The driver of a member's lender. It accepts connections and sessions, and passes other members'
-//! reports to the lender state machine.
+//! The driver of a cluster member's lender (its creditor side). It accepts connections and
+//! sessions, and passes the handover reports of other members to the lender state machine.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +46,7 @@ impl Downward {
     }
 }
 
-/// The lender of one member registration.
+/// The creditor side of a cluster member. A member that registers again gets a new one.
 #[derive(Debug)]
 pub(in crate::testing::failover) struct Lending {
     pub(in crate::testing::failover) domain: Domain,
@@ -58,17 +58,18 @@ pub(in crate::testing::failover) struct Lending {
     downward: BTreeMap<PeerId, Downward>,
     /// Connections that have no session yet.
     pending: BTreeMap<ConnectionId, Line>,
-    /// The `Hello` packets of pending connections whose entry in the borrower list has not been
-    /// acknowledged yet.
+    /// The `Hello` packets of connections that must wait for a session until the debtor's entry in
+    /// the borrower list has been acknowledged.
     hellos: BTreeMap<ConnectionId, Hello>,
-    /// Members whose report could not be acknowledged because there was no connection, with the
-    /// epoch of that report.
+    /// The members whose handover report could not be acknowledged for lack of a connection, each
+    /// with the epoch of its report.
     unanswered: BTreeMap<RootId, u32>,
     /// Whether this process borrows nothing itself.
     uses_nothing: bool,
     jump: JumpWatch,
     peers: u64,
-    /// The borrower list that a standalone server keeps on disk.
+    /// The list of process incarnations that may have valid loans. A standalone server keeps this
+    /// list on disk.
     pub(in crate::testing::failover) borrowers: Borrowers,
     settled: u64,
 }
@@ -133,13 +134,14 @@ impl Lending {
         self.uses_nothing = true;
     }
 
-    /// Returns `true` if `incarnation` is this process, whose holds end when the process does.
+    /// Returns `true` if `incarnation` is the lender's own process. Its holds cannot outlive the
+    /// lender.
     fn is_own(&self, incarnation: Incarnation) -> bool {
         incarnation.boot == self.config.boot
     }
 
     /// Adopts a view. The view is first sent on every session, so no response from an older view
-    /// can follow it. Returns `true` if this registration was evicted.
+    /// can follow it. Returns `true` if this member was evicted from the cluster.
     pub(in crate::testing::failover) fn adopt(
         &mut self,
         now: Time,
@@ -225,8 +227,8 @@ impl Lending {
         self.work_off(peer, fx, out)
     }
 
-    /// Handles another member's report on a view. The report arrives over a session that this
-    /// process opened to that member, which identifies the sender.
+    /// Handles the handover report that another member sends for a view. The report arrives over a
+    /// session that this process opened to that member, so the sender's identity is known.
     pub(in crate::testing::failover) fn on_report(
         &mut self,
         now: Time,
@@ -259,8 +261,8 @@ impl Lending {
         }
     }
 
-    /// Checks that no connected member has to repeat its report to get a response. Call this after
-    /// [`transmit`](Self::transmit).
+    /// Checks that no connected member has to repeat its handover report to get a response. Call
+    /// this after [`transmit`](Self::transmit).
     pub(in crate::testing::failover) fn check_answered(&mut self) -> Result<(), Fault> {
         let present = self.lender.view().map(|view| view.epoch());
         self.unanswered.retain(|_, epoch| Some(*epoch) == present);
@@ -396,7 +398,7 @@ impl Lending {
         Ok(())
     }
 
-    /// Sends all pending packets, starting with the reports for other members.
+    /// Sends all pending packets, starting with the handover reports for other members.
     pub(in crate::testing::failover) fn transmit(&mut self, now: Time, out: &mut Outbox) {
         let view = self.lender.view().cloned();
         for member in view.iter().flat_map(|view| view.members()) {

@@ -1,9 +1,9 @@
 //! The driver of a simulated node. It passes packets, clock readings and timer events between the
 //! production state machines, and makes no decisions itself.
 //!
-//! This module also serves as a specification for real drivers. Every process has a *borrower*, and
-//! a cluster member also has a *lender*. Each has its own domain and communicates over the
-//! connections of its sessions. Both follow these rules:
+//! This module also serves as a specification for real drivers. Every process has a *borrower* (its
+//! debtor side), and a cluster member also has a *lender* (its creditor side). Each has its own
+//! domain and communicates over the connections of its sessions. Both follow these rules:
 //!
 //! * **Headers.** Every packet identifies its sender's view. The view itself is sent on a
 //!   connection before the first packet of that view ([`Line::say`]), so a receiver never sees a
@@ -78,7 +78,7 @@ impl Outbox {
     }
 }
 
-/// The send window sizes for the sessions of a schedule.
+/// The send window sizes for all sessions in one simulation run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Windows {
     pub(super) window: Window,

@@ -35,7 +35,7 @@ async fn a_withdrawal_passes_reads_that_wait_for_memory() {
     let server = ObjectServer::start(Rules::open()).await;
     server.block("a").await;
     let mut caller = server.local().await;
-    // Each read reserves half of the connection's capacity for answers.
+    // Each read reserves half of the memory that the connection may use for responses.
     caller.send(vec![read("a", 128); 4]).await;
     let withdrawn = caller.ask(Question::Withdraw(fresh_id(1))).await;
     assert_eq!(withdrawn, Answer::Settled(true));
@@ -53,7 +53,8 @@ async fn the_connections_of_one_identity_share_a_limit_on_pending_requests() {
     for step in &mut part.steps {
         step.operation = Some(pb::step::Operation::Put(vec![0; 262_000].into()));
     }
-    // Each connection stays below its own limit of 64 MiB, and four stay below 256 MiB.
+    // Each connection stays below its own memory limit of 64 MiB, and the four together stay below
+    // 256 MiB.
     for client in 0..4 {
         let mut caller = server.anonymous().await;
         let runs = (0..127).map(|_| run(fresh_id(client), part.clone()));
@@ -92,7 +93,8 @@ async fn assert_all_are_answered(count: usize, waiting: u64, value_bytes: usize)
             if pending.entries.len() as u64 + pending.omitted > waiting {
                 break;
             }
-            // Each poll lists a thousand transactions, which would slow the server down.
+            // Poll rarely, because each poll lists a thousand transactions and would slow the
+            // server down.
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };

@@ -26,13 +26,14 @@ impl Lending {
         self.admit(now, line, hello, out)
     }
 
-    /// Returns `true` if this incarnation needs no entry in the borrower list, because it borrows
-    /// nothing and exits with this process.
+    /// Returns `true` if `incarnation` need not be recorded as a borrower, because it is the
+    /// lender's own process and borrows nothing.
     pub(super) fn is_listed_always(&self, incarnation: Incarnation) -> bool {
         self.uses_nothing && self.is_own(incarnation)
     }
 
-    /// Admits the incarnations whose entry in the borrower list has been acknowledged.
+    /// Opens sessions for the waiting debtors whose entry in the borrower list has been
+    /// acknowledged.
     pub(super) fn admit_listed(&mut self, now: Time, out: &mut Outbox) -> Result<(), Fault> {
         let is_listed = |hello: &Hello| self.lender.is_listed(incarnation_of(hello));
         let listed = self.hellos.iter().filter(|(_, hello)| is_listed(hello));
