@@ -25,7 +25,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         println!("{held}       {}", row.trim_end());
     }
 
-    // Prepare the change in PW, which allows concurrent lookups. Convert to EX only to apply it.
+    // Prepare the catalog update in protected write mode (PW), which allows concurrent lookups.
+    // Convert to exclusive mode (EX) only to apply the update.
     let mut change = catalogue.lock(Mode::Pw).label("new prices").await?;
     let lookup = catalogue.lock(Mode::Cr).await?;
     println!(

@@ -20,8 +20,9 @@ use crate::mode::Mode;
 /// # Cancel safety
 ///
 /// Dropping the future leaves the guard in its previous mode, with one exception. If a conversion
-/// between PR and CW has already been granted, other holders may have acquired the new mode. The
-/// guard then keeps the new mode, which [`Guard::mode`](crate::Guard::mode) reports.
+/// between protected read (PR) and concurrent write (CW) has already been granted, other holders
+/// may have acquired the new mode. The guard then keeps the new mode, which
+/// [`Guard::mode`](crate::Guard::mode) reports.
 #[must_use = "a conversion does nothing unless awaited"]
 pub struct Convert<'a, R: ResourceRef<DlmType>> {
     change: runtime::Convert<DlmType, R, &'a mut Held<DlmType, R>>,
@@ -48,8 +49,9 @@ impl<'a, R: ResourceRef<DlmType>> Convert<'a, R> {
         self.timeout(deadline.saturating_duration_since(Instant::now()))
     }
 
-    /// Adds the guard to a lock transaction, unless the guard was acquired as part of one. Deadlock
-    /// detection then treats the conversion as a wait by that transaction.
+    /// Adds the guard to the lock transaction `of`, unless the guard was already acquired in a
+    /// transaction. Deadlock detection then treats the conversion as a wait by the guard's
+    /// transaction.
     pub fn transaction(mut self, of: &Transaction) -> Self {
         self.change.set_transaction(of);
         self

@@ -13,12 +13,13 @@
 //! [`delete`](Counter::delete) is called. A crashed server also forgets which names were in use, so
 //! new names fail in the same way.
 //!
-//! For a number that survives crashes, use the `add` step of an object transaction, or a
-//! [`Sequence`](rm_types::Sequence) if gaps are acceptable.
+//! If you need a counter that survives crashes, use the `add` operation of a transaction on stored
+//! objects, or a [`Sequence`](rm_types::Sequence) if gaps are acceptable.
 //!
 //! # Cancel safety
 //!
-//! A call that is dropped has either taken effect completely or not at all.
+//! If the future of a counter operation is dropped, the operation has either taken effect
+//! completely or not at all.
 
 use core::fmt;
 use core::time::Duration;
@@ -39,8 +40,8 @@ pub struct CounterType;
 impl CounterType {
     /// Registers this resource type with `domain`, using the default settings.
     ///
-    /// This function is not generic, so the engine for this type is compiled once in this crate
-    /// instead of in every crate that registers it.
+    /// This function is not generic, so the generic runtime code for counters is compiled once in
+    /// this crate instead of in every crate that registers the type.
     #[must_use]
     pub fn register(domain: Domain) -> Domain {
         domain.with_type(Self::default())
@@ -63,7 +64,7 @@ impl ResourceType for CounterType {
     }
 }
 
-/// The width of a counter. A counter wraps around to zero after its maximum value.
+/// The size of a counter in bits. A counter wraps around to zero after its maximum value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_enums,
@@ -136,7 +137,7 @@ pub enum CounterError {
     TooLarge {
         /// The rejected number.
         number: u128,
-        /// The width of the counter.
+        /// The size of the counter in bits.
         width: Width,
     },
     /// Subtracting would make the counter negative. Nothing was changed.
@@ -147,15 +148,15 @@ pub enum CounterError {
         /// The amount that was to be subtracted.
         by: u128,
     },
-    /// The counter's stored width differs from the width of this handle.
+    /// The counter was stored with a different bit width than this handle uses.
     #[error(
         "the counter has {is}, but this handle uses {asked}; use the same width everywhere, \
          or call `set` to change it"
     )]
     OtherWidth {
-        /// The counter's stored width.
+        /// The bit width with which the counter was stored.
         is: Width,
-        /// The width of this handle.
+        /// The bit width that this handle uses.
         asked: Width,
     },
     /// The counter's credit could not be acquired or was lost. If the node was disconnected during
@@ -229,8 +230,8 @@ impl Counter {
         }
     }
 
-    /// Sets the width that this handle uses. All users of a counter must use the same width.
-    /// [`set`](Self::set) changes the stored width.
+    /// Sets the counter's bit width for this handle. All users of a counter must use the same
+    /// width. [`set`](Self::set) changes the stored width.
     #[must_use]
     pub const fn width(mut self, width: Width) -> Self {
         self.width = width;
@@ -249,18 +250,19 @@ impl Counter {
 
     /// Returns the current number.
     ///
-    /// This asks the server, unless this node was the last to change the counter.
+    /// Reading the counter queries the server, unless this node was the last to change the counter.
     ///
     /// # Errors
     ///
-    /// Fails if the counter is unavailable, is possibly stale, or has a different width. See
-    /// [`CounterError`].
+    /// Fails if the counter is unavailable, may have lost an update, or has a different bit width
+    /// than this handle. See [`CounterError`].
     pub async fn current(&self) -> Result<u128, CounterError> {
         let resource = self.checked()?;
         let had_credit = has_credit(resource);
         let value = self.read().await;
         if !had_credit && has_credit(resource) {
-            // Older servers lend the credit to a reader.
+            // Older server versions answer a read by lending the counter's credit, so return that
+            // credit.
             resource.return_spare();
         }
         self.number_in(value?.as_deref())
@@ -294,9 +296,10 @@ impl Counter {
         self.write(&pen, rest.ok_or(CounterError::Underflow { number, by })?)
     }
 
-    /// Deletes the counter, regardless of its width and even if it is possibly stale.
+    /// Deletes the counter, regardless of its bit width and even if its value is possibly stale.
     ///
-    /// The server frees its memory, and the name behaves like one that was never used.
+    /// After the deletion, the server frees the counter's memory, and the name behaves like one
+    /// that was never used.
     ///
     /// # Errors
     ///
@@ -319,9 +322,9 @@ impl Counter {
     /// received the changes.
     pub async fn flush(&self) -> Result<(), CounterError> {
         let resource = self.checked()?;
-        // The server answers the read only after it has processed the returned credit. Try twice,
-        // because a grant for a canceled call can arrive during the first read and satisfy that
-        // read locally.
+        // Return the credit, then read the counter. The server answers only after it has processed
+        // the returned credit, so the read confirms the flush. Try twice, because a grant for a
+        // canceled call can arrive during the first read and satisfy that read locally.
         for _ in 0..2 {
             resource.return_spare();
             self.read().await?;
@@ -333,8 +336,8 @@ impl Counter {
         Ok(())
     }
 
-    /// Sets the counter to `number` and its width to that of this handle. This also clears the
-    /// possibly stale state.
+    /// Sets the counter to `number` and its bit width to that of this handle. If the counter was
+    /// marked as possibly stale after a crash, this clears the mark.
     ///
     /// # Errors
     ///
@@ -348,8 +351,9 @@ impl Counter {
 
     /// Raises the counter to at least `number` and returns the resulting value.
     ///
-    /// This also clears the possibly stale state. By calling this method, you assert that the
-    /// counter never exceeded the larger of `number` and its last known value.
+    /// If the counter was marked as possibly stale after a crash, this method clears the mark. By
+    /// calling it, you assert that the counter never exceeded the larger of `number` and its last
+    /// known value.
     ///
     /// # Errors
     ///
@@ -393,7 +397,7 @@ impl Counter {
         .await
     }
 
-    /// Reads the value from the node that has the credit, without borrowing it.
+    /// Reads the counter's value from the node that has the credit, without borrowing the credit.
     async fn read(&self) -> Result<Option<Arc<Value>>, AcquireError> {
         let mut ask = Ask::new(Units(1)).wait_mode(self.wait_mode);
         ask.options().label = Some(READ_ONLY_LABEL.into());

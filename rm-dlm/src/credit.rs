@@ -1,11 +1,11 @@
 //! The credit of a six-mode lock, which consists of shares from two pools, A and B.
 //!
-//! Every mode except NL takes a share of A, and EX takes all of A. CW and PR also take a share of
-//! B, and PW and EX take all of B.
+//! The lock's credit is split into two pools of shares, A and B. Every mode except NL takes a share
+//! of A, and EX takes all of A. CW and PR also take a share of B, and PW and EX take all of B.
 //!
-//! CW and PR conflict with each other, but neither conflicts with itself. Counts alone cannot
-//! express that, so pool B also has a compatibility class, and the two modes request different
-//! classes.
+//! The modes CW and PR conflict with each other, but neither conflicts with itself. Share counts
+//! alone cannot express that. Shares of pool B are therefore also tagged with a compatibility
+//! class. The two modes request different classes, which cannot be held simultaneously.
 
 use core::fmt;
 
@@ -19,7 +19,7 @@ use rm_types::request::{Kind, sealed::Sealed};
 
 use crate::mode::{Mode, PROTECTED_READ};
 
-/// An amount of credit, as a number of shares from each pool.
+/// An amount of a six-mode lock's credit, as a number of shares from each of its two pools.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "always exactly two numbers")]
 pub struct Shares {
@@ -127,8 +127,8 @@ fn read(bytes: &[u8]) -> Result<(Shares, &[u8]), Malformed> {
     Ok((Shares { a, b }, rest))
 }
 
-/// The amount of credit that a request asks for. It consists of shares and an optional
-/// compatibility class for pool B.
+/// The amount of credit that a request asks for. It consists of shares from the lock's two pools,
+/// and an optional compatibility class that all holders of the second pool (B) must have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Level {
     shares: Shares,
@@ -205,7 +205,8 @@ impl DlmType {
     /// Creates a type with the given number of shares in each pool, which limits the number of
     /// concurrent holders. All nodes must use the same numbers.
     ///
-    /// Intended for tests, where few shares reduce the state space.
+    /// This constructor is intended for tests, where a small number of shares reduces the state
+    /// space.
     #[must_use]
     pub const fn with_shares(capital: Shares) -> Self {
         Self { capital }
@@ -219,8 +220,8 @@ impl DlmType {
 
     /// Registers this resource type with `domain`, using the default settings.
     ///
-    /// This function is not generic, so the engine for this type is compiled once in this crate
-    /// instead of in every crate that registers it.
+    /// This function is not generic, so the generic runtime code for counters is compiled once in
+    /// this crate instead of in every crate that registers the type.
     #[must_use]
     pub fn register(domain: Domain) -> Domain {
         domain.with_type(Self::default())
@@ -247,9 +248,9 @@ impl ResourceType for DlmType {
         self.capital
     }
 
-    /// Returns `true` if the loan includes enough shares for PW or EX, the only modes that conflict
-    /// with themselves. This also covers changing pool B's compatibility class, which requires all
-    /// of B.
+    /// Returns `true` if the debtor may advance the fencing counter. That requires enough shares
+    /// for PW or EX, the only modes that conflict with themselves. The same test covers a switch
+    /// between CW and PR, which requires all shares of pool B.
     fn may_tick(loan: &Shares, capital: &Shares) -> bool {
         loan.conflicts(loan, capital)
     }
@@ -314,8 +315,9 @@ impl ResourceType for DlmType {
 impl Sealed for DlmType {}
 
 impl Kind for DlmType {
-    /// Only EX uses the fast path. Holders on the shared fast path have no individual hold, so they
-    /// could not convert.
+    /// Returns the fast path for a request, which exists only in exclusive mode (EX). Holders on
+    /// the shared fast path are not tracked individually, so they could not convert to another
+    /// mode.
     fn fast_path(ask: &Level, capital: &Shares) -> Option<FastPath> {
         let is_sole = Self::sole(capital).as_ref() == Some(ask);
         is_sole.then_some(FastPath::Sole)

@@ -31,8 +31,8 @@ pub enum ReduceError {
         /// The requested mode.
         to: Mode,
     },
-    /// The reduction changes the compatibility class, which requires a new fencing token. No token
-    /// is available because the server is unresponsive or this node is shutting down.
+    /// Downgrading to CW or PR requires a new fencing token. No token is available because the
+    /// server is unresponsive or this node is shutting down.
     #[error(
         "cannot reduce the mode immediately: the server is unresponsive or this node is \
          shutting down; use `convert` to wait, or reduce to NL or CR"
@@ -140,8 +140,9 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
             self.mode = to;
             return Ok(());
         }
-        // The remaining share of pool B must switch to the new mode's compatibility class. That
-        // requires a conversion, but no other holder can block it.
+        // CW and PR keep one share of pool B, which must be tagged with the new mode's
+        // compatibility class. That requires a conversion, but no other holder can block the
+        // conversion.
         let mut convert = self.try_convert(to);
         let mut cx = Context::from_waker(Waker::noop());
         match Pin::new(&mut convert).poll(&mut cx) {
@@ -151,8 +152,8 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         }
     }
 
-    /// Returns the value block, or `None` if it was never written. Sends no message, because the
-    /// value arrives with the credit.
+    /// Returns the lock's value block (a small byte string stored with the lock), or `None` if it
+    /// was never written. Sends no message, because the value arrives with the credit.
     ///
     /// The value is *possibly stale* ([`Value::is_doubtful`]) if a holder that may have written a
     /// newer value was lost.
@@ -176,9 +177,9 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
     /// In NL and CR, this method queries the cluster without waiting for writers. If a writer holds
     /// the lock, the result is that writer's latest value.
     ///
-    /// The result is marked *possibly stale* if the writer's value is unavailable. This happens if
-    /// another request is also waiting for the writer, or if the writer is on another node and the
-    /// value exceeds 1,024 bytes.
+    /// The result is marked *possibly stale* if a writer holds the lock and its value cannot be
+    /// fetched. This happens if another request is also waiting for the writer, or if the writer is
+    /// on another node and the value exceeds 1,024 bytes.
     ///
     /// This method is cancel safe: dropping the future has no effect.
     ///
@@ -199,7 +200,8 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
                 Err(AcquireError::NotAllowed { .. }) if mode == Mode::Cw => break,
                 looked => return looked,
             };
-            // If two writers are reported, one has since released the lock, so use the newer value.
+            // If two writers are reported as holders, one of them has since released the lock, so
+            // use the newer value.
             let told = holders.into_iter().filter_map(|holder| holder.value);
             if let Some(value) = told.max_by_key(|value| value.version) {
                 let is_written = *value != Value::not_written();
@@ -209,8 +211,8 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         self.held.known_value().map_err(AcquireError::SessionLost)
     }
 
-    /// Reads the value by briefly acquiring one share of pool B in the compatibility class of
-    /// `mode`.
+    /// Reads the value block by briefly acquiring the one extra share of credit that `mode` (PR or
+    /// CW) needs to exclude writers.
     async fn peek_value(&self, mode: Mode) -> Result<Option<Arc<Value>>, AcquireError> {
         let any = Level::new(Shares { a: 0, b: 1 }, mode.compatibility_class());
         let resource: &Resource<DlmType> = self.held.resource();

@@ -9,9 +9,9 @@
 //! | [`Pw`](Mode::Pw), protected write | write, with no other writers | NL, CR |
 //! | [`Ex`](Mode::Ex), exclusive | exclusive | NL |
 //!
-//! The mode is a value instead of a type, because DLM applications choose it at run time. If you
-//! need only shared and exclusive access, prefer the read-write lock, whose guards encode their
-//! mode in their type.
+//! The lock mode is a run-time value instead of a type parameter, because DLM applications choose
+//! it at run time. If you need only shared and exclusive access, prefer the read-write lock, whose
+//! guards encode their mode in their type.
 //!
 //! # Examples
 //!

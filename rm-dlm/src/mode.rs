@@ -103,7 +103,8 @@ impl Mode {
         }
     }
 
-    /// Returns the compatibility class that this mode requires for pool B, if any.
+    /// Returns this mode's compatibility class, if it has one. CW and PR have different classes,
+    /// which makes them conflict with each other but not with themselves.
     #[must_use]
     pub const fn compatibility_class(self) -> Option<CompatibilityClass> {
         match self {

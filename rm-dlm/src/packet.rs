@@ -26,13 +26,14 @@ pub const SOCKET_VARIABLE: &str = "RM_DLM_SOCKET";
 
 /// The packet with which a process asks to be killed when the locks of a connection are lost.
 ///
-/// The process sends this packet on the call socket, with two descriptors: a socket for the
-/// [`Answer`], and a kill switch through which the agent can kill the process. The answer has its
-/// own socket because a parent or child process may be waiting for another answer on the shared
-/// one. Send this only to an agent that reports [`ACCEPTS_REGISTER`], because other agents close
-/// the connection.
+/// A process sends this packet on its request socket, with two file descriptors: a socket for the
+/// [`Answer`], and a kill switch through which the host's daemon can kill the process. The answer
+/// has its own socket because a parent or child process may be waiting for another answer on the
+/// shared one. Send this only to a daemon that reports [`ACCEPTS_REGISTER`], because other daemons
+/// close the connection.
 pub const REGISTER: &[u8] = &[9];
-/// The bit in the result of [`Request::Attach`] that is set if the agent accepts [`REGISTER`].
+/// The bit in the result of [`Request::Attach`] that is set if the host's daemon accepts the
+/// [`REGISTER`] packet.
 pub const ACCEPTS_REGISTER: u64 = 1;
 
 /// A value that can be encoded in a packet.
@@ -195,7 +196,7 @@ structs! {
         /// The contents of the value block.
         value: Value,
     }
-    /// An unlock request. The answer contains 1 if a notice follows.
+    /// An unlock request. The result in the answer is 1 if a completion notice follows.
     Unlock {
         /// The flags, as defined in `libdlm.h`.
         flags: u32,

@@ -4,10 +4,10 @@
 //! Run it with `cargo run -p rm-rwlock --example critical_section`. In your own project, this would
 //! be a test.
 //!
-//! The part to copy is the structure. The code under test ([`add_one`]) depends only on a lock and
-//! on a trait for its store. In production, the store is a database. In the test, it is a fake that
-//! yields to other nodes before each access. `rm_core::testing::trial` (feature `testing` of
-//! `rm-core`) does the rest.
+//! Copy this example's structure for your own tests. The code under test ([`add_one`]) depends only
+//! on a lock and on a trait for its store. In production, the store is a database. In the test, it
+//! is a fake that yields to other nodes before each access. `rm_core::testing::trial` (feature
+//! `testing` of `rm-core`) runs the code and injects the faults.
 
 use std::cell::Cell;
 use std::error::Error;

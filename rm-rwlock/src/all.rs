@@ -4,8 +4,8 @@
 //! requested for it. Tasks that acquire their locks this way cannot deadlock with each other. This
 //! guarantee does not cover a task that already holds a lock when it requests more.
 //!
-//! **Fairness.** Each lock is requested once the previous one is held, and the request waits in
-//! that lock's queue like any other.
+//! **Fairness.** The locks are requested one at a time, each after the previous one is held. Each
+//! request waits in its lock's queue like any other request.
 //!
 //! **Cancellation.** Dropping the future releases the locks acquired so far and withdraws the
 //! pending request.

@@ -1,4 +1,5 @@
-//! The credit of a read-write lock, which consists of shares and a single write intent.
+//! The credit of a read-write lock. It consists of shares and a single *write intent*, which is the
+//! right to write or to upgrade to writing.
 //!
 //! | mode | required credit |
 //! |---|---|
@@ -6,10 +7,10 @@
 //! | upgradable | 1 share and the intent |
 //! | write | every share and the intent |
 //!
-//! **Invariants.** The capital (the lock's total credit) contains a fixed number of shares and one
-//! intent. A writer has all the shares, so no other holder has any. A holder that can upgrade to a
-//! writer has the intent, so there is at most one such holder. Its upgrade waits only for plain
-//! readers, which eventually finish, so upgrades cannot deadlock with each other.
+//! **Invariants.** A lock's total credit contains a fixed number of shares and one write intent
+//! (the right to upgrade). A writer has all the shares, so no other holder has any. A holder that
+//! can upgrade to a writer has the intent, so there is at most one such holder. Its upgrade waits
+//! only for plain readers, which eventually finish, so upgrades cannot deadlock with each other.
 //!
 //! The number of shares is the maximum number of concurrent readers in the whole cluster. It must
 //! be the same on every node and never changes. Small values are useful for model checking, where
@@ -33,7 +34,8 @@ pub const SHARES: u64 = 1 << 32;
 pub struct RwCredit {
     /// The number of shares. A reader needs one, and a writer needs all of them.
     pub shares: u64,
-    /// The write intent, 0 or 1. Each lock has exactly one intent in the whole cluster.
+    /// The write intent, which is the right to write or to upgrade to writing. The value is 0 or 1,
+    /// and each lock has exactly one intent in the whole cluster.
     pub intent: u64,
 }
 
@@ -113,15 +115,15 @@ impl Credit for RwCredit {
         }
     }
 
-    /// A writer conflicts with any holder of a share, and two holders of the intent conflict with
-    /// each other.
+    /// A writer conflicts with any holder of a share. Two holders that both need the right to
+    /// upgrade (the write intent) also conflict.
     fn conflicts(&self, other: &Self, capital: &Self) -> bool {
         let writes = |a: &Self, b: &Self| a.shares >= capital.shares && b.shares > 0;
         let both_have_the_intent = self.intent > 0 && other.intent > 0;
         writes(self, other) || writes(other, self) || both_have_the_intent
     }
 
-    /// Divides only the shares, because the intent is indivisible.
+    /// Divides only the shares, because the write intent (the right to upgrade) is indivisible.
     fn slice(&self, parts: u32) -> Self {
         Self {
             shares: self.shares / u64::from(parts.max(1)),
@@ -129,7 +131,7 @@ impl Credit for RwCredit {
         }
     }
 
-    /// Encodes the shares and then the intent as LEB128 numbers.
+    /// Encodes the `shares` field and then the `intent` field as LEB128 numbers.
     fn encode(&self, out: &mut Vec<u8>) {
         number::encode(self.shares, out);
         number::encode(self.intent, out);
@@ -182,8 +184,8 @@ impl Default for RwLockType {
 impl RwLockType {
     /// Registers the default configuration of this resource type with a domain.
     ///
-    /// This function is not generic, so the engine for this type is compiled once in this crate
-    /// instead of in every crate that registers it.
+    /// This function is not generic, so the generic runtime code for counters is compiled once in
+    /// this crate instead of in every crate that registers the type.
     #[must_use]
     pub fn register(domain: Domain) -> Domain {
         domain.with_type(Self::default())
@@ -202,9 +204,9 @@ impl ResourceType for RwLockType {
         self.write()
     }
 
-    /// Returns `true` if the loan includes the intent or all shares. The borrowing node may then
-    /// have granted the lock to a writer or an upgradable reader, which advances the fencing
-    /// counter.
+    /// Returns `true` if the loan includes all shares or the right to upgrade (the write intent).
+    /// The debtor may then have granted the lock to a writer or an upgradable reader, which
+    /// advances the fencing counter.
     fn may_tick(loan: &RwCredit, capital: &RwCredit) -> bool {
         loan.intent > 0 || loan.shares >= capital.shares
     }
@@ -218,8 +220,9 @@ impl ResourceType for RwLockType {
         Some(*capital)
     }
 
-    /// Returns the permission that a request needs under the access rules. The intent requires
-    /// exclusive access, because its holder can become a writer.
+    /// Returns the permission that a request needs under the access rules. A request for the right
+    /// to upgrade (the write intent) needs exclusive access, because its holder can become a
+    /// writer.
     fn access(ask: &RwCredit, capital: &RwCredit) -> Access {
         if Self::may_tick(ask, capital) {
             Access::Exclusive

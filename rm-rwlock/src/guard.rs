@@ -49,8 +49,8 @@ use crate::nesting::Reader;
 /// credit stays cached on this node.
 #[must_use = "dropping the guard releases the lock"]
 pub struct Guard<M: Mode, R: ResourceRef<RwLockType>> {
-    /// The registration used to detect nested reads. It is declared first, so that it is dropped
-    /// before the lock is released.
+    /// This guard's entry in the table that detects nested read locks. It is declared first, so
+    /// that it is dropped before the lock is released.
     reader: Reader,
     held: Held<RwLockType, R>,
     mode: PhantomData<M>,
@@ -78,7 +78,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
         Self::of_reader(held, Reader::NONE)
     }
 
-    /// Creates a guard that keeps `reader` registered for the nested-read check.
+    /// Creates a guard that owns `reader`, its entry in the table that detects nested read locks.
     #[inline]
     pub(crate) const fn of_reader(held: Held<RwLockType, R>, reader: Reader) -> Self {
         Self {
@@ -213,11 +213,12 @@ impl<M: SharedMode, R: ResourceRef<RwLockType> + Clone> Guard<M, R> {
     /// Returns another read guard that shares this guard's hold. This needs no additional credit
     /// and never waits, even if a writer is queued.
     ///
-    /// Use it for nested reads. A second [`read`](crate::RwLock::read) would queue behind a waiting
-    /// writer, which in turn waits for this guard, causing a deadlock.
+    /// Use this method for nested reads. A second [`read`](crate::RwLock::read) would queue behind
+    /// a waiting writer, which in turn waits for this guard, causing a deadlock.
     ///
-    /// The hold ends when the last of its guards is dropped. The guards have the same fencing token
-    /// and are lost together. While its hold is shared, upgrading an upgradable guard fails with
+    /// The read lock is released when the original guard and all guards made from it have been
+    /// dropped. These guards have the same fencing token and are lost together. Upgrading an
+    /// upgradable guard while it shares its hold with another guard fails with
     /// [`BadRequest`](rm_core::runtime::AcquireError::BadRequest).
     ///
     /// # Examples
@@ -256,10 +257,10 @@ impl<R: ResourceRef<RwLockType>> Guard<Write, R> {
     /// Sets the lock's value, which all later guards can read. The size limit is 1,024 bytes,
     /// unless the nodes are configured otherwise.
     ///
-    /// This sends no message, because the value is transferred together with the credit. If the
-    /// guard or its node is lost before that transfer, other nodes see the previous value, flagged
-    /// as possibly stale. The server keeps the value in memory and does not evict a lock that has
-    /// one. Set an empty value to allow eviction again.
+    /// Setting the value sends no message, because the value is transferred together with the
+    /// credit. If the guard or its node is lost before that transfer, other nodes see the previous
+    /// value, flagged as possibly stale. The server keeps the value in memory and does not evict a
+    /// lock that has one. Set an empty value to allow eviction again.
     ///
     /// # Errors
     ///

@@ -1,7 +1,7 @@
 //! Process-local locks, which `RwLock::default` creates without any node or server.
 //!
-//! These locks have their own domain. A background thread handles timeouts and evicts unused locks.
-//! It starts when the first such lock is created.
+//! Process-local locks have their own domain. A background thread handles timeouts and evicts
+//! unused locks. It starts when the first process-local lock is created.
 
 use core::pin::pin;
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -130,13 +130,15 @@ impl Host for LocalClock {
     }
 
     fn poll_proceed(&self, cx: &mut Context<'_>) -> Poll<()> {
-        // The lock is free, so this is pending only if the task has exhausted its tokio budget.
+        // Poll an uncontended tokio lock, which is pending only if the task has exhausted tokio's
+        // cooperative scheduling budget.
         let free = tokio::sync::RwLock::const_new(());
         pin!(free.read()).poll(cx).map(drop)
     }
 
     fn may_block(&self) -> bool {
-        // Only a tokio task has a limited budget, so exhausting it shows that we are in a task.
+        // Only a tokio task has a limited cooperative scheduling budget. If repeated polling
+        // exhausts the budget, the caller is an async task and must not block.
         let mut cx = Context::from_waker(Waker::noop());
         (0..TURN_MAX).all(|_| self.poll_proceed(&mut cx).is_ready())
     }

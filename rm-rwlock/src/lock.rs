@@ -74,7 +74,8 @@ impl RwLock {
     /// Returns a handle to the lock called `name`. A name consists of 1 to 255 arbitrary bytes.
     ///
     /// If the name is invalid, or the node has reached its resource limit, every request on this
-    /// handle fails with that error. In the second case, a new handle may succeed later.
+    /// handle fails with the corresponding error. If the limit was the cause, a new handle may
+    /// succeed later.
     ///
     /// # Panics
     ///
@@ -175,8 +176,8 @@ impl RwLock {
 
     /// Tries to acquire the lock for writing, without waiting for a holder or an older request.
     ///
-    /// Like [`try_read`](Self::try_read), it may query the cluster. The equivalent of tokio's
-    /// `try_write` is [`try_write_cached`](Self::try_write_cached).
+    /// Like [`try_read`](Self::try_read), this method may query the cluster. The equivalent of
+    /// tokio's `try_write` is [`try_write_cached`](Self::try_write_cached).
     ///
     /// # Errors
     ///

@@ -1,8 +1,9 @@
 //! Debug-build detection of a nested read that deadlocks with a waiting writer.
 //!
-//! A task's second plain read queues behind a waiting writer, and the writer waits for the task's
-//! first read. The fix is [`Guard::read_recursive`](crate::Guard::read_recursive), which shares the
-//! first hold. The warning includes the call sites of both reads.
+//! If a task requests a read lock that it already holds, the second read queues behind any waiting
+//! writer, which waits for the first read. The fix is
+//! [`Guard::read_recursive`](crate::Guard::read_recursive), which shares the first hold. This
+//! module logs a warning with the call sites of both reads.
 //!
 //! **Identifying tasks.** A task is identified by its waker's data and vtable pointers. They are
 //! stored as integers, so they do not keep the task alive. A thread that calls `blocking` is
@@ -11,7 +12,8 @@
 //! address, the guard can be attributed to the wrong task. The only consequence is a spurious
 //! warning.
 //!
-//! **Cost.** In release builds and under loom, both types are empty and every function is a no-op.
+//! **Cost.** In release builds and under loom, `Site` and `Reader` are zero-sized and nested reads
+//! are not tracked.
 
 use core::task::Context;
 
@@ -48,7 +50,8 @@ mod imp {
     #[derive(Clone, Copy, Debug)]
     pub(crate) struct Site;
 
-    /// The registration of a plain read. It is not recorded in this build.
+    /// A placeholder for a read guard's entry in the nested-read check, which is disabled in this
+    /// build.
     #[derive(Debug)]
     pub(crate) struct Reader;
 
@@ -121,7 +124,8 @@ mod imp {
     #[derive(Clone, Copy, Debug)]
     pub(crate) struct Site {
         location: &'static Location<'static>,
-        /// Whether the warning is suppressed, because it was already logged or does not apply.
+        /// Whether the nested-read warning is suppressed, because it was already logged or does not
+        /// apply.
         is_silent: bool,
     }
 
@@ -132,16 +136,18 @@ mod imp {
         task: (usize, usize),
     }
 
-    /// The registration of a plain read, which lasts as long as its guard.
+    /// A read guard's entry in the table that detects nested read locks. The entry is removed when
+    /// the guard is dropped.
     #[derive(Debug)]
     pub(crate) struct Reader(Option<(Read, &'static Location<'static>)>);
 
     impl Reader {
-        /// An empty registration. It is used unless the guard is a plain read guard and its task
-        /// can be identified.
+        /// A value with no entry in the nested-read table. Only a non-upgradable read guard whose
+        /// task can be identified has an entry.
         pub(crate) const NONE: Self = Self(None);
 
-        /// Registers the read again, for another guard that shares the hold.
+        /// Adds a second entry to the nested-read table, for another guard that shares the same
+        /// read lock.
         pub(crate) fn again(&self) -> Self {
             if let Some((read, place)) = self.0 {
                 reads().entry(read).or_default().push(place);

@@ -1,7 +1,7 @@
 //! Lock requests, which are both builders and futures.
 //!
 //! **Size.** A request consists of a reference to the lock, a wait limit, and a pointer to rarely
-//! used options (label, priority, group and promise to yield). A request without these options
+//! used options (label, priority, group and `yields_within`). A request without these options
 //! allocates nothing for them.
 //!
 //! **Cancellation.** Nothing happens before the first poll. Dropping the future withdraws the
@@ -103,7 +103,8 @@ enum LockRequestState<M: Mode, R: ResourceRef<RwLockType>> {
     /// A request in progress. It is boxed so that requests that complete immediately stay small.
     Asked(Box<Acquire<RwLockType, R>>),
     Done,
-    /// An unstarted request in a lock transaction. It is boxed because such requests are rare.
+    /// A request that belongs to a lock transaction and has not been polled yet. It is boxed
+    /// because such requests are rare.
     Member(Box<(NewLockRequest<M, R>, Transaction)>),
     New(NewLockRequest<M, R>),
 }
@@ -156,8 +157,9 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     /// other. Members on different nodes do wait for each other, because the group has no effect
     /// across nodes.
     ///
-    /// Members can read and write concurrently, so your code must coordinate their accesses. A
-    /// member that needs more than the group already holds is served before new requests.
+    /// Members of a group can read and write concurrently, so your code must coordinate their
+    /// accesses. A member that needs a stronger mode than the group already holds is served before
+    /// new requests.
     pub fn group(mut self, group: GroupId) -> Self {
         self.site = self.site.silent();
         self.with_options(|options| options.group = Some(group))
@@ -236,8 +238,9 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     /// Panics if called in a task of the runtime that drives the client (see `without_thread`),
     /// because the response could never be read.
     ///
-    /// In other async tasks, it blocks every task on the thread, possibly including the one that
-    /// must release the resource. Await the request there, or call this method in `spawn_blocking`.
+    /// In an async task that does not drive the client, this method blocks every task on the
+    /// thread, possibly including the one that must release the resource. Await the request
+    /// instead, or call this method in `spawn_blocking`.
     #[track_caller]
     pub fn blocking(self) -> Result<Guard<M, R>, AcquireError> {
         self.assert_may_block();
@@ -328,7 +331,8 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
 /// A request that did not take the fast path.
 enum StartedRequest<R: ResourceRef<RwLockType>> {
     Lock(Acquire<RwLockType, R>),
-    /// Like `Lock`, but the task must first yield to other tasks. The runtime wakes it afterward.
+    /// A request whose task has exhausted its cooperative scheduling budget, and must yield before
+    /// polling the request. The runtime wakes the task afterward.
     Later(Acquire<RwLockType, R>),
     Refused(Box<AcquireError>),
 }

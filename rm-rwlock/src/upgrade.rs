@@ -1,8 +1,8 @@
 //! Guard conversions. An upgrade may have to wait, whereas a downgrade takes effect immediately.
 //!
 //! The mode is part of the guard's type, so a conversion consumes the guard and returns a new one
-//! for the same hold. No other request can intervene. An upgrading hold keeps its credit until it
-//! receives the rest, and a downgrading hold releases the excess atomically.
+//! without releasing the lock. No other request can intervene. An upgrade keeps its credit until it
+//! receives the additional credit for writing, and a downgrade releases the excess atomically.
 //!
 //! **Fairness.** An upgrade takes priority over all new requests. It waits for the current readers,
 //! and no new readers are admitted in the meantime. A lock has at most one upgradable guard, so two
@@ -198,7 +198,7 @@ impl<R: ResourceRef<RwLockType>> Future for Upgrade<R> {
             UpgradeState::New(guard, wait) => {
                 let held = guard.into_held();
                 let to = LockMode::Write.ask(held.resource().capital());
-                // The timeout starts now.
+                // The upgrade's timeout starts now, at the first poll.
                 held.into_convert(to)
                     .wait_mode(wait.wait_mode(Instant::now))
             }

@@ -146,7 +146,8 @@ fn nested_read_that_waits_only_for_the_server_is_not_reported() {
         let _first = step_of(lock.read(), reader.clone())
             .ready()
             .expect("granted");
-        // A labeled request gets its own hold, which needs another share.
+        // A labeled request cannot share the task's existing read hold, so it needs another share
+        // of the lock's credit.
         assert!(step_of(lock.read().label("mine"), reader).is_pending());
     });
     assert_eq!(warnings.take(), [""; 0]);

@@ -8,9 +8,9 @@ use crate::message::Say;
 /// The transactions that a failed write would have committed.
 ///
 /// After a failed write, storage shows the old state, but the server may find the new state after a
-/// restart. The outcome of these transactions is unknown until the process restarts, or until a
-/// later write is synced and overwrites the failed one. Until then, the server reports no outcome
-/// for them.
+/// restart. The outcome of the transactions in that write is unknown until the process restarts, or
+/// until a later write is synced and overwrites the failed one. Until then, the server reports no
+/// outcome for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct InDoubt(BTreeSet<TransactionId>);
 
@@ -21,8 +21,8 @@ impl InDoubt {
         self.0.extend(committed);
     }
 
-    /// Records that a later write was synced. It overwrites the failed write, so none of the
-    /// transactions is committed.
+    /// Records that a write was synced after an earlier write failed. The new write overwrites the
+    /// failed one, so none of the in-doubt transactions is committed.
     pub fn on_synced_write(&mut self) {
         self.0.clear();
     }
@@ -36,9 +36,9 @@ impl InDoubt {
     /// Returns `true` if a server that cannot write to its disk may still answer the given message
     /// from its stored state.
     ///
-    /// Answering a participant's query needs no write. However, no query is answered while any
-    /// outcome is unknown, because each answer also implies that all earlier attempts have
-    /// finished.
+    /// Answering a participant's query for an outcome needs no write. However, no query is answered
+    /// while any outcome is unknown, because each answer also implies that all of this
+    /// coordinator's earlier commit attempts have finished.
     #[must_use]
     pub fn may_answer(&self, say: &Say) -> bool {
         matches!(say, Say::Ask | Say::Locked { .. }) && self.0.is_empty()

@@ -46,7 +46,7 @@ pub struct TransactionId {
 pub struct Attempt {
     /// The coordinator's incarnation number, which increases each time the coordinator starts.
     pub run: u64,
-    /// The sequence number within that incarnation.
+    /// The attempt's sequence number, counted since the coordinator last started.
     pub number: u64,
 }
 

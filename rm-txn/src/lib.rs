@@ -11,8 +11,9 @@
 //! * The writes of one input are atomic, and are ordered after the writes of all earlier inputs.
 //! * No [`Effect`] is executed until all writes that preceded it are on disk.
 //!
-//! Given these guarantees, a server may crash between any two steps, and messages may be lost,
-//! duplicated or reordered.
+//! If the caller writes each input's changes atomically and in order, and syncs them before
+//! executing effects, a server may crash at any point, and messages may be lost, duplicated or
+//! reordered.
 //!
 //! # Deadlock avoidance
 //!
@@ -21,11 +22,11 @@
 //! is blocked at one of them, the attempt is refused, unless the blocking transactions have
 //! committed and are only waiting for their changes to be applied.
 //!
-//! A refused attempt is followed by an *ordered* attempt, which locks one server at a time in the
-//! order of the server IDs and waits in each queue. A transaction therefore waits only for
-//! transactions that are ahead of it, either at a later server or earlier in the same queue. As a
-//! result, no cycle can form. At most one attempt per transaction is refused because of a lock
-//! conflict.
+//! If a transaction's first commit attempt is refused because of a lock conflict, an *ordered*
+//! attempt follows, which locks one server at a time in the order of the server IDs and waits in
+//! each queue. A transaction therefore waits only for transactions that are ahead of it, either at
+//! a later server or earlier in the same queue. As a result, no cycle can form. At most one attempt
+//! per transaction is refused because of a lock conflict.
 //!
 //! # Confirmation
 //!

@@ -18,8 +18,8 @@ pub struct Message {
     pub transaction: TransactionId,
     /// The attempt that the message belongs to.
     pub attempt: Attempt,
-    /// A low-water mark for attempts. In a message from a coordinator, it means that all of the
-    /// coordinator's earlier attempts have ended at the recipient.
+    /// A low-water mark for commit attempts. In a message from a coordinator, it means that all of
+    /// that coordinator's attempts below this one have ended at the recipient.
     pub over: Attempt,
     /// The message body.
     pub say: Say,
@@ -45,7 +45,7 @@ pub enum Say {
     Locked {
         /// An upper bound on the current versions of the objects that the participant locked.
         version: Version,
-        /// The results of the participant's `Read` and `Add` steps.
+        /// The results of the participant's `Read` and `Add` operations.
         seen: Vec<Seen>,
     },
     /// The participant reports that its part of the transaction is waiting in a lock queue.
@@ -63,7 +63,7 @@ pub enum Say {
     Refused(Refusal),
     /// The coordinator has committed the transaction, and the participant must apply its part.
     Commit {
-        /// The new version of the changed objects.
+        /// The version that the transaction assigns to the objects that it changes.
         version: Version,
     },
     /// The participant acknowledges that the commit is on its disk.
@@ -107,7 +107,8 @@ pub enum Effect {
         /// of the read.
         last_deletion: Version,
     },
-    /// Ask the client to confirm an attempt that has locked all of its objects.
+    /// Ask the client to confirm that the transaction may commit, now that all of its objects are
+    /// locked.
     AskClient {
         /// The transaction.
         transaction: TransactionId,

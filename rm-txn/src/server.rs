@@ -25,7 +25,7 @@ pub use self::view::{PendingView, Role};
 /// The state machine of a node that stores objects.
 ///
 /// Pass each event to [`input`](Self::input), sync the writes to disk, and then execute the
-/// returned [`Effect`]s. See the [crate documentation](crate) for the driver's obligations and an
+/// returned [`Effect`]s. See the [crate documentation](crate) for the caller's obligations and an
 /// example.
 #[derive(Clone, Debug, Hash)]
 pub struct ObjectServer {
@@ -40,16 +40,18 @@ pub struct ObjectServer {
     running: BTreeMap<TransactionId, Running>,
     /// The committed transactions that some participants have not acknowledged yet.
     commits: BTreeMap<Attempt, CommitRecord>,
-    /// The unfinished attempts in `running` and `commits`. Each attempt has one entry per server at
-    /// which it has not ended yet.
+    /// An index of the unfinished commit attempts in the `running` and `commits` fields. Each
+    /// attempt has one entry per server at which it has not ended yet.
     open: BTreeSet<(ServerId, Attempt)>,
-    /// This server's parts of transactions that other servers coordinate. Also contains its parts
-    /// of its own transactions while they are committed but not yet applied.
+    /// The parts that this server executes for transactions that other servers coordinate. Also
+    /// contains the local parts of transactions that this server coordinates, while they are
+    /// committed but not yet applied.
     guests: BTreeMap<PartId, Guest>,
-    /// An index of the completed parts in `guests`, by coordinator and attempt.
+    /// An index of the transaction parts in the `guests` field that have been applied, by
+    /// coordinator and commit attempt.
     done: BTreeSet<(ServerId, Attempt, TransactionId)>,
-    /// For each coordinator, a low-water mark: all of its attempts below this one have ended at
-    /// this server.
+    /// For each coordinator, a low-water mark. All of that coordinator's commit attempts below the
+    /// mark have ended at this server.
     over: BTreeMap<ServerId, Attempt>,
     refusals: Refusals,
     /// The transaction parts and reads that have acquired all of their locks and have not been
@@ -110,7 +112,8 @@ pub enum Input {
     /// The client did not confirm an attempt in time. The objects are unlocked, and the client may
     /// submit the transaction again.
     Unconfirmed(TransactionId, Attempt),
-    /// Resumes the postponed work after [`ObjectServer::has_backlog`] has returned `true`.
+    /// Resumes the reads that were postponed to limit memory use. Send this after
+    /// [`ObjectServer::has_backlog`] has returned `true`.
     Resume,
     /// A client reads several objects atomically. The response is [`Effect::Values`].
     Read {
@@ -130,11 +133,12 @@ pub enum Input {
     },
     /// The result of a storage check that was deferred with [`Checked::Later`].
     Checked {
-        /// The part that was checked.
+        /// The transaction part whose changes the storage checked.
         id: PartId,
         /// The attempt for which the check was requested.
         attempt: Attempt,
-        /// `Ok` if the part's changes can be applied, or the reason for rejecting them.
+        /// `Ok` if the storage can apply the transaction's changes, or the reason for rejecting
+        /// them.
         verdict: Result<(), Arc<str>>,
     },
     /// The storage has applied the changes that it had deferred with
@@ -184,7 +188,8 @@ impl ObjectServer {
     /// Creates the state machine from the records on disk. The incarnation number `run` must be
     /// higher than at every earlier start, and must already be on disk.
     ///
-    /// The state machine immediately queries the coordinator of each part whose outcome is unknown.
+    /// For each stored transaction part whose outcome is unknown, the new state machine immediately
+    /// queries the transaction's coordinator.
     pub fn new(
         id: ServerId,
         run: u64,
@@ -245,8 +250,8 @@ impl ObjectServer {
     /// Rebuilds the state machine from the current records after a disk failure, like
     /// [`new`](Self::new).
     ///
-    /// Earlier refusals stay in effect, and the transactions in `refused` are added to them. The
-    /// caller may therefore report to those transactions' clients that nothing was changed.
+    /// Transactions that were refused before the restart stay refused, and so do the transactions
+    /// in `refused`. The caller may therefore report to their clients that nothing was changed.
     pub fn restart(
         self,
         run: u64,
@@ -425,8 +430,8 @@ impl<S: Storage> ServerTransition<'_, S> {
         .collect()
     }
 
-    /// Evaluates one part of a transaction while its objects are locked. Returns the part with its
-    /// additions resolved, and the values to report.
+    /// Evaluates this server's part of a transaction while its objects are locked. Returns the part
+    /// with each `Add` replaced by a `Put` of its result, and the values to report to the client.
     fn evaluate(&self, part: &Arc<Part>) -> Result<(Arc<Part>, Vec<Seen>), Refusal> {
         let reads = part.steps.iter();
         let reads = reads.filter(|step| step.operation == Operation::Read);

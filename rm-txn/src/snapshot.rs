@@ -17,10 +17,10 @@ pub struct ReadRound {
 }
 
 impl ReadRound {
-    /// Returns `true` if no object changed between `earlier` and this round.
+    /// Returns `true` if no object changed between the `earlier` round of reads and this one.
     ///
-    /// Equal versions are not enough for an absent object, which may have been created and deleted
-    /// between the rounds.
+    /// Equal versions do not prove that an absent object is unchanged, because it may have been
+    /// created and deleted between the two rounds of reads.
     #[must_use]
     pub fn repeats(&self, earlier: &Self) -> bool {
         let has_no_deletion =

@@ -9,9 +9,9 @@ use crate::transaction::{Part, Seen, Value};
 /// The durable storage of an object server, which holds its objects and transaction records. All
 /// writes that result from one input must be atomic.
 ///
-/// The methods do not return errors. If the disk fails, the driver must discard the whole write and
-/// the [`ObjectServer`](crate::ObjectServer), and rebuild the state machine from the [`Records`],
-/// as after a crash.
+/// The methods of this trait do not return errors. If the disk fails, the caller must discard the
+/// whole write and the [`ObjectServer`](crate::ObjectServer), and rebuild the state machine from
+/// the [`Records`], as after a crash.
 pub trait Storage {
     /// Returns the recorded outcome of a transaction that this server coordinated or applied.
     fn outcome(&self, transaction: TransactionId) -> Known;
@@ -26,22 +26,22 @@ pub trait Storage {
     /// never decreases.
     fn last_deletion(&self) -> Version;
 
-    /// Checks whether the storage can apply the part's changes. The objects are locked during the
-    /// call.
+    /// Checks whether the storage can apply the changes in this server's part of a transaction. The
+    /// objects are locked during the call.
     fn check(&mut self, id: PartId, attempt: Attempt, part: &Part) -> Checked;
 
     /// Stores a part of another server's transaction until its outcome is known.
     fn prepare(&mut self, id: PartId, attempt: Attempt, part: &Part);
 
-    /// Discards a prepared part without applying it.
+    /// Discards a prepared transaction part without applying its changes.
     fn abandon(&mut self, id: PartId);
 
-    /// Applies the changes of a prepared part, and marks the part as done.
+    /// Applies the changes of a prepared transaction part, and marks the part as done.
     fn apply(&mut self, id: PartId, version: Version) -> Applied;
 
-    /// Records the commit of a transaction that this server coordinates, and applies this server's
-    /// own part. `sums` contains the results of the `Add` steps, and must be stored with the
-    /// outcome.
+    /// Records the commit of a transaction that this server coordinates, and applies the
+    /// transaction's local changes. `sums` contains the new values produced by its `Add`
+    /// operations, and must be stored with the outcome.
     fn commit(&mut self, record: &CommitRecord, own: &Part, sums: &[Seen]) -> Applied;
 
     /// Marks a transaction part as done, once its deferred changes ([`Applied::Later`]) have been
@@ -61,7 +61,7 @@ pub trait Storage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "these are all possible states")]
 pub enum Known {
-    /// The transaction committed. Contains its version and the results of its `Add` steps.
+    /// The transaction committed. Contains its version and the results of its `Add` operations.
     Committed(Version, Vec<Seen>),
     /// The transaction is so old that its outcome may have been discarded.
     Forgotten,
@@ -108,27 +108,27 @@ pub struct CommitRecord {
     pub owed: BTreeSet<ServerId>,
 }
 
-/// The stored record of a transaction's part.
+/// The stored record of the part of a transaction that this server executes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "storage must persist each field")]
 pub struct PartRecord {
-    /// The ID of the part.
+    /// The ID of the transaction part.
     pub id: PartId,
-    /// The attempt that the part belongs to.
+    /// The commit attempt that the transaction part belongs to.
     pub attempt: Attempt,
-    /// The state of the part.
+    /// Whether the transaction part is prepared, being applied or done.
     pub state: PartState,
 }
 
-/// The state of a part on disk.
+/// The stored state of one server's part of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_enums, reason = "storage must persist each state")]
 pub enum PartState {
-    /// The part is prepared, and its outcome is unknown.
+    /// This server's part of the transaction is prepared, and the outcome is unknown.
     Prepared(Arc<Part>),
-    /// The part is committed, and the storage has not applied its changes yet.
+    /// The transaction is committed, and the storage has not applied this server's changes yet.
     Applying(Arc<Part>),
-    /// The part has been applied.
+    /// This server's changes have been applied.
     Done,
 }
 
@@ -142,7 +142,7 @@ pub struct Records {
     pub commits: Vec<CommitRecord>,
     /// The stored parts of transactions.
     pub parts: Vec<PartRecord>,
-    /// For each coordinator, a low-water mark: all of its attempts below this one have ended at
-    /// this server.
+    /// For each coordinator, a low-water mark. All of that coordinator's commit attempts below the
+    /// mark have ended at this server.
     pub over: Vec<(ServerId, Attempt)>,
 }

@@ -1,4 +1,4 @@
-//! Evaluation of a transaction's `Add` steps, which happens once their objects are locked.
+//! Evaluation of a transaction's `Add` operations, which happens once their objects are locked.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +6,8 @@ use std::sync::Arc;
 use crate::id::Key;
 use crate::transaction::{Operation, Part, Refusal, Value};
 
-/// Replaces each `Add` with a `Put` of the sum. An `Add` sees the earlier steps of the same part.
+/// Replaces each `Add` operation with a `Put` of the resulting value. An `Add` sees the effects of
+/// the transaction's earlier operations on the same object.
 pub(crate) fn resolve(
     part: &Arc<Part>,
     stored: impl Fn(&Key) -> Option<Value>,

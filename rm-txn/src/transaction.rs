@@ -1,4 +1,4 @@
-//! Transaction requests, their steps at each object server, and their possible outcomes.
+//! Transaction requests, their operations at each object server, and their possible outcomes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,11 +27,12 @@ pub enum Operation {
     /// Deletes the object.
     Delete,
     /// Requires this fencing token to be at least the lock's high-water mark, which is stored under
-    /// the step's key. An odd token belongs to a writer and becomes the new high-water mark. An
-    /// even token belongs to a reader and is only compared.
+    /// the key that this operation applies to. An odd token belongs to a writer and becomes the new
+    /// high-water mark. An even token belongs to a reader and is only compared.
     Fence(u64),
-    /// Adds to the value, which is a decimal `i64`. An absent object counts as 0. Once the object
-    /// is locked, the step becomes a [`Put`](Self::Put) of the sum, so storage never sees an `Add`.
+    /// Adds to the object's value, which is a decimal `i64`. An absent object counts as 0. Once the
+    /// object is locked, the operation becomes a [`Put`](Self::Put) of the result, so storage never
+    /// sees an `Add`.
     Add(i64),
 }
 
@@ -57,8 +58,9 @@ impl Operation {
         match self {
             Self::Read | Self::Expect(_) => false,
             Self::Put(_) | Self::Delete | Self::Add(_) => true,
-            // If the lock's high-water mark already equals this token, the step only reads the
-            // mark. Transactions with the same token therefore do not wait for each other.
+            // If the lock's high-water mark already equals this fencing token, the operation only
+            // reads the mark. Transactions with the same token therefore do not wait for each
+            // other.
             Self::Fence(token) => version < *token && is_writer(*token),
         }
     }
@@ -84,20 +86,21 @@ pub struct Step {
     reason = "each field is part of the wire format"
 )]
 pub struct Part {
-    /// The steps of the part. All conditions are checked before any change is applied.
+    /// The transaction's operations at this server. All conditions are checked before any change is
+    /// applied.
     pub steps: Vec<Step>,
     /// A human-readable label that helps operators identify a blocking transaction.
     pub label: Arc<str>,
 }
 
 impl Part {
-    /// Returns `true` if any step may change an object.
+    /// Returns `true` if any operation may change an object.
     #[must_use]
     pub fn is_write(&self) -> bool {
         self.steps.iter().any(|step| step.operation.is_write())
     }
 
-    /// Returns the locks that the part needs, with one entry per key.
+    /// Returns the object locks that this part of the transaction needs, with one entry per key.
     pub(crate) fn wanted(&self, version: impl Fn(&Key) -> Version) -> Wanted {
         let mut modes = BTreeMap::new();
         for Step { key, operation } in &self.steps {
@@ -116,8 +119,8 @@ impl Part {
         modes.into_iter().collect()
     }
 
-    /// Checks the part's conditions against the current object versions. `locks` lists the locks
-    /// that the part holds.
+    /// Checks the conditions in this part of the transaction against the current object versions.
+    /// `locks` lists the object locks that the part holds.
     pub(crate) fn check(
         &self,
         server: ServerId,
@@ -142,8 +145,9 @@ impl Part {
                         mark: now,
                     });
                 }
-                // This part took only a shared lock on the fencing high-water mark, and the mark
-                // has since been deleted. Writing the mark now would conflict with other readers.
+                // The transaction took only a shared lock on the fencing high-water mark, and the
+                // mark has since been deleted. Writing the mark now would conflict with other
+                // readers.
                 Operation::Fence(token) if is_writer(*token) && *token > now => {
                     let lock = (key, ObjectMode::Exclusive);
                     if locks.binary_search(&lock).is_err() {

@@ -494,7 +494,7 @@ fn client_with_a_fast_clock_does_not_lock_out_other_clients() {
     servers.commit(transaction(100, [(A, "x", put())]));
 }
 
-/// Returns the sums of a committed transaction as text.
+/// Returns the results of a committed transaction's `Add` operations as text.
 fn sums(outcome: Option<Outcome>) -> Vec<String> {
     let Some(Outcome::Committed(_, sums)) = outcome else {
         panic!("expected a commit, and got {outcome:?}");

@@ -1,5 +1,5 @@
-//! Lock and unlock calls. This module validates their arguments, which is the first of a call's two
-//! phases.
+//! Lock and unlock calls. This module validates their arguments, which happens synchronously before
+//! a call is executed in the background.
 
 use core::fmt;
 use core::num::NonZero;
@@ -33,7 +33,8 @@ bitflags! {
         const IVVALBLK = 0x20;
         /// If the conversion would deadlock, demote the lock to NL and retry instead of failing.
         const CONVDEADLK = 0x40;
-        /// Keep the lock as an orphan lock when its owner exits.
+        /// Keep the lock held when its owner exits, as an *orphan lock* that another owner can
+        /// adopt.
         const PERSISTENT = 0x80;
         /// Exclude the lock from deadlock detection.
         const NODLCKWT = 0x100;
@@ -44,13 +45,13 @@ bitflags! {
         const EXPEDITE = 0x400;
         /// With [`NOQUEUE`](Self::NOQUEUE), still send blocking notices to the conflicting holders.
         const NOQUEUEBAST = 0x800;
-        /// Overtake waiting requests, unless they are older than this request by more than the
-        /// node's `priority_max`. A waiting conversion is overtaken only if it converts from NL.
+        /// Overtake waiting requests, except those that have waited longer than the node's
+        /// `priority_max` setting. A waiting conversion is overtaken only if it converts from NL.
         const HEADQUE = 0x1000;
         /// Like [`HEADQUE`](Self::HEADQUE), but also overtake waiting requests that themselves have
         /// `HEADQUE` or `NOORDER` set.
         const NOORDER = 0x2000;
-        /// Adopt an orphan lock.
+        /// Take ownership of an orphan lock, which is a persistent lock whose owner has exited.
         const ORPHAN = 0x4000;
         /// Fall back to PR if the requested mode is not immediately available.
         const ALTPR = 0x8000;
@@ -90,7 +91,8 @@ pub struct Call {
 /// The lock that a call applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum CallTarget {
-    /// A new lock, or an orphan lock to adopt.
+    /// The name of a new lock, or of an orphan lock (a persistent lock whose owner has exited) to
+    /// take over.
     Name(Box<[u8]>),
     /// One of the owner's existing locks.
     Lock(LockId),
@@ -216,7 +218,7 @@ impl Call {
     }
 }
 
-/// A validated call, in the form that the lock's driver task uses.
+/// A validated lock call, in the form used by the background task that executes it.
 #[derive(Clone, Debug)]
 pub(super) struct ValidCall {
     pub(super) mode: Mode,
@@ -225,7 +227,8 @@ pub(super) struct ValidCall {
     pub(super) wait_mode: WaitMode,
     /// The owner's value block, if `VALBLK` is set.
     pub(super) value: Option<Box<[u8]>>,
-    /// The lock transaction's number, which is later resolved into `transaction`.
+    /// The application's number for the lock transaction. It is looked up later to fill in the
+    /// `transaction` field.
     pub(super) number: u64,
     pub(super) transaction: Option<Transaction>,
     pub(super) flags: Flags,
@@ -286,8 +289,8 @@ impl Unlock {
         self
     }
 
-    /// Sets the status block and argument to include in the completion. Zero keeps the value from
-    /// the previous call.
+    /// Sets the address of the owner's status block and the callback argument, which are both
+    /// returned in the completion notice. Zero keeps the value from the previous call.
     #[must_use]
     pub const fn callback(mut self, status: u64, argument: u64) -> Self {
         self.status = status;
@@ -327,7 +330,7 @@ pub enum CallError {
     /// The owner has no such lock, or there is no such orphan lock to adopt.
     #[error("no such lock")]
     NoSuchLock,
-    /// The orphan lock is held in a different mode.
+    /// The orphan lock to be adopted is held in a different mode than the call requested.
     #[error("the orphan lock is held in a different mode")]
     OtherMode,
     /// The owner has reached its limit on locks and unread notices.

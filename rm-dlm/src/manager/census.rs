@@ -19,10 +19,11 @@ use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
 
-/// The label that members set on their `NAME/hosts` lock. Earlier versions set no label and do not
-/// keep EX while they are alone.
+/// The label that each node in a lockspace sets on its hold of the `NAME/hosts` lock. Earlier
+/// versions set no label, and do not keep that lock in EX mode while they are the only member.
 const LABEL: &str = "lockspace member";
-/// How long a census waits to reacquire the `NAME/hosts` lock after it was lost.
+/// How long a membership check (census) waits to reacquire the `NAME/hosts` lock after the lock was
+/// lost.
 const REACQUIRE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// This node's hold on `NAME/hosts`, the lock through which the nodes of a lockspace detect each
@@ -35,8 +36,8 @@ pub(super) struct CensusHold {
 }
 
 impl CensusHold {
-    /// Acquires `lock` in CR mode. This waits while another node holds EX because it relies on
-    /// being alone.
+    /// Acquires `lock` in CR mode. This waits while another node holds the lock in EX mode in order
+    /// to remain the lockspace's only member.
     pub(super) async fn acquire(lock: DlmLock) -> Result<Self, AcquireError> {
         let guard = lock.lock_owned(Mode::Cr).label(LABEL).await?;
         let guard = Mutex::new(Some(guard));
@@ -61,7 +62,8 @@ impl CensusHold {
             return census;
         };
         if !guard.is_valid() {
-            // In a cluster, this lock can be lost while the lockspace stays valid.
+            // In a cluster, the `NAME/hosts` lock can be lost while this node is still in the
+            // lockspace, so reacquire the lock.
             let request = self.lock.lock_owned(Mode::Cr).label(LABEL);
             if let Ok(new) = request.timeout(REACQUIRE_TIMEOUT).await {
                 *guard = new;
@@ -81,8 +83,8 @@ impl CensusHold {
 
 /// The result of [`Lockspace::census`](super::Lockspace::census).
 ///
-/// If this node is alone, other nodes cannot complete a join until the census is dropped. Drop it
-/// promptly when [`outdated`](Self::outdated) completes.
+/// If this node is the only member of the lockspace, other nodes cannot complete a join until this
+/// value is dropped. Drop it promptly when [`outdated`](Self::outdated) completes.
 #[derive(Debug)]
 #[must_use = "dropping the census lets other nodes join"]
 pub struct Census<'a> {
@@ -101,9 +103,11 @@ impl Census<'_> {
         guard.is_some_and(|guard| guard.mode() == Mode::Ex && guard.is_valid())
     }
 
-    /// Returns `false` if another node may still believe that it is alone.
+    /// Returns `false` if another node may still believe that it is the only member of the
+    /// lockspace.
     ///
-    /// Agents of earlier versions do not delay joins. They check for other nodes once per second.
+    /// A node that runs an earlier version does not delay joins while it is the only member. It
+    /// checks for other nodes once per second, so it may notice this node late.
     #[must_use]
     pub const fn others_have_noticed(&self) -> bool {
         self.others_have_noticed
@@ -112,15 +116,16 @@ impl Census<'_> {
     /// Waits until the result may be out of date. That happens when a node wants to join, a node
     /// [announces](super::Manager::announce_leave) that it has left, or this node's lease ends.
     ///
-    /// A node that crashes announces nothing, so also repeat the census periodically. This method
-    /// is cancel safe.
+    /// A node that crashes does not announce that it has left the lockspace, so also repeat the
+    /// membership check periodically. This method is cancel safe.
     pub async fn outdated(&self) {
         let changed = self.changes.exceeds(self.seen);
         let Some(guard) = &self.guard else {
             return changed.await;
         };
         if guard.mode() == Mode::Ex {
-            // A request that was already waiting during the conversion causes no new notice.
+            // Check for waiters first. A request that was already waiting when the guard was
+            // converted to EX does not trigger a new blocking notice.
             if !guard.is_wanted() {
                 drop(guard.wanted().await);
             }
@@ -138,7 +143,8 @@ impl Census<'_> {
 impl Drop for Census<'_> {
     fn drop(&mut self) {
         if let Some(mut guard) = self.guard.take() {
-            // This fails only if the guard was lost, and then the next census replaces it.
+            // The downgrade fails only if the guard was lost, in which case the next membership
+            // check acquires a new guard.
             drop(guard.reduce(Mode::Cr));
             *self.hold.guard() = Some(guard);
         }

@@ -1,8 +1,8 @@
 //! The driver task for one lock. It sends the state machine's requests to the cluster and reports
 //! the results back.
 //!
-//! Calls wait only in the driver. To end a call early, the driver drops its future, which cancels
-//! the request.
+//! Only the lock's background task (the driver) waits for the cluster. To end a call early, the
+//! driver drops the call's future, which cancels the request.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -55,7 +55,8 @@ pub(super) async fn drive(lock: Arc<Lock>, request: ValidCall, label: String) {
                 }
                 lock.decided(outcome);
                 if guard.is_wanted() {
-                    // Requests that were already waiting are still blocked by the new mode.
+                    // Requests that were waiting before the conversion are still blocked, so send
+                    // the owner a new blocking notice.
                     lock.wanted(Mode::Ex);
                 }
             }
@@ -69,7 +70,8 @@ pub(super) async fn drive(lock: Arc<Lock>, request: ValidCall, label: String) {
             LockEvent::Wanted(mode) => lock.wanted(mode),
             LockEvent::Lost => {
                 lock.record_loss();
-                // The guard is still valid if only the lockspace was lost.
+                // Release the guard explicitly, because it is still valid if this node lost only
+                // its lockspace membership.
                 release_lock(guard, Release::Doubt);
                 return lock.lost();
             }
@@ -168,8 +170,8 @@ async fn convert(
     let from = guard.mode();
     let mut flags = GrantFlags::empty();
     if Transfer::of(from, request.mode) == Transfer::Write {
-        // Write first. This conversion is never denied, and other holders may write once it
-        // completes.
+        // Write the value block before converting. A conversion that writes the value is never
+        // denied, and other holders may write once it completes.
         flags = match &request.value {
             _ if request.flags.contains(Flags::IVVALBLK) => doubt(guard),
             Some(value) => write(guard, value),
@@ -178,7 +180,8 @@ async fn convert(
     }
     let first = async {
         if from == Mode::Nl && guard.is_valid() && request.flags.intersects(HEAD_OF_QUEUE_FLAGS) {
-            // A conversion from NL queues with new requests, and only those can have a priority.
+            // Only new requests can have a priority. A conversion from NL queues like a new request
+            // anyway, so replace it with one.
             *guard = ask(lock.resource(), request, label).await?;
             return Ok(());
         }
@@ -250,7 +253,8 @@ fn write(guard: &OwnedGuard, value: &[u8]) -> GrantFlags {
 }
 
 fn doubt(guard: &OwnedGuard) -> GrantFlags {
-    // This fails if the lock was lost, in which case the value is already possibly stale.
+    // Marking the value as possibly stale fails only if the lock was lost, in which case the value
+    // is already marked.
     drop(guard.doubt_value());
     GrantFlags::VALNOTVALID
 }

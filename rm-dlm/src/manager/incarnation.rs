@@ -6,9 +6,10 @@
 //! lockspace. The first member acquires EX, stores its fencing token in the value block as the
 //! incarnation number, and downgrades to CR.
 //!
-//! A joining node always requests EX briefly, even if the lockspace has members. This avoids
-//! mistaking a departing node for a member, and sends every member a blocking notice. **The value
-//! block can be lost** if the lock's root fails. The notified members then restore it.
+//! A node that joins a lockspace always requests the lockspace's membership lock briefly in EX
+//! mode, even if there are other members. This avoids mistaking a departing node for a member, and
+//! sends every member a blocking notice. **The lock's value block can be lost** if the lock's
+//! server fails. The notified members then restore it.
 
 use core::future::{Future, poll_fn};
 use core::pin::pin;
@@ -26,10 +27,11 @@ use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
 
-/// How long a joining node waits for EX.
+/// How long a joining node waits to acquire the lockspace's membership lock in EX mode.
 const TELL: Duration = Duration::from_millis(100);
 
-/// An incarnation number, which is part of every lock name in the lockspace.
+/// A number that distinguishes successive lifetimes (incarnations) of a lockspace. It is part of
+/// every lock name in the lockspace.
 pub(super) type IncarnationId = u64;
 
 /// An error from joining a lockspace.
@@ -60,12 +62,14 @@ pub(super) struct Presence {
 #[derive(Debug, Default)]
 struct LeaveSignal {
     has_left: bool,
-    /// The waker of the task that restores the incarnation number.
+    /// The waker of the background task that rewrites the lockspace's incarnation number if the
+    /// number is lost.
     waker: Option<Waker>,
 }
 
 impl Presence {
-    /// Joins the lockspace and determines its incarnation.
+    /// Joins the lockspace and determines its incarnation number, which changes each time that the
+    /// lockspace is recreated.
     ///
     /// The caller must run the returned task, which completes when this value is dropped or the
     /// membership is lost.
@@ -121,8 +125,8 @@ impl Drop for Presence {
     }
 }
 
-/// Sends a blocking notice to every node in the lockspace, which makes each one check again whether
-/// it is alone.
+/// Sends a blocking notice to every node in the lockspace, which makes each node check again
+/// whether it is the only member.
 pub(super) async fn announce(lock: &DlmLock) {
     drop(lock.lock(Mode::Ex).timeout(TELL).await);
 }
@@ -163,8 +167,8 @@ fn incarnation(guard: &OwnedGuard) -> Result<Option<IncarnationId>, AcquireError
     Ok(bytes.map(IncarnationId::from_be_bytes))
 }
 
-/// Restores the incarnation number whenever it is lost, until this node leaves or loses its
-/// membership.
+/// Rewrites the lockspace's incarnation number to the value block of `lock` whenever the number is
+/// lost. Runs until this node leaves the lockspace or loses its membership.
 async fn restore_value(
     lock: DlmLock,
     incarnation: IncarnationId,
@@ -182,8 +186,8 @@ async fn restore_value(
             return;
         }
         changes.record();
-        // The joining node's EX request expires within this timeout. If this attempt fails, that
-        // node retries.
+        // The timeout is long enough for the joining node's EX request, which blocks this PW
+        // request, to expire. If this request still fails, the joining node retries.
         let request = async { lock.lock_owned(Mode::Pw).timeout(TELL * 10).await };
         let Some(writer) = unless_lost(&guard, request).await else {
             return;

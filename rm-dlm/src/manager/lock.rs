@@ -36,7 +36,7 @@ struct LockState {
     machine: LockMachine,
     /// The owner. Empty for an orphan lock.
     owner: Weak<LockOwner>,
-    /// The driver's waker, while the driver is waiting.
+    /// The waker of the lock's background task, while that task is waiting.
     driver: Option<Waker>,
     /// Whether the loss of the lock has been added to the loss counters.
     is_loss_recorded: bool,
@@ -156,7 +156,7 @@ impl Lock {
         self.tell(LockMachine::leave)
     }
 
-    /// Releases the lock in any state, without notifying the owner.
+    /// Releases the lock regardless of its state, without notifying the owner.
     pub(super) fn abandon(&self) {
         self.state().owner = Weak::new();
         self.tell(LockMachine::abandon);
@@ -215,8 +215,8 @@ impl Lock {
         .await
     }
 
-    /// Returns the result of `find` if it is `Some`. Otherwise registers the driver to be woken by
-    /// the next call.
+    /// Returns the result of `find` if it is `Some`. Otherwise stores the current task's waker, so
+    /// that the lock owner's next call wakes the task.
     fn poll<T>(
         &self,
         cx: &Context<'_>,
@@ -232,7 +232,8 @@ impl Lock {
         Poll::Pending
     }
 
-    /// Records the outcome of a driver step and queues a completion for the owner.
+    /// Records the outcome of a request, conversion or release, and queues a completion notice for
+    /// the owner.
     pub(super) fn decided(&self, outcome: StepOutcome) {
         let StepOutcome {
             mode,
@@ -276,8 +277,8 @@ impl Lock {
         self.notice(|_| Some(Notice::Demoted { lock: self.id }));
     }
 
-    /// Handles the loss of the lock while the driver is idle. If a call arrived concurrently,
-    /// queues its completion instead of a loss notice.
+    /// Handles the loss of the lock while no call is being executed. If a call arrived
+    /// concurrently, queues its completion instead of a loss notice.
     pub(super) fn lost(&self) {
         let mut state = self.state();
         let told = state.machine.lost();

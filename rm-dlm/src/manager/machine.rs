@@ -23,7 +23,7 @@ pub(super) struct LockMachine {
     phase: LockPhase,
     /// The next step for the driver task to perform.
     work: Option<Work>,
-    /// A request to interrupt the driver's current step.
+    /// A pending request to interrupt the call that the lock's background task is executing.
     stop: Option<Stop>,
     /// The callback data of the last call.
     callback: Callback,
@@ -35,9 +35,9 @@ pub(super) struct LockMachine {
 enum LockPhase {
     Asking,
     Held(Mode),
-    /// A conversion from this mode is pending.
+    /// A conversion is pending. The field is the mode in which the lock is currently held.
     Converting(Mode),
-    /// The owner no longer has the lock. The driver may still need to release it.
+    /// The owner no longer has the lock. The lock's background task may still need to release it.
     Over,
 }
 
@@ -185,8 +185,8 @@ impl LockMachine {
         Left::Orphan
     }
 
-    /// Releases the lock in any state. If the last call used the value block, marks the value as
-    /// possibly stale.
+    /// Releases the lock regardless of its state. If the last call used the value block, marks the
+    /// value as possibly stale.
     pub(super) fn abandon(&mut self) {
         self.release(if self.flags.contains(Flags::VALBLK) {
             Release::Doubt
@@ -195,7 +195,7 @@ impl LockMachine {
         });
     }
 
-    /// Records the adoption of an orphan lock.
+    /// Records that a new owner has taken over this lock after its previous owner exited.
     pub(super) const fn adopt(&mut self, callback: Callback, flags: Flags) {
         self.callback = callback;
         self.flags = flags;
@@ -217,20 +217,22 @@ impl LockMachine {
         }
     }
 
-    /// Returns `true` if the driver must cancel its pending request.
+    /// Returns `true` if the lock's background task must cancel its pending request.
     pub(super) const fn is_stopped(&self) -> bool {
         self.stop.is_some()
     }
 
-    /// Takes the driver's next step, if there is one.
+    /// Takes the next conversion or release for the lock's background task to perform, if any.
     pub(super) const fn next(&mut self) -> Option<Work> {
         self.work.take()
     }
 
-    /// Records the end of a driver step. `mode` is the mode now held, if any.
+    /// Records that a request, conversion or release has finished. `mode` is the mode now held, if
+    /// any.
     ///
-    /// Returns the status to report to the owner. Returns `None` if a forced release has yet to
-    /// run, because the completion of that release covers both calls.
+    /// Returns the status to report to the owner. Returns `None` if a forced unlock interrupted the
+    /// call and has yet to run, because the owner then gets one completion for both the call and
+    /// the unlock.
     pub(super) fn decided(&mut self, mode: Option<Mode>, status: Status) -> Option<Status> {
         let stop = self.stop.take();
         let status = match stop {
@@ -250,8 +252,8 @@ impl LockMachine {
         Some(status)
     }
 
-    /// Handles the loss of the lock while the driver is idle. Returns the status of a call that was
-    /// accepted concurrently, if any.
+    /// Handles the loss of the lock while no call is being executed. Returns the status of a call
+    /// that was accepted concurrently, if any.
     pub(super) fn lost(&mut self) -> Option<Status> {
         let call = self.work.take();
         let status = match call {

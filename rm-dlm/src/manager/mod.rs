@@ -1,5 +1,5 @@
-//! The classic lock manager interface, with flags, lock IDs, statuses and a notice queue for each
-//! owner.
+//! The interface of a classic distributed lock manager (DLM), with flags, lock IDs, status codes
+//! and a notification queue for each lock owner.
 //!
 //! Use this module to port or serve programs written for a classic lock manager. New programs
 //! should use [`DlmLock`](crate::DlmLock), whose requests are futures and whose guards release the

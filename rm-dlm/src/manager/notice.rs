@@ -48,7 +48,8 @@ pub struct Completion {
     pub status: Status,
     /// Additional information about a grant.
     pub flags: GrantFlags,
-    /// The value block, if the mode change reads it. The value is empty if it was never written.
+    /// The lock's value block, if this kind of grant or conversion reads it. The value is empty if
+    /// it was never written.
     pub value: Option<Arc<Value>>,
     /// The callback data from the call.
     pub callback: Callback,
@@ -58,7 +59,8 @@ pub struct Completion {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Status {
-    /// The lock is held in the requested mode or in the fallback mode.
+    /// The lock is held in the requested mode, or in the fallback mode selected by `ALTPR` or
+    /// `ALTCW`.
     Granted,
     /// The lock was released.
     Unlocked,
@@ -102,7 +104,7 @@ bitflags! {
         const DEMOTED = 0x1;
         /// The value block is possibly stale.
         const VALNOTVALID = 0x2;
-        /// The lock was granted in the fallback mode.
+        /// The lock was granted in the fallback mode selected by `ALTPR` or `ALTCW`.
         const ALTMODE = 0x4;
     }
 }

@@ -145,7 +145,7 @@ impl Session {
         lock.adopt(owner, callback, request.flags);
         self.owner.state().locks.insert(lock.id(), owned);
         if !lock.is_held() {
-            // The lock was lost during the adoption.
+            // The orphan lock was lost while this session was taking ownership of it.
             self.owner.forget(lock.id());
             return Err(CallError::NoSuchLock);
         }
@@ -184,8 +184,8 @@ impl Session {
     /// Returns how long the lockspace and all locks of the session stay valid if no lease is
     /// renewed, or `None` if no lease limits them. Returns zero once a lock has been lost.
     ///
-    /// If the result exceeds `exact_within`, it may be only a lower bound. This avoids the cost of
-    /// checking every lock.
+    /// If the remaining validity exceeds `exact_within`, the result may be only a lower bound. This
+    /// avoids the cost of checking every lock.
     #[must_use]
     pub fn valid_for(&self, exact_within: Duration) -> Option<Duration> {
         let owner = &self.owner;
@@ -193,7 +193,8 @@ impl Session {
             return Some(Duration::ZERO);
         }
         let valid_for = owner.space.valid_with(exact_within, || owner.locks());
-        // Check again, because the result omits any lock that was lost during the scan.
+        // Check for lost locks again, because `valid_for` omits any lock that was lost while it was
+        // being computed.
         if self.has_lost_a_lock() {
             return Some(Duration::ZERO);
         }

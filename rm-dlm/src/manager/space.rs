@@ -207,8 +207,8 @@ impl Manager {
 
     /// Leaves a lockspace. Existing sessions continue until they end.
     ///
-    /// With `is_forced`, the last leave releases all orphans. Repeat it to release the orphans of
-    /// sessions that end later.
+    /// With `is_forced`, this node's last leave also releases the persistent locks of ended
+    /// sessions. Repeat the call to release those of sessions that end later.
     ///
     /// # Errors
     ///
@@ -260,8 +260,8 @@ impl Manager {
     /// Returns how long all held locks stay valid if no lease is renewed, or `None` if no lease
     /// limits them.
     ///
-    /// If the result exceeds `exact_within`, it may be only a lower bound. This avoids the cost of
-    /// checking every lock.
+    /// If the remaining validity exceeds `exact_within`, the result may be only a lower bound. This
+    /// avoids the cost of checking every lock.
     #[must_use]
     pub fn valid_for(&self, exact_within: Duration) -> Option<Duration> {
         let exact = || shortest_validity(self.node.locks());
@@ -551,7 +551,7 @@ impl Space {
         let lock = Arc::clone(&owned.lock);
         self.orphans().push(OrphanLock { process, owned });
         if !lock.is_held() {
-            // The lock was lost while it was being orphaned.
+            // The lock was lost while it was being added to the orphan list.
             self.forget_orphan(lock.id());
         }
     }

@@ -1,7 +1,8 @@
 //! A host's lock transactions, indexed by application-assigned numbers.
 //!
-//! A number identifies the same transaction in all programs on the host. The mapping outlives the
-//! transaction's locks, so a transaction that retries after a deadlock keeps its original age.
+//! A transaction number identifies the same lock transaction in all programs on the host. The
+//! mapping outlives the transaction's locks, so a transaction that retries after a deadlock keeps
+//! its original age, which determines the deadlock victim.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;

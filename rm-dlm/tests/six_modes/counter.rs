@@ -158,8 +158,8 @@ fn a_deleted_counter_starts_at_0_in_any_width() {
     assert_eq!(add(&wide, 1).unwrap(), 1);
 }
 
-/// Reads an unused counter on a cluster member that has just taken it over from another member.
-/// `change` modifies the previous member's handover report.
+/// Reads an unused counter on a cluster member that has just taken over the counter from another
+/// member. `change` modifies the report that the previous member sent in the handover.
 fn read_after_handover(change: impl FnOnce(&mut Report)) -> Result<u128, CounterError> {
     let member = |name: &str, reg, state| Member {
         name: name.into(),

@@ -37,8 +37,8 @@ async fn let_time_pass(domain: &Domain) {
     domain.on_deadline(Time::ZERO.after(Duration::from_millis(200)));
 }
 
-/// Joins a lockspace that may have other members, advancing time so that the join's EX request
-/// times out.
+/// Joins a lockspace that may have other members. Advances the clock so that the exclusive lock
+/// request with which the join checks for members times out.
 async fn space_with_others(domain: &Domain, manager: &Manager) -> Lockspace {
     tokio::join!(space(manager), let_time_pass(domain)).0
 }

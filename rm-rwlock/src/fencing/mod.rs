@@ -16,9 +16,10 @@
 //!   only one exists at a time. It coexists with other readers, so its accesses still count as
 //!   reads.
 //!
-//! The mark rises when the new holder first writes, not when it is granted the lock. Until then, a
-//! delayed write from an older hold is still accepted. If you read data and act on it, raise the
-//! mark *first* and read afterward.
+//! A store's high-water mark (the highest fencing token that it has accepted) rises when a new
+//! holder first writes, not when that holder is granted the lock. Until then, a delayed write from
+//! an older holder is still accepted. If you read data and act on it, raise the mark *first* and
+//! read afterward.
 //!
 //! # Examples
 //!
@@ -82,10 +83,10 @@ pub struct HighWaterMark(u64);
 pub use self::HighWaterMark as Mark;
 
 impl HighWaterMark {
-    /// The mark of a store that has never been written to.
+    /// The high-water mark of a store that has never been written to.
     pub const NONE: Self = Self(0);
 
-    /// Restores a mark from a stored value that [`highest`](Self::highest) returned.
+    /// Restores a high-water mark from a stored value that [`highest`](Self::highest) returned.
     ///
     /// # Errors
     ///
@@ -111,7 +112,8 @@ impl HighWaterMark {
         token >= self.0
     }
 
-    /// Checks a read with `token`. The mark does not change.
+    /// Checks whether a read with the fencing token `token` is allowed. The high-water mark does
+    /// not change.
     ///
     /// # Errors
     ///
@@ -127,8 +129,8 @@ impl HighWaterMark {
         }
     }
 
-    /// Checks a write with `token` and returns the new mark. The store must save the new mark
-    /// atomically with the write.
+    /// Checks whether a write with the fencing token `token` is allowed, and returns the new
+    /// high-water mark. The store must save the new mark atomically with the write.
     ///
     /// # Errors
     ///

@@ -7,10 +7,10 @@
 //! transaction ends. No other transaction can then raise the mark between the check and your other
 //! statements, and the mark rises if and only if those statements commit.
 //!
-//! The check must be the *first* statement of the transaction, after [`Statements::register`] if
-//! the lock is not yet registered. Data read before the check may predate the lock. The check is
-//! correct at READ COMMITTED and all stronger isolation levels. Either it sees the newest row, or
-//! the database reports a conflict and you retry the transaction.
+//! The fencing check must be the *first* statement of the SQL transaction, after
+//! [`Statements::register`] if the lock has no row yet. Data read before the check may predate the
+//! lock. The check is correct at READ COMMITTED and all stronger isolation levels. Either it sees
+//! the newest row, or the database reports a conflict and you retry the transaction.
 //!
 #![cfg_attr(not(doctest), doc = include_str!("sql_example.md"))]
 //!
@@ -26,8 +26,8 @@
 //! UPDATE volumes SET size = :size, fence = :token WHERE id = :id AND fence <= :token
 //! ```
 //!
-//! On MySQL, this statement also reports no changed row if the same hold writes the same values
-//! again, unless the connection counts matched rows (`CLIENT_FOUND_ROWS`).
+//! On MySQL, the single-row `UPDATE` also reports no changed row if the same lock holder writes the
+//! same values again, unless the connection counts matched rows (`CLIENT_FOUND_ROWS`).
 //!
 //! **Never delete** a row of `rm_fence`, or a protected row that stores its own high-water mark.
 //! Without the mark, stale writes are accepted again. Keep the row and flag it as deleted instead.
@@ -53,8 +53,8 @@ pub struct Statements {
     pub create_table: &'static str,
     /// Creates a lock's row if it does not exist. The parameter is the lock name.
     ///
-    /// Running it once per lock is enough, but it is also correct to run it at the start of every
-    /// transaction.
+    /// Running this statement once per lock is enough, but it is also correct to run it at the
+    /// start of every transaction.
     pub register: &'static str,
     /// Checks the token and raises the high-water mark. If one row changes, the write is accepted.
     /// If no row changes, the token is stale or the lock is not registered, and you must roll back.

@@ -1,17 +1,17 @@
 //! Fencing in stores that support compare-and-set, such as key-value stores and object stores with
 //! conditional writes.
 //!
-//! Such a store replaces an object only if its version (an etag, generation or revision) has not
-//! changed since it was read. That is enough for fencing. Read the object and its
+//! A compare-and-set store replaces an object only if its version (an etag, generation or revision)
+//! has not changed since it was read. That is enough for fencing. Read the object and its
 //! [`HighWaterMark`], check the token, and conditionally write the value and the mark together. If
 //! another write intervened, retry. You implement [`CompareAndSet`] for your store, and the
 //! functions in this module run the loop. [`asynchronous`] provides the same for async stores.
 //!
-//! Only writes by *other* lock holders cause a retry. Such writes are rare, because the lock
-//! excludes all other valid writers. The loop therefore retries without delay, and fails after
-//! [`ATTEMPTS_MAX`] attempts.
+//! A conditional write is retried only if *another* lock holder wrote in between. Such writes are
+//! rare, because the lock excludes all other valid writers. Retries are therefore made without
+//! delay, and the write fails after [`ATTEMPTS_MAX`] attempts.
 //!
-//! The store must not do any of the following:
+//! For fencing to be correct, the compare-and-set store must not do any of the following:
 //!
 //! * **Reuse a version.** S3's etag is a hash of the content, so the same bytes have the same etag
 //!   even if a mark in the metadata differs. With such a store, keep the mark *inside* the content
@@ -23,8 +23,8 @@
 //!   is lost. Disable those retries, or implement [`CompareAndSet::is_own_write`]. Otherwise an
 //!   update may be applied twice.
 //!
-//! Large data does not need to pass through the loop. Write it under a unique name that includes
-//! the token, and then replace a small object that points to it.
+//! Large data does not need to be written with compare-and-set. Write it under a unique name that
+//! includes the fencing token, and then conditionally replace a small object that points to it.
 //!
 //! # Examples
 //!

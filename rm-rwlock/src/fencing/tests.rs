@@ -11,9 +11,9 @@ use super::*;
 enum Event {
     /// A hold begins. A writer's hold begins only after all others have ended or were lost.
     Begin(Kind),
-    /// The fencing counter jumps because a dead node's loan was reclaimed.
+    /// The fencing counter skips ahead because a dead node's loan was reclaimed.
     Jump(u16),
-    /// A new epoch begins, because the server restarted or the lock moved to another root.
+    /// A new epoch begins, because the server restarted or the lock moved to another server.
     NextEpoch,
     /// An earlier hold, possibly one that was lost long ago, accesses the store.
     Use(usize),

@@ -21,7 +21,7 @@ impl<T: ?Sized> Guarded<T> {
     /// # Errors
     ///
     /// The request fails with an [`AcquireError`] if the lock cannot be acquired. It fails with
-    /// [`AcquireError::Busy`] if a lost guard still has the data open.
+    /// [`AcquireError::Busy`] if a guard that has lost the lock is still borrowing the data.
     #[track_caller]
     pub fn read(&self) -> Opening<OpenRead<'_, T>> {
         Opening::new(self.lock.read(), &self.place)
@@ -39,8 +39,8 @@ impl<T: ?Sized> Guarded<T> {
         Opening::new(self.lock.upgradable_read(), &self.place)
     }
 
-    /// Acquires the lock for writing and opens the data. See [`read`](Self::read) for options and
-    /// cancellation.
+    /// Acquires the lock for writing and borrows the data mutably. See [`read`](Self::read) for
+    /// options and cancellation.
     ///
     /// # Errors
     ///
@@ -76,7 +76,7 @@ impl<T: ?Sized> Guarded<T> {
         Opening::new(self.lock.try_upgradable_read(), &self.place)
     }
 
-    /// Like [`try_read`](Self::try_read), but opens the data for writing.
+    /// Like [`try_read`](Self::try_read), but gives write access to the data.
     ///
     /// # Errors
     ///
@@ -87,8 +87,8 @@ impl<T: ?Sized> Guarded<T> {
         Opening::new(self.lock.try_write(), &self.place)
     }
 
-    /// Opens the data for reading if the lock is available from this node's cache. It never sends a
-    /// message or waits.
+    /// Borrows the data for reading if the lock can be acquired from this node's cached credit.
+    /// This method never sends a message or waits.
     #[must_use]
     pub fn try_read_cached(&self) -> Option<OpenRead<'_, T>> {
         opened(&self.place, self.lock.try_read_cached()?)
@@ -101,7 +101,7 @@ impl<T: ?Sized> Guarded<T> {
         opened(&self.place, self.lock.try_upgradable_read_cached()?)
     }
 
-    /// Like [`try_read_cached`](Self::try_read_cached), but opens the data for writing.
+    /// Like [`try_read_cached`](Self::try_read_cached), but gives write access to the data.
     #[must_use]
     pub fn try_write_cached(&self) -> Option<OpenWrite<'_, T>> {
         opened(&self.place, self.lock.try_write_cached()?)

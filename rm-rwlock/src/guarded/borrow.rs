@@ -1,8 +1,8 @@
 //! Borrow tracking for guarded data. It allows either many shared borrows or one exclusive borrow,
 //! regardless of the state of the distributed lock.
 //!
-//! The borrows are tracked with tokio's locks, which are never awaited. A holder of the distributed
-//! lock only calls their `try_` methods.
+//! Borrows of the guarded data are tracked with tokio's locks, which are never awaited. A holder of
+//! the distributed lock only calls their `try_` methods.
 
 use core::ops::{Deref, DerefMut};
 

@@ -1,4 +1,4 @@
-//! Errors for guarded data that cannot be opened even though its lock was acquired.
+//! Errors for lock-protected data that cannot be borrowed even though its lock was acquired.
 
 use rm_core::error::LostReason;
 use rm_core::id::{Incarnation, Note};
@@ -10,7 +10,8 @@ use crate::credit::RwLockType;
 use crate::guard::Guard;
 use crate::mode::Mode;
 
-/// The error returned when guarded data cannot be opened. It gives the guard back.
+/// The error returned when lock-protected data cannot be borrowed. It contains the lock guard that
+/// was passed in.
 #[derive(Debug, Error)]
 #[error("cannot open the guarded data: {why}")]
 #[expect(clippy::exhaustive_structs, reason = "callers destructure it")]
@@ -21,12 +22,13 @@ pub struct OpenError<M: Mode, R: ResourceRef<RwLockType>> {
     pub why: OpenRefused,
 }
 
-/// The reason why guarded data could not be opened.
+/// The reason why lock-protected data could not be borrowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum OpenRefused {
-    /// Another guard is still borrowing the data. That guard either was lost but is still in use,
-    /// or belongs to the same request group.
+    /// Another guard is still borrowing the data. That guard either has lost the lock but is still
+    /// in use, or shares the lock with this guard because both were requested with the same group
+    /// ID.
     #[error("a lost guard or a guard of the same group still has the data open; drop it first")]
     InUse,
     /// The guard was lost.

@@ -70,7 +70,7 @@ impl<T> Exclusive<T> {
     ///
     /// # Errors
     ///
-    /// Returns the handle unchanged if it has clones or the data is open.
+    /// Returns the handle unchanged if it has clones or the data is currently borrowed.
     pub fn into_inner(self) -> Result<T, Self> {
         let Self { lock, place } = self;
         match place.take() {
@@ -102,19 +102,19 @@ impl<T: ?Sized> Exclusive<T> {
     }
 
     /// Returns a mutable reference to the data without acquiring the lock. Returns `None` if the
-    /// handle has clones or the data is open.
+    /// handle has clones or the data is currently borrowed.
     #[must_use]
     pub fn get_mut(&mut self) -> Option<&mut T> {
         Some(Arc::get_mut(&mut self.place.cell)?.get_mut())
     }
 
-    /// Opens the data with a guard that you acquired separately. See
+    /// Borrows the data using a lock guard that you acquired separately. See
     /// [`Guarded::open`](super::Guarded::open).
     ///
     /// # Errors
     ///
     /// Returns an [`OpenError`] that contains the guard if the guard belongs to another lock, the
-    /// guard was lost, or the data is already open.
+    /// guard was lost, or the data is already borrowed.
     pub fn open<R>(&self, guard: Guard<Write, R>) -> Result<OpenedAlone<T, R>, OpenError<Write, R>>
     where
         R: ResourceRef<RwLockType>,
@@ -122,7 +122,7 @@ impl<T: ?Sized> Exclusive<T> {
         Opened::open_by(&self.lock, &self.place, guard)
     }
 
-    /// Acquires the lock for writing and opens the data.
+    /// Acquires the lock for writing and borrows the data mutably.
     ///
     /// You can set a [`timeout`](Opening::timeout) or a [`label`](Opening::label) before awaiting
     /// the request. The request is cancel safe, and dropping it withdraws it.
@@ -130,7 +130,7 @@ impl<T: ?Sized> Exclusive<T> {
     /// # Errors
     ///
     /// The request fails with an [`AcquireError`] if the lock cannot be acquired. It fails with
-    /// [`AcquireError::Busy`] if a lost guard still has the data open.
+    /// [`AcquireError::Busy`] if a guard that has lost the lock is still borrowing the data.
     #[track_caller]
     pub fn write(&self) -> Opening<OpenExclusive<'_, T>> {
         Opening::new(self.lock.write(), &self.place)
@@ -149,8 +149,8 @@ impl<T: ?Sized> Exclusive<T> {
         Opening::new(self.lock.try_write(), &self.place)
     }
 
-    /// Opens the data if the lock is available from this node's cache. It never sends a message or
-    /// waits.
+    /// Borrows the data mutably if the lock can be acquired from this node's cached credit. This
+    /// method never sends a message or waits.
     #[must_use]
     pub fn try_write_cached(&self) -> Option<OpenExclusive<'_, T>> {
         opened(&self.place, self.lock.try_write_cached()?)

@@ -75,8 +75,8 @@ pub type Cell<T> = Arc<tokio::sync::RwLock<T>>;
 impl<T> Guarded<T> {
     /// Wraps process-local `data` so that it is protected by `lock`.
     ///
-    /// Two values created for the same lock have independent data and share only the lock. To share
-    /// the data, clone one value instead.
+    /// Two wrappers created for the same lock have independent data and share only the lock. To
+    /// share the data, clone one wrapper instead.
     pub fn new(lock: RwLock, data: T) -> Self {
         let place = Place::new(Arc::new(tokio::sync::RwLock::new(data)));
         Self { lock, place }
@@ -86,7 +86,7 @@ impl<T> Guarded<T> {
     ///
     /// # Errors
     ///
-    /// Returns the handle unchanged if it has clones or the data is open.
+    /// Returns the handle unchanged if it has clones or the data is currently borrowed.
     pub fn into_inner(self) -> Result<T, Self> {
         let Self { lock, place } = self;
         match place.take() {
@@ -131,13 +131,13 @@ impl<T: ?Sized> Guarded<T> {
     }
 
     /// Returns a mutable reference to the data without acquiring the lock. Returns `None` if the
-    /// handle has clones or the data is open.
+    /// handle has clones or the data is currently borrowed.
     #[must_use]
     pub fn get_mut(&mut self) -> Option<&mut T> {
         Some(Arc::get_mut(&mut self.place.cell)?.get_mut())
     }
 
-    /// Opens the data with a guard that you have already acquired from the data's lock.
+    /// Borrows the data using a guard that you have already acquired from the data's lock.
     ///
     /// # Examples
     ///
@@ -160,7 +160,8 @@ impl<T: ?Sized> Guarded<T> {
     /// # Errors
     ///
     /// Returns an [`OpenError`] that contains the guard if the guard belongs to another lock or was
-    /// lost. It also fails if a lost guard, or a guard of the same group, still has the data open.
+    /// lost. It also fails if the data is still borrowed through a lost guard, or through a guard
+    /// that was requested with the same group ID.
     pub fn open<M, R>(&self, guard: Guard<M, R>) -> Result<Opened<T, M, R>, OpenError<M, R>>
     where
         M: Mode,

@@ -21,9 +21,9 @@ use crate::upgrade::reduced;
 /// Access to guarded data, together with the guard that protects it. It dereferences to the data,
 /// mutably if the guard is a write guard.
 ///
-/// Its operations are associated functions, such as `Opened::guard(&opened)`, so that they do not
-/// shadow methods of the data. The data stays accessible if the guard is lost. To detect a loss,
-/// check [`Guard::is_valid`] or wait for [`Guard::lost`].
+/// The operations of this type are associated functions, such as `Opened::guard(&opened)`, so that
+/// they do not shadow methods of the data. The data stays accessible if the guard is lost. To
+/// detect a loss, check [`Guard::is_valid`] or wait for [`Guard::lost`].
 ///
 /// In signatures, use an alias such as [`OpenRead`] or [`OpenWrite`]. `B` is the type of the
 /// borrow, which covers the whole data unless you [map](Self::map) it to a part.
@@ -76,7 +76,7 @@ where
     M: Mode,
     R: ResourceRef<RwLockType>,
 {
-    /// Opens the data, unless the guard was lost or a conflicting borrow exists.
+    /// Borrows the data, unless the guard was lost or a conflicting borrow exists.
     pub(super) fn with(
         guard: Guard<M, R>,
         current: Arc<AtomicU64>,
@@ -121,14 +121,16 @@ where
     /// Returns `true` if no writer anywhere in the cluster has held the lock since this process
     /// last marked the data as current. The writer that marked it does not count.
     ///
-    /// This compares fencing tokens and sends no message. It can return `false` even though nothing
-    /// was written, namely after an upgradable read or after a client was lost.
+    /// The check compares fencing tokens and sends no message. It can return `false` even though
+    /// nothing was written, because an upgradable read or the loss of a client also advances the
+    /// tokens.
     #[must_use]
     pub fn is_current(this: &Self) -> bool {
         let fence = this.guard.fence();
         // A writer's token is odd, and one above the fencing counter at the time of its grant.
         let found = fence - fence % 2;
-        // Acquire pairs with `mark_current`, for data that uses interior mutability.
+        // This `Acquire` load pairs with the `Release` store in `mark_current`, which matters for
+        // data that uses interior mutability.
         this.current.load(Ordering::Acquire) == found
     }
 
@@ -139,7 +141,7 @@ where
         // Store the counter value that the next holder sees if no other writer intervenes. A writer
         // advances the counter to the even number above its token.
         let left = fence + fence % 2;
-        // Release pairs with `is_current`.
+        // This `Release` store pairs with the `Acquire` load in `is_current`.
         this.current.store(left, Ordering::Release);
     }
 
@@ -316,7 +318,7 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> Opened<T, Upgradable, R> {
     /// # Errors
     ///
     /// The request fails with an [`UpgradeError`](crate::UpgradeError) that contains the guard.
-    /// Pass the guard to [`Guarded::open`](super::Guarded::open) to open the data again.
+    /// Pass the guard to [`Guarded::open`](super::Guarded::open) to access the data again.
     pub fn upgrade(this: Self) -> OpenUpgrade<T, R> {
         OpenUpgrade::new(this.guard.upgrade(), this.borrow, this.current)
     }

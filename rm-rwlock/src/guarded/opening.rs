@@ -1,4 +1,4 @@
-//! Requests that acquire a lock and open its guarded data.
+//! Requests that acquire a lock and borrow the data that it protects.
 //!
 //! **Cancellation.** As with plain lock requests, dropping a request withdraws it. Dropping an
 //! upgrade also releases its guard.
@@ -47,9 +47,9 @@ impl<O: Open> Opening<O> {
     rm_core::wait_methods!();
     rm_core::option_methods!();
 
-    /// Adds the request to a group. See [`Request::group`]. Group members still cannot access the
-    /// data concurrently if one of them writes. The later request then fails with
-    /// [`AcquireError::Busy`].
+    /// Adds the request to a group, whose members on this node share the lock. See
+    /// [`Request::group`]. Two members still cannot access the data concurrently if one of them
+    /// writes. The later request then fails with [`AcquireError::Busy`].
     pub fn group(mut self, group: GroupId) -> Self {
         self.request = self.request.group(group);
         self

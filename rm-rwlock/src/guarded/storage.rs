@@ -61,7 +61,7 @@ pub trait Open: Sized {
     type Refers: ResourceRef<RwLockType>;
     type Cell: ?Sized;
 
-    /// Opens the data, unless the guard was lost or a conflicting borrow exists.
+    /// Borrows the data, unless the guard was lost or a conflicting borrow exists.
     fn open(
         place: Place<Self::Cell>,
         guard: Guard<Self::Mode, Self::Refers>,
@@ -102,8 +102,8 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> Open for Opened<T, Write, R, Alone<T
     }
 }
 
-/// Opens the data with a guard of its lock. Returns `None` if the guard was lost or a conflicting
-/// borrow exists.
+/// Borrows the data using a guard of its lock. Returns `None` if the guard was lost or a
+/// conflicting borrow exists.
 pub(super) fn opened<O: Open>(
     place: &Place<O::Cell>,
     guard: Guard<O::Mode, O::Refers>,

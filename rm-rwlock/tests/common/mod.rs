@@ -46,7 +46,7 @@ impl World {
         seq: 0,
     };
 
-    /// Creates a root domain, which grants every lock itself.
+    /// Creates a domain that has no creditor and grants every lock itself.
     pub(crate) fn root() -> Self {
         let role = Role::Root {
             epoch: 1,

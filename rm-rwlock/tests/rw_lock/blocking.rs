@@ -96,7 +96,8 @@ fn thread_local_destructor_can_block() {
     let last = lock.clone();
     let ending = thread::spawn(move || {
         LAST.with(|own| *own.borrow_mut() = Some(Last(last.clone())));
-        // This creates thread-local state that is destroyed before `LAST`.
+        // The blocking call creates thread-local state, which is destroyed before the destructor of
+        // `LAST` runs.
         drop(last.read().blocking());
     });
     ending.join().expect("the thread did not panic");

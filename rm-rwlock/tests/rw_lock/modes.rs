@@ -183,7 +183,8 @@ fn upgradable_token_is_odd_and_reader_tokens_are_even() {
     let concurrent = lock.try_read_cached().expect("shared").fence();
     assert_eq!((before % 2, concurrent % 2), (0, 0));
     assert_eq!(upgradable.fence() % 2, 1);
-    // A store that treated this token as a writer's would therefore reject the earlier reader.
+    // The upgradable guard's token is above the earlier reader's. A store that treated it as a
+    // writer's token would therefore reject that reader.
     assert!(before < upgradable.fence() && upgradable.fence() < concurrent);
 }
 

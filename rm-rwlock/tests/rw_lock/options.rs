@@ -1,4 +1,4 @@
-//! Tests of request options (priority, group and promise to yield), and of the notifications that
+//! Tests of request options (priority, group and `yields_within`), and of the notifications that
 //! holders receive.
 
 use core::future::{Future, IntoFuture};

@@ -1,9 +1,9 @@
 //! Multi-threaded tests of the lock. If the lock's memory ordering were wrong, readers could see
 //! partially written data.
 //!
-//! Run natively, these are only smoke tests. Miri (`cargo xtask miri`) makes them rigorous. It
-//! tries several schedules, lets loads return stale values where the orderings allow it, and
-//! reports any data race on the protected data.
+//! Run natively, the tests in this file are only smoke tests. Miri (`cargo xtask miri`) makes them
+//! rigorous. It tries several schedules, lets loads return stale values where the orderings allow
+//! it, and reports any data race on the protected data.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;

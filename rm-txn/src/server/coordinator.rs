@@ -152,7 +152,8 @@ impl<S: Storage> ServerTransition<'_, S> {
     pub(super) fn run(&mut self, request: Request) {
         let transaction = request.id;
         match self.server.commit_state(transaction, self.storage) {
-            // The client has reconnected, and may have missed the confirmation request.
+            // The client has resubmitted the transaction after reconnecting, and may have missed
+            // the request to confirm the commit.
             CommitState::Running if self.server.running[&transaction].has_all_locks() => {
                 self.advance(transaction);
             }
@@ -225,7 +226,7 @@ impl<S: Storage> ServerTransition<'_, S> {
         }
     }
 
-    /// Requests the locks for the coordinator's own part.
+    /// Requests the locks on the transaction's objects that the coordinator itself stores.
     fn ask_own(&mut self, transaction: TransactionId) {
         let id = self.server.own_part(transaction);
         let running = self.server.running.get_mut(&transaction);
@@ -319,8 +320,8 @@ impl<S: Storage> ServerTransition<'_, S> {
             self.tell(transaction, Outcome::Read(seen));
         } else {
             self.server.version = version;
-            // Keep only the results of `Add` steps, which have no version yet. A transaction that
-            // writes does not report the values that it read.
+            // Keep only the results of `Add` operations, which have no version yet. A transaction
+            // that writes does not report the values that it read.
             seen.retain(|seen| seen.version == 0 && seen.value.is_some());
             seen.iter_mut().for_each(|sum| sum.version = version);
             applied = self
@@ -383,8 +384,8 @@ impl<S: Storage> ServerTransition<'_, S> {
         if let Some(by) = running.map(|running| running.behind) {
             self.refuse(transaction, Refusal::Withdrawn { by });
         } else if self.server.commit_state(transaction, self.storage) == CommitState::Unknown {
-            // Record the refusal, so that the transaction cannot commit if its request arrives
-            // after the withdrawal.
+            // Record the withdrawn transaction as refused, so that it cannot commit if its request
+            // arrives after the withdrawal.
             let refusal = Refusal::Withdrawn { by: None };
             self.server.refusals.add(transaction, refusal);
         }

@@ -27,19 +27,20 @@ pub(super) struct Guest {
 /// The state of a transaction's part at a participant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum GuestState {
-    /// The part is waiting for its locks, or for the storage to check it.
+    /// The transaction part is waiting for its locks, or for the storage to validate its changes.
     Waiting(Arc<Part>),
-    /// The part holds its locks and is on disk.
+    /// The transaction part holds its locks and is stored on disk.
     Prepared,
-    /// The part is committed, and the storage is applying its changes.
+    /// The transaction is committed, and the storage is applying this server's changes.
     Applying,
-    /// The part has been applied. It is kept until the coordinator reports that the attempt has
-    /// ended, so that a delayed message cannot start the part again.
+    /// This server's changes have been applied. The entry is kept until the coordinator reports
+    /// that the commit attempt has ended, so that a delayed message cannot execute the changes
+    /// again.
     Done,
 }
 
 impl GuestState {
-    /// Returns `true` if the part's outcome is known.
+    /// Returns `true` if this participant knows the transaction's outcome.
     pub(super) const fn is_decided(&self) -> bool {
         match self {
             Self::Waiting(_) | Self::Prepared => false,
@@ -49,8 +50,8 @@ impl GuestState {
 }
 
 impl<S: Storage> ServerTransition<'_, S> {
-    /// Records that all attempts of `coordinator` below `over` have ended, and discards their
-    /// completed parts.
+    /// Records that all commit attempts of `coordinator` below `over` have ended, and discards the
+    /// entries for their applied transaction parts.
     pub(super) fn on_over(&mut self, coordinator: ServerId, over: Attempt) {
         let known = self.server.over.entry(coordinator).or_default();
         if *known >= over {
@@ -94,8 +95,9 @@ impl<S: Storage> ServerTransition<'_, S> {
                 }
                 return;
             }
-            // A new attempt implies that the earlier one has ended. Requests that waited behind the
-            // earlier attempt go first.
+            // A new commit attempt implies that the transaction's previous attempt has ended, so
+            // release that attempt's locks. Requests that were waiting for those locks are served
+            // first.
             self.forget(id);
         }
         if self.server.guests.len() - self.server.done.len() >= self.server.limits.pending_max {
@@ -161,7 +163,8 @@ impl<S: Storage> ServerTransition<'_, S> {
         }
     }
 
-    /// Continues processing a part that has acquired all of its locks.
+    /// Continues processing another server's transaction once it has acquired all of its locks at
+    /// this server.
     pub(super) fn on_guest_locks(&mut self, id: PartId) {
         let Some(Guest {
             attempt,
@@ -181,8 +184,8 @@ impl<S: Storage> ServerTransition<'_, S> {
         (id, attempt): (PartId, Attempt),
         verdict: Result<(), Refusal>,
     ) {
-        // Ignore a result for an earlier attempt. The current attempt may still be waiting for its
-        // locks.
+        // Ignore the storage's check result if it belongs to an earlier commit attempt. The current
+        // attempt may still be waiting for its locks.
         let guest = self.server.guests.get(&id);
         let Some(guest) = guest.filter(|guest| guest.attempt == attempt) else {
             return;
@@ -205,7 +208,7 @@ impl<S: Storage> ServerTransition<'_, S> {
         self.send(id.coordinator, id.transaction, attempt, say);
     }
 
-    /// Aborts an undecided part and releases its locks.
+    /// Aborts this server's part of an undecided transaction and releases its locks.
     fn forget(&mut self, id: PartId) {
         let guest = self.server.guests.remove(&id);
         if guest.is_some_and(|guest| guest.state == GuestState::Prepared) {
@@ -238,7 +241,8 @@ impl<S: Storage> ServerTransition<'_, S> {
         }
     }
 
-    /// Completes a committed part after the storage has applied its changes.
+    /// Completes this server's part of a committed transaction after the storage has applied its
+    /// changes.
     pub(super) fn on_applied(&mut self, id: PartId) {
         let guest = self.server.guests.get_mut(&id);
         let Some(guest) = guest.filter(|guest| guest.state == GuestState::Applying) else {
@@ -250,7 +254,8 @@ impl<S: Storage> ServerTransition<'_, S> {
         self.on_done_here(id, attempt);
     }
 
-    /// Marks an applied part as done and releases its locks.
+    /// Marks this server's part of a transaction as done after it was applied, and releases its
+    /// locks.
     fn on_done_here(&mut self, id: PartId, attempt: Attempt) {
         if id.coordinator == self.server.id {
             self.server.guests.remove(&id);

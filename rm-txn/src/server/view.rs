@@ -44,7 +44,7 @@ pub enum Role {
     Waiting,
     /// The transaction holds its locks at this server, which does not know the outcome yet.
     Prepared,
-    /// The part is committed, and the storage is applying its changes.
+    /// The transaction is committed, and the storage is applying this server's changes.
     Applying,
 }
 

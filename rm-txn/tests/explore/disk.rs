@@ -25,9 +25,10 @@ pub(crate) struct Disk {
     pub(crate) is_slow: bool,
     /// Whether changes are checked in a separate step.
     is_careful: bool,
-    /// The parts whose changes have not been applied yet.
+    /// The transaction parts whose changes have not been applied yet.
     pub(crate) to_apply: BTreeSet<PartId>,
-    /// The parts whose checks are pending. This state is lost in a crash.
+    /// The transaction parts whose changes the storage has yet to validate. This state is lost in a
+    /// crash.
     pub(crate) to_check: BTreeSet<(PartId, Attempt)>,
 }
 

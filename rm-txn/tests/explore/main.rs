@@ -54,14 +54,17 @@ fn scenario(name: &'static str, servers: usize, transactions: Vec<Plan>) -> Scen
     }
 }
 
-/// A state on the path from the initial state to the current one.
+/// A stack frame of the depth-first search, for one state on the path from the initial state to the
+/// current one.
 struct Visit {
     world: World,
     /// The successor states that have not been visited yet.
     steps: Vec<(String, World)>,
-    /// The state's index in the stack of open states.
+    /// The state's index in the stack of Tarjan's algorithm, which holds the states whose strongly
+    /// connected component is incomplete.
     place: usize,
-    /// The lowest index of an open state that is reachable from this one (Tarjan's low-link).
+    /// The lowest index on the stack of Tarjan's algorithm that is reachable from this state (its
+    /// low-link value).
     back_to: usize,
     /// Whether this state is final, or leads to a state outside its strongly connected component.
     leads_on: bool,
@@ -73,7 +76,8 @@ struct Visit {
 /// than as a final state. Tarjan's algorithm finds such cycles. A state stays open until its
 /// strongly connected component is complete.
 fn explore(scenario: &Scenario) {
-    // Maps each visited state to its index in `open`, or to `None` once it is closed.
+    // Maps each visited state to its index in the `open` stack, or to `None` once its strongly
+    // connected component is complete.
     let mut known = HashMap::new();
     let mut open = Vec::new();
     let mut way: Vec<Visit> = Vec::new();

@@ -72,8 +72,8 @@ enum Told {
     #[default]
     Nothing,
     Committed,
-    /// Refused by this incarnation of the coordinator. Requests to an incarnation are lost when it
-    /// ends, so a duplicate request cannot reach a later incarnation.
+    /// The transaction was refused by the coordinator incarnation with this number. Requests are
+    /// lost on a restart, so a duplicate request cannot reach a later incarnation.
     Refused(u64),
 }
 
@@ -269,7 +269,7 @@ impl World {
         }
     }
 
-    /// Adds the step in which the withdrawal overtakes the request.
+    /// Adds the transition in which a client's withdrawal arrives before its transaction does.
     fn give_up_before_it_comes(
         &self,
         scenario: &Scenario,

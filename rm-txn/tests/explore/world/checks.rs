@@ -27,8 +27,8 @@ impl World {
         self.late_write()
     }
 
-    /// Checks that each committed `Add` of 1 reported a sum equal to its position in the server's
-    /// log.
+    /// Checks that the nth committed increment in a server's log reported the value n to its
+    /// client.
     fn wrong_sum(&self, scenario: &Scenario) -> Option<String> {
         for (server, (_, node)) in self.nodes.iter().enumerate() {
             for (before, id) in node.disk.log.iter().enumerate() {

@@ -21,7 +21,8 @@ impl World {
     /// Returns `false` if the message causes no write.
     pub(super) fn deliver_and_fail(&mut self, server: usize, input: Input) -> bool {
         let before = self.nodes[server].1.disk.clone();
-        // After a failed write, the driver does not execute the input's effects.
+        // Discard the input's effects, because a real server does not execute them after a failed
+        // write.
         drop(self.effects(server, input));
         let written = self.nodes[server].1.disk.clone();
         if super::print_of(&written) == super::print_of(&before) {
@@ -40,7 +41,8 @@ impl World {
         true
     }
 
-    /// Passes `input` to a server that cannot write, which answers only queries.
+    /// Passes `input` to a server that cannot write. Such a server only answers queries for
+    /// transaction outcomes.
     pub(super) fn effects_after_failure(&self, server: usize, input: Input) -> Vec<Effect> {
         let node = &self.nodes[server].1;
         let mut effects = Vec::new();

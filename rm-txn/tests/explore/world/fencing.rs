@@ -1,14 +1,14 @@
 //! A model in which transaction 0 runs under a distributed lock that may pass to another client
 //! (the successor) at any moment.
 //!
-//! The successor only reads, so it does not raise any fencing high-water mark. An object must never
-//! change after the successor has read it.
+//! The lock's next holder only reads, so it does not raise any fencing high-water mark. An object
+//! must never change after that holder has read it.
 
 use rm_txn::{Attempt, Input};
 
 use super::{Push, Scenario, Told, World, id_of};
 
-/// The state of the lock, its first holder and the successor.
+/// The state of a distributed lock that passes from its first holder to a second client.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Handover {
     /// The attempt that the client was last asked to confirm.
@@ -16,8 +16,8 @@ pub(super) struct Handover {
     /// The attempts that the client has confirmed. Each confirmation may arrive at any later time.
     confirmed: Vec<Attempt>,
     has_successor: bool,
-    /// The server that the successor read first, and the number of changes that had been applied
-    /// there.
+    /// The server from which the lock's second holder read first, and the number of changes that
+    /// had been applied there.
     seen: Option<(usize, usize)>,
 }
 
@@ -73,7 +73,8 @@ impl World {
         }
     }
 
-    /// Returns an error message if the first holder's write took effect after the successor's read.
+    /// Returns an error message if a write by the lock's first holder took effect after a read by
+    /// its second holder.
     pub(super) fn late_write(&self) -> Option<String> {
         let (server, seen) = self.handover.seen?;
         let later = self.nodes[server].1.disk.log.get(seen..)?;
