@@ -48,18 +48,45 @@ fn enabled_by<'a>(features: &'a Value, feature: &'a str) -> BTreeSet<&'a str> {
     indirect.chain([feature]).collect()
 }
 
-#[test]
-fn released_features_exist_and_enable_what_they_did() {
+fn metadata() -> Value {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--format-version", "1", "--no-deps"])
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
-    let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+fn features_of<'a>(metadata: &'a Value, package: &str) -> &'a Value {
+    let mut packages = metadata["packages"].as_array().unwrap().iter();
+    let found = packages.find(|it| it["name"] == package);
+    &found.unwrap_or_else(|| panic!("no package {package}"))["features"]
+}
+
+#[test]
+fn rm_net_forwards_every_feature_of_the_crates_behind_it() {
+    let metadata = metadata();
+    for package in ["rm-cli", "rm-node"] {
+        let features = features_of(&metadata, package).as_object().unwrap();
+        for feature in features.keys().filter(|name| *name != "default") {
+            let enabled = enabled_by(features_of(&metadata, "rm-net"), feature);
+            let forwards = [
+                format!("{package}/{feature}"),
+                format!("{package}?/{feature}"),
+            ];
+            assert!(
+                forwards.iter().any(|it| enabled.contains(it.as_str())),
+                "rm-net does not forward `{feature}` to {package}"
+            );
+        }
+    }
+}
+
+#[test]
+fn released_features_exist_and_enable_what_they_did() {
+    let metadata = metadata();
     for (package, feature, implied) in RELEASED {
-        let mut packages = metadata["packages"].as_array().unwrap().iter();
-        let found = packages.find(|it| it["name"] == package);
-        let features = &found.unwrap_or_else(|| panic!("no package {package}"))["features"];
+        let features = features_of(&metadata, package);
         assert!(
             features[feature].is_array(),
             "{package} no longer has the feature `{feature}`"

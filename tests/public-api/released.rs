@@ -3,27 +3,7 @@
 
 #![allow(warnings, unused_must_use, clippy::all)]
 
-/// Compiles if the path exists and is public.
-macro_rules! path {
-    ($($segment:ident)::+) => {
-        const _: () = {
-            use $($segment)::+;
-        };
-    };
-}
-
-/// Type-checks a function in a scope of its own. The function is never called.
-macro_rules! check {
-    ($function:item) => {
-        const _: () = { $function };
-    };
-}
-
-/// A placeholder for an argument whose type has no stable public path.
-fn any<T>() -> T {
-    unreachable!()
-}
-
+include!("prelude.rs");
 include!("generated/rm_core.rs");
 include!("generated/rm_dlm.rs");
 include!("generated/rm_file.rs");

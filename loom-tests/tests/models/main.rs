@@ -12,6 +12,8 @@ mod idle_resources;
 mod journal;
 mod lease;
 mod lease_validity;
+#[cfg(rm_loom)]
+mod public_api;
 mod racy_lock;
 mod recall;
 mod rw_handles;

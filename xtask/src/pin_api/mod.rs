@@ -63,7 +63,12 @@ pub(crate) fn run(
     };
     for folder in folders {
         let index = Index::load(&folder)?;
-        for name in CRATES {
+        // With `--cfg rm_loom`, the other crates expose test internals that must not be pinned.
+        let is_loom = folder.join("rm_loom.json").exists() && !folder.join("rm_net.json").exists();
+        for name in CRATES
+            .into_iter()
+            .filter(|name| (*name == "rm_loom") == is_loom)
+        {
             let file = format!("tests/public-api/generated/{name}.rs");
             extend(&workspace.root().join(file), checks::of_crate(&index, name))?;
         }
