@@ -13,7 +13,7 @@ use rm_core::access::Rules;
 use rm_node::error::StartError;
 #[cfg(feature = "etcd")]
 use rm_node::etcd::{CoordinatorError, EtcdConfig, EtcdTls};
-#[cfg(feature = "tls")]
+#[cfg(all(feature = "etcd", feature = "tls"))]
 use rm_node::internal::TlsConfigExt as _;
 use rm_node::internal::{TransportExt as _, TypeList};
 use rm_node::transport::{Address, Transport};
