@@ -17,7 +17,7 @@ const AT_ROOT: u64 = 200;
 const AT_CLIENT: u64 = 300;
 
 /// How long to wait for all idle locks to be compacted.
-const TIMEOUT: Duration = Duration::from_secs(25);
+const COMPACTION_WAIT: Duration = Duration::from_secs(25);
 
 fn print(what: &str, bytes: u64, target: u64) {
     let status = table::target_status(bytes <= target);
@@ -77,7 +77,7 @@ async fn measure(handles: Handles) -> Result<(u64, u64), String> {
     }
     // A sweep runs once per second and visits 256 locks in each of 64 shards. A lock is compacted
     // only after two visits.
-    tokio::time::sleep(TIMEOUT).await;
+    tokio::time::sleep(COMPACTION_WAIT).await;
     let each = |before: Usage, after: Usage| after.resident.saturating_sub(before.resident) / LOCKS;
     let result = (each(mine, Usage::now()), each(its, server.usage()?));
     drop(kept);
