@@ -21,7 +21,7 @@ use crate::mode::Mode;
 ///
 /// Dropping the future leaves the guard in its previous mode, with one exception. If a conversion
 /// between protected read (PR) and concurrent write (CW) has already been granted, other holders
-/// may have acquired the new mode. The guard then keeps the new mode, which
+/// may have acquired the lock in the new mode. The guard then keeps the new mode, which
 /// [`Guard::mode`](crate::Guard::mode) reports.
 #[must_use = "a conversion does nothing unless awaited"]
 pub struct Convert<'a, R: ResourceRef<DlmType>> {
@@ -50,8 +50,8 @@ impl<'a, R: ResourceRef<DlmType>> Convert<'a, R> {
     }
 
     /// Adds the guard to the lock transaction `of`, unless the guard was already acquired in a
-    /// transaction. Deadlock detection then treats the conversion as a wait by the guard's
-    /// transaction.
+    /// transaction. While the conversion waits, deadlock detection considers the guard's
+    /// transaction to be waiting.
     pub fn transaction(mut self, of: &Transaction) -> Self {
         self.change.set_transaction(of);
         self
@@ -74,8 +74,8 @@ impl<'a, R: ResourceRef<DlmType>> Convert<'a, R> {
     ///
     /// # Panics
     ///
-    /// Panics if called from a task on the runtime that drives the client (see `without_thread`),
-    /// because blocking would prevent the client from reading the response.
+    /// Panics if called from a task on the runtime that runs the client's connection (see
+    /// `without_thread`). Blocking there would prevent the client from reading the response.
     #[track_caller]
     pub fn blocking(self) -> Result<(), AcquireError> {
         self.change.assert_may_block();
@@ -106,7 +106,7 @@ impl<R: ResourceRef<DlmType>> Drop for Convert<'_, R> {
     }
 }
 
-// No field is structurally pinned.
+// `Convert` never pins its fields, so it is safe to move after it has been polled.
 impl<R: ResourceRef<DlmType>> Unpin for Convert<'_, R> {}
 
 impl<R: ResourceRef<DlmType>> fmt::Debug for Convert<'_, R> {

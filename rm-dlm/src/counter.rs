@@ -1,20 +1,21 @@
 //! Cluster-wide counters of 32 to 128 bits.
 //!
-//! A counter is a resource with one unit of credit, and its number is the resource's value. The
-//! node that has the credit changes the number without sending a message. Calls are linearizable:
-//! no two calls of [`add`](Counter::add) return the same number until the counter wraps or is
-//! lowered. Reading borrows no credit, so the loss of a reader has no effect on the counter.
+//! A counter is a resource with one unit of credit, and the count is stored as the resource's
+//! value. The node that has the credit updates the count without sending a message. Calls are
+//! linearizable: no two calls to [`add`](Counter::add) return the same number until the counter
+//! wraps or is lowered. Readers borrow no credit, so a reader's crash does not affect the counter.
 //!
 //! # Durability
 //!
 //! Counters live in memory. They survive if their server is restarted cleanly or drained. If a
 //! server crashes, or a node is lost while it has the credit, calls fail with
 //! [`CounterError::Doubtful`] until [`set`](Counter::set), [`at_least`](Counter::at_least) or
-//! [`delete`](Counter::delete) is called. A crashed server also forgets which names were in use, so
-//! new names fail in the same way.
+//! [`delete`](Counter::delete) is called. A crashed server also forgets which counters existed, so
+//! calls on new counters fail in the same way.
 //!
-//! If you need a counter that survives crashes, use the `add` operation of a transaction on stored
-//! objects, or a [`Sequence`](rm_types::Sequence) if gaps are acceptable.
+//! If you need a counter that survives crashes, keep it in a stored object and update it with a
+//! transaction's `add` operation. If gaps are acceptable, you can use a
+//! [`Sequence`](rm_types::Sequence) instead.
 //!
 //! # Cancel safety
 //!
@@ -85,7 +86,7 @@ pub enum Width {
 impl Width {
     const ALL: [Self; 4] = [Self::Bits32, Self::Bits64, Self::Bits96, Self::Bits128];
 
-    /// Returns the width with the given number of bits, or `None` if it is not supported.
+    /// Returns the counter size for `bits`, or `None` if counters of that size are not supported.
     #[must_use]
     pub fn from_bits(bits: u32) -> Option<Self> {
         Self::ALL.into_iter().find(|width| width.bits() == bits)
@@ -102,7 +103,7 @@ impl Width {
         }
     }
 
-    /// Returns the maximum value for this width.
+    /// Returns the largest value that a counter of this size can hold.
     #[must_use]
     pub const fn max(self) -> u128 {
         u128::MAX >> (u128::BITS - self.bits())
@@ -132,7 +133,7 @@ pub enum CounterError {
         /// The last known value, if any.
         last: Option<u128>,
     },
-    /// The number exceeds the counter's maximum value.
+    /// The number passed by the caller exceeds the counter's maximum value.
     #[error("{number} is too large for a counter of {width}; the maximum is {}", width.max())]
     TooLarge {
         /// The rejected number.
@@ -143,7 +144,7 @@ pub enum CounterError {
     /// Subtracting would make the counter negative. Nothing was changed.
     #[error("cannot subtract {by} from a counter that is at {number}")]
     Underflow {
-        /// The counter's current number.
+        /// The counter's current value.
         number: u128,
         /// The amount that was to be subtracted.
         by: u128,
@@ -248,7 +249,7 @@ impl Counter {
         self
     }
 
-    /// Returns the current number.
+    /// Returns the counter's current value.
     ///
     /// Reading the counter queries the server, unless this node was the last to change the counter.
     ///
@@ -261,8 +262,8 @@ impl Counter {
         let had_credit = has_credit(resource);
         let value = self.read().await;
         if !had_credit && has_credit(resource) {
-            // Older server versions answer a read by lending the counter's credit, so return that
-            // credit.
+            // Older servers answer a read by lending the counter's credit. A reader does not need
+            // the credit, so return it.
             resource.return_spare();
         }
         self.number_in(value?.as_deref())
@@ -312,9 +313,9 @@ impl Counter {
 
     /// Sends this node's changes to the server, and waits until the server has them.
     ///
-    /// After a flush, losing this node cannot make the counter stale until the node changes it
-    /// again. Older servers do not confirm changes, so with those servers this method only sends
-    /// them.
+    /// Once a flush completes, a crash of this node cannot make the counter stale, unless the node
+    /// has changed it again. Older servers do not confirm changes, so with those servers this
+    /// method only sends them.
     ///
     /// # Errors
     ///
@@ -323,8 +324,9 @@ impl Counter {
     pub async fn flush(&self) -> Result<(), CounterError> {
         let resource = self.checked()?;
         // Return the credit, then read the counter. The server answers only after it has processed
-        // the returned credit, so the read confirms the flush. Try twice, because a grant for a
-        // canceled call can arrive during the first read and satisfy that read locally.
+        // the returned credit, so the read confirms the flush. Try twice, because credit requested
+        // by a canceled call can arrive during the first read, which then completes without the
+        // server's answer.
         for _ in 0..2 {
             resource.return_spare();
             self.read().await?;

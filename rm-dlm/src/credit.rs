@@ -127,8 +127,8 @@ fn read(bytes: &[u8]) -> Result<(Shares, &[u8]), Malformed> {
     Ok((Shares { a, b }, rest))
 }
 
-/// The amount of credit that a request asks for. It consists of shares from the lock's two pools,
-/// and an optional compatibility class that all holders of the second pool (B) must have in common.
+/// The credit that a request asks for. It consists of shares from the lock's two pools, A and B,
+/// and an optional compatibility class. All concurrent holders of pool B must be in the same class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Level {
     shares: Shares,
@@ -202,8 +202,9 @@ pub struct DlmType {
 }
 
 impl DlmType {
-    /// Creates a type with the given number of shares in each pool, which limits the number of
-    /// concurrent holders. All nodes must use the same numbers.
+    /// Creates the resource type with the given number of shares in each of a lock's two credit
+    /// pools. These numbers limit the number of concurrent holders, and must be the same on all
+    /// nodes.
     ///
     /// This constructor is intended for tests, where a small number of shares reduces the state
     /// space.
@@ -212,7 +213,7 @@ impl DlmType {
         Self { capital }
     }
 
-    /// Returns the total number of shares in each pool.
+    /// Returns a lock's total credit, as the number of shares in each of its two pools.
     #[must_use]
     pub const fn shares(&self) -> Shares {
         self.capital
@@ -248,9 +249,10 @@ impl ResourceType for DlmType {
         self.capital
     }
 
-    /// Returns `true` if the debtor may advance the fencing counter. That requires enough shares
-    /// for PW or EX, the only modes that conflict with themselves. The same test covers a switch
-    /// between CW and PR, which requires all shares of pool B.
+    /// Returns `true` if `loan` is large enough for its debtor to advance the fencing counter. The
+    /// loan must cover PW or EX, the only lock modes that conflict with themselves. A switch
+    /// between CW and PR also passes this test, because it requires all shares of the second credit
+    /// pool (B).
     fn may_tick(loan: &Shares, capital: &Shares) -> bool {
         loan.conflicts(loan, capital)
     }
@@ -291,8 +293,8 @@ impl ResourceType for DlmType {
         }
     }
 
-    /// Returns the name of the strongest mode that the shares cover. A loan may contain more shares
-    /// than that mode needs.
+    /// Returns the name of the strongest mode that the credit in `ask` allows. The match need not
+    /// be exact, because a loan may contain more credit than that mode needs.
     fn mode_name(ask: &Level, capital: &Shares) -> &'static str {
         let Shares { a, b } = ask.shares;
         let mode = if a >= capital.a && b >= capital.b {
@@ -315,9 +317,9 @@ impl ResourceType for DlmType {
 impl Sealed for DlmType {}
 
 impl Kind for DlmType {
-    /// Returns the fast path for a request, which exists only in exclusive mode (EX). Holders on
-    /// the shared fast path are not tracked individually, so they could not convert to another
-    /// mode.
+    /// Returns the fast path that a request may take. Only exclusive (EX) requests have one. The
+    /// fast path for shared access does not track individual holders, so they could not convert to
+    /// another mode.
     fn fast_path(ask: &Level, capital: &Shares) -> Option<FastPath> {
         let is_sole = Self::sole(capital).as_ref() == Some(ask);
         is_sole.then_some(FastPath::Sole)

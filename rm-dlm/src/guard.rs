@@ -140,9 +140,9 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
             self.mode = to;
             return Ok(());
         }
-        // CW and PR keep one share of pool B, which must be tagged with the new mode's
-        // compatibility class. That requires a conversion, but no other holder can block the
-        // conversion.
+        // In CW and PR, the guard keeps one share of the second credit pool (B), which must be
+        // tagged with the new mode's compatibility class. Changing the tag takes a conversion, but
+        // no other holder can block it.
         let mut convert = self.try_convert(to);
         let mut cx = Context::from_waker(Waker::noop());
         match Pin::new(&mut convert).poll(&mut cx) {
@@ -160,9 +160,9 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
     ///
     /// # Errors
     ///
-    /// Returns [`AcquireError::BadRequest`] in NL and CR, which allow concurrent writers. Use
-    /// [`read_value`](Self::read_value) in those modes. Returns [`AcquireError::SessionLost`] if
-    /// the guard was lost.
+    /// Returns [`AcquireError::BadRequest`] in the NL and CR modes, because another holder may be
+    /// writing the value. Use [`read_value`](Self::read_value) in those modes. Returns
+    /// [`AcquireError::SessionLost`] if the guard was lost.
     pub fn value(&self) -> Result<Option<Arc<Value>>, AcquireError> {
         if !self.mode.reads_value() {
             return Err(AcquireError::BadRequest {
@@ -191,8 +191,8 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         if self.mode.reads_value() {
             return self.value();
         }
-        // Try PR, then CW, to be compatible with holders of either mode. Neither mode writes the
-        // value.
+        // Briefly acquire PR or, failing that, CW, because other holders may be using either mode.
+        // No holder can write the value while one of these modes is held.
         for mode in [Mode::Pr, Mode::Cw] {
             let holders = match self.peek_value(mode).await {
                 Err(AcquireError::Busy { holders }) => holders,
@@ -211,8 +211,8 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         self.held.known_value().map_err(AcquireError::SessionLost)
     }
 
-    /// Reads the value block by briefly acquiring the one extra share of credit that `mode` (PR or
-    /// CW) needs to exclude writers.
+    /// Reads the value block by briefly acquiring just enough extra credit to exclude writers.
+    /// `mode` (PR or CW) determines which other holders are compatible with the read.
     async fn peek_value(&self, mode: Mode) -> Result<Option<Arc<Value>>, AcquireError> {
         let any = Level::new(Shares { a: 0, b: 1 }, mode.compatibility_class());
         let resource: &Resource<DlmType> = self.held.resource();
@@ -273,8 +273,9 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
 
     /// Waits until this guard blocks a request, and returns the requester and the requested mode.
     ///
-    /// This corresponds to the *blocking notice* (BAST) of classic lock managers. Each waiter is
-    /// reported once, and the next call waits for another waiter.
+    /// This corresponds to the *blocking notice* (BAST) with which classic lock managers report a
+    /// waiter to a holder. Each waiter is reported once, and the next call waits for another
+    /// waiter.
     ///
     /// This method is cancel safe: dropping the future does not lose a notice.
     ///

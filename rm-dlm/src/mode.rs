@@ -91,7 +91,8 @@ impl Mode {
         !matches!(self, Self::Nl | Self::Cr)
     }
 
-    /// Returns the shares that this mode takes. `capital` is the lock's total credit.
+    /// Returns the shares that this mode takes from each of the lock's two credit pools. `capital`
+    /// is the lock's total credit.
     #[must_use]
     pub const fn shares(self, capital: &Shares) -> Shares {
         match self {
@@ -162,8 +163,8 @@ mod tests {
     use crate::credit::DlmType;
     use rm_core::credit::Credit as _;
 
-    /// Two modes are compatible if there are enough shares for both, and they are not in different
-    /// compatibility classes.
+    /// Two modes are compatible if the lock has enough credit for both, and they are not in
+    /// different compatibility classes.
     #[test]
     fn share_arithmetic_matches_classic_compatibility_table() {
         let capital = DlmType::default().shares();

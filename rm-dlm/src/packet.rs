@@ -24,13 +24,14 @@ pub const SOCKET: &str = "/run/rm/dlm.sock";
 /// The environment variable that overrides the socket path.
 pub const SOCKET_VARIABLE: &str = "RM_DLM_SOCKET";
 
-/// The packet with which a process asks to be killed when the locks of a connection are lost.
+/// The packet with which a process asks the daemon to kill it if the locks that it holds through
+/// this connection are lost.
 ///
-/// A process sends this packet on its request socket, with two file descriptors: a socket for the
-/// [`Answer`], and a kill switch through which the host's daemon can kill the process. The answer
-/// has its own socket because a parent or child process may be waiting for another answer on the
-/// shared one. Send this only to a daemon that reports [`ACCEPTS_REGISTER`], because other daemons
-/// close the connection.
+/// A process sends this packet on the socket that it uses for calls, with two file descriptors
+/// attached. One is a socket for the [`Answer`], and the other lets the host's daemon kill the
+/// process. The answer needs its own socket because a parent or child process may be waiting for
+/// another answer on the call socket. Send this only to a daemon that reports [`ACCEPTS_REGISTER`],
+/// because other daemons close the connection.
 pub const REGISTER: &[u8] = &[9];
 /// The bit in the result of [`Request::Attach`] that is set if the host's daemon accepts the
 /// [`REGISTER`] packet.
@@ -87,7 +88,7 @@ macro_rules! structs {
 }
 
 impl Callback {
-    /// Empty callback data, which also disables blocking notices.
+    /// Empty callback data. With it, the owner is not notified when its lock blocks a request.
     pub const NONE: Self = Self {
         status: 0,
         completion: 0,
@@ -152,10 +153,10 @@ impl<const N: usize> PacketPart for Bytes<N> {
 }
 
 structs! {
-    /// Opaque callback data that is returned to the lock owner in notices. The manager inspects
-    /// only `blocking`.
+    /// Callback data that the lock owner passes in a call and gets back in notices. The lock
+    /// manager treats every field except `blocking` as opaque.
     Callback {
-        /// The address of the owner's status block.
+        /// The address of the struct in which the owner receives the lock's status.
         status: u64,
         /// The address of the completion callback.
         completion: u64,
@@ -164,13 +165,13 @@ structs! {
         /// The address of the blocking callback, or 0 to disable blocking notices.
         blocking: u64,
     }
-    /// The first request on a connection, which opens a lockspace. The answer contains the token
-    /// for attaching the notice socket.
+    /// The first request on a connection, which opens a lockspace. The answer contains a token with
+    /// which the program attaches a second socket for receiving notices.
     Open {
         /// The protocol version, which must be [`VERSION`].
         version: u32,
-        /// The open mode. 0 requires that this host has already joined the lockspace, 1 joins it,
-        /// and 2 joins it only if it is new to this host.
+        /// How to open the lockspace. 0 fails unless this host has already joined it, 1 joins it,
+        /// and 2 joins it but fails if this host is already a member.
         how: u32,
         /// The name of the lockspace.
         name: Name,
@@ -202,7 +203,7 @@ structs! {
         flags: u32,
         /// The lock ID.
         lock: u32,
-        /// The address of the status block to include in the notice.
+        /// The address of the caller's lock status struct, to include in the completion notice.
         status: u64,
         /// The callback argument to include in the notice, or 0 to keep the previous one.
         argument: u64,
@@ -211,7 +212,7 @@ structs! {
         /// The contents of the value block.
         value: Value,
     }
-    /// A request to release orphan locks.
+    /// A request to release persistent locks whose owner has exited.
     Purge {
         /// The host's node ID, or 0 for this host.
         node: i32,
@@ -247,7 +248,7 @@ structs! {
         lock: u32,
         /// The [`Code`] of a completion, or 0 for a blocking notice.
         code: u32,
-        /// The flags of the status block.
+        /// The flags to store in the caller's lock status struct.
         flags: u8,
         /// Nonzero if the notice carries a value block.
         has_value: u8,

@@ -5,9 +5,9 @@
 //! The part to copy is [`candidate`]. A candidate requests the write lock and is the leader while
 //! its guard is valid:
 //!
-//! - **The fencing token is the term.** It increases with each leader. Every command from a leader
-//!   carries its term, and receivers reject lower terms. A leader that was replaced while it was
-//!   suspended therefore has no effect.
+//! - **The fencing token is the leader's term number.** It increases with each leader. Every
+//!   command from a leader carries its term, and receivers reject lower terms. A leader that was
+//!   replaced while it was suspended therefore has no effect.
 //! - **The waiters are the followers.** They wait in a queue and need no notification, because the
 //!   next one is simply granted the lock.
 //! - **A leader steps down by dropping its guard,** and the next one takes over immediately. A
@@ -61,7 +61,8 @@ async fn candidate(name: &str, address: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Performs the leader's work. Each command that it sends should carry the term.
+/// Performs the leader's work. Each command that the leader sends should carry its term number,
+/// which is the lock's fencing token.
 async fn lead(_term: u64) {
     std::future::pending().await
 }

@@ -12,8 +12,8 @@
 //!   in any window. If an instance dies, its units are reclaimed when its lease expires, so choose
 //!   a lease that is longer than the window.
 //!
-//! Units stay cached at the instance that used them last, so a busy instance rarely contacts the
-//! server.
+//! Semaphore units stay cached at the instance that used them last, so a busy instance rarely
+//! contacts the server.
 //!
 //! The rest of the file runs a scenario. Three instances each make forty calls as fast as they can,
 //! and the service checks the limits.
@@ -50,7 +50,7 @@ impl Limits {
         }
     }
 
-    /// Runs `call` as soon as both limits allow it.
+    /// Runs `call` as soon as both the concurrency limit and the rate limit allow it.
     async fn call<R>(&self, call: impl Future<Output = R>) -> Result<R, AcquireError> {
         let timeout = Duration::from_secs(30);
         let permit = self.at_once.acquire(1).timeout(timeout).await?;
@@ -60,8 +60,8 @@ impl Limits {
         let in_window = self.in_window.clone();
         tokio::spawn(async move {
             tokio::time::sleep(WINDOW).await;
-            // If this instance was cut off in the meantime, the server has already reclaimed its
-            // units.
+            // Ignore errors. If this instance was disconnected during the call, the server has
+            // already reclaimed its semaphore units.
             let _ = in_window.refill(1);
         });
         Ok(result)
@@ -125,8 +125,8 @@ pub(crate) async fn main() -> Result<(), Failure> {
     let mut calls = std::mem::take(&mut *payments.calls());
     calls.sort_unstable();
     let most = payments.most.load(Ordering::SeqCst);
-    // Pair each call with the call `IN_WINDOW` places later. The two must be at least one window
-    // apart.
+    // At most `IN_WINDOW` calls may fall within one rate-limit window, so calls that are
+    // `IN_WINDOW` positions apart must be at least one window apart in time.
     let pairs = calls.iter().zip(calls.iter().skip(IN_WINDOW as usize));
     let shortest = pairs
         .map(|(one, next)| *next - *one)

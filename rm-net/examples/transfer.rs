@@ -122,8 +122,8 @@ async fn transfer_until(
                 Err(AcquireError::WouldDeadlock { .. }) => denied += 1,
                 guards => break guards?,
             }
-            // The guards have been dropped. A retry keeps the transaction's age, so it eventually
-            // wins.
+            // The guards have been dropped. A retry keeps the transaction's age, and older
+            // transactions win deadlocks, so this one eventually succeeds.
             transaction = transaction.retry();
         };
         for (guard, (_, change)) in guards.iter().zip(locks) {

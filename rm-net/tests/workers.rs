@@ -30,7 +30,8 @@ fn of_each_worker(file: &str, figure: impl Fn(&str) -> Option<u64>) -> Vec<u64> 
         .flatten()
         .map(|thread| thread.path())
         .filter(is_worker);
-    // Disk I/O threads have the same name, and may have exited by now.
+    // Disk I/O threads have the same name as the workers and may have exited by now, so skip
+    // unreadable files.
     let texts = workers.filter_map(|folder| fs::read_to_string(folder.join(file)).ok());
     let figures: Vec<_> = texts.map(|text| figure(&text).expect(file)).collect();
     assert!(!figures.is_empty(), "no thread is named `rm-serve`");

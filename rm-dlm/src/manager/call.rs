@@ -12,7 +12,8 @@ use thiserror::Error;
 use crate::mode::Mode;
 pub use crate::packet::{Callback, NAME_MAX};
 
-/// How long a `NOQUEUE | NOQUEUEBAST` request waits, so that the holders receive a blocking notice.
+/// How long a request with the flags `NOQUEUE | NOQUEUEBAST` stays queued before it fails. The
+/// short wait ensures that the holders are notified that they block a request.
 const NOTIFY_TIMEOUT: Duration = Duration::from_millis(50);
 
 bitflags! {
@@ -27,7 +28,8 @@ bitflags! {
         const CONVERT = 0x4;
         /// Read or write the value block.
         const VALBLK = 0x8;
-        /// Queue behind other conversions. This is always the case, even without the flag.
+        /// Queue this conversion behind other conversions. The flag has no effect, because
+        /// conversions always queue in this way.
         const QUECVT = 0x10;
         /// Mark the value block as possibly stale instead of writing it.
         const IVVALBLK = 0x20;
@@ -40,10 +42,11 @@ bitflags! {
         const NODLCKWT = 0x100;
         /// Equivalent to [`NODLCKWT`](Self::NODLCKWT).
         const NODLCKBLK = 0x200;
-        /// Grant NL even if other requests are waiting. This is always the case, even without the
-        /// flag.
+        /// Grant a null (NL) lock even if other requests are waiting. The flag has no effect,
+        /// because NL requests are always granted in this way.
         const EXPEDITE = 0x400;
-        /// With [`NOQUEUE`](Self::NOQUEUE), still send blocking notices to the conflicting holders.
+        /// With [`NOQUEUE`](Self::NOQUEUE), still notify the conflicting holders that they block a
+        /// request.
         const NOQUEUEBAST = 0x800;
         /// Overtake waiting requests, except those that have waited longer than the node's
         /// `priority_max` setting. A waiting conversion is overtaken only if it converts from NL.
@@ -64,8 +67,9 @@ bitflags! {
     }
 }
 
-/// The ID by which an owner refers to a lock after the first call. IDs are unique within a
-/// lockspace on this node, and are reused only after the 32-bit counter wraps around.
+/// The ID of a lock, returned when the lock is first requested and used in later calls. IDs are
+/// unique within a lockspace on this node, and are reused only after the 32-bit counter wraps
+/// around.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "a number")]
 pub struct LockId(pub NonZero<u32>);
@@ -153,7 +157,7 @@ impl Call {
         self
     }
 
-    /// Sets the callback data to include in this lock's future notices.
+    /// Sets the callback data to include in future notifications about this lock.
     #[must_use]
     pub const fn callback(mut self, callback: Callback) -> Self {
         self.callback = callback;
@@ -225,7 +229,7 @@ pub(super) struct ValidCall {
     /// The fallback mode, used if `mode` is not immediately available.
     pub(super) other: Option<Mode>,
     pub(super) wait_mode: WaitMode,
-    /// The owner's value block, if `VALBLK` is set.
+    /// The caller's copy of the lock's value block, if the `VALBLK` flag is set.
     pub(super) value: Option<Box<[u8]>>,
     /// The application's number for the lock transaction. It is looked up later to fill in the
     /// `transaction` field.
@@ -289,8 +293,8 @@ impl Unlock {
         self
     }
 
-    /// Sets the address of the owner's status block and the callback argument, which are both
-    /// returned in the completion notice. Zero keeps the value from the previous call.
+    /// Sets the address of the caller's lock status struct and the callback argument. Both are
+    /// passed back when the call completes. Zero keeps the value from the previous call.
     #[must_use]
     pub const fn callback(mut self, status: u64, argument: u64) -> Self {
         self.status = status;
@@ -314,7 +318,8 @@ impl Unlock {
     }
 }
 
-/// An error that rejects a call immediately. The call has no effect, and no notice follows.
+/// The reason why a call was rejected immediately. A rejected call has no effect and produces no
+/// completion notice.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CallError {
@@ -330,7 +335,8 @@ pub enum CallError {
     /// The owner has no such lock, or there is no such orphan lock to adopt.
     #[error("no such lock")]
     NoSuchLock,
-    /// The orphan lock to be adopted is held in a different mode than the call requested.
+    /// The call tried to take over a lock whose owner has exited, but that lock is held in a
+    /// different mode than the call requested.
     #[error("the orphan lock is held in a different mode")]
     OtherMode,
     /// The owner has reached its limit on locks and unread notices.

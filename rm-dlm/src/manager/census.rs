@@ -1,9 +1,9 @@
-//! The census, which detects whether other nodes are in a lockspace.
+//! The membership check (census), which detects whether other nodes are in a lockspace.
 //!
-//! Every node in the lockspace holds CR on the lock `NAME/hosts`, so a node is alone if it can
-//! convert that lock to EX. The node keeps EX for as long as it relies on being alone. A joining
-//! node waits for CR, so the join cannot complete until the lone node has noticed it or has lost
-//! its lease.
+//! Every node in the lockspace holds the lock `NAME/hosts` in concurrent read mode (CR), so a node
+//! is alone if it can convert that lock to exclusive mode (EX). The node keeps EX for as long as it
+//! relies on being alone. A joining node waits for CR, so the join cannot complete until the lone
+//! node has noticed it or has lost its lease.
 
 use core::future::{Future as _, poll_fn};
 use core::pin::pin;
@@ -19,8 +19,9 @@ use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
 
-/// The label that each node in a lockspace sets on its hold of the `NAME/hosts` lock. Earlier
-/// versions set no label, and do not keep that lock in EX mode while they are the only member.
+/// The label that each lockspace member attaches to its request for the `NAME/hosts` lock. Nodes
+/// that run an earlier version set no label, and do not keep the lock in EX mode while they are the
+/// only member.
 const LABEL: &str = "lockspace member";
 /// How long a membership check (census) waits to reacquire the `NAME/hosts` lock after the lock was
 /// lost.
@@ -31,7 +32,8 @@ const REACQUIRE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct CensusHold {
     lock: DlmLock,
-    /// The lock guard. It is `None` while a [`Census`] has taken it.
+    /// The guard of the `NAME/hosts` lock. It is `None` while a membership check ([`Census`]) is
+    /// using it.
     guard: Mutex<Option<OwnedGuard>>,
 }
 
@@ -48,8 +50,8 @@ impl CensusHold {
         self.guard.lock().unpoisoned()
     }
 
-    /// Checks whether other nodes are in the lockspace. `changes` counts join and leave
-    /// announcements.
+    /// Checks whether other nodes are in the lockspace. `changes` counts the times that a node has
+    /// announced that it is joining or has left.
     pub(super) async fn take<'a>(&'a self, changes: &'a EventCount) -> Census<'a> {
         let mut census = Census {
             guard: self.guard().take(),
@@ -106,15 +108,16 @@ impl Census<'_> {
     /// Returns `false` if another node may still believe that it is the only member of the
     /// lockspace.
     ///
-    /// A node that runs an earlier version does not delay joins while it is the only member. It
-    /// checks for other nodes once per second, so it may notice this node late.
+    /// A node that runs an earlier version does not make joining nodes wait for it. Instead it
+    /// checks for other members once per second, so it may notice this node late.
     #[must_use]
     pub const fn others_have_noticed(&self) -> bool {
         self.others_have_noticed
     }
 
-    /// Waits until the result may be out of date. That happens when a node wants to join, a node
-    /// [announces](super::Manager::announce_leave) that it has left, or this node's lease ends.
+    /// Waits until this membership check may be out of date. That happens when a node wants to
+    /// join, a node [announces](super::Manager::announce_leave) that it has left, or this node's
+    /// lease ends.
     ///
     /// A node that crashes does not announce that it has left the lockspace, so also repeat the
     /// membership check periodically. This method is cancel safe.
@@ -124,8 +127,8 @@ impl Census<'_> {
             return changed.await;
         };
         if guard.mode() == Mode::Ex {
-            // Check for waiters first. A request that was already waiting when the guard was
-            // converted to EX does not trigger a new blocking notice.
+            // Check for waiters first, because `wanted` does not report a request that was already
+            // waiting when the guard was converted to EX.
             if !guard.is_wanted() {
                 drop(guard.wanted().await);
             }

@@ -1,5 +1,5 @@
-//! The driver task for one lock. It sends the state machine's requests to the cluster and reports
-//! the results back.
+//! The background task (driver) of one lock. It sends the lock owner's requests to the cluster and
+//! reports the results to the lock's state machine.
 //!
 //! Only the lock's background task (the driver) waits for the cluster. To end a call early, the
 //! driver drops the call's future, which cancels the request.
@@ -19,8 +19,8 @@ use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
 
-/// The priority of a request that goes to the head of the queue. The node's `priority_max` limits
-/// it.
+/// The priority of a request that goes to the head of the queue, expressed as a head start over
+/// other requests. The node's `priority_max` setting caps it.
 const HEAD_START: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// The flags that put a request at the head of the queue.
 const HEAD_OF_QUEUE_FLAGS: Flags = Flags::HEADQUE.union(Flags::NOORDER);
@@ -33,7 +33,8 @@ pub(super) async fn drive(lock: Arc<Lock>, request: ValidCall, label: String) {
         .unless_stopped(ask(lock.resource(), &request, &label))
         .await;
     let mut guard = match asked.unwrap_or(Err(Status::Cancelled)) {
-        // This node's membership has ended, and the lockspace may since have been recreated.
+        // This node is no longer a member of the lockspace, which may since have been recreated, so
+        // fail the request.
         Ok(_) | Err(Status::Cancelled) if !lock.is_in_space() => {
             return lock.decided(StepOutcome::of(None, Status::NotConnected));
         }
@@ -55,8 +56,8 @@ pub(super) async fn drive(lock: Arc<Lock>, request: ValidCall, label: String) {
                 }
                 lock.decided(outcome);
                 if guard.is_wanted() {
-                    // Requests that were waiting before the conversion are still blocked, so send
-                    // the owner a new blocking notice.
+                    // Requests that were waiting before the conversion are still blocked, so notify
+                    // the owner again that its lock blocks them.
                     lock.wanted(Mode::Ex);
                 }
             }
@@ -70,8 +71,8 @@ pub(super) async fn drive(lock: Arc<Lock>, request: ValidCall, label: String) {
             LockEvent::Wanted(mode) => lock.wanted(mode),
             LockEvent::Lost => {
                 lock.record_loss();
-                // Release the guard explicitly, because it is still valid if this node lost only
-                // its lockspace membership.
+                // Release the guard explicitly. If this node lost only its lockspace membership and
+                // not the lock itself, the guard is still valid.
                 release_lock(guard, Release::Doubt);
                 return lock.lost();
             }
@@ -90,7 +91,8 @@ impl StepOutcome {
     }
 }
 
-/// Builds the outcome of a grant, including the value block if this mode change reads it.
+/// Builds the outcome of a granted request. The outcome includes the lock's value block if a change
+/// from mode `from` to the granted mode reads the block.
 async fn granted(
     guard: &OwnedGuard,
     request: &ValidCall,
@@ -150,8 +152,8 @@ async fn ask(resource: &DlmLock, request: &ValidCall, label: &str) -> Result<Own
 }
 
 impl ValidCall {
-    /// Maps an error to a status. A `NOQUEUEBAST` request waits briefly, so its timeout is reported
-    /// as `Busy`.
+    /// Maps an error to a status. A `NOQUEUEBAST` request waits only to notify the holders, so its
+    /// timeout is reported as `Busy`.
     fn status(&self, error: &AcquireError) -> Status {
         match error {
             AcquireError::Timeout { .. } if self.flags.contains(Flags::NOQUEUE) => Status::Busy,
@@ -180,8 +182,8 @@ async fn convert(
     }
     let first = async {
         if from == Mode::Nl && guard.is_valid() && request.flags.intersects(HEAD_OF_QUEUE_FLAGS) {
-            // Only new requests can have a priority. A conversion from NL queues like a new request
-            // anyway, so replace it with one.
+            // Only new requests can have a priority. A conversion from null mode (NL) queues like a
+            // new request anyway, so request a new lock instead of converting.
             *guard = ask(lock.resource(), request, label).await?;
             return Ok(());
         }

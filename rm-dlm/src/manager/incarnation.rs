@@ -1,15 +1,16 @@
 //! Lockspace incarnations. An incarnation lasts from the first node's join until the last node
 //! leaves.
 //!
-//! Lock names include the incarnation, as in `vg0/1c/lv_home`. A lockspace that all nodes have left
-//! therefore restarts without its old value blocks. Each member holds CR on a lock named after the
-//! lockspace. The first member acquires EX, stores its fencing token in the value block as the
-//! incarnation number, and downgrades to CR.
+//! Lock names include the lockspace's incarnation number, such as `1c` in `vg0/1c/lv_home`. A
+//! lockspace that all nodes have left therefore restarts without its old value blocks. Each member
+//! holds a membership lock, named after the lockspace, in CR mode. The first member acquires that
+//! lock in EX mode, stores its fencing token in the value block as the incarnation number, and
+//! downgrades to CR.
 //!
-//! A node that joins a lockspace always requests the lockspace's membership lock briefly in EX
-//! mode, even if there are other members. This avoids mistaking a departing node for a member, and
-//! sends every member a blocking notice. **The lock's value block can be lost** if the lock's
-//! server fails. The notified members then restore it.
+//! Every member holds the lockspace's membership lock. A joining node always requests that lock
+//! briefly in EX mode, even if there are other members. The request avoids mistaking a departing
+//! node for a member, and notifies every member. **The lock's value block can be lost** if the
+//! lock's server fails. The notified members then restore it.
 
 use core::future::{Future, poll_fn};
 use core::pin::pin;
@@ -54,7 +55,8 @@ pub enum JoinError {
 pub(super) struct Presence {
     guard: Arc<OwnedGuard>,
     census: CensusHold,
-    /// Counts the EX requests with which other nodes announce that they are joining or have left.
+    /// Counts announcements that another node is joining or has left. A node announces either event
+    /// by requesting the membership lock in EX mode.
     changes: Arc<EventCount>,
     departure: Arc<Mutex<LeaveSignal>>,
 }
@@ -71,8 +73,8 @@ impl Presence {
     /// Joins the lockspace and determines its incarnation number, which changes each time that the
     /// lockspace is recreated.
     ///
-    /// The caller must run the returned task, which completes when this value is dropped or the
-    /// membership is lost.
+    /// The caller must run the returned task. The task completes when the returned `Presence` is
+    /// dropped or this node loses its lockspace membership.
     pub(super) async fn enter(
         lock: DlmLock,
         census: DlmLock,
@@ -107,7 +109,7 @@ impl Presence {
         self.census.take(&self.changes).await
     }
 
-    /// Returns the guard that represents the membership.
+    /// Returns the guard of the lock that this node holds while it is a member of the lockspace.
     pub(super) fn guard(&self) -> &OwnedGuard {
         &self.guard
     }
@@ -125,8 +127,8 @@ impl Drop for Presence {
     }
 }
 
-/// Sends a blocking notice to every node in the lockspace, which makes each node check again
-/// whether it is the only member.
+/// Briefly requests the membership lock in EX mode. This notifies every node in the lockspace, and
+/// each node then checks again whether it is the only member.
 pub(super) async fn announce(lock: &DlmLock) {
     drop(lock.lock(Mode::Ex).timeout(TELL).await);
 }
@@ -158,9 +160,9 @@ async fn enter(lock: &DlmLock) -> Result<(OwnedGuard, IncarnationId), AcquireErr
     }
 }
 
-/// Reads the incarnation number from the value block. The number is correct even if the value is
-/// possibly stale, because starting a later incarnation requires EX, which is granted only when the
-/// lockspace has no members.
+/// Reads the lockspace's incarnation number from the membership lock's value block. The number is
+/// correct even if the block is marked as possibly stale. Choosing a new number requires EX, which
+/// is granted only when the lockspace has no members.
 fn incarnation(guard: &OwnedGuard) -> Result<Option<IncarnationId>, AcquireError> {
     let value = guard.value()?;
     let bytes = value.and_then(|value| (*value.bytes).try_into().ok());
@@ -186,8 +188,9 @@ async fn restore_value(
             return;
         }
         changes.record();
-        // The timeout is long enough for the joining node's EX request, which blocks this PW
-        // request, to expire. If this request still fails, the joining node retries.
+        // This PW request waits behind the joining node's EX request, so its timeout is long enough
+        // for the EX request to expire first. If the PW request still fails, the joining node
+        // retries.
         let request = async { lock.lock_owned(Mode::Pw).timeout(TELL * 10).await };
         let Some(writer) = unless_lost(&guard, request).await else {
             return;

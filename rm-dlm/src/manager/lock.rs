@@ -1,5 +1,5 @@
-//! The shared state of one lock. The owner's calls update its state machine, and the driver task
-//! reads its work from there.
+//! The state of one lock, shared by its owner and its background task (the driver). The owner's
+//! calls update the lock's state machine, from which the driver takes its work.
 
 use core::future::{Future, poll_fn};
 use core::pin::pin;
@@ -30,19 +30,20 @@ pub(super) struct Lock {
     state: Mutex<LockState>,
 }
 
-/// The state shared by a lock's owner and its driver task.
+/// The state shared by a lock's owner and the background task that executes the owner's calls.
 #[derive(Debug)]
 struct LockState {
     machine: LockMachine,
-    /// The owner. Empty for an orphan lock.
+    /// The lock's owner. Dangling if the owner has exited and the lock is kept as an orphan.
     owner: Weak<LockOwner>,
     /// The waker of the lock's background task, while that task is waiting.
     driver: Option<Waker>,
-    /// Whether the loss of the lock has been added to the loss counters.
+    /// Whether the loss of this lock has already been counted in the owner's and the manager's
+    /// totals.
     is_loss_recorded: bool,
 }
 
-/// The result of one step (a request, conversion or release) of the lock's driver task.
+/// The result of a request, conversion or release that the lock's background task has performed.
 #[derive(Debug)]
 pub(super) struct StepOutcome {
     /// The mode now held, or `None` if the lock is not held.
@@ -52,10 +53,10 @@ pub(super) struct StepOutcome {
     pub(super) value: Option<Arc<Value>>,
 }
 
-/// An event that the driver task of a held lock must handle.
+/// An event that the background task of a held lock must handle.
 pub(super) enum LockEvent {
     Work(Work),
-    /// The lock blocks a request for this mode.
+    /// This lock is blocking another request, which asks for the given mode.
     Wanted(Mode),
     Lost,
 }
@@ -106,7 +107,8 @@ impl Lock {
         leases.into_iter().flatten().min()
     }
 
-    /// Counts the loss of this lock once, unless its owner has already released it.
+    /// Adds this lock to the count of lost locks, unless it was already counted or its owner has
+    /// released it.
     pub(super) fn record_loss(&self) {
         let mut state = self.state();
         let is_new = state.machine.is_held() && !state.is_loss_recorded;
@@ -119,8 +121,8 @@ impl Lock {
         }
     }
 
-    /// Records that this lock was lost along with its lockspace, and wakes the driver to release
-    /// it.
+    /// Records that this lock was lost because the node is no longer in its lockspace. Wakes the
+    /// lock's background task to release it.
     pub(super) fn space_lost(&self) {
         self.record_loss();
         self.tell(|_| ());
@@ -130,7 +132,7 @@ impl Lock {
         self.state.lock().unpoisoned()
     }
 
-    /// Applies `change` to the state machine, then wakes the driver.
+    /// Applies `change` to the lock's state machine, then wakes the lock's background task.
     fn tell<T>(&self, change: impl FnOnce(&mut LockMachine) -> T) -> T {
         let mut state = self.state();
         let result = change(&mut state.machine);
@@ -178,8 +180,8 @@ impl Lock {
         self.tell(|machine| machine.adopt(callback, flags));
     }
 
-    /// Waits for `asked`. Returns `None` if the owner cancels the request or the lockspace is lost
-    /// first.
+    /// Waits for the request future `asked`. Returns `None` if the owner cancels the request or the
+    /// node loses its lockspace membership first.
     pub(super) async fn unless_stopped<F: Future>(&self, asked: F) -> Option<F::Output> {
         let mut asked = pin!(asked);
         poll_fn(|cx| {
@@ -202,7 +204,8 @@ impl Lock {
             if let Poll::Ready(work) = self.poll(cx, LockMachine::next) {
                 return Poll::Ready(LockEvent::Work(work));
             }
-            // The waker is registered by now, so `space_lost` reports any later loss.
+            // `self.poll` has registered the waker, so if the lockspace is lost after this check,
+            // `space_lost` wakes this task.
             if !self.is_in_space() {
                 return Poll::Ready(LockEvent::Lost);
             }
@@ -260,7 +263,8 @@ impl Lock {
         }
     }
 
-    /// Sends the owner a blocking notice, if the owner requested such notices.
+    /// Notifies the owner that this lock blocks a request for `mode`, if the owner asked for such
+    /// notices.
     pub(super) fn wanted(&self, mode: Mode) {
         let lock = self.id;
         self.notice(|callback| {
@@ -277,8 +281,8 @@ impl Lock {
         self.notice(|_| Some(Notice::Demoted { lock: self.id }));
     }
 
-    /// Handles the loss of the lock while no call is being executed. If a call arrived
-    /// concurrently, queues its completion instead of a loss notice.
+    /// Handles the loss of the lock between calls, and notifies the owner. If the owner has just
+    /// made a new call, completes that call instead of sending a loss notice.
     pub(super) fn lost(&self) {
         let mut state = self.state();
         let told = state.machine.lost();
@@ -299,7 +303,8 @@ impl Lock {
         });
     }
 
-    /// Removes a finished lock from its owner or from the orphan list.
+    /// Removes a released or lost lock from its owner's locks or, if it has no owner, from the
+    /// lockspace's orphan locks.
     fn forget(&self, owner: Option<&LockOwner>) {
         match owner {
             Some(owner) => owner.forget(self.id),

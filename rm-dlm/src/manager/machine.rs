@@ -21,7 +21,7 @@ use crate::mode::Mode;
 #[derive(Debug)]
 pub(super) struct LockMachine {
     phase: LockPhase,
-    /// The next step for the driver task to perform.
+    /// The next conversion or release for the lock's background task to perform.
     work: Option<Work>,
     /// A pending request to interrupt the call that the lock's background task is executing.
     stop: Option<Stop>,
@@ -41,7 +41,7 @@ enum LockPhase {
     Over,
 }
 
-/// A step for the lock's driver task to perform.
+/// A conversion or release for the lock's background task to perform.
 #[derive(Debug)]
 pub(super) enum Work {
     Convert(ValidCall),
@@ -56,7 +56,8 @@ enum Stop {
     Release(Release),
 }
 
-/// The effect of a release on the value block. Applies only in PW and EX.
+/// The effect that releasing a lock has on its value block. Applies only if the lock is held in PW
+/// or EX mode.
 #[derive(Debug)]
 pub(super) enum Release {
     /// Leave the value unchanged.
@@ -185,8 +186,8 @@ impl LockMachine {
         Left::Orphan
     }
 
-    /// Releases the lock regardless of its state. If the last call used the value block, marks the
-    /// value as possibly stale.
+    /// Releases the lock regardless of its state. If the owner's last call used the lock's value
+    /// block, marks the block as possibly stale.
     pub(super) fn abandon(&mut self) {
         self.release(if self.flags.contains(Flags::VALBLK) {
             Release::Doubt
@@ -230,9 +231,9 @@ impl LockMachine {
     /// Records that a request, conversion or release has finished. `mode` is the mode now held, if
     /// any.
     ///
-    /// Returns the status to report to the owner. Returns `None` if a forced unlock interrupted the
-    /// call and has yet to run, because the owner then gets one completion for both the call and
-    /// the unlock.
+    /// Returns the status to report to the owner, or `None` if a forced unlock interrupted the call
+    /// and has not run yet. In that case, the owner later gets a single completion for both the
+    /// call and the unlock.
     pub(super) fn decided(&mut self, mode: Option<Mode>, status: Status) -> Option<Status> {
         let stop = self.stop.take();
         let status = match stop {
@@ -252,8 +253,8 @@ impl LockMachine {
         Some(status)
     }
 
-    /// Handles the loss of the lock while no call is being executed. Returns the status of a call
-    /// that was accepted concurrently, if any.
+    /// Handles the loss of the lock between calls. If a new call was accepted but has not started,
+    /// returns the status with which it completes.
     pub(super) fn lost(&mut self) -> Option<Status> {
         let call = self.work.take();
         let status = match call {

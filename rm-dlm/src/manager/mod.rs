@@ -12,21 +12,21 @@
 //! ```
 //!
 //! **Two phases.** [`Session::lock`] validates its arguments and immediately returns the lock ID.
-//! The outcome of each call arrives later in the queue as a [`Completion`]. [`Session::unlock`]
-//! also queues a completion, which does not depend on the network.
+//! The outcome of each call arrives later in the owner's notification queue as a [`Completion`].
+//! [`Session::unlock`] also queues a completion, without waiting for the network.
 //!
 //! **States.** A lock is *requesting*, *held*, *converting* or *finished*. While it is requesting
-//! or converting, other calls fail with [`CallError::Busy`], except for a cancel or a forced
-//! unlock. These calls withdraw the pending request, which completes as either granted or canceled,
-//! never both.
+//! or converting, all calls except a cancel or a forced unlock fail with [`CallError::Busy`]. A
+//! cancel or forced unlock withdraws the pending request, which completes as either granted or
+//! canceled, never both.
 //!
-//! **Notices.** A grant is queued before any blocking notice for that grant. Each lock has at most
-//! one queued blocking notice, which carries the strongest requested mode. If an owner never reads
-//! its queue, the queue therefore grows only with the number of calls. Calls fail once the owner
-//! reaches [`LOCKS_MAX`].
+//! **Notices.** A *blocking notice* reports that a lock blocks another request. It is always queued
+//! after the lock's grant. Each lock has at most one queued blocking notice, which carries the
+//! strongest requested mode. If an owner never reads its queue, the queue therefore grows only with
+//! the number of calls. Calls fail once the owner reaches [`LOCKS_MAX`].
 //!
-//! **Value blocks.** With [`Flags::VALBLK`], the mode change determines whether a call reads or
-//! writes the value block:
+//! **Value blocks.** With [`Flags::VALBLK`], a call reads or writes the lock's value block,
+//! depending on the old and new modes:
 //!
 //! | from \ to | NL | CR | CW | PR | PW | EX | unlock |
 //! |---|---|---|---|---|---|---|---|

@@ -48,8 +48,8 @@ pub struct Completion {
     pub status: Status,
     /// Additional information about a grant.
     pub flags: GrantFlags,
-    /// The lock's value block, if this kind of grant or conversion reads it. The value is empty if
-    /// it was never written.
+    /// The lock's value block, if the call read it, which depends on the old and new modes. The
+    /// value is empty if it was never written.
     pub value: Option<Arc<Value>>,
     /// The callback data from the call.
     pub callback: Callback,
@@ -113,7 +113,8 @@ bitflags! {
 #[derive(Debug, Default)]
 pub(super) struct NoticeQueue {
     notices: VecDeque<Notice>,
-    /// For each lock with a queued blocking notice, the strongest mode requested so far.
+    /// For each lock with an unread notice that it blocks other requests, the strongest mode that
+    /// those requests ask for.
     blocking: BTreeMap<LockId, Mode>,
 }
 

@@ -27,7 +27,7 @@ pub struct Session {
     owner: Arc<LockOwner>,
 }
 
-/// The state shared by all clones of a session and by the driver tasks of its locks.
+/// The state shared by all clones of a session and by the background tasks of its locks.
 #[derive(Debug)]
 pub(super) struct LockOwner {
     space: Arc<Space>,
@@ -46,11 +46,13 @@ struct LockOwnerState {
     readers: Vec<Waker>,
 }
 
-/// A reference to a lock, held by its owner or by the list of orphan locks.
+/// A reference to a lock. It is kept by the lock's owner or, after the owner has exited, in the
+/// lockspace's list of orphan locks.
 #[derive(Clone, Debug)]
 pub(super) struct Owned {
     pub(super) lock: Arc<Lock>,
-    /// A token that keeps this lock included in the lockspace's lock count.
+    /// Counts this lock in the lockspace's total, which is derived from this `Arc`'s reference
+    /// count.
     _count: Arc<()>,
 }
 
@@ -79,8 +81,9 @@ impl Session {
         &self.owner
     }
 
-    /// Requests a new lock or converts an existing one. A [`Completion`] follows, except when
-    /// adopting an orphan lock ([`Flags::ORPHAN`]), which takes effect immediately.
+    /// Requests a new lock or converts an existing one. A [`Completion`] follows, unless the call
+    /// takes over a lock whose owner has exited ([`Flags::ORPHAN`]). Such a call takes effect
+    /// immediately.
     ///
     /// # Errors
     ///
@@ -145,7 +148,7 @@ impl Session {
         lock.adopt(owner, callback, request.flags);
         self.owner.state().locks.insert(lock.id(), owned);
         if !lock.is_held() {
-            // The orphan lock was lost while this session was taking ownership of it.
+            // The lock was lost while this session was taking it over from its exited owner.
             self.owner.forget(lock.id());
             return Err(CallError::NoSuchLock);
         }
@@ -193,16 +196,17 @@ impl Session {
             return Some(Duration::ZERO);
         }
         let valid_for = owner.space.valid_with(exact_within, || owner.locks());
-        // Check for lost locks again, because `valid_for` omits any lock that was lost while it was
-        // being computed.
+        // Check for lost locks again, because the duration computed above ignores any lock that was
+        // lost during the computation.
         if self.has_lost_a_lock() {
             return Some(Duration::ZERO);
         }
         valid_for
     }
 
-    /// Releases the orphan locks of `process`, or of all processes if `process` is 0. If `process`
-    /// is this session's process, also releases the session's own locks. No notices follow.
+    /// Releases the persistent locks that `process` left behind when it exited, or those of all
+    /// processes if `process` is 0. If `process` is this session's process, also releases the
+    /// session's own locks. No notices follow.
     pub fn purge(&self, process: u32) {
         if process == self.owner.process && process != 0 {
             let locks = core::mem::take(&mut self.owner.state().locks);

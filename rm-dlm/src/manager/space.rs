@@ -23,8 +23,8 @@ use super::transactions::Transactions;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
 
-/// The separator between the lockspace name, the incarnation and the lock name. A slash keeps the
-/// full name human-readable.
+/// The separator between the parts of a lock's full name: lockspace, incarnation number and lock. A
+/// slash keeps the full name human-readable.
 const SLASH: u8 = b'/';
 
 /// A background task that the manager asks its caller to spawn.
@@ -69,8 +69,8 @@ impl ManagerHost {
         self.live_spaces().flat_map(|space| space.all_locks())
     }
 
-    /// Returns the shortest remaining time of any of the node's leases if it exceeds
-    /// `exact_within`. Otherwise returns `exact()`, which may ignore irrelevant leases.
+    /// Returns the time left on the node's shortest lease, if that exceeds `exact_within`.
+    /// Otherwise calls `exact`, which need only consider the leases that the caller depends on.
     fn valid_for(
         &self,
         exact_within: Duration,
@@ -207,13 +207,13 @@ impl Manager {
 
     /// Leaves a lockspace. Existing sessions continue until they end.
     ///
-    /// With `is_forced`, this node's last leave also releases the persistent locks of ended
-    /// sessions. Repeat the call to release those of sessions that end later.
+    /// If `is_forced` is set and no other join remains, also releases the persistent locks of ended
+    /// sessions. Repeat the call to release the locks of sessions that end later.
     ///
     /// # Errors
     ///
-    /// Returns [`LeaveError::Busy`] if the last leave is not forced and the lockspace still
-    /// contains locks. Returns [`LeaveError::NotJoined`] if this node has not joined the lockspace.
+    /// Returns [`LeaveError::Busy`] if an unforced call would end the membership while locks
+    /// remain. Returns [`LeaveError::NotJoined`] if this node has not joined the lockspace.
     pub fn leave(&self, name: impl AsRef<[u8]>, is_forced: bool) -> Result<(), LeaveError> {
         let name = name.as_ref();
         let spaces = self.node.live_spaces();
@@ -251,7 +251,7 @@ impl Manager {
         incarnation::announce(&lock).await;
     }
 
-    /// Returns `true` if any lock is held, by a session or as an orphan.
+    /// Returns `true` if any lock is held, including persistent locks whose owner has exited.
     #[must_use]
     pub fn holds_any(&self) -> bool {
         self.node.locks().any(|lock| lock.is_held())
@@ -282,8 +282,8 @@ impl Manager {
 
 /// Returns the shortest time for which any of `locks` remains valid.
 ///
-/// Stops at the first expired lock. Checking an expired lock also processes its loss. Doing that
-/// for many locks would delay the caller's reaction until after the lease has ended.
+/// Stops at the first expired lock, because checking an expired lock also processes its loss. With
+/// many locks, that work would keep the caller from reacting before the lease ends.
 fn shortest_validity(locks: impl IntoIterator<Item = Arc<Lock>>) -> Option<Duration> {
     let mut shortest = None;
     for left in locks.into_iter().filter_map(|lock| lock.valid_for()) {
@@ -316,7 +316,7 @@ fn join_again(
 impl Drop for Manager {
     fn drop(&mut self) {
         let all = core::mem::take(&mut *self.joined());
-        // Purge the orphan locks, which would otherwise keep their lockspace alive.
+        // Release the locks of exited owners, which would otherwise keep their lockspace alive.
         all.values().for_each(|joined| joined.space.purge(0));
     }
 }
@@ -384,8 +384,8 @@ impl Lockspace {
     /// Checks whether other nodes are in the lockspace. If there are none, no node can complete a
     /// join until the result is dropped.
     ///
-    /// While one census exists, any concurrent census on this node reports that the node is not
-    /// alone. This method is cancel safe.
+    /// While a previous result still exists, any other check on this node reports that the node is
+    /// not alone. This method is cancel safe.
     pub async fn census(&self) -> Census<'_> {
         self.space.presence.census().await
     }
@@ -405,7 +405,7 @@ pub(super) struct Space {
     incarnation: IncarnationId,
     presence: Presence,
     ids: Mutex<LockIds>,
-    /// Counts locks through its reference count. Each owned or orphan lock holds a clone.
+    /// Its reference count tracks the number of locks, because each lock holds a clone.
     count: Arc<()>,
     orphans: Mutex<Vec<OrphanLock>>,
     groups: Mutex<BTreeMap<u32, Weak<LockOwner>>>,
@@ -465,8 +465,8 @@ impl Space {
         Arc::strong_count(&self.count) - 1
     }
 
-    /// Returns `true` if this node is still a member. Otherwise the lockspace may have been
-    /// recreated, and locks in this older incarnation no longer exclude other nodes.
+    /// Returns `true` if this node is still a member of the lockspace. If not, other nodes may have
+    /// recreated the lockspace, and this node's locks no longer exclude them.
     pub(super) fn is_valid(&self) -> bool {
         self.presence.guard().is_valid()
     }
@@ -497,7 +497,7 @@ impl Space {
 
     /// Marks all locks and requests as lost if this node is no longer in the lockspace.
     ///
-    /// Lock names include the incarnation, so old locks cannot block a recreated lockspace.
+    /// A recreated lockspace uses different lock names, so the old locks cannot block it.
     fn propagate_loss(&self) {
         if !self.is_valid() {
             for lock in self.all_locks() {
@@ -511,7 +511,7 @@ impl Space {
         self.node.losses.record();
     }
 
-    /// Returns the cluster-wide lock for `name` in this incarnation.
+    /// Returns the cluster-wide lock that represents `name` in this lockspace.
     pub(super) fn resource(&self, name: &[u8]) -> DlmLock {
         let incarnation = format!("/{:x}/", self.incarnation);
         DlmLock::new(
@@ -556,7 +556,7 @@ impl Space {
         }
     }
 
-    /// Removes an orphan lock so that a new owner can adopt it.
+    /// Removes a lock whose owner has exited from the orphan list, so a new owner can take it over.
     pub(super) fn take_orphan(&self, name: &[u8], mode: Mode) -> Result<Owned, CallError> {
         let mut orphans = self.orphans();
         let is_named = |orphan: &OrphanLock| orphan.owned.lock.name() == name;
@@ -573,7 +573,7 @@ impl Space {
         })
     }
 
-    /// Removes an orphan lock that was lost.
+    /// Removes a lost lock from the list of locks whose owner has exited.
     pub(super) fn forget_orphan(&self, id: LockId) {
         let mut orphans = self.orphans();
         let at = orphans
@@ -584,9 +584,9 @@ impl Space {
         drop(lost);
     }
 
-    /// Releases the orphan locks of `process`, or of all processes if `process` is 0.
+    /// Releases the locks left behind by `process`, or by all processes if `process` is 0.
     pub(super) fn purge(&self, process: u32) {
-        // If the lockspace was lost, record its orphans as lost before purging them.
+        // If the lockspace was lost, count its ownerless locks as lost before releasing them.
         self.propagate_loss();
         let is_of = |orphan: &mut OrphanLock| process == 0 || orphan.process == process;
         let purged: Vec<_> = self.orphans().extract_if(.., is_of).collect();

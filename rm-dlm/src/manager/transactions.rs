@@ -2,7 +2,7 @@
 //!
 //! A transaction number identifies the same lock transaction in all programs on the host. The
 //! mapping outlives the transaction's locks, so a transaction that retries after a deadlock keeps
-//! its original age, which determines the deadlock victim.
+//! its original age. Age matters because the youngest transaction in a deadlock fails.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;

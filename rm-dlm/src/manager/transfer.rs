@@ -1,4 +1,5 @@
-//! The rules that determine whether a mode change reads or writes the value block.
+//! The rules that determine whether acquiring, converting or releasing a lock reads or writes its
+//! value block.
 
 use crate::mode::Mode;
 
@@ -14,7 +15,8 @@ pub(super) enum Transfer {
 }
 
 impl Transfer {
-    /// Returns the transfer for a mode change. A new lock counts as a change from NL.
+    /// Returns the effect on the value block of a change from one lock mode to another. A new lock
+    /// counts as a change from NL.
     pub(super) const fn of(from: Mode, to: Mode) -> Self {
         match (from, to) {
             (Mode::Pw, Mode::Ex) => Self::Read,
@@ -27,7 +29,7 @@ impl Transfer {
         }
     }
 
-    /// Returns the transfer for an unlock.
+    /// Returns the effect on the value block of releasing a lock that is held in mode `from`.
     pub(super) const fn at_release(from: Mode) -> Self {
         match from {
             Mode::Pw | Mode::Ex => Self::Write,

@@ -22,7 +22,7 @@ fn current(counter: &Counter) -> Result<u128, CounterError> {
     block_on(async { counter.current().await })
 }
 
-/// Returns a counter with the given width and value.
+/// Returns a counter with the given bit width and value.
 fn at(domain: &Domain, width: Width, number: u128) -> Counter {
     let counter = Counter::new(domain, "x").width(width);
     block_on(async { counter.set(number).await }).expect("the number should fit");
@@ -158,8 +158,8 @@ fn a_deleted_counter_starts_at_0_in_any_width() {
     assert_eq!(add(&wide, 1).unwrap(), 1);
 }
 
-/// Reads an unused counter on a cluster member that has just taken over the counter from another
-/// member. `change` modifies the report that the previous member sent in the handover.
+/// Simulates the handover of a never-used counter from one cluster member to another, and reads the
+/// counter on the new member. `change` modifies the report that the old member sends.
 fn read_after_handover(change: impl FnOnce(&mut Report)) -> Result<u128, CounterError> {
     let member = |name: &str, reg, state| Member {
         name: name.into(),

@@ -37,8 +37,8 @@ async fn let_time_pass(domain: &Domain) {
     domain.on_deadline(Time::ZERO.after(Duration::from_millis(200)));
 }
 
-/// Joins a lockspace that may have other members. Advances the clock so that the exclusive lock
-/// request with which the join checks for members times out.
+/// Joins a lockspace that may have other members. A join checks for members by requesting an
+/// exclusive lock, so this advances the clock until that request times out.
 async fn space_with_others(domain: &Domain, manager: &Manager) -> Lockspace {
     tokio::join!(space(manager), let_time_pass(domain)).0
 }
@@ -70,7 +70,7 @@ async fn convert(session: &Session, id: LockId, mode: Mode, flags: Flags) -> Sta
     done(session, call).await.status
 }
 
-/// Yields so that the driver tasks can poll their pending calls.
+/// Yields so that each lock's background task can poll its pending call.
 async fn settle() {
     for _ in 0..16 {
         tokio::task::yield_now().await;

@@ -17,7 +17,7 @@ const STEPS: usize = 1_000;
 const NAMES: usize = 4;
 const LOCKS: usize = 16;
 
-/// The owner's view of a lock.
+/// The state of a lock as its owner knows it.
 #[derive(Clone, Copy, Debug)]
 struct Known {
     name: usize,
@@ -61,7 +61,8 @@ impl Storm {
         let id = *self.locks.keys().nth(at).expect("the index is in range");
         let (mode, what) = (self.random.pick(&Mode::ALL), self.random.index(6));
         let known = self.locks.get_mut(&id).expect("the lock should be tracked");
-        // The completion may already be queued but unread.
+        // The lock counts as busy until the owner reads the call's completion, even if the
+        // completion is already queued.
         let is_busy = known.asks.is_some() || known.is_forced;
         if what < 3 && !is_busy {
             assert_eq!(self.session.lock(Call::convert(id, mode)), Ok(id));

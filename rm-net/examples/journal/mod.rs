@@ -17,7 +17,8 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// Returns the exclusive level for truncation, which takes all units in any class.
+    /// Returns the credit that a truncation requests. It takes all units, so it excludes appenders
+    /// and readers.
     pub(crate) const fn cut(&self) -> InClass<Units> {
         InClass::any(Units(self.users))
     }

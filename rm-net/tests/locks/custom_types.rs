@@ -6,7 +6,7 @@ use std::process::Command;
 use rm_test_support::built::example;
 use rm_test_support::process::Listening;
 
-// The guide quotes the following imports as one block.
+// The tutorial on custom resource types quotes the following imports as one block.
 use rm_core::id::ResourceKey;
 use rm_core::runtime::{Acquire, Ask, Held};
 use rm_core::testing::script::Language;

@@ -17,8 +17,8 @@ const fn is_victim<T>(outcome: &Result<T, AcquireError>) -> bool {
     matches!(outcome, Err(AcquireError::WouldDeadlock { .. }))
 }
 
-/// Locks the first of `names`, waits at the barrier `both_hold`, and then locks the second, all in
-/// one lock transaction. Releases both locks, and returns `true` if the second request was denied.
+/// In one lock transaction, locks the first of `names`, waits at the barrier `both_hold`, and then
+/// locks the second. Releases the locks, and returns `true` if the second request was denied.
 async fn lock_both(client: &Client, names: [&str; 2], both_hold: &tokio::sync::Barrier) -> bool {
     let transaction = client.lock_transaction();
     let (first, second) = (client.rw_lock(names[0]), client.rw_lock(names[1]));
@@ -31,8 +31,8 @@ async fn lock_both(client: &Client, names: [&str; 2], both_hold: &tokio::sync::B
     is_denied
 }
 
-/// Makes two clients lock in opposite order. Asserts that one is denied within seconds and that the
-/// other gets its lock.
+/// Makes two clients take two locks in opposite order. Asserts that one client is denied within
+/// seconds and that the other gets its lock.
 async fn assert_one_victim(one: &Client, other: &Client, names: [&str; 2]) {
     let both_hold = tokio::sync::Barrier::new(2);
     let since = Instant::now();

@@ -212,7 +212,7 @@ async fn disconnected_client_allocates_cached_ids_without_duplicates() {
         cluster.client("b").await,
     );
     let mut seen = Seen::default();
-    // The first client gets more IDs than it requested, because there is no contention.
+    // Client `a` is lent more IDs than it requests, because there is no contention.
     seen.take(&a, 3).await;
     let range = a.id_range("orders");
     let stock = range.in_stock();

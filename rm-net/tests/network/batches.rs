@@ -1,5 +1,5 @@
-//! Tests of request batching in the client. Requests that are made just after a batch of grants
-//! arrives share one packet. Other requests are sent immediately.
+//! Tests of request batching in the client. Requests that the client makes right after it receives
+//! a batch of grants are sent in one packet. Other requests are sent immediately.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use tokio::task::JoinSet;
 
 const LEASE: Duration = Duration::from_secs(60);
 
-/// Returns a client that runs on the test's thread, so that tasks are scheduled in a known order,
-/// and the raw connection on which the test acts as its server.
+/// Returns a client and the raw connection on which the test acts as its server. The client runs on
+/// the test's thread, so that its tasks are scheduled in a known order.
 async fn connected() -> (Client, Raw) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let endpoint = listener.local_addr().expect("bound").to_string();
@@ -60,8 +60,9 @@ async fn grants(raw: &mut Raw, answered: usize, count: usize) -> Body {
     Body::Data { ack, first, items }
 }
 
-/// Sends the client one packet of grants for each count in `packets`, each followed by the packet
-/// `then`. Then makes two requests, and returns how many of them the client's next packet contains.
+/// For each count in `packets`, sends the client a packet with that many grants, followed by `then`
+/// if it is set. Then makes two requests, and returns how many of them are in the client's next
+/// packet.
 async fn first_packet_after(packets: &[usize], then: Option<Body>) -> usize {
     let (client, mut raw) = connected().await;
     let mut answered = 0;

@@ -1,5 +1,5 @@
-//! Tests of trees over real sockets: a root, relays that borrow the credit that they lend, and
-//! clients at every level.
+//! Tests of node hierarchies over real sockets. Each has a root server, relays that borrow credit
+//! and lend it on, and clients at every level.
 
 use std::future::IntoFuture as _;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Tests of cluster membership with a real etcd.
 //!
-//! Each test has its own etcd server ([`Etcd`]). Its nodes run only the cluster coordinator and
-//! lend nothing. The membership lease `M` is 1.6 s, which is long enough for a busy machine.
+//! Each test has its own etcd server ([`Etcd`]). The test's nodes only maintain cluster membership
+//! and lend no credit. The membership lease `M` is 1.6 s, which is long enough for a busy machine.
 
 use std::time::Duration;
 
@@ -218,7 +218,7 @@ async fn a_pause_of_etcd_shorter_than_m_is_not_noticed() {
     let [mut a, mut b] = cluster(&etcd).await;
     let before = [a.state(), b.state()];
     etcd.pause();
-    // This sleep is the pause under test.
+    // Keep etcd paused for a quarter of the membership lease.
     sleep(M / 4).await;
     etcd.resume();
     for (node, before) in [&mut a, &mut b].into_iter().zip(&before) {

@@ -25,7 +25,7 @@ const LEASE: Duration = Duration::from_secs(2);
 /// A lease that exceeds every timeout, so a request that succeeds did not wait for its expiry.
 const LONG: Duration = Duration::from_secs(60);
 
-/// The timing of a lost hold.
+/// Timestamps recorded while a guard was being watched for its loss.
 struct Loss {
     /// The latest deadline that the guard reported.
     deadline: Time,
@@ -95,9 +95,9 @@ async fn a_holder_is_cut_off(cable: Cable) {
         .expect("no panic");
     assert!(loss.last_valid < granted, "two clients held the lock");
     if cable != Cable::Deaf {
-        // The holder could not report the loss, so the server waited a full lease from when it
-        // received the last renewal. The holder's own deadline started earlier, when it sent that
-        // renewal.
+        // The holder could not report the loss, so the server waited a full lease period from the
+        // time it received the last renewal. The holder measured its own lease from an earlier
+        // time, when it sent that renewal.
         let since_sent = LeaseTerms::wait(LEASE) - LeaseTerms::local_validity(LEASE);
         assert!(granted >= loss.deadline.after(since_sent));
     }
@@ -438,8 +438,8 @@ async fn claim_share(endpoint: &str, name: &[u8]) -> Result<(), Unclaimed> {
     answer.await
 }
 
-/// A new root never waits for operator sessions, so they must never get credit, not even by
-/// claiming it.
+/// After a failover, the new root server does not wait for operator sessions. An operator must
+/// therefore never get credit, not even by claiming it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn claim_is_refused_for_an_operator_but_confirmed_for_others() {
     let dir = tempfile::tempdir().expect("a directory");

@@ -197,8 +197,8 @@ async fn stalled_holder_keeps_its_lock_despite_many_recalls() {
     );
     let guard = a.rw_lock("x").write_owned().await.expect("free");
     proxy.set(Cable::Held);
-    // The server updates its recall to the holder twice per request: when the request arrives and
-    // when it is withdrawn.
+    // Each request makes the server send the holder two updates to its recall, one when the request
+    // arrives and one when it is withdrawn.
     let lock = b.rw_lock("x");
     for _ in 0..300 {
         let short = Duration::from_millis(1);
@@ -244,7 +244,7 @@ async fn client_without_holds_fails_over_to_another_server() {
     assert_no_panics();
 }
 
-/// Tests in which a hand-written peer acts as the debtor.
+/// Tests in which the test acts as the debtor by sending raw protocol messages.
 mod hostile {
     use super::*;
 
@@ -279,8 +279,8 @@ mod hostile {
         let (mut raw, good) = lent(&cluster).await;
         let (mut beyond, mut boot, mut older) = (good.clone(), good.clone(), good.clone());
         beyond.next_expected = u64::MAX;
-        // Build a hello from another process incarnation, with a ticket (proof of identity) that is
-        // valid for that incarnation.
+        // Build a hello message from a different process, with a ticket (proof of identity) that is
+        // valid for that process.
         let another = hello(b"by hand");
         (boot.boot, boot.ticket) = (another.boot, another.ticket);
         boot.next_expected = 2;

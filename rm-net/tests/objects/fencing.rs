@@ -33,7 +33,7 @@ async fn a_successor_that_shares_the_loan_fences_its_predecessor() {
     let servers = ObjectServers::start().await;
     let (holder, writer) = (servers.client().await, servers.client().await);
     let lock = holder.rw_lock("v");
-    // Later rounds use cached credit, which issues fencing tokens without updating the ledger.
+    // Later rounds use cached credit, so they issue fencing tokens that the server does not record.
     for _ in 0..3 {
         let first = lock.write().await.expect("granted");
         let (hold, token) = (Hold::of(&first), first.fence());

@@ -120,7 +120,8 @@ async fn maximum_size_transaction_commits_and_larger_one_is_rejected() {
         client.object(&key).expect("a name")
     };
     let value = |number: u8| vec![number; VALUE - 252];
-    // Two values of this size reach a transaction's size limit at one object server.
+    // Each object server gets two values, which together reach the size limit for a transaction at
+    // one server.
     let all = [("n1", 0), ("n1", 1), ("n2", 0), ("n2", 1)].map(|(node, n)| object(node, n));
     let fill = |number| {
         let all = all.iter();
@@ -338,7 +339,8 @@ async fn expired_operation_changes_nothing_and_blocks_no_other() {
         .put(&volume, b"next")
         .under_operation(&next);
     put.await.expect("committed");
-    // A caller that ignores the time limit is rejected because of its fencing token.
+    // A caller that keeps writing after its time limit has passed is rejected, because its fencing
+    // token is stale.
     let late = tokens.into_iter().fold(
         client.transaction().put(&volume, b"slow"),
         |late, (name, token)| late.under(name, token),
@@ -469,7 +471,7 @@ async fn an_operation_is_over_as_soon_as_a_lock_is_lost() {
     let client = client.without_thread().connect().await.expect("connected");
     let operation = client.operation("work").exclusive("vol/v0").await;
     let operation = operation.expect("the entity is free");
-    // The client's tasks run on this thread, so each yield lets them react without a timer.
+    // The client's tasks run on this thread, so yielding lets them run, and no sleep is needed.
     let is_over = async || {
         for _ in 0..16 {
             tokio::task::yield_now().await;

@@ -20,8 +20,8 @@ async fn a_long_reader_stops_writes_at_the_limit_and_the_log_shrinks_when_it_end
     read.expect("read");
     put().await.expect("a reader alone stops no write");
 
-    // Extend the log with a sparse hole, to simulate commits that accumulate because of the open
-    // reader.
+    // Grow the write-ahead log without writing data, to simulate the commits that pile up while the
+    // reader's transaction is open.
     let log = OpenOptions::new()
         .write(true)
         .open(dir.join("objects.db-wal"));

@@ -95,8 +95,8 @@ fn an_abandoned_queue_file_is_released_while_a_child_keeps_it_open() {
         until_threads_sleep();
         let _child = IdleChild::start();
 
-        // The pending request first locks the wait queue file that is removed here, and then
-        // retries with a new file.
+        // The pending request is waiting to lock the queue file. Remove that file, so that the
+        // request has to retry with a new one once it gets the lock.
         fs::remove_file(&queue).expect("removed");
         flock(&head, FlockOperation::Unlock).expect("unlocked");
         drop(guard);

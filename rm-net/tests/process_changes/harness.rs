@@ -95,8 +95,8 @@ pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
 
 /// Waits until all other threads sleep.
 ///
-/// The standard library holds a mutex while a thread starts or ends. A child that is forked at that
-/// moment cannot start threads.
+/// Call this before forking. The standard library holds a mutex while a thread starts or ends, and
+/// a child that is forked at that moment cannot start threads.
 pub(crate) fn until_threads_sleep() {
     until("the other threads sleep", || {
         let tasks = fs::read_dir("/proc/self/task").expect("the list of threads");

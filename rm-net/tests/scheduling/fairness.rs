@@ -1,9 +1,10 @@
 //! Real-time tests of starvation freedom. Separate processes flood a lock with reads or writes,
 //! while one client repeatedly requests the other mode and measures its wait.
 //!
-//! The simulator checks the exact bound (`docs/concepts/barrier-pins.md`). On a busy machine a 50
-//! ms hold may take longer, so these tests allow a wait of ten holds. A lock that admits readers as
-//! they arrive would keep a writer waiting far longer.
+//! The simulator checks the exact bound on waiting time (`docs/concepts/barrier-pins.md`). These
+//! tests hold the lock for 50 ms at a time, which may take longer on a busy machine, so they allow
+//! a wait of ten times that. A lock that admits readers as they arrive would keep a writer waiting
+//! far longer.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use tokio::task::JoinHandle;
 
 const LEASE: Duration = Duration::from_secs(15);
 const HOLD: Duration = Duration::from_millis(50);
-/// The number of requests that the measured client makes.
+/// The number of requests made by the client whose wait is measured.
 const TIMES: u32 = 20;
 /// The extra wait that is allowed on top of the theoretical bound, because the machine may be busy.
 const SLACK: Duration = HOLD.saturating_mul(8);
@@ -48,9 +49,9 @@ const READER: Turns = Turns {
     ..WRITER
 };
 
-/// Adjusts `turns` for the contender at `index`. Each contender gets a different hold time, less
-/// than twice the original. Otherwise the contenders would queue behind the measured client and
-/// then all release together.
+/// Gives the contender at `index` its own hold time, which is less than twice the one in `turns`.
+/// With equal hold times, the contenders would queue behind the client whose wait is measured and
+/// then all release the lock together.
 fn with_staggered_hold(turns: Turns, index: u32) -> Turns {
     Turns {
         hold: turns.hold + turns.hold * (index % 8) / 9,
@@ -96,7 +97,8 @@ async fn assert_waits(lock: &RwLock, turns: Turns, bound: Duration) {
             waited < bound + SLACK,
             "turn {time}: waited for {waited:?}, but the bound is {bound:?}"
         );
-        // Make each request at a different point in the other contenders' holds.
+        // Vary the delay, so that each request arrives at a different point during the time that
+        // another contender holds the lock.
         tokio::time::sleep(HOLD * (time % 7) / 7).await;
     }
     assert_no_panics();

@@ -21,7 +21,7 @@ const SHORT: Duration = Duration::from_millis(5);
 /// A timeout that only a hang can exceed.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Polls a future once, within the current task's cooperative budget.
+/// Polls a future once. The poll counts against the current task's tokio scheduling budget.
 fn inspect<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
     future.poll(&mut Context::from_waker(Waker::noop()))
 }
@@ -144,8 +144,8 @@ async fn blocking_is_allowed_in_spawn_blocking() {
 async fn loop_of_uncontended_locks_lets_other_tasks_run() {
     let lock = Node::standalone().rw_lock("x");
     let other = tokio::spawn(async {});
-    // A task's cooperative budget is 128 units, and at least one request in sixteen consumes a
-    // unit.
+    // Tokio makes a task yield once it has used its budget of 128 units, and at least one lock
+    // request in sixteen uses a unit.
     for _ in 0..10_000 {
         drop(lock.read().await.expect("free"));
     }

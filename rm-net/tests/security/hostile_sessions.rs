@@ -14,8 +14,8 @@ async fn knowing_an_incarnation_number_does_not_allow_session_takeover() {
     let client = cluster.client("victim").await;
     let lock = client.rw_lock("x");
     let guard = lock.write().await.expect("granted");
-    // The incarnation number is part of each request's ordering key, so any debtor that receives a
-    // recall can read it.
+    // The number that identifies a client's process incarnation is part of each request's ordering
+    // key. Any debtor whose credit is recalled for that request can therefore read the number.
     let mut spy = cluster.session(b"spy").await;
     spy.items(1, vec![item(b"seen", want(1, credit(1, 0)))])
         .await;

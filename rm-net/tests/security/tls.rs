@@ -16,7 +16,7 @@ const LEASE: Duration = Duration::from_secs(10);
 /// The server's host names in certificates.
 const HERE: [&str; 2] = ["127.0.0.1", "localhost"];
 
-/// A server with TLS, and the files of one client.
+/// A server with TLS, and the TLS files for one client.
 struct Secured {
     pki: Pki,
     authority: CertificateAuthority,

@@ -540,7 +540,7 @@ mod in_session {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn only_one_operator_command_runs_at_a_time_and_the_rest_are_refused() {
         undisturbed(async |cluster| {
-            // A debtor that never returns its credit keeps the first command waiting.
+            // A debtor that never returns its credit keeps the operator's first command waiting.
             let mut deaf = cluster.session(b"deaf").await;
             deaf.say(Body::Renew { sent: 1, heard: 0 }).await;
             let wanted = item(b"x", want(1, all()));

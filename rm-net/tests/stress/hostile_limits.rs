@@ -191,7 +191,8 @@ mod limits {
             .until("six wait", |node| node.totals().waiting == 6)
             .await;
         let mut second = cluster.session(b"second").await;
-        // Four more wants fit within the server's limit of ten, and each later want exceeds it.
+        // Six wants are waiting and the server's limit is ten, so it accepts four more and denies
+        // the rest.
         second
             .items(1, (101..=124).map(|n| item(b"x", want(n, all()))).collect())
             .await;

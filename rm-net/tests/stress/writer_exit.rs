@@ -1,6 +1,7 @@
 //! Tests that written values reach the server, for each way in which the writer can exit.
 //!
-//! After an orderly exit, every value that was written must be at the server and must be current.
+//! After a writer exits cleanly, the server must have every value that it wrote, and none may be
+//! marked as possibly stale.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use tokio::task::JoinSet;
 
 /// A lease that outlasts every test, so that no credit is reclaimed through lease expiry.
 const LONG: Duration = Duration::from_secs(600);
-/// A small number of values, and a number far above what can be in flight at one time.
+/// How many values the tests write. The second count is far more than can be in flight at one time.
 const COUNTS: [usize; 2] = [200, 20_000];
 
 /// Writes a distinct value to each of `count` locks.
@@ -133,8 +134,8 @@ async fn values_survive_a_runtime_that_shuts_down_before_its_client() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_survive_process_exit() {
-    // If the client is dropped without being closed, the process exits without waiting for it. Only
-    // data that fits in the socket buffers then arrives.
+    // If the client is dropped without being closed, the process exits without waiting for the
+    // client to finish sending. Only data that fits in the socket buffers then reaches the server.
     for (count, closes) in [(COUNTS[0], false), (COUNTS[0], true), (COUNTS[1], true)] {
         let cluster = Cluster::new(LONG).await;
         let mut writer = Process::writer(&cluster.endpoint, count, closes);
@@ -178,8 +179,8 @@ async fn values_survive_closing_the_client_while_disconnected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_survive_closing_the_client_while_the_link_is_stalled() {
-    // This many values are more data than the socket buffers hold, but less than the maximum that
-    // the client sends when it disconnects.
+    // Enough values to overflow the socket buffers, but fewer than the maximum that the client
+    // sends when it disconnects.
     const COUNT: usize = 270;
     let value = |n: usize| vec![n as u8; 60_000];
     let cluster = Cluster::with(LONG, |builder| builder.value_bytes_max(60_000)).await;

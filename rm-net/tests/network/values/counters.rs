@@ -15,7 +15,7 @@ use super::LONG;
 
 const SHORT: Duration = Duration::from_secs(1);
 
-/// A data directory and an address that outlive their servers.
+/// A data directory and an address that are reused each time the server restarts.
 struct Site {
     dir: TempDir,
     lease: Duration,
@@ -135,8 +135,9 @@ async fn a_directory_that_is_restored_in_place_does_not_repeat_numbers() {
 async fn values_that_an_older_version_left_untouched_are_not_loaded() {
     let site = Site::new(LONG);
     site.add_in_one_run("orders").await.expect("counted");
-    // Move the ledger files away while the next server runs, to simulate an older version that
-    // ignores them. Unlike copying, renaming preserves the files' identity.
+    // Move the ledger files (the saved lock state) away while the next server runs, to simulate an
+    // older version that ignores them. Rename them, because a copy would not be recognized as the
+    // same file.
     let files = ["ledgers", "ledgers.seal"];
     let move_files = |from: &Path, to: &Path| {
         for file in files {

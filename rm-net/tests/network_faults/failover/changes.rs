@@ -68,8 +68,8 @@ async fn drained_member_hands_over_everything_without_a_lease_wait() {
         drop(guard);
         assert!(granted(waiting).await.0.fence() > token);
     }
-    // A lock that was never used is also available immediately, because the handed-over ledger
-    // shows that it is free.
+    // A lock that was never used is also available immediately, because the previous root server
+    // handed over its loan records, which show that the lock is free.
     drop(write(&other, "never seen before").await);
 }
 

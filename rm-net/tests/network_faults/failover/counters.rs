@@ -112,7 +112,8 @@ async fn saved_counters_are_discarded_if_the_cluster_ran_without_their_member() 
     stop(&mut trio, "a").await;
     trio.join("b").await;
     trio.until_members().await;
-    // Without ledgers, the member waits for a lease and then treats every value as possibly stale.
+    // The member has no saved state that it can use, so it waits for one lease period and then
+    // treats every counter as possibly stale.
     let client = trio.client("y", "b").await;
     let counter = client
         .counter("orders/0")

@@ -1,5 +1,5 @@
-//! Tests in which a root server crashes. Its ledgers are lost, so its debtors report the credit
-//! that they hold to the next root.
+//! Tests in which a root server crashes. Its records of loans are lost, so its debtors report the
+//! credit that they hold to the next root.
 
 use rm_rwlock::LostReason;
 use rm_test_support::net::{POLL_INTERVAL, assert_no_panics, connect, now, until, within};
@@ -18,8 +18,8 @@ async fn k14_a_client_keeps_its_locks_when_their_root_dies_and_the_next_token_is
     let token = guard.fence();
     trio.kill("c").await;
     let waiting = next(&other, &lock);
-    // Wait until all leases from the former root have expired. After that, only the claim keeps the
-    // lock valid.
+    // Wait until all leases from the crashed root server have expired. After that, the lock is
+    // valid only because its holder claimed it from the new root.
     let claimed = now().after(LEASE * 2);
     let watch = async {
         while now() < claimed {
@@ -43,7 +43,8 @@ async fn k13_lock_of_holder_that_died_with_its_root_is_granted_after_its_lease()
     };
     let other = trio.client("o", "b").await;
     let lock = trio.lock_of("c");
-    // The borrower crashes together with its creditor, so both the hold and its ledger are lost.
+    // The debtor crashes together with its creditor, so both the lock's holder and the record of
+    // its loan are lost.
     let held = trio.node("c").rw_lock(&lock).write_owned().await;
     let held = held.expect("free");
     let token = held.fence();
@@ -52,8 +53,8 @@ async fn k13_lock_of_holder_that_died_with_its_root_is_granted_after_its_lease()
     drop(held);
     let (theirs, at) = granted(next(&other, &lock)).await;
     assert!(theirs.fence() > token);
-    // No node can know that the holder is dead, so the new root must wait for the holder's lease,
-    // which had at least three quarters of its duration left.
+    // No node can know that the holder is dead, so the new root server must wait for the holder's
+    // lease to expire. At least three quarters of that lease remained.
     assert!(
         at >= killed.after(LEASE / 2),
         "the lock was granted before the lease expired"
@@ -244,7 +245,7 @@ async fn client_whose_only_endpoint_died_uses_addresses_from_the_view() {
     assert!(guard.is_valid());
 }
 
-/// All members crash and restart. All ledgers are lost, but etcd keeps the epoch.
+/// All members crash and restart. They lose all records of loans, but etcd keeps the epoch.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dlm_k1_tokens_increase_after_all_members_crash_together() {
     let Some(mut trio) = Trio::start(LEASE).await else {
@@ -263,7 +264,7 @@ async fn dlm_k1_tokens_increase_after_all_members_crash_together() {
     trio.until_members().await;
     let other = connect(&trio.endpoint("b"), "o").await;
     let (theirs, at) = granted(next(&other, &lock)).await;
-    // The holder knew no address of a live member, so its lease expired.
+    // The holder did not know the address of any live member, so its lease expired.
     assert_eq!(
         within("the holder is notified", guard.lost()).await,
         LostReason::LeaseExpired

@@ -1,7 +1,8 @@
 //! Tests of clusters whose etcd restarts without its data, and of members that run on a copied data
 //! directory.
 //!
-//! A restarted member listens on a new port, so the old holder cannot find it and claim its lock.
+//! A restarted member listens on a new port, so a client that held a lock before the restart cannot
+//! reach the member to claim the lock.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,8 +19,8 @@ use rm_test_support::net::{POLL_INTERVAL, connect, now, until, within};
 use super::incarnation::NodeIncarnation;
 use super::{LEASE, LONG, granted, next, write};
 
-/// The lease that members use after the data loss. It is shorter than [`LEASE`], but they must
-/// still wait for the old, longer leases to expire.
+/// The lease that members grant after etcd has lost its data. It is shorter than [`LEASE`], but the
+/// members must still wait for the old, longer leases to expire.
 const SHORTER: Duration = Duration::from_secs(2);
 
 async fn start(etcd: &Etcd, name: &str, dir: &Path, lease: Duration) -> NodeIncarnation {
@@ -125,8 +126,8 @@ async fn a_member_on_a_copy_of_a_data_directory_does_not_evict_the_original() {
     })
     .await;
     let view = original.node.domain().view();
-    // If the copied data directory were accepted as proof that the original member is dead, that
-    // member would be evicted in about a second.
+    // Suppose that a node on the copied data directory were taken as proof that the original member
+    // is dead. That member would be evicted in about a second, so watch for longer.
     let end = now().after(Duration::from_secs(3));
     while now() < end {
         assert_eq!(

@@ -6,7 +6,7 @@ use rm_net::{Node, NodeBuilder};
 use rm_test_support::net::{TIMEOUT, count_panics};
 use tokio::runtime::{Builder, Runtime};
 
-/// One incarnation of a node.
+/// One run of a node, from its start until it is stopped or killed.
 pub(crate) struct NodeIncarnation {
     pub(crate) node: Node,
     /// The node's runtime, or `None` after the node was killed.
@@ -21,7 +21,8 @@ impl NodeIncarnation {
             .enable_all()
             .build()
             .expect("a runtime");
-        // Run the node on that runtime, so that it stops when the runtime does.
+        // Run the node on the runtime built above, so that shutting down the runtime stops the
+        // node.
         let builder = builder.without_thread();
         let node = runtime.spawn(async move { builder.start().await }).await;
         let node = node.expect("no panic").expect("started");

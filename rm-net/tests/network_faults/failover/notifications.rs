@@ -1,7 +1,8 @@
 //! Tests that a holder is notified of losing its lock when it cannot reach the lock's new root.
 //!
-//! The holders here only await their notifications, and each has its own lock. Any other call on
-//! a lock, such as `is_valid`, would deliver the loss as a side effect.
+//! In these tests, each holder has its own lock and does nothing but wait to be notified of its
+//! loss. Any other call on the lock, such as `is_valid`, would trigger the notification as a side
+//! effect.
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType as _;
@@ -38,7 +39,8 @@ impl Partition {
         trio.join("c").await;
         trio.until_members().await;
         let successor = trio.client("successor", "b").await;
-        // Each grant proves that a connection through the proxy is established.
+        // Lock a resource on member `a` from the client and from each member. Each grant proves
+        // that the requester is connected to `a`.
         let lock = trio.lock_of("a");
         drop(write(&successor, &lock).await);
         for member in ["a", "b", "c"] {
@@ -71,7 +73,7 @@ impl Partition {
         names.find(moves).expect("the names are endless")
     }
 
-    /// Kills member `c`, and asserts that every holder is notified of its loss before the
+    /// Kills member `c`, and asserts that every holder is notified of losing its lock before the
     /// `successor` client gets `lock`.
     async fn assert_notified_first(mut self, lock: &str, holders: Vec<(&str, Notified)>) {
         self.trio.kill("c").await;

@@ -68,7 +68,7 @@ async fn dlm_k12_outage_longer_than_membership_lease_suspends_all_and_loses_noth
     }
     assert_eq!(trio.epoch(), epoch, "no member should have been evicted");
     assert!(guard.is_valid());
-    // The guard's lease is extended when a renewal is acknowledged again.
+    // The guard's lease is extended as soon as the server acknowledges renewals again.
     until("the guard's lease is renewed", || {
         guard.valid_for().is_some_and(|left| left > LEASE)
     })

@@ -34,7 +34,7 @@ async fn k14_clients_keep_their_locks_across_a_server_restart() {
     server.kill().await;
     let server = serve(dir.path(), &address, LEASE).await;
     let waiting = next(&other, "x");
-    // Wait until all leases from the previous incarnation have expired.
+    // Wait until all leases that the server granted before its restart have expired.
     let claimed = now().after(LEASE * 3 / 2);
     let watch = async {
         while now() < claimed {
@@ -216,7 +216,7 @@ async fn etcd_e20_waiter_is_not_granted_through_an_expired_session() {
     drop(guard);
     let (theirs, _) = granted(next(&newcomer, "x")).await;
     assert!(!lost.is_finished(), "granted through an expired session");
-    // The client's next session repeats the request.
+    // Restore the link. The client then opens a new session and repeats its lock request.
     proxy.set(Cable::Good);
     cluster
         .until("the request waits again", |server| {

@@ -113,8 +113,9 @@ async fn new_rules_revoke_forbidden_loans_and_deny_forbidden_waiters() {
     assert!(why.starts_with("the rules have changed: "), "{why}");
     drop(writing);
     drop(lock.read().await.expect("reading is allowed"));
-    // Without contention, the client had borrowed all credit of the lock that `reading` holds. A
-    // loan is revoked as a whole, so the reader loses the lock but can request it again.
+    // Because there was no contention, the client had borrowed all credit of the lock that
+    // `reading` holds. A loan can only be revoked as a whole, so the reader loses the lock, but it
+    // can request it again.
     assert_eq!(within("lost", reading.lost()).await, LostReason::Revoked);
     drop(reading);
     drop(reader.read().await.expect("reading is allowed"));

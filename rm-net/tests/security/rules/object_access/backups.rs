@@ -1,4 +1,4 @@
-//! Tests of the pause in commits at the start of a backup.
+//! Tests of how an object server pauses commits at the start of a backup.
 
 use std::time::{Duration, Instant};
 

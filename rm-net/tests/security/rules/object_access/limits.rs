@@ -1,5 +1,5 @@
-//! Tests that object connections use bounded memory, and that every request within the limits is
-//! answered.
+//! Tests that connections to an object server use bounded memory, and that every request within the
+//! limits is answered.
 
 use std::time::Duration;
 
@@ -73,7 +73,8 @@ async fn the_connections_of_one_identity_share_a_limit_on_pending_requests() {
 }
 
 /// Starts `count` transactions, and blocks them on the object `a` until `waiting` of them have
-/// arrived. Each then fails its precondition, so it gets a definite answer without a disk write.
+/// reached the server. Each transaction then fails its precondition, so it gets a definite answer
+/// without a disk write.
 async fn assert_all_are_answered(count: usize, waiting: u64, value_bytes: usize) {
     let server = ObjectServer::start(Rules::open()).await;
     server.block("a").await;

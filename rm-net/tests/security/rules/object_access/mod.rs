@@ -1,7 +1,8 @@
-//! Tests of access rules and resource limits on object connections.
+//! Tests of access rules and resource limits on connections to an object server.
 //!
-//! The server `n1` listens twice. Callers on its Unix socket are *local* and may do everything.
-//! Callers on its TCP port are *anonymous* and have the rights that the test gives them.
+//! The server `n1` listens on two sockets. Callers on its Unix socket are *local* and may do
+//! everything. Callers on its TCP port are *anonymous* and have the rights that the test gives
+//! them.
 
 use bytes::{Bytes, BytesMut};
 use rm_core::access::{Action, Rule, Rules};
@@ -105,7 +106,7 @@ impl ObjectServer {
 trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 
-/// An object connection on which the test writes each frame itself.
+/// A connection to an object server, on which the test writes each frame itself.
 struct Wire {
     stream: Box<dyn Socket>,
     input: BytesMut,

@@ -1,4 +1,4 @@
-//! Tests that every request on an object connection follows the current rules.
+//! Tests that every request to an object server is checked against the current access rules.
 
 use rm_core::access::Action::{Inspect, Member, Read, Write};
 use rm_net::objects::{CommitError, TransactionOutcome};
