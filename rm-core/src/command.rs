@@ -1,5 +1,5 @@
-//! Operator commands. They are sent outside the session's message sequence, run one at a time, and
-//! are logged with the operator's name and reason.
+//! Operator commands, such as a forced release. Commands bypass a session's ordered message stream,
+//! run one at a time, and are logged with the operator's name and reason.
 //!
 //! A command affects other users, so a command without a reason is refused. This module does not
 //! decide who may issue commands.
@@ -58,7 +58,8 @@ pub enum Action {
         /// Whether to wait for the holders.
         force: Force,
     },
-    /// A command from a newer version. It is answered with [`Outcome::Unknown`] and is never sent.
+    /// An unrecognized command from a newer software version. A node answers it with
+    /// [`Outcome::Unknown`] and never sends it.
     Unknown,
 }
 
@@ -128,8 +129,8 @@ pub struct Released {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum LoanEnd {
-    /// The credit was returned, or the lease expired in the meantime. The holders know that they
-    /// have lost it.
+    /// The debtor returned the credit, or its lease expired in the meantime. Either way, the
+    /// holders know that they have lost the lock.
     Returned,
     /// The credit was not returned. The loan ends when its lease expires.
     Silent {

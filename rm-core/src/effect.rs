@@ -1,8 +1,9 @@
 //! Effects: the actions that an owner (one resource's state machine) asks its caller to perform, in
 //! order.
 //!
-//! The caller passes its own list of effects with each input and applies the effects before the
-//! next input to that owner. Messages to the same peer must be sent in list order.
+//! With each input to an owner, the caller passes a list in which the owner records its effects.
+//! The caller must apply them before that owner's next input, and must send messages to the same
+//! peer in list order.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -92,7 +93,7 @@ pub struct Counts {
 /// runtime adds the debtor's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Borrower {
-    /// The index of the denial in the list of effects.
+    /// The index of the corresponding `Effect::Deny` in the list of effects.
     pub(crate) denial: usize,
     pub(crate) peer: PeerId,
 }
@@ -163,7 +164,8 @@ impl<T: ResourceType> Effects<T> {
         decisions.into_iter().flatten()
     }
 
-    /// Records that debtor `peer` blocks the request that the next effect denies.
+    /// Records that debtor `peer` blocks a request. The denial of that request must be the next
+    /// effect.
     pub(crate) fn borrowed_by(&mut self, peer: PeerId) {
         let denial = self.list.len();
         let borrowers = &mut self.counts.get_or_insert_default().borrowers;

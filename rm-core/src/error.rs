@@ -48,17 +48,17 @@ pub enum Denied {
         /// The rule that forbids the request.
         blockers: Blockers,
     },
-    /// The request exceeds the resource's capital (its total credit) or one of the creditor's
-    /// limits.
+    /// The request exceeds the resource's total credit or one of the creditor's limits.
     #[error("refused: the request exceeds the resource's capital or a limit")]
     Refused,
-    /// The creditor does not know the resource type or disagrees about its capital (total credit).
+    /// The creditor does not know the resource type, or disagrees about the resource's total
+    /// credit.
     #[error("the creditor does not know the resource type or disagrees about its capital")]
     Unlike {
         /// The creditor's description of its own definition of the type.
         blockers: Blockers,
     },
-    /// This owner, or an owner between it and the root, is shutting down or has shut down.
+    /// This node, or a node between it and the resource's root, is shutting down or has shut down.
     #[error("shutting down")]
     ShuttingDown,
 }
@@ -124,7 +124,7 @@ impl LostReason {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum PeerMisbehaved {
-    /// A grant would have given the debtor more than the capital (the resource's total credit).
+    /// A grant would have given the debtor more than the resource's total credit.
     #[error("granted more than the capital")]
     GrantAboveCapital,
     /// A claim was confirmed with a loan ID that is not higher than the previous ID.

@@ -21,7 +21,7 @@ pub enum Event<T: ResourceType> {
     Activate {
         /// The epoch of the view.
         epoch: u32,
-        /// The initial state of the ledger, which must be consistent.
+        /// The loans and other state that the root starts with. The state must be consistent.
         opening: Opening<T::Credit>,
     },
     /// The caller cancels a request.
@@ -83,8 +83,8 @@ pub enum Event<T: ResourceType> {
         /// The message.
         message: Message<T::Credit, T::Level>,
     },
-    /// The deadline of an orphaned loan has passed. Such a loan has lost its creditor and can no
-    /// longer be renewed.
+    /// The deadline has passed for an orphaned loan, that is, a loan that has lost its creditor and
+    /// can no longer be renewed.
     OrphanLost {
         /// The reason why the holds on the loan's credit are lost.
         why: LostReason,
@@ -143,7 +143,8 @@ pub enum Event<T: ResourceType> {
     /// The owner starts a graceful shutdown. It grants no new requests and waits for outstanding
     /// credit.
     WindUp {
-        /// The position of the shutdown in the global request order. Its priority class is `New`.
+        /// The position of the shutdown in the global request order. The shutdown is ranked like a
+        /// new request (`Class::New`).
         order: Order,
     },
 }

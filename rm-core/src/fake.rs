@@ -109,7 +109,7 @@ impl Host for FakeHost {
     fn flush(&self, _: PeerId) {}
 
     fn on_domain_dropped(&self) {
-        // Relaxed: as in `ends`.
+        // Relaxed ordering suffices because no other state depends on this counter.
         self.ends.fetch_add(1, Ordering::Relaxed);
     }
 

@@ -5,10 +5,10 @@
 //! hold began, credit moved from the first hold's owner to the second hold's owner and carried the
 //! clock with it. The later hold therefore has the larger token.
 //!
-//! A token is `epoch << 32 | counter`, and the clock value is always even. An exclusive hold (one
-//! that conflicts with other holds of the same mode) takes the next odd number and advances the
-//! clock past it. Neither the next writer nor the next reader can then share its token. Any other
-//! hold uses the current clock value.
+//! A fencing token is `epoch << 32 | counter`, and the fencing clock's value is always even. An
+//! exclusive hold, which conflicts with other holds of the same mode, takes the next odd number and
+//! advances the clock past it. Neither the next writer nor the next reader can then share its
+//! token. Any other hold uses the current clock value.
 //!
 //! Each clock has a *limit*, above which it issues no tokens. When a creditor reclaims the loan of
 //! a dead debtor, it advances its own clock past that debtor's limit. Later tokens are therefore
@@ -17,7 +17,7 @@
 /// The number of fencing tokens for exclusive holds that a debtor may issue under a new loan before
 /// it must request more.
 pub const ROOM_MIN: u64 = 1 << 12;
-/// Maximum number of exclusive holds that one increase of the fencing limit can allow.
+/// Maximum number of fencing tokens for exclusive holds that a debtor can be allotted at a time.
 pub const ROOM_MAX: u64 = 1 << 24;
 
 /// A fencing clock and its limit.
@@ -25,8 +25,8 @@ pub const ROOM_MAX: u64 = 1 << 24;
 pub struct FenceClock {
     now: u64,
     limit: u64,
-    /// A debtor requests a higher fencing token limit when its remaining token range falls to this
-    /// size.
+    /// The low-water mark: when only this much of its fencing token range is left, a debtor asks
+    /// for more.
     low: u64,
     /// Whether a request for a higher fencing token limit is outstanding.
     asked: bool,
@@ -53,7 +53,7 @@ impl FenceClock {
         }
     }
 
-    /// Creates a debtor's clock, which has no token range until the debtor has a loan.
+    /// Creates a debtor's fencing clock, which cannot issue tokens until the debtor has a loan.
     #[must_use]
     pub const fn debtor(highest: u64) -> Self {
         Self {
@@ -85,8 +85,8 @@ impl FenceClock {
         self.limit.saturating_sub(self.now) >= 2
     }
 
-    /// Returns `true` if half of the token range is used and a higher limit has not been requested
-    /// yet.
+    /// Returns `true` if half of the allotted fencing tokens are used and no more have been
+    /// requested yet.
     #[must_use]
     pub const fn should_ask(&self) -> bool {
         !self.asked && self.is_low()
@@ -97,17 +97,18 @@ impl FenceClock {
         self.asked
     }
 
-    /// Returns the clock value at which the range of fencing tokens becomes low or exhausted. From
-    /// this value on, the lock-free fast path must leave issuing tokens to the resource's state
-    /// machine. The result leaves a margin of one spare token.
+    /// Returns the clock value at which fencing tokens start to run low or run out, less a margin
+    /// of one token. From this value on, the lock-free fast path must stop issuing tokens and defer
+    /// to the resource's state machine.
     pub(crate) const fn quiet_end(&self) -> u64 {
-        // Keep a spare fencing token, because one is skipped if it is unknown whether it was used.
+        // Keep one fencing token spare, because a token that may already have been used must be
+        // skipped.
         let room = self.limit.saturating_sub(3);
         let low = self.limit.saturating_sub(self.low);
         if self.asked || room < low { room } else { low }
     }
 
-    /// Returns `true` if at most half of the token range remains.
+    /// Returns `true` if at most half of the allotted fencing tokens remain.
     #[must_use]
     pub const fn is_low(&self) -> bool {
         self.limit.saturating_sub(self.now) <= self.low

@@ -33,7 +33,7 @@ impl NodeId {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Boot(pub u64);
 
-/// A process incarnation, which is one run of one node.
+/// A process incarnation, which identifies a node from one start of its process until it exits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation {
     /// The node.
@@ -143,8 +143,7 @@ pub struct LoanId {
     pub counter: u32,
 }
 
-/// The version of a want (a debtor's message asking for credit). Each want sent on behalf of a
-/// request has a new version.
+/// The version of a want. Each want sent on behalf of a request has a new version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version(pub u64);
 
@@ -165,7 +164,7 @@ pub struct TypeId(pub u32);
 #[derive(PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ResourceKey(SmallVec<[u8; 23]>);
 
-// A derived `Clone` would copy the key byte by byte.
+// Implemented manually, because a derived `Clone` would copy the key byte by byte.
 impl Clone for ResourceKey {
     #[inline]
     fn clone(&self) -> Self {
@@ -262,8 +261,7 @@ pub struct Note {
 struct NoteExtras {
     /// The request's distributed tracing context.
     trace: Option<TraceContext>,
-    /// The position of the request's lock transaction in the global order, assigned when it
-    /// started.
+    /// The ordering key that the request's lock transaction was assigned when it started.
     transaction: Option<Order>,
 }
 
@@ -314,8 +312,8 @@ impl Note {
         })
     }
 
-    /// Marks the request as part of a lock transaction. `transaction` is the position in the global
-    /// order that the transaction was assigned when it started.
+    /// Marks the request as part of a lock transaction. `transaction` is the ordering key that the
+    /// transaction was assigned when it started.
     #[must_use]
     pub fn part_of(mut self: Arc<Self>, transaction: Order) -> Arc<Self> {
         let trace = self.trace();
@@ -323,8 +321,8 @@ impl Note {
         self
     }
 
-    /// Returns the position of the request's lock transaction in the global order, if the request
-    /// has one. A larger value means a younger transaction.
+    /// Returns the ordering key of the request's lock transaction, if there is one. A larger key
+    /// means a younger transaction.
     #[must_use]
     pub fn transaction(&self) -> Option<Order> {
         self.rare.as_ref()?.transaction

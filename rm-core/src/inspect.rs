@@ -1,5 +1,5 @@
-//! Queries that operators and tools use to inspect a node. Queries are read-only, have bounded
-//! answers, and are sent outside the session's message sequence.
+//! Queries that operators and tools use to inspect a node. Queries are read-only, have answers of
+//! bounded size, and bypass a session's ordered message stream.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -51,7 +51,8 @@ pub enum Query {
         /// Maximum number of resources and of requests to list, capped at [`TOP_MAX`].
         limit: u32,
     },
-    /// A query from a newer version. It is answered with [`Answer::Unknown`] and is never sent.
+    /// An unrecognized query from a newer software version. A node answers it with
+    /// [`Answer::Unknown`] and never sends it.
     Unknown,
 }
 
@@ -157,8 +158,8 @@ pub struct Entry {
     /// For a holder, the number of guards that share the hold. This is 0 if the number is unknown
     /// or the entry is not a holder.
     pub guards: u32,
-    /// The name of the debtor that reported this entry to the answering node. Empty if the entry
-    /// belongs to that debtor itself.
+    /// The name of the debtor through which the answering node learned of this entry. Empty if the
+    /// entry describes the debtor itself rather than another node behind it.
     pub via: String,
     /// For a waiting request, up to [`EDGES_MAX`] older requests that block it. Indirect blockers
     /// are omitted if other entries already imply them.
@@ -193,7 +194,7 @@ impl Entry {
     }
 }
 
-/// The relation of an entry to its resource.
+/// Whether an entry describes a holder, a waiter, cached credit or an unresponsive node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum EntryKind {
@@ -247,8 +248,9 @@ pub struct HotResource {
     pub grants: u64,
     /// The number of recalls sent since the resource entered the table of busiest resources.
     pub recalls: u64,
-    /// An upper bound on the number of grants and recalls before the resource entered the table of
-    /// busiest resources. It equals the count of the table entry that this resource replaced.
+    /// An upper bound on the grants and recalls that went uncounted before this resource entered
+    /// the table of busiest resources. It equals the count of the entry that was evicted to make
+    /// room.
     pub uncertain: u64,
 }
 
@@ -278,8 +280,8 @@ pub struct LongWait {
     pub age: Duration,
     /// The request's position in the global order.
     pub order: Order,
-    /// The position of the request's lock transaction in the global order, if the request has one.
-    /// A larger value means a younger transaction.
+    /// The ordering key of the request's lock transaction, if there is one. A larger key means a
+    /// younger transaction.
     pub transaction: Option<Order>,
 }
 
@@ -378,7 +380,7 @@ pub struct MembersView {
     pub standing: NodeState,
     /// The node's current view, if any. The view includes the cluster's lease duration.
     pub view: Option<Arc<View>>,
-    /// The members whose handover reports (their ledgers of loans) the node is still waiting for.
+    /// The members that have not yet handed over their ledgers of loans to this node.
     pub missing: Vec<String>,
     /// How long the node's membership remains valid. `None` means indefinitely, and zero means that
     /// it has expired.

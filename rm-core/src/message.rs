@@ -1,15 +1,14 @@
 //! The messages exchanged between the owners of one resource, as plain data.
 //!
-//! The protocol has two kinds of core messages. *Registers* set state at the peer, and each one
-//! overwrites the previous one: a debtor sends [`Message::Want`] to request credit, and a creditor
-//! sends a recall to get credit back. *Deltas* transfer credit: [`Message::Grant`] and
-//! [`Message::Return`]. A session delivers messages in order and exactly once. Registers contain
-//! absolute amounts, so resending one is harmless and a late one is simply evaluated against the
-//! current state.
+//! There are two main kinds of messages. *State messages* overwrite the previous state at the peer:
+//! a debtor sends [`Message::Want`] to request credit, and a creditor sends a recall to get credit
+//! back. *Transfer messages* move credit: [`Message::Grant`] and [`Message::Return`]. A session
+//! delivers messages in order and exactly once. State messages contain absolute amounts, so
+//! resending one is harmless, and a late one is simply evaluated against the current state.
 //!
-//! Messages are generic over the credit type and the level type (the type of requested amounts). On
-//! the wire both are [`Opaque`](crate::credit::Opaque), and [`Message::try_map`] converts between
-//! the two forms.
+//! Messages are generic over the type of credit and the type of requested amounts. On the wire both
+//! are [`Opaque`](crate::credit::Opaque), and [`Message::try_map`] converts between the typed and
+//! encoded forms.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -54,7 +53,7 @@ pub enum Message<C, L = C> {
     Claim(Claim<C>),
     /// Root to debtor: confirms a claim.
     Claimed(Claimed),
-    /// Creditor to debtor: denies a want (a request for credit).
+    /// Creditor to debtor: denies a want.
     Deny {
         /// The request on whose behalf the want was sent.
         order: Order,
@@ -74,8 +73,8 @@ pub enum Message<C, L = C> {
         /// The upper limit of the debtor's fencing tokens.
         limit: u64,
     },
-    /// Creditor to debtor: recalls credit on behalf of a list of waiting requests (`steps`),
-    /// replacing any earlier recall. An empty list cancels the recall.
+    /// Creditor to debtor: recalls credit on behalf of the waiting requests listed in `steps`.
+    /// Replaces any earlier recall. An empty list cancels the recall.
     Recall {
         /// The loan that is recalled.
         loan: LoanId,
@@ -114,7 +113,7 @@ pub enum Message<C, L = C> {
         /// The consequence for the debtor.
         why: Unclaimed,
     },
-    /// Debtor to creditor: withdraws a want (a request for credit).
+    /// Debtor to creditor: withdraws a want.
     Unwant {
         /// The request on whose behalf the want was sent.
         order: Order,
@@ -232,8 +231,8 @@ pub enum Unclaimed {
     Refused,
 }
 
-/// The contents of a recall: one entry (step) per waiting request, sorted by request order. Each
-/// step recalls at least as much credit as the previous one.
+/// The contents of a recall, with one entry per waiting request, sorted by request order. Each
+/// entry recalls at least as much credit as the previous one.
 pub type Steps<C> = SmallVec<[Step<C>; 1]>;
 
 /// The part of a recall that concerns one waiting request. It asks the debtor to shrink its loan to
@@ -306,7 +305,7 @@ pub enum Refusal {
     Deadlock,
     /// An access rule of the creditor, or of an upstream creditor, forbids the request.
     NotAllowed,
-    /// The request exceeds the capital (the resource's total credit) or a limit.
+    /// The request exceeds the resource's total credit or a limit.
     Refused,
     /// The creditor is shutting down and no longer lends.
     ShuttingDown,

@@ -99,12 +99,12 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// The name of the type in diagnostics and metrics, such as `rw-lock`.
     const NAME: &'static str;
 
-    /// Returns the capital of the resource `key`, which is its total credit. The result must be the
+    /// Returns the total credit of the resource `key`, known as its capital. The result must be the
     /// same on every node and must never change.
     fn capital(&self, key: &ResourceKey) -> Self::Credit;
 
-    /// Returns the credit that a root may lend when it enters `epoch`. The default is the entire
-    /// capital (the resource's total credit).
+    /// Returns the credit that a root may lend when it enters `epoch`. The default is `capital`,
+    /// the resource's total credit.
     ///
     /// Two incarnations of a root must never lend the same [consumable](Lending::UsedUp) credit, so
     /// a consumable type must give each epoch its own part of the capital. For other types, every
@@ -135,8 +135,8 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         None
     }
 
-    /// Returns the part of the capital (the resource's total credit) that a holder needs in order
-    /// to write the resource's [value](crate::value). The default is the entire capital.
+    /// Returns the credit that a holder needs in order to write the resource's
+    /// [value](crate::value). The default is `capital`, the resource's total credit.
     ///
     /// To read the resource's value, a holder needs some of the credit that this method returns. To
     /// write the value, it needs all of that credit. Override this method if writers can coexist
@@ -178,9 +178,9 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         None
     }
 
-    /// Returns the level (requested amount) of an exclusive hold, which covers all of the
-    /// resource's credit. The default is `None`. The result is used only if
-    /// [`shared`](Self::shared) also returns a level.
+    /// Returns the amount that an exclusive hold requests, which covers all of the resource's
+    /// credit. The default is `None`. The result is used only if [`shared`](Self::shared) also
+    /// returns an amount.
     ///
     /// As with [`shared`](Self::shared), requests for the exclusive amount can opt in to the
     /// lock-free fast path.
@@ -189,8 +189,8 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         None
     }
 
-    /// Returns the part of the capital (the resource's total credit) that is subject to
-    /// compatibility classes. The default is empty.
+    /// Returns the part of `capital`, the resource's total credit, that compatibility classes apply
+    /// to. The default is empty.
     ///
     /// Requests in the same compatibility class share the credit that this method returns like any
     /// other credit. Requests in different classes exclude each other, however little they need.
@@ -209,9 +209,9 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
 
     /// Returns the compatibility class that a request needs, or `None` if any class is acceptable.
     ///
-    /// The compatibility class is ignored when levels (requested amounts) are compared. The laws of
-    /// [`Level`] apply to the rest of the level, and the methods of that trait must preserve the
-    /// class of `self`.
+    /// Comparisons between requested amounts ignore the compatibility class. The laws of [`Level`]
+    /// apply to the amount without its class, and the methods of that trait must preserve the class
+    /// of `self`.
     fn colour_of(ask: &Self::Level) -> Option<CompatibilityClass> {
         let _ = ask;
         None

@@ -9,25 +9,25 @@
 use core::fmt;
 use core::time::Duration;
 
-/// A point in time, in nanoseconds since an epoch that the caller chooses.
+/// A point in time, in nanoseconds since a starting point that the caller chooses.
 ///
 /// Times from different nodes are never compared, and times are never sent to other nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(u64);
 
 impl Time {
-    /// The epoch itself.
+    /// The starting point from which all times are measured.
     pub const ZERO: Self = Self(0);
     /// A time later than any that is ever reached.
     pub const MAX: Self = Self(u64::MAX);
 
-    /// Returns the time `nanos` nanoseconds after the epoch.
+    /// Returns the time `nanos` nanoseconds after `Time::ZERO`.
     #[must_use]
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// Returns the number of nanoseconds since the epoch.
+    /// Returns the number of nanoseconds since `Time::ZERO`.
     #[must_use]
     pub const fn as_nanos(self) -> u64 {
         self.0

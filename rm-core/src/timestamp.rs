@@ -19,8 +19,8 @@ use crate::time::{Time, saturating_nanos};
 /// The default limit on how far a new peer's timestamp may be ahead of the local clock.
 pub const STAMP_AHEAD_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// The lead (the offset by which timestamps run ahead of the local clock) shrinks by `1/SHRINK` of
-/// the elapsed time, which is about one second per minute.
+/// If timestamps run ahead of the local clock, the offset shrinks by `1/SHRINK` of the elapsed
+/// time, which is about one second per minute.
 const SHRINK: u64 = 64;
 
 /// The tolerance for out-of-order clock readings from different threads, in nanoseconds. A larger

@@ -1,8 +1,8 @@
 //! A request's W3C Trace Context. It is used only for diagnostics and never affects a decision.
 //!
-//! The context travels with the request's [`Note`](crate::id::Note). The context of the holder that
-//! released the credit travels back to the waiter. An invalid context from a peer is treated as
-//! absent.
+//! A trace context travels with its request's [`Note`](crate::id::Note). When a holder releases
+//! credit, the holder's context is passed to the waiter. An invalid context from a peer is treated
+//! as absent.
 
 use core::fmt;
 use core::num::NonZero;

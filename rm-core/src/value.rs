@@ -20,13 +20,13 @@ use thiserror::Error;
 
 use crate::error::LostReason;
 
-/// The largest value size limit that a node can be configured with, in bytes.
+/// The upper bound, in bytes, on a node's configurable limit for the size of a resource's value.
 pub const VALUE_BYTES_MAX: usize = 64 * 1024;
 
 /// The label that marks a request as only reading the resource's value. It applies to resource
 /// types that set [`PROTECTS_VALUE`](crate::resource::ResourceType::PROTECTS_VALUE).
 ///
-/// A request with this label waits like any other. When a creditor could grant the request, it
+/// A request labeled as read-only waits like any other. When a creditor could grant the request, it
 /// instead denies it as busy and includes the resource's value in the denial. The reader borrows
 /// nothing, so a crash of the reader cannot make the value possibly stale. The request is granted
 /// normally if its own node has the credit or if the creditor runs an older version.

@@ -31,7 +31,8 @@ pub const WEIGHT_MAX: u32 = 16;
 /// Maximum length of a member's address, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 255;
 
-/// Identifies one registration of a cluster member, in its role as a creditor.
+/// The ID of a cluster member that acts as a creditor. The ID is specific to one registration of
+/// that member with the cluster coordinator.
 ///
 /// A node that registers again starts with new ledgers and has a different ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -115,8 +116,8 @@ pub struct View {
 
 /// Identifies an unbroken sequence of views by its first view.
 ///
-/// The origin distinguishes a cluster from one that was founded under the same name after the
-/// cluster coordinator lost its data. Only the coordinator stores the origin; it is not sent to
+/// A view's origin tells a cluster apart from one that was created under the same name after the
+/// cluster coordinator lost its data. Only the coordinator stores the origin, and it is not sent to
 /// clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "a store writes each field")]
@@ -125,8 +126,8 @@ pub struct Origin {
     pub run: u64,
     /// The epoch of the first view.
     pub epoch: u32,
-    /// The longest lease duration of any earlier cluster that the first view replaced, or zero if
-    /// there was none.
+    /// If this cluster replaced earlier clusters, the longest lease duration of any of them.
+    /// Otherwise zero.
     pub former_lease: Duration,
 }
 
@@ -223,7 +224,7 @@ impl View {
         self
     }
 
-    /// Sets or removes the view's origin.
+    /// Sets or removes the view's origin, which identifies the cluster by its first view.
     #[must_use]
     pub const fn with_origin(mut self, origin: Option<Origin>) -> Self {
         self.origin = origin;

@@ -70,7 +70,7 @@ impl Forbidden {
         }
     }
 
-    /// Converts the denial into a blocker that can be reported for a request.
+    /// Converts this access denial into a `Blocker`, which reports why a request was not granted.
     pub(crate) fn blocker(&self) -> Blocker {
         Blocker {
             party: Incarnation::default(),

@@ -1,7 +1,7 @@
 //! A node's access rules, which define what each identity may do with each resource.
 //!
-//! There are two lists. An action is allowed if it matches an *allow* rule and no *deny* rule.
-//! Everything else is forbidden. The order of the rules does not matter, so rule files can be
+//! Access rules form two lists. An action is allowed if it matches an *allow* rule and no *deny*
+//! rule. Everything else is forbidden. The order of the rules does not matter, so rule files can be
 //! concatenated. Adding a deny rule can only remove permissions, and adding an allow rule can only
 //! add permissions.
 //!

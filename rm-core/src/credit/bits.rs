@@ -65,7 +65,7 @@ impl Credit for Bits {
         Self((self.0 | other.0) & capital.0)
     }
 
-    /// Returns the intersection, because each item is a separate component.
+    /// Returns the items that are in both sets.
     fn restrict(&self, to: &Self) -> Self {
         self.meet(to)
     }

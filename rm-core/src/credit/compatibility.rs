@@ -1,4 +1,5 @@
-//! The request amount (*level*) for resource types that use compatibility classes.
+//! The amount type for requests that carry a compatibility class, which determines which requests
+//! may hold a resource together.
 
 use super::{CompatibilityClass, Credit, Level, Malformed};
 
@@ -6,8 +7,8 @@ use super::{CompatibilityClass, Credit, Level, Malformed};
 /// modes conflict with each other, but each mode is compatible with itself.
 ///
 /// A resource type with compatibility classes uses this struct as its
-/// [`Level`](crate::resource::ResourceType::Level) (request amount), and implements
-/// [`coloured`](crate::resource::ResourceType::coloured),
+/// [`Level`](crate::resource::ResourceType::Level), the type of requested amounts. It also
+/// implements [`coloured`](crate::resource::ResourceType::coloured),
 /// [`colour_of`](crate::resource::ResourceType::colour_of) and
 /// [`in_colour`](crate::resource::ResourceType::in_colour).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

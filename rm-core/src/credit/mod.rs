@@ -155,15 +155,16 @@ pub trait Credit: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// resource's total credit).
     fn raise(&self, other: &Self, capital: &Self) -> Self;
 
-    /// Returns `self` restricted to the components in which `to` is not empty.
+    /// Returns `self` restricted to the components (independent counts) that are nonzero in `to`.
     ///
-    /// A single count has one component. A vector has one component per count, and a map from keys
-    /// to counts has one per key.
+    /// Credit is made up of independent *components*. A single count has one component, a vector
+    /// has one per element, and a map from keys to counts has one per key.
     fn restrict(&self, to: &Self) -> Self;
 
     /// Returns `true` if requests for `self` and `other` must not be granted at the same time.
     ///
-    /// Both arguments are *requested* amounts, never arbitrary fragments of credit.
+    /// `self` and `other` are always amounts that were *requested*, never arbitrary fragments of
+    /// credit.
     fn conflicts(&self, other: &Self, capital: &Self) -> bool;
 
     /// Returns about `1 / parts` of this credit, rounded down. The `Slice` policy adds this amount
@@ -187,10 +188,11 @@ pub trait Credit: Clone + Debug + Eq + Hash + Send + Sync + 'static {
 
 /// The amount that a request asks for.
 ///
-/// For most resource types, the level is the credit itself, such as a specific share or byte range.
-/// If units are individually identified but a request accepts any of them, the level is a size
-/// instead. For example, "any five identifiers" is not a credit, but every credit has a size.
-/// Loans, holds and recalls are expressed as credit, and requests are expressed as levels.
+/// A *level* is the amount that a request asks for. For most resource types it is simply credit,
+/// such as a specific share or byte range. If units are individually identified but a request
+/// accepts any of them, the level is a size instead. For example, "any five identifiers" is not a
+/// credit, but every credit has a size. Loans, holds and recalls are expressed as credit, and
+/// requests are expressed as levels.
 ///
 /// # Laws
 ///
@@ -204,26 +206,25 @@ pub trait Credit: Clone + Debug + Eq + Hash + Send + Sync + 'static {
 /// The framework calls this trait's methods while it holds the resource's internal lock, so they
 /// must not block or panic.
 pub trait Level<C: Credit>: Clone + Debug + Eq + Hash + Send + Sync + 'static {
-    /// Returns the level (request amount) that corresponds to `credit`.
+    /// Converts `credit` to the equivalent request amount.
     fn of(credit: &C) -> Self;
 
-    /// Returns `true` if this level (request amount) is zero.
+    /// Returns `true` if this amount is zero.
     fn is_zero(&self) -> bool;
 
-    /// Returns `true` if this level (request amount) is at least `other`.
+    /// Returns `true` if this amount is at least `other`.
     fn reaches(&self, other: &Self) -> bool;
 
-    /// Returns the smallest level (request amount) that is at least as large as both `self` and
-    /// `other`.
+    /// Returns the smallest amount that is at least as large as both `self` and `other`.
     fn at_least(&self, other: &Self) -> Self;
 
-    /// Returns the amount by which this level (request amount) exceeds `other`.
+    /// Returns the amount by which `self` exceeds `other`.
     fn beyond(&self, other: &Self) -> Self;
 
     /// Returns the sum of two request amounts, capped at `capital` (the resource's total credit).
     fn plus(&self, other: &Self, capital: &C) -> Self;
 
-    /// Returns `self` restricted to the components in which `to` is not empty.
+    /// Returns `self` restricted to the components (independent counts) that are nonzero in `to`.
     fn only_where(&self, to: &Self) -> Self;
 
     /// Returns the part of `credit` needed to satisfy a request for this amount. The result may
@@ -237,19 +238,19 @@ pub trait Level<C: Credit>: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         Self::of(&drawn).reaches(self).then_some(drawn)
     }
 
-    /// Appends the wire encoding of this level (request amount) to `out`.
+    /// Appends the wire encoding of this amount to `out`.
     fn write(&self, out: &mut Vec<u8>);
 
-    /// Decodes a level (request amount) that was written by [`write`](Self::write).
+    /// Decodes an amount that was encoded by [`write`](Self::write).
     ///
     /// # Errors
     ///
-    /// Returns [`Malformed`] if the bytes do not encode a level (request amount). The bytes come
-    /// from a peer, so the method must handle arbitrary input.
+    /// Returns [`Malformed`] if the bytes do not encode a valid amount. The bytes come from a peer,
+    /// so the method must handle arbitrary input.
     fn read(bytes: &[u8]) -> Result<Self, Malformed>;
 }
 
-/// Every credit type can also be used as a level, that is, as the amount of a request.
+/// Every credit type can also express the amount that a request asks for.
 impl<C: Credit> Level<C> for C {
     fn of(credit: &C) -> Self {
         credit.clone()
@@ -317,11 +318,11 @@ pub use self::CompatibilityClass as Colour;
 #[error("invalid credit encoding for this resource type")]
 pub struct Malformed;
 
-/// An encoded credit or level (request amount), for code that does not know the resource type.
+/// An encoded credit or requested amount, for code that does not know the resource type.
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
 pub struct Opaque(pub smallvec::SmallVec<[u8; 16]>);
 
-// The derived implementation would copy one byte at a time.
+// Implemented manually, because a derived `Clone` would copy one byte at a time.
 impl Clone for Opaque {
     #[inline]
     fn clone(&self) -> Self {
@@ -367,7 +368,7 @@ impl Opaque {
         C::decode(&self.0)
     }
 
-    /// Decodes the bytes as a level, that is, a requested amount of credit of type `C`.
+    /// Decodes the bytes as a requested amount of type `L`.
     ///
     /// # Errors
     ///

@@ -1,10 +1,10 @@
 //! A fair rate limit on deadlock probes, which prevents one sender from starving the others.
 //!
-//! A pool of probes is refilled every second, and senders draw from it on a first-come,
-//! first-served basis. Once the pool is empty, a sender may continue until it has used its *share*:
-//! the size of the pool divided by the number of active senders, and at least [`SHARE_MIN`]. A
-//! single sender can therefore use the whole pool, and the total stays near twice the pool unless
-//! there are very many senders.
+//! The budget is a pool of deadlock probes that is refilled every second. Senders draw from it on a
+//! first-come, first-served basis. Once the pool is empty, a sender may continue until it has used
+//! its *share*: the pool size divided by the number of active senders, and at least [`SHARE_MIN`].
+//! A single sender can therefore use the whole pool, and the total stays near twice the pool size
+//! unless there are very many senders.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,8 @@ pub(super) struct ProbeBudget<const POOL: u32> {
 impl<const POOL: u32> ProbeBudget<POOL> {
     /// Takes one probe from the pool. Returns `false` if the pool is empty.
     pub(super) const fn take_from_pool(&mut self, now: Time) -> bool {
-        // Threads can pass slightly different times, and an earlier time must not refill the pool.
+        // Threads may pass slightly different values of `now`. An earlier value must not refill the
+        // probe budget.
         let second = now.as_nanos() / 1_000_000_000;
         if second > self.second {
             self.second = second;

@@ -19,11 +19,11 @@ pub trait NodeView {
     /// A lock transaction on this node.
     type Transaction;
 
-    /// Returns the blockers of the probe's current request that this node knows with certainty.
-    /// `from` is the neighbor that sent the probe, or `None` if the request is local.
+    /// Returns the definite blockers on this node of the request that the deadlock probe is
+    /// following. `from` is the neighbor that sent the probe, or `None` if the request is local.
     fn obstacles(&self, from: Option<PeerId>, probe: &Probe) -> ProbeBlockers<Self::Transaction>;
 
-    /// Locates the older request `request`, if it blocks the probe's current request.
+    /// Locates the older `request`, if it blocks the request that the deadlock probe is following.
     fn older(&self, probe: &Probe, request: Order) -> Older<Self::Transaction>;
 
     /// Returns the current state of a transaction.
@@ -32,14 +32,14 @@ pub trait NodeView {
     /// Returns the process incarnation at the other end of a session.
     fn run_of(&self, peer: PeerId) -> Option<Incarnation>;
 
-    /// Returns `true` if an initial (not yet confirming) deadlock probe may continue through
+    /// Returns `true` if a deadlock probe that is still searching for a cycle may continue through
     /// `request`. Each probe passes through a request at most once per node.
     fn admits(&self, probe: &Probe, request: Order) -> bool;
 
-    /// Returns `true` if an initial deadlock probe may be forwarded to the neighbor `to`. A probe
-    /// asks a neighbor for the same blockers only once, even on behalf of different requests. If
-    /// `to` is a creditor, the query includes `want`, the request for credit that this node has
-    /// queued there.
+    /// Returns `true` if a deadlock probe that is still searching for a cycle may be forwarded to
+    /// the neighbor `to`. A probe sends each neighbor the same query for blockers only once, even
+    /// on behalf of different requests. If `to` is a creditor, the query includes `want`, which
+    /// this node has queued there.
     fn admits_to(&self, probe: &Probe, to: PeerId, want: Option<&Order>) -> bool;
 
     /// Handles a deadlock probe that has found a cycle by returning to this node. Returns `true` if
@@ -67,7 +67,7 @@ pub struct ProbeBlockers<T> {
     pub older: Vec<Order>,
     /// Debtors that may have conflicting holders.
     pub debtors: Vec<PeerId>,
-    /// The creditor, and the want (request for credit) that represents the blocked request there.
+    /// The creditor, and the want that represents the blocked request in the creditor's queue.
     pub creditor: Option<(PeerId, Order)>,
 }
 
@@ -92,13 +92,13 @@ impl<T> Default for ProbeBlockers<T> {
     reason = "constructed by implementors of the trait"
 )]
 pub enum Older<T> {
-    /// The request came from this debtor or from a node below it.
+    /// The older request came from this debtor, or from one of its direct or indirect debtors.
     Below(PeerId),
     /// The request has ended, or is not a blocker.
     Gone,
     /// The older request is local. The list contains that request and any other local requests that
-    /// share its position in the queues of other nodes. Each blocking request is paired with its
-    /// transaction, if it has one.
+    /// are represented by the same entry in other nodes' queues. Each blocking request is paired
+    /// with its transaction, if it has one.
     Here(Vec<(Option<T>, Wait)>),
 }
 
@@ -195,7 +195,7 @@ pub fn follow<G: NodeView>(
     None
 }
 
-/// The state of a probe's traversal of one node.
+/// The working state of a deadlock probe while it traverses one node.
 struct Way<'a, G> {
     node_view: &'a G,
     /// Probes that remain to be processed on this node.
@@ -229,8 +229,8 @@ impl<G: NodeView> Way<'_, G> {
             return None;
         }
         let is_sought = |older: &Order| match probe.expected() {
-            // The next request in the suspected cycle may be represented in this queue by an older
-            // request from the same node.
+            // In this node's queue, the next request of the suspected cycle may be represented by
+            // an older request that originated on the same node.
             Some(next) => {
                 let is_its = older.party == next.request.party && *older <= next.request;
                 probe.is_at_end() || (next.is_older && is_its)
@@ -264,8 +264,9 @@ impl<G: NodeView> Way<'_, G> {
         None
     }
 
-    /// Follows a wait-for edge from the probe's current request to a blocker. The blocker is the
-    /// request `older` if that is given, and otherwise a lock held by `transaction`.
+    /// Advances a deadlock probe along one wait-for edge, to a blocker of the request that it is
+    /// following. The blocker is the request `older`, if given, or else a lock held by
+    /// `transaction`.
     fn meet(
         &mut self,
         probe: &Probe,

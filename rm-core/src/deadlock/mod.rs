@@ -24,10 +24,11 @@
 //! A path has at most [`PATH_MAX`] edges. A node forwards each probe to at most [`DEBTORS_MAX`]
 //! debtors.
 //!
-//! A node examines [`EXAMINED_MAX`] probes per second from its debtors and its own requests, and
-//! sends [`PROBES_MAX`] per second to its creditors. Both budgets guarantee each session a fair
-//! share. The second budget is smaller, so that a relay divides the probes among its clients before
-//! its creditor, which cannot tell them apart, has to drop any.
+//! Each second, a node examines up to [`EXAMINED_MAX`] probes from its debtors and its own
+//! requests, and sends up to [`PROBES_MAX`] to its creditors. Both budgets guarantee each session a
+//! fair share. A creditor cannot tell a relay's clients apart. The sending budget is therefore the
+//! smaller one, so that the relay rations probes among its clients before the creditor has to drop
+//! any.
 
 mod budget;
 pub mod follow;
@@ -58,10 +59,10 @@ pub const PROBES_MAX: u32 = 1_000;
 #[doc(hidden)]
 pub use self::PROBES_MAX as LOOKS_MAX;
 
-/// Number of probes per second that a node examines for its debtors and its own requests, before it
-/// limits each session to a fair share. This leaves headroom for a relay, which can send twice
-/// [`PROBES_MAX`] in each one-second window. Two of the relay's windows can overlap one window on
-/// this node.
+/// Number of deadlock probes per second that a node examines for its debtors and its own requests.
+/// Beyond this number, each session is limited to its fair share. The value leaves headroom for a
+/// relay, which can send twice [`PROBES_MAX`] in each one-second window, and whose windows are not
+/// aligned with this node's: two of them can overlap one window here.
 pub const EXAMINED_MAX: u32 = 5_000;
 
 /// One edge in a probe's path: a waiting request and its transaction.
@@ -74,12 +75,12 @@ pub struct Link {
     /// The transaction's ID. `None` if the request has no transaction, in which case the probe only
     /// passes through it.
     pub transaction: Option<Order>,
-    /// The transaction's release count when the probe visited it.
+    /// How many releases the transaction had performed when the deadlock probe reached it.
     pub given_back: u64,
     /// The ordering key of the waiting request.
     pub request: Order,
-    /// `true` if this request blocks the previous request in the path by being older. `false` if
-    /// this request's transaction holds credit that the previous request needs.
+    /// How this entry blocks the previous request in the probe's path: `true` if it is an older
+    /// waiting request, `false` if its transaction holds credit that the previous request needs.
     pub is_older: bool,
     /// The type of the requested resource.
     pub type_id: TypeId,
@@ -89,8 +90,8 @@ pub struct Link {
     pub note: Option<Arc<Note>>,
 }
 
-/// A deadlock probe in transit. Probes are sent outside a session's message sequence, and losing
-/// one is harmless.
+/// A deadlock probe in transit. Probes bypass a session's ordered message stream, and losing one is
+/// harmless.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_structs,
@@ -102,12 +103,12 @@ pub struct Probe {
     /// The edges traversed so far, starting with the sender's own request. The path has between 1
     /// and [`PATH_MAX`] entries.
     pub path: Vec<Link>,
-    /// If the probe is retracing a cycle to confirm it, the index of the current edge in `path`.
-    /// `None` for an initial probe, whose current edge is the last one.
+    /// For a probe that is retracing a cycle to confirm it, the index in `path` of the edge that it
+    /// has reached. `None` for a probe that is still searching, which is always at the last edge.
     pub again: Option<u32>,
-    /// The amount that the current request asks for.
+    /// The amount requested by the request that the probe is currently following.
     pub level: Opaque,
-    /// The want (request for credit) that represents the current request in the creditor's queue.
+    /// The want that represents, in the creditor's queue, the request that the probe is following.
     pub want: Order,
     /// The older blocking request that the probe is being routed to. If `None`, the probe is routed
     /// to the holders of the requested credit.
@@ -134,8 +135,8 @@ impl Probe {
         &self.path[self.place()]
     }
 
-    /// Returns the edge that a confirmation probe expects next, wrapping around at the end of the
-    /// path. Returns `None` for an initial probe.
+    /// Returns the next edge of the cycle that this probe is confirming, wrapping around at the end
+    /// of the path. Returns `None` if the probe is still searching for a cycle.
     fn expected(&self) -> Option<&Link> {
         self.again?;
         let next = (self.place() + 1) % self.path.len();
@@ -167,10 +168,10 @@ pub use self::Cycle as Circle;
 pub struct Member {
     /// The description attached to the participant's request.
     pub note: Option<Arc<Note>>,
-    /// `true` if the participant blocks its predecessor with an older request, and `false` if it
-    /// does so with a hold.
+    /// How this participant blocks the previous one in the deadlock cycle: `true` if with an older
+    /// waiting request, `false` if with a held lock.
     pub is_older: bool,
-    /// The resource on which the participant blocks its predecessor.
+    /// The resource on which this participant blocks the previous one in the deadlock cycle.
     pub at: Named,
     /// The resource that the participant waits for.
     pub waits_for: Named,

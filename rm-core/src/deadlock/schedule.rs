@@ -46,12 +46,13 @@ pub struct ProbeSchedule {
     examined: ProbeBudget<EXAMINED_MAX>,
     /// The budget for probes that go to a creditor.
     upstream: ProbeBudget<PROBES_MAX>,
-    /// The requests and neighbors that each recent initial probe has reached, keyed by the sending
-    /// transaction and the probe number.
+    /// The requests and neighbors that each recent deadlock probe has reached while searching for a
+    /// cycle, keyed by the sending transaction and the probe number.
     seen: BTreeMap<(Order, u64), ProbeTrail>,
     /// The keys of `seen`, oldest first.
     ages: VecDeque<(Order, u64)>,
-    /// This node's in-flight confirmation probes, oldest first.
+    /// The probes that this node has sent to confirm a cycle and that have not returned, oldest
+    /// first.
     seconds: VecDeque<(u64, Vec<Link>)>,
 }
 
@@ -74,8 +75,8 @@ impl ProbeSchedule {
         self.number
     }
 
-    /// Takes one probe from the common pool of [`PROBES_MAX`] per second, without regard to fair
-    /// shares. Returns `false` if the pool is empty.
+    /// Takes one probe from the shared budget of [`PROBES_MAX`] per second, ignoring per-session
+    /// shares. Returns `false` if the budget is exhausted.
     pub const fn has_room(&mut self, now: Time) -> bool {
         self.upstream.take_from_pool(now)
     }
@@ -91,8 +92,8 @@ impl ProbeSchedule {
         self.upstream.admit(now, from)
     }
 
-    /// Returns `true` if an initial deadlock probe may continue through `request`. A probe may pass
-    /// through each request only once.
+    /// Returns `true` if a deadlock probe that is still searching for a cycle may continue through
+    /// `request`. A probe may pass through each request only once.
     pub fn admits(&mut self, probe: &Probe, request: Order) -> bool {
         let requests = &mut self.seen_by(probe).requests;
         let is_new = requests.len() < REQUESTS_MAX && !requests.contains(&request);
@@ -102,10 +103,10 @@ impl ProbeSchedule {
         is_new
     }
 
-    /// Returns `true` if an initial deadlock probe may be forwarded to the neighbor `to`. A probe
-    /// asks a neighbor for the same blockers only once, even on behalf of different requests. If
-    /// `to` is a creditor, the query includes `want`, the request for credit that this node has
-    /// queued there.
+    /// Returns `true` if a deadlock probe that is still searching for a cycle may be forwarded to
+    /// the neighbor `to`. A probe sends each neighbor the same query for blockers only once, even
+    /// on behalf of different requests. If `to` is a creditor, the query includes `want`, which
+    /// this node has queued there.
     pub fn admits_to(&mut self, probe: &Probe, to: PeerId, want: Option<&Order>) -> bool {
         let at = probe.at();
         let mut query = Vec::with_capacity(64);

@@ -32,8 +32,8 @@ use crate::message::Steps;
 use crate::policy::{Decision, Policy};
 use crate::resource::{Lending, ResourceType};
 
-/// After a recall, the resource counts as unshared again once this many grants have been made while
-/// it had only one debtor.
+/// A recall marks a resource as shared. The mark is cleared after this many grants during which the
+/// resource had only one debtor.
 const SHARED_GRANTS: u8 = 2;
 
 /// Number of consecutive recalls that must find the credit unused before a debtor stops caching and
@@ -46,8 +46,8 @@ const RETURNS_MAX: u8 = 8;
 /// The usage pattern that an owner has learned for its resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Learned {
-    /// Creditor state: how many more grants to the resource's only debtor will include just a
-    /// fraction of the free credit, rather than all of it.
+    /// At a creditor, the number of grants to a sole debtor that remain before that debtor gets all
+    /// free credit again, rather than a fraction.
     shared: u8,
     /// Debtor state: the current strategy for unused credit.
     habit: Habit,
@@ -87,8 +87,8 @@ impl Learned {
         matches!(self.habit, Habit::Return { .. })
     }
 
-    /// Records that this creditor has sent a debtor a recall, whose entries are `steps`. Any recall
-    /// marks the resource as shared.
+    /// Records that this creditor has sent the recall `steps` to a debtor. Any recall marks the
+    /// resource as shared between nodes.
     pub(super) fn note_asked<C>(&mut self, steps: &Steps<C>) {
         if !steps.is_empty() {
             self.shared = SHARED_GRANTS;
@@ -100,8 +100,8 @@ impl Learned {
         self.was_used |= is_found;
     }
 
-    /// Records that the last hold was released while the strategy is to return credit on release.
-    /// Returns `true` if the debtor should return the credit this time too.
+    /// Records that a debtor that currently does not cache credit has released its last hold.
+    /// Returns `true` if it should again return the credit, or `false` if it should try caching.
     const fn note_release(&mut self) -> bool {
         self.habit = match self.habit {
             Habit::Return { times } if times < RETURNS_MAX => Habit::Return { times: times + 1 },
@@ -183,7 +183,8 @@ impl<T: ResourceType> Owner<T> {
     }
 
     fn extra_by_policy(&mut self, loan: &T::Credit, free: &T::Credit) -> T::Credit {
-        // Cap the slice, so that a faulty `slice` implementation cannot create credit.
+        // Cap the result at the free credit, so that a faulty `slice` implementation cannot create
+        // credit.
         let slice = |parts: u32| free.slice(parts).meet(free);
         match self.policy {
             // Consumable credit cannot be recalled for the next debtor, so never grant all of it.

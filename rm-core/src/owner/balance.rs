@@ -1,8 +1,8 @@
 //! The owner's decision function, which grants, reserves and recalls credit after every input.
 //!
-//! `balance` makes one pass, called a *walk*, over the waiting requests and the steps of the
-//! creditor's recall, in request order. Each step recalls credit on behalf of one remote request,
-//! and is treated as a request from the creditor for `borrowed - keep`.
+//! `balance` makes one pass, called a *walk*, over the waiting requests and the entries of the
+//! creditor's recall, in request order. Each recall entry stands for one remote request, and is
+//! treated as a request from the creditor for `borrowed - keep`.
 //!
 //! * An item that free credit can cover is granted, as a hold, a loan or a return.
 //! * Otherwise the item *reserves* the available part, so that newer items cannot take it. This is
@@ -26,9 +26,9 @@
 //! [`tail`](super::tail)). It is repeated only if a conversion has released credit or a group's
 //! requests have moved forward in the queue.
 //!
-//! Only the ledger, the outstanding wants and the creditor's pending recall persist after a pass
-//! over the queue. Reservations, expected returns and requested amounts are recomputed for the next
-//! input.
+//! After a pass over the wait queue, the owner retains only the ledger, its outstanding wants and
+//! the creditor's pending recall. Reservations, expected returns and requested amounts are
+//! recomputed for the next input.
 
 use std::collections::VecDeque;
 
@@ -60,8 +60,8 @@ impl<T: ResourceType> Owner<T> {
         }
         let spare = self.spare(spare);
         if !self.is_settled() || spare == Spare::Return {
-            // Another pass is needed only after a conversion is granted or a group obtains its
-            // first hold. Each happens at most once per request, which bounds the loop.
+            // The queue must be scanned again only after a conversion is granted or a request group
+            // obtains its first hold. Each happens at most once per request, which bounds the loop.
             for _ in 0..=2 * self.waiting.len() {
                 let mut walk = self.walk(now, fx);
                 let missed = core::mem::take(&mut walk.missed);
@@ -125,9 +125,9 @@ impl<T: ResourceType> Owner<T> {
             walk.tries += usize::from(item.try_only);
             let last = item.order;
             self.waiting.keep(item);
-            // The pass may stop early if the remaining requests can only wait. Check for this only
-            // after the last entry of the creditor's recall, because later requests must ask again
-            // for the credit that the recall takes away.
+            // Stop scanning the queue if none of the remaining requests can make progress. Check
+            // this only after the whole recall from the creditor has been processed, because later
+            // requests must ask again for the credit that the recall takes away.
             if next_step == steps.len() {
                 tail = self.tail_behind(&walk, last, unseen.front().map(|next| next.order));
             }
@@ -347,8 +347,8 @@ impl<T: ResourceType> Owner<T> {
         walk.ask(self, &asking, |keep| miss.draw(keep));
         if let Some(peer) = debtor {
             let plan = walk.plan(self, peer);
-            // Use the original amount, not the larger amount needed to change the compatibility
-            // class. After the change, the debtor keeps only what it requested.
+            // Record the amount that the debtor requested, not the larger amount needed to switch
+            // compatibility classes. After the switch, the debtor keeps only what it requested.
             plan.serve(&item.level, T::LENDING);
             walk.reserve(self, peer, have);
         }
@@ -365,8 +365,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Denies the `try` requests in `unseen`, the unprocessed end of the queue, because no request
-    /// there can be granted immediately.
+    /// Denies the `try` requests in `unseen`, the part of the queue that was not scanned. No
+    /// request in that part can be granted immediately.
     fn deny_tries(&mut self, unseen: &mut VecDeque<Box<Waiting<T::Level>>>, fx: &mut Effects<T>) {
         let hears = |item: &Waiting<_>| {
             let debtor = item.asker.debtor();
@@ -472,7 +472,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Records a grant to a debtor in the ledger and in the state of the current queue pass.
+    /// Records a grant to a debtor, both in the ledger and in the current pass over the queue.
     fn lend(
         &mut self,
         walk: &mut Walk<T::Credit, T::Level>,

@@ -34,8 +34,8 @@ const HOLDS_MAX: usize = 64;
 pub(crate) struct Blocked<'a, L> {
     /// The requested amount.
     pub(crate) level: &'a L,
-    /// The ordering key of the request, or of the want (request for credit) that represents it at
-    /// this owner. The want may belong to an older request that asks for at least as much.
+    /// The ordering key of the request, or of the want that represents it at this owner. The want
+    /// may belong to an older request that asks for at least as much.
     pub(crate) want: Order,
     /// The origin of the query.
     pub(crate) from: AskedFrom,
@@ -49,7 +49,7 @@ pub(crate) struct Blocked<'a, L> {
 pub(crate) enum AskedFrom {
     /// The query comes from the creditor, and the request is queued on another node.
     Creditor,
-    /// The request is a want (request for credit) from this debtor.
+    /// The request is a want from this debtor.
     Debtor(PeerId),
     /// The request is local.
     Here,
@@ -65,7 +65,7 @@ pub(crate) struct OwnerBlockers {
     pub(crate) older: SmallVec<[Order; 1]>,
     /// Debtors whose loans may include blocking holds.
     pub(crate) debtors: Vec<PeerId>,
-    /// The want (request for credit) that represents the blocked request in the creditor's queue.
+    /// The want that represents the blocked request in the creditor's queue.
     pub(crate) want: Option<Order>,
 }
 
@@ -76,8 +76,8 @@ struct ClassedCredit<C> {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// Returns the blockers of the request that this owner knows with certainty. The result is
-    /// empty if the request should be queued here but is not.
+    /// Returns the blockers that definitely prevent a request from being granted. The result is
+    /// empty if the request is expected in this owner's queue but is not there.
     pub(crate) fn find_blockers(&self, of: Blocked<'_, T::Level>) -> OwnerBlockers {
         let mut found = OwnerBlockers::default();
         // Consumable credit is never returned, so no request waits for a holder.
@@ -112,8 +112,9 @@ impl<T: ResourceType> Owner<T> {
                 && self.exclude(&held, &asked)
         });
         found.holds = holds.map(|(token, _)| token).take(HOLDS_MAX).collect();
-        // The request also waits behind older requests here if the creditor is recalling credit for
-        // it, or for an older request that takes all the credit.
+        // Older requests in this queue can block the request too. For a request from the creditor's
+        // side, that is so only if credit is being recalled for it, or for an older request that
+        // takes all the credit.
         let is_recalled = || self.recall.iter().any(|step| step.step.order <= of.want);
         if of.from != AskedFrom::Creditor || is_recalled() {
             found.older = self.older_blockers(&of, &asked, (group, asks_debtor));
@@ -131,8 +132,8 @@ impl<T: ResourceType> Owner<T> {
         if of.from != AskedFrom::Creditor
             && matches!(self.upstream, Upstream::Debtor { peer: Some(_), .. })
         {
-            // Use the want (request to the creditor) that was sent for this request, or an older
-            // want that covers the same credit.
+            // Find the want that was sent to the creditor for this request, or an older want that
+            // covers the same credit.
             let wants = self.wants.iter().map(|want| want.order);
             found.want = wants.filter(|order| *order <= of.want).max();
         }
@@ -155,8 +156,9 @@ impl<T: ResourceType> Owner<T> {
         };
         let is_blocking = |item: &&Waiting<T::Level>| {
             let is_elsewhere = item.asker.debtor().is_some_and(|peer| {
-                // The querying debtor has already checked its own requests. An unresponsive debtor
-                // reserves no credit.
+                // Skip the requests of the debtor that asked for the blockers, because it has
+                // checked them itself. Also skip unresponsive debtors, for which no credit is
+                // reserved.
                 Some(peer) == debtor || self.debtors[peer].cannot_accept_grants()
             });
             let is_kin = group.is_some() && self.group_of(item) == group;
@@ -169,9 +171,9 @@ impl<T: ResourceType> Owner<T> {
             .take_while(|item| item.order < of.want)
             .filter(is_blocking);
         let older: SmallVec<[Order; 4]> = older.map(|item| item.order).collect();
-        // Report a different subset of the older requests to each deadlock probe. One request
-        // cannot stand in for all similar ones, because the probe stops if that request's
-        // transaction is younger than the probe's sender.
+        // Report a different subset of the older requests to each deadlock probe. Always reporting
+        // the same ones could miss a cycle, because a probe stops at any transaction that is
+        // younger than its sender.
         let first = (of.turn as usize).wrapping_mul(OLDER_MAX) % older.len().max(1);
         let turned = older[first..].iter().chain(&older[..first]);
         turned.copied().take(OLDER_MAX).collect()

@@ -7,8 +7,8 @@ use crate::message::Message;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// Size limit for checking invariants after each input, counted as the sum of requests, holds and
-/// debtors. The explorer and the simulator check owners of any size.
+/// The largest owner whose invariants are checked after each input, measured as its total number of
+/// requests, holds and debtors. The state-space explorer and the simulator ignore this limit.
 const CHECKED_MAX: usize = 128;
 
 /// Queue length limit for an extra check in debug builds, which runs `balance` again to verify that
@@ -214,12 +214,13 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Asserts that a full pass over the queue would not grant or deny any request. Call this
-    /// whenever `balance` is skipped. That happens after a return that only adds to a reservation,
-    /// and after an input that changed only the queue's tail. A full pass may still produce recalls
-    /// for newer requests, which can be deferred because the oldest request comes first.
+    /// whenever `balance` is skipped: after a return that only adds to a waiting request's reserved
+    /// credit, or after an input that affects only requests too far back to make progress. A full
+    /// pass may still produce recalls for newer requests, but those can be deferred because the
+    /// oldest request comes first.
     pub(super) fn check_nothing_to_decide(&self, now: Time) {
-        // A recall lists only a limited number of requests, and checking a long queue after each
-        // input would take quadratic time.
+        // Skip the check for long queues. A recall lists only a limited number of requests, and
+        // checking after each input would take quadratic time.
         if self.waiting.len() > WALKED_MAX || !self.is_small() {
             return;
         }

@@ -1,9 +1,9 @@
 //! The debtor's side of a root change: claiming its loan at the new root.
 //!
-//! When a view assigns the resource to another root, the loan becomes *orphaned*. Its held and
-//! cached credit remains usable until the lease deadline, which the caller has frozen. The loan
-//! neither shrinks nor grows until the new root answers the claim. It then becomes a normal loan or
-//! is lost.
+//! When a view assigns the resource to another root, the debtor's loan becomes *orphaned*. Its held
+//! and cached credit remains usable until the lease deadline, which the caller no longer extends.
+//! The loan neither shrinks nor grows until the new root answers the claim. It then becomes a
+//! normal loan or is lost.
 //!
 //! ```text
 //! on_root_moved
@@ -70,9 +70,9 @@ pub(super) struct SentClaim<C> {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// Handles a root change by marking the loan as orphaned. The caller must have frozen the
-    /// loan's deadline. Also call this if epochs were skipped, because the resource may have moved
-    /// to another root and back.
+    /// Handles a root change by marking the loan as orphaned (unconfirmed by the new root). The
+    /// caller must have stopped extending the loan's deadline. Also call this if epochs were
+    /// skipped, because the resource may have moved to another root and back.
     ///
     /// Call [`on_creditor_up`](Self::on_creditor_up) next, once there is a session with the root of
     /// the new view.
@@ -84,7 +84,7 @@ impl<T: ResourceType> Owner<T> {
             return;
         };
         *peer = None;
-        // Include a fully returned loan, because the root may not have received the return.
+        // Claim even a fully returned loan, because the root may not have received the return.
         let has_had_a_loan = *loan > *dead;
         match &mut self.orphan {
             Some(orphan) => orphan.claim = None,
@@ -138,8 +138,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Handles the expiry of an orphaned loan, which can no longer be renewed. The loan and all
-    /// holds are lost, but the claim remains pending.
+    /// Handles the expiry of a loan that no new root has confirmed and that cannot be renewed. The
+    /// loan and all holds are lost, but the claim remains pending.
     pub fn on_orphan_lost(&mut self, now: Time, why: LostReason, fx: &mut Effects<T>) {
         if self.is_orphan() {
             self.lose_orphan(why, fx);
@@ -191,9 +191,8 @@ impl<T: ResourceType> Owner<T> {
             return;
         };
         self.wants.clear();
-        // The claim carries the resource's value, so clear the flag that marks the value as unsent.
-        // The loan remains usable until the claim is answered, and a later write sets the flag
-        // again.
+        // The claim carries the resource's value, so mark the value as sent. The loan remains
+        // usable until the claim is answered, and a later write marks the value as unsent again.
         self.known.is_news = false;
         orphan.claim = Some(SentClaim {
             epoch: orphan.view,
@@ -254,8 +253,8 @@ impl<T: ResourceType> Owner<T> {
             self.on_value_from_above(value);
             self.raise_limit(limit, fx);
         } else if !amount.is_empty() {
-            // A write to the resource's value may have been lost with the loan before the root saw
-            // it.
+            // If the loan was lost, a write to the resource's value may never have reached the
+            // root.
             let doubted = || value.map_or_else(Value::unknown, |value| value.doubted());
             let value = Self::may_write(&amount, &self.capital).then(|| doubted().into());
             let fence = self.fence.now();

@@ -24,7 +24,7 @@ impl<T: ResourceType> Owner<T> {
     /// Returns `None` if the credit is not cached or a decision is needed, for example because a
     /// request is waiting or a recall is pending.
     ///
-    /// On success, this is equivalent to [`acquire`](Self::acquire), but needs no ordering key.
+    /// A successful call is equivalent to [`acquire`](Self::acquire), but needs no ordering key.
     pub fn take(
         &mut self,
         now: Time,
@@ -36,8 +36,8 @@ impl<T: ResourceType> Owner<T> {
         if !is_free || self.is_closing() || self.is_inactive() {
             return None;
         }
-        // To change the compatibility class, all credit that is subject to compatibility classes
-        // must be free, and a new fencing token is needed.
+        // Switching to another compatibility class requires a new fencing token, and all credit
+        // that the classes apply to must be free.
         let wide = self.widened(ask);
         if let Some(wide) = &wide {
             wide.draw_all(&self.cached)?;
@@ -425,7 +425,8 @@ impl<T: ResourceType> Owner<T> {
     /// Shuts the owner down immediately. Local holds are lost, local requests are denied, and no
     /// further decisions are made.
     ///
-    /// A root must stop making decisions, or it would compete with its successor.
+    /// A root that has shut down must make no more decisions, or it would compete with the next
+    /// root.
     pub fn shut_down(&mut self, fx: &mut Effects<T>) {
         self.is_shut = true;
         for (token, hold) in self.holds.take_all() {
@@ -490,8 +491,8 @@ impl<T: ResourceType> Owner<T> {
             let has_creditor = matches!(self.upstream, Upstream::Debtor { peer: Some(_), .. });
             has_creditor && self.wants.iter().any(|want| want.order == waiting.order)
         };
-        // Extend only once. If `try_until` is set, this is a `try` request or its deadline has
-        // already been extended.
+        // Extend the deadline only once. If `try_until` is set, this is a `try` request or its
+        // deadline has already been extended.
         if waiting.try_until.is_some() || !is_asked() {
             return false;
         }

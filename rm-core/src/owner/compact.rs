@@ -52,8 +52,8 @@ pub(crate) struct CompactHold<C> {
     note: Option<Arc<Note>>,
 }
 
-/// The source of a compact owner's credit. The policy state and the compatibility class are stored
-/// in each variant, because they take no additional memory there.
+/// Where a compact owner's credit comes from. Each variant also stores the lending policy's state
+/// and the compatibility class, which fit there without using extra memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum CompactUpstream<C> {
     Debtor {
@@ -264,8 +264,7 @@ impl<T: ResourceType> Owner<T> {
             waiting: _,
             recall: _,
             wants: _,
-            // No request to the creditor is outstanding, so the version is not needed to match
-            // answers.
+            // No want is outstanding, so there is no answer to match against the want version.
             version: _,
             fence,
             known,
@@ -301,14 +300,14 @@ impl<T: ResourceType> Owner<T> {
             }) => return Some(self.compact_root(loans)),
             // The compact form of a debtor has no space for a value.
             Upstream::Debtor { .. } if T::PROTECTS_VALUE || known.value.is_some() => return None,
-            // `dead` is not stored, because loans that have ended have smaller IDs than the current
-            // loan.
+            // `dead`, the ID of the last loan that ended, is not stored, because it is smaller than
+            // the current loan's ID.
             Upstream::Debtor {
                 peer,
                 loan,
                 dead: _,
-                // `since` is not stored. While a loan from this root exists, the epoch in the loan
-                // ID provides the same information.
+                // `since`, the epoch in which the creditor became the root, is not stored. While a
+                // loan from that root exists, the epoch in the loan ID serves the same purpose.
                 since: _,
             } => CompactUpstream::Debtor {
                 learned: *learned,
@@ -368,7 +367,8 @@ impl<T: ResourceType> Owner<T> {
     /// Ensures that new loan IDs are greater than `last`, the highest ID that any evicted owner of
     /// this resource issued.
     ///
-    /// Without this lower bound, a debtor that remembers a higher loan ID would reject new grants.
+    /// If loan IDs started below `last`, a debtor that remembers a higher ID would reject new
+    /// grants.
     pub(crate) fn lend_above(&mut self, last: LoanId) {
         self.last_loan = last.max(self.last_loan);
     }

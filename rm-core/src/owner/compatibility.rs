@@ -32,7 +32,7 @@ use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::error::PeerMisbehaved;
 use crate::resource::ResourceType;
 
-/// Converts `credit` to a level (a requested amount), given the resource's current compatibility
+/// Converts `credit` to the equivalent request amount, given the resource's current compatibility
 /// class.
 pub(crate) fn level_in<T: ResourceType>(
     credit: &T::Credit,
@@ -66,8 +66,8 @@ impl<T: ResourceType> Owner<T> {
         self.is_classified(&self.borrowed.less(&self.lent))
     }
 
-    /// Returns the amount needed to switch to the compatibility class of `ask`: the request,
-    /// widened to all credit that is subject to classes. Returns `None` if no switch is needed.
+    /// Returns the amount needed to switch to the compatibility class of `ask`, which is `ask` plus
+    /// all credit that the classes apply to. Returns `None` if no switch is needed.
     pub(super) fn widened(&self, ask: &T::Level) -> Option<T::Level> {
         let asked = T::colour_of(ask)?;
         let is_other = match self.class {
@@ -77,10 +77,10 @@ impl<T: ResourceType> Owner<T> {
         is_other.then(|| ask.at_least(&T::Level::of(&T::coloured(&self.capital))))
     }
 
-    /// Like `widened`, but accounts for the older entries in the current pass over the queue.
-    /// Returns `None` if the creditor recalls all credit that is subject to compatibility classes
-    /// on behalf of older requests, and this request holds none of it. This owner will then no
-    /// longer know the class, regardless of what older requests obtain.
+    /// Returns the amount needed to switch compatibility classes, like `widened`, but accounts for
+    /// older entries in the queue. Returns `None` if the creditor is recalling, for older requests,
+    /// all credit that the classes apply to, and this request holds none of it. This owner will
+    /// then no longer know the class, whatever the older requests obtain.
     pub(super) fn widened_then(
         &self,
         walk: &Walk<T::Credit, T::Level>,
@@ -97,10 +97,10 @@ impl<T: ResourceType> Owner<T> {
     /// Returns `true` if this owner may change the compatibility class when it grants a request
     /// that asks for a different class.
     ///
-    /// The class cannot be changed for a debtor that already has credit with a compatibility class,
-    /// or will receive some for an older request. It cannot be changed for a request group either,
-    /// because the members can request different classes. A group holds all such credit in the
-    /// existing class instead.
+    /// The compatibility class cannot be changed for a debtor that already has credit in a class,
+    /// or will receive some for an older request. Nor can it be changed for a request group, whose
+    /// members may ask for different classes. A group instead holds all credit that the classes
+    /// apply to, in the existing class.
     pub(super) fn may_reclassify(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -125,9 +125,8 @@ impl<T: ResourceType> Owner<T> {
         self.class = T::colour_of(ask);
     }
 
-    /// Returns the amount to request from the creditor on behalf of `ask`. Adds the compatibility
-    /// class of `ask` if the amount `level` includes credit that is subject to compatibility
-    /// classes.
+    /// Returns `level`, the amount to request from the creditor, tagged with the compatibility
+    /// class of `ask`. The tag is omitted if the classes apply to none of that credit.
     pub(super) fn with_class_of(&self, level: T::Level, ask: &T::Level) -> T::Level {
         match T::colour_of(ask) {
             Some(class) => {
@@ -142,11 +141,11 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns the level (amount and compatibility class) of a local hold. The level determines the
-    /// lock mode that is shown to users.
+    /// Returns the amount and compatibility class of a local hold. Together they determine the lock
+    /// mode that is shown to users.
     ///
-    /// A hold that covers all credit that is subject to compatibility classes is reported without a
-    /// class, because it excludes holders of every class.
+    /// If a hold has all the credit that compatibility classes apply to, it excludes holders of
+    /// every class, so it is reported without a class.
     pub(crate) fn level_held(&self, held: &T::Credit) -> T::Level {
         level_in::<T>(held, self.class, &self.capital)
     }

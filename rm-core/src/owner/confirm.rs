@@ -170,9 +170,8 @@ impl<T: ResourceType> Owner<T> {
         self.debtors.place(peer);
     }
 
-    /// Handles an empty claim from a debtor that, according to the ledger, has all the credit
-    /// needed to write the value. `receipt` is the debtor's copy of the last value that it
-    /// returned.
+    /// Handles an empty claim from a debtor that the ledger still records as able to write the
+    /// resource's value. `receipt` is the debtor's copy of the last value that it returned.
     ///
     /// If the claim has the same loan ID as the ledger, the message in which the debtor returned
     /// its credit was lost. Otherwise the grant never reached the debtor, and the ledger's copy of
@@ -188,10 +187,10 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Accepts the value in a claim, or marks the known value as possibly stale. A debtor with any
-    /// of the write credit (the credit that protects the value) has the current value, because no
-    /// other node can have written since. If a debtor had all of it but claims none, a write may
-    /// have been lost.
+    /// Accepts the resource's value from a claim, or marks the known value as possibly stale. A
+    /// debtor that has any of the credit needed to write the value has the current value, because
+    /// no other node can have written since. If a debtor had all of that credit but claims none, a
+    /// write may have been lost.
     fn apply_claimed_value(&mut self, claim: &Claim<T::Credit>, highest: u64, had_all: bool) {
         if !Self::may_read(&claim.amount, &self.capital) {
             if had_all {

@@ -20,7 +20,7 @@ pub(super) struct Debtors<C> {
     loan_holders: Map<C>,
     /// Debtors without a loan. The next `balance` removes those that have no pending request.
     askers: Option<Box<Askers<C>>>,
-    /// Debtors that have a loan and are still waiting for a higher fencing limit.
+    /// Debtors that have a loan and are still waiting for more fencing tokens.
     #[expect(
         clippy::box_collection,
         reason = "boxed because every owner has the field, but few use it"
@@ -54,13 +54,13 @@ impl<C: Credit> Debtors<C> {
         }
     }
 
-    /// Records that a debtor is waiting for more fencing tokens (a higher fencing limit).
+    /// Records that a debtor is waiting for more fencing tokens.
     pub(super) fn owe_limit(&mut self, peer: PeerId) {
         self.owed.get_or_insert_default().insert(peer);
     }
 
-    /// Records that a debtor no longer waits for a higher fencing limit. If its loan has ended, the
-    /// debtor must request the limit again once it has a new loan.
+    /// Records that a debtor is no longer waiting for more fencing tokens. If its loan has ended,
+    /// the debtor must ask again once it has a new loan.
     pub(super) fn pay_limit(&mut self, peer: PeerId) {
         if let Some(owed) = &mut self.owed {
             owed.remove(&peer);
@@ -72,13 +72,13 @@ impl<C: Credit> Debtors<C> {
         self.owed.is_some()
     }
 
-    /// Returns `true` if `peer` is waiting for more fencing tokens (a higher fencing limit).
+    /// Returns `true` if `peer` is waiting for more fencing tokens.
     #[cfg(feature = "testing")]
     pub(super) fn is_owed_limit(&self, peer: PeerId) -> bool {
         self.owed.as_ref().is_some_and(|owed| owed.contains(&peer))
     }
 
-    /// Returns the debtors that are waiting for more fencing tokens (a higher fencing limit).
+    /// Returns the debtors that are waiting for more fencing tokens.
     pub(super) fn owed(&self) -> Vec<PeerId> {
         self.owed
             .iter()
@@ -134,7 +134,8 @@ impl<C: Credit> Debtors<C> {
         is_new
     }
 
-    /// Moves a debtor to the correct map after its loan was opened or ended.
+    /// Moves a debtor between the maps of debtors with and without a loan, after its loan was
+    /// opened or ended.
     pub(super) fn place(&mut self, peer: PeerId) {
         if self
             .loan_holders
@@ -164,7 +165,7 @@ impl<C: Credit> Debtors<C> {
         }
     }
 
-    /// Moves all debtors to the map of debtors without a loan, after all loans have ended.
+    /// Marks every debtor as having no loan. Call this after all loans have ended.
     pub(super) fn place_all(&mut self) {
         let askers = self.askers.get_or_insert_default();
         askers.ended.extend(self.loan_holders.keys());
@@ -240,7 +241,7 @@ impl<C: Credit> core::ops::Index<PeerId> for Debtors<C> {
 }
 
 impl<C: Credit> Debtors<C> {
-    /// Asserts that each debtor is in the correct map.
+    /// Asserts that each debtor is stored according to whether it has a loan.
     pub(super) fn check(&self) {
         let has_loan = |debtor: &Debtor<C>| debtor.id.is_some();
         assert!(

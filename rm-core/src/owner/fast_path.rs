@@ -1,10 +1,10 @@
 //! The owner's side of the fast path, which lets callers acquire and release credit without
 //! involving the owner.
 //!
-//! The async API tracks such callers in an atomic word outside the ledger (see
+//! The async API tracks fast-path holders in an atomic word outside the ledger (see
 //! `runtime::fast_path`). Before the owner receives any input, the runtime records the remaining
 //! fast-path holders as one hold, and reports the fencing tokens that were issued. The result is
-//! the same as if each caller had used [`take`](Owner::take) and [`put_back`](Owner::put_back).
+//! the same as if each holder had used [`take`](Owner::take) and [`put_back`](Owner::put_back).
 //!
 //! **Invariant.** While the fast path is open, the owner is [quiet](Owner::is_quiet), and its cache
 //! contains the credit that the fast-path holders use. Recording them in the ledger therefore
@@ -47,7 +47,7 @@ impl<T: ResourceType> Owner<T> {
     /// Upgrades a hold to `to` immediately if no decision is needed, and returns the hold's new
     /// fencing token.
     ///
-    /// On success, this is equivalent to [`convert`](Self::convert).
+    /// A successful call is equivalent to [`convert`](Self::convert).
     pub fn convert_immediately(&mut self, token: Token, to: &T::Level) -> Option<u64> {
         if !self.is_quiet() || self.widened(to).is_some() {
             return None;

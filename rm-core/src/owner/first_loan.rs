@@ -4,9 +4,9 @@
 //! Most resources are requested by a single debtor, which then keeps them. The only decision is how
 //! much extra credit the policy adds, so the shortcut skips the queue and `balance`.
 //!
-//! **Invariant.** The grant and the ledger are identical to those produced by [`Owner::on_message`]
-//! and [`Owner::compact`]. Builds with debug assertions always run both paths and compare the
-//! results.
+//! **Invariant.** The first-loan shortcut produces the same grant and ledger as
+//! [`Owner::on_message`] followed by [`Owner::compact`]. Builds with debug assertions always run
+//! both paths and compare the results.
 
 use super::compact::CompactLoan;
 use super::{CompactOwner, LoanName, Origin, Owner, sum};
@@ -28,8 +28,9 @@ pub(crate) struct FirstLoan<C> {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// Answers a debtor's request if this owner is an idle root and the shortcut applies, and
-    /// returns `None` otherwise. In both cases, the owner must be discarded afterward.
+    /// Grants a debtor's request without queuing it, if this owner is an idle root and needs no
+    /// other decision. Returns `None` otherwise. In both cases, the owner must be discarded
+    /// afterward.
     pub(crate) fn first_loan(
         &mut self,
         peer: PeerId,
@@ -96,7 +97,7 @@ impl<T: ResourceType> Owner<T> {
         Some(first)
     }
 
-    /// Asserts that `balance` produces the same result as the shortcut.
+    /// Asserts that the general path through `balance` produces the same result as `first_loan`.
     fn check_first_loan(
         mut self,
         from: Origin,

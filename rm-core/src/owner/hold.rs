@@ -38,7 +38,7 @@ pub(super) struct Ties<C> {
     /// The hold's group, and the credit that this member requested. Together, the members hold the
     /// smallest credit that covers all of their requests.
     pub(super) group: Option<(GroupId, C)>,
-    /// The contended part of the hold, as last reported to the holder.
+    /// The part of the hold that other requests are waiting for, as last reported to the holder.
     pub(super) told: C,
     /// How long the holder may keep the hold once it is contended, if the holder promised to yield.
     pub(super) gives_way: Option<Duration>,
@@ -156,7 +156,7 @@ impl<C: Credit> Hold<C> {
     }
 }
 
-/// Number of token indexes that are stored in slots rather than in the map.
+/// Holds whose token index is below this number are stored in an array, and all others in a map.
 const SLOTS: usize = 64;
 
 /// All local holds of one owner.
@@ -165,8 +165,8 @@ pub(super) struct Holds<C> {
     /// Holds with small indexes. The last slot is never empty, so that equal tables have equal
     /// hashes.
     slots: SmallVec<[Option<Hold<C>>; 1]>,
-    /// The remaining holds, by index. When many requests wait, even a few holders can have large
-    /// indexes.
+    /// Holds whose token index is too large for `slots`, keyed by index. When many requests wait,
+    /// even a few holders can have large indexes.
     #[expect(
         clippy::box_collection,
         reason = "boxed because every owner has the field, but few use it"

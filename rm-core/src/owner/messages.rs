@@ -50,8 +50,8 @@ impl From<PeerId> for Origin {
     }
 }
 
-/// If a debtor asks for a higher fencing limit again within this many nanoseconds, its range of
-/// fencing tokens is doubled.
+/// If a debtor asks for more fencing tokens twice within this many nanoseconds, it gets twice as
+/// many.
 const ASKED_AGAIN_NANOS: u64 = 1_000_000_000;
 
 impl<T: ResourceType> Owner<T> {
@@ -229,8 +229,8 @@ impl<T: ResourceType> Owner<T> {
     }
 
     fn on_busy(&mut self, from: PeerId, order: Order, more: Blockers) {
-        // The debtor is answering a recall that was sent either for a request queued here or to
-        // pass on this owner's own recall from its creditor.
+        // The debtor is answering a recall. That recall was sent either for a request in this
+        // owner's queue, or to forward a recall from this owner's creditor.
         let (busy, blockers) = if let Some(waiting) = self.waiting.get_mut(order) {
             (&mut waiting.busy, &mut waiting.blockers)
         } else if let Some(step) = self.recall.iter_mut().find(|r| r.step.order == order) {
@@ -270,8 +270,8 @@ impl<T: ResourceType> Owner<T> {
             .debtors
             .get_mut(from)
             .expect("its presence was checked above");
-        // A correct debtor never exceeds its fencing limit. Clamp the value, so that a faulty
-        // debtor cannot advance the counter for all nodes.
+        // A correct debtor never issues fencing tokens above its limit. Clamp the reported counter,
+        // so that a faulty debtor cannot advance it for all nodes.
         let limit = debtor.limit;
         self.fence.observe(fence.min(limit));
         let might_write = Self::may_write(&debtor.loan, &self.capital);
@@ -293,13 +293,13 @@ impl<T: ResourceType> Owner<T> {
         Ok(())
     }
 
-    /// Returns `true` if the credit returned by the debtor `from` only adds to the oldest request's
-    /// reservation. This is the case if that request needs all of the resource's credit and still
-    /// lacks some. The request has then already recalled every loan, and reserves all free credit.
+    /// Returns `true` if credit returned by the debtor `from` can only be reserved for the oldest
+    /// request. That is the case if the request needs all of the resource's credit and still lacks
+    /// some, because it has then already recalled every loan and reserves all free credit.
     ///
-    /// If returned credit only adds to a reservation, no request can be decided, so `balance` can
-    /// be skipped. Otherwise, if a writer waits for thousands of readers that cache credit, each
-    /// return would trigger a scan of all those readers.
+    /// If returned credit can only be reserved for a request that must keep waiting, `balance` has
+    /// nothing to decide and can be skipped. Otherwise, while a writer waits for thousands of
+    /// readers that cache credit, each return would trigger a scan of all those readers.
     fn is_collecting(&self, from: PeerId) -> bool {
         let Some(oldest) = self.waiting.first() else {
             return false;
@@ -309,9 +309,10 @@ impl<T: ResourceType> Owner<T> {
                 Some(self.has_already(oldest.asker, oldest.group))
             }
             Asker::Debtor(peer, _) => {
-                // `balance` cannot be skipped in three cases. An unresponsive debtor reserves
-                // nothing. A debtor that has just returned credit lacks more than before. A debtor
-                // with a second request may need the reserved credit for that request.
+                // `balance` must still run if the debtor behind the oldest request is unresponsive,
+                // because nothing is reserved for it. It must also run if that debtor made this
+                // return, and so lacks more than before, or has a second request that may need the
+                // reserved credit.
                 let is_alone = self.waiting.wants_of(peer) == 1;
                 let debtor = self.debtors.get(peer);
                 debtor
@@ -377,10 +378,9 @@ impl<T: ResourceType> Owner<T> {
             && core::mem::replace(loan, id) != id
             && is_loan
         {
-            // The old upper limit on fencing tokens belonged to the previous loan. The creditor
-            // tracks only the new loan's limit. If this node fails, the creditor skips only the
-            // tokens up to that limit. In addition, a request for a higher limit under the previous
-            // loan may never be answered.
+            // Discard the previous loan's fencing token limit. The creditor tracks only the new
+            // loan's limit, and skips only the tokens up to that limit if this node fails. In
+            // addition, a request for more tokens under the previous loan may never be answered.
             self.fence.forget_limit();
         }
         self.borrowed = borrowed;
@@ -436,8 +436,9 @@ impl<T: ResourceType> Owner<T> {
         Ok(())
     }
 
-    /// Replaces the creditor's recall, which has one entry (step) per request. If a request appears
-    /// in both the old and the new recall, its entry keeps its busy state and blockers.
+    /// Replaces the creditor's pending recall, which has one entry per request. If a request
+    /// appears in both the old and the new recall, its entry keeps the recorded `Busy` replies and
+    /// blockers.
     fn replace_recall(&mut self, steps: Steps<T::Credit>, fx: &mut Effects<T>) {
         let was_recalled = self.is_recalled();
         let mut old = core::mem::take(&mut self.recall);

@@ -103,8 +103,8 @@ use crate::policy::Policy;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// Maximum number of steps in a recall. Each step asks for credit on behalf of one request. A
-/// single step would be sufficient, but sending more saves round trips.
+/// Maximum number of requests on whose behalf one recall asks for credit. One request per recall
+/// would be sufficient, but listing more saves round trips.
 pub const STEPS_MAX: usize = 64;
 
 /// One node's ledger for one resource, as a deterministic state machine. See the module
@@ -133,10 +133,10 @@ pub struct Owner<T: ResourceType> {
     /// holders.
     heard: LastNotices<T::Level>,
     waiting: WaitQueue<T::Level>,
-    /// The unsatisfied steps of the creditor's latest recall, sorted by request order. Each step
+    /// The unsatisfied entries of the creditor's latest recall, sorted by request order. Each entry
     /// asks for credit back on behalf of one request.
     recall: Vec<RecallStep<T::Credit>>,
-    /// The outstanding wants (requests for credit) sent to the creditor, sorted by request order.
+    /// The outstanding wants sent to the creditor, sorted by request order.
     wants: SmallVec<[PendingWant<T::Level>; 1]>,
     /// The version number of the last request sent to the creditor.
     version: Version,
@@ -150,8 +150,8 @@ pub struct Owner<T: ResourceType> {
     is_revoked: bool,
     /// At a debtor, the loan that the current root has not yet confirmed.
     orphan: Option<Box<Orphan<T::Credit>>>,
-    /// At a root, the unanswered claims and reserved queue positions that are left over from taking
-    /// over the resource.
+    /// At a new root, the claims that it has not answered yet, and the queue positions that it
+    /// reserves for requests that were waiting at the previous root.
     succession: Option<Box<Succession<T::Credit>>>,
     /// The graceful shutdown's position in the request order, if a shutdown has started. See
     /// `shutdown`.
@@ -164,8 +164,8 @@ pub struct Owner<T: ResourceType> {
 /// The source of an owner's credit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Upstream {
-    /// The owner is the root. It has the capital (the resource's total credit), or will have it
-    /// once it is active.
+    /// The owner is the root. It has the resource's total credit, or will have it once it is
+    /// active.
     Root(RootTerm),
     /// The owner borrows from a creditor.
     Debtor {
@@ -188,7 +188,7 @@ struct Debtor<C> {
     id: Option<LoanId>,
     /// The fencing limit: the highest token that may be issued under this loan.
     limit: u64,
-    /// The number of fencing tokens (one per exclusive hold) that the debtor will get next.
+    /// How many fencing tokens the debtor will be allotted next. Each exclusive hold uses one.
     room: u64,
     /// The time of the debtor's last request for a higher fencing limit.
     asked_at: Option<Time>,
@@ -242,7 +242,7 @@ impl<C: Credit> Debtor<C> {
     }
 }
 
-/// One step of the creditor's recall, which asks for credit back on behalf of one request.
+/// One entry of the creditor's recall, which asks for credit back on behalf of one request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct RecallStep<C> {
     step: Step<C>,
@@ -293,7 +293,7 @@ enum Spare {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// Creates a root owner, which starts with `capital` (the resource's total credit) and lends in
+    /// Creates a root owner, which starts with the resource's total credit, `capital`, and lends in
     /// `epoch`.
     ///
     /// `fence` and `last_loan` are the highest fencing counter and loan ID of any previously

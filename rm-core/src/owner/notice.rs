@@ -31,7 +31,8 @@ pub(super) const MISSED_MAX: usize = 64;
 /// If there are fewer holds than this, every holder is checked after each pass over the queue.
 const HOLDS_FEW: usize = 16;
 
-/// The credit that a request or recall entry still lacks after a pass over the queue.
+/// The credit that a waiting request, or the creditor's recall, still lacks after a pass over the
+/// queue.
 pub(super) struct Missed<L> {
     pub(super) order: Order,
     pub(super) level: L,

@@ -3,8 +3,8 @@
 //! A short queue is searched linearly. A long queue has an index, so that finding a request by
 //! token, counting a debtor's wants and finding the next deadline take at most logarithmic time.
 //!
-//! A long queue also tracks its **tail**, which starts where earlier requests have reserved all
-//! obtainable credit. Requests in the tail can only wait, so adding or removing one needs no
+//! A long queue also tracks its **tail**: the requests that cannot make progress because earlier
+//! requests have reserved all obtainable credit. Adding or removing a request in the tail needs no
 //! decision. `balance` recomputes the tail after every input that could change it.
 
 use core::hash::{Hash, Hasher};
@@ -41,26 +41,26 @@ struct Index {
     due: BTreeSet<(Time, Order)>,
     /// The number of `try` requests.
     tries: u32,
-    /// The number of group requests that have not been moved ahead of new requests.
+    /// The number of group requests that still have normal priority, because their group holds no
+    /// credit yet.
     grouped: u32,
     /// The number of requests that ask for zero credit.
     empty: u32,
     /// Debtors whose last request has ended since the previous call to `take_done`.
     done: Vec<PeerId>,
     tail: Option<Tail>,
-    /// Whether the last pass over the queue stopped at the limit on served requests. If so, more
-    /// requests may be ready to be granted.
+    /// Whether the last pass over the queue stopped because it had served the maximum number of
+    /// requests. If so, more requests may be ready to be granted.
     is_cut: bool,
 }
 
-/// The start of a queue's tail, the part in which requests can only wait.
+/// The start of a queue's tail, the part whose requests cannot make progress until older ones do.
 #[derive(Clone, Debug)]
 pub(super) struct Tail {
-    /// Requests that are ordered after this key are in the queue's tail, where they can only wait.
+    /// Requests ordered after this key cannot make progress until older ones do.
     pub(super) after: Order,
-    /// Debtors for which credit is reserved. Their later requests do not count as part of the
-    /// queue's tail (the requests that can only wait), because the reserved credit may satisfy
-    /// them.
+    /// Debtors for which credit is reserved. The reserved credit may satisfy their later requests,
+    /// so those requests are never treated as unable to make progress.
     pub(super) reserved_for: SmallVec<[PeerId; 2]>,
 }
 
@@ -327,19 +327,19 @@ impl<L> WaitQueue<L> {
         self.index.as_ref().is_some_and(|index| index.empty > 0)
     }
 
-    /// Drops the queue's lookup index, including the position from which requests can only wait.
+    /// Drops the queue's lookup index, including the record of which requests cannot make progress.
     pub(super) fn forget_index(&mut self) {
         self.index = None;
     }
 
-    /// Returns `true` if the queue is long enough to have an index. Only such a queue tracks its
-    /// tail (the requests that can only wait).
+    /// Returns `true` if the queue is long enough to have an index. Only such a queue tracks which
+    /// of its requests cannot make progress.
     pub(super) fn is_long(&self) -> bool {
         self.index.is_some()
     }
 
-    /// Returns `true` if a request with this order and requester belongs to the tail, the part of
-    /// the queue in which requests can only wait.
+    /// Returns `true` if a request with this ordering key and requester would be too far back in
+    /// the queue to make progress.
     pub(super) fn is_in_tail(&self, order: Order, asker: Asker) -> bool {
         let tail = self.index.as_ref().and_then(|index| index.tail.as_ref());
         tail.is_some_and(|tail| {
@@ -361,8 +361,8 @@ impl<L> WaitQueue<L> {
         }
     }
 
-    /// Records where the queue's tail (the requests that can only wait) starts. `None` means that
-    /// the start is unknown.
+    /// Records the position beyond which queued requests cannot make progress. `None` means that
+    /// the position is unknown.
     pub(super) fn set_tail(&mut self, tail: Option<Tail>) {
         if let Some(index) = &mut self.index {
             index.tail = tail;
@@ -392,8 +392,8 @@ impl<L> WaitQueue<L> {
     /// Ends a pass over the queue and reinserts the requests that the pass did not reach.
     pub(super) fn end_walk(&mut self, mut unseen: VecDeque<Box<Waiting<L>>>) {
         if !unseen.is_empty() {
-            // Move the processed requests, because they are few and the unprocessed ones may be
-            // many.
+            // Push the processed requests onto the unprocessed ones, not the reverse, because there
+            // are few processed requests and may be many unprocessed ones.
             for item in self.items.drain(..).rev() {
                 unseen.push_front(item);
             }

@@ -96,8 +96,8 @@ pub(super) struct Waiting<L> {
     pub(super) try_only: bool,
     /// The time at which the request times out.
     pub(super) deadline: Option<Time>,
-    /// For a `try` request, the time after which peers that have not answered count as busy. For an
-    /// expired request, the deadline for the creditor to report what blocked the request.
+    /// For a `try` request, the time at which to stop waiting for peers and treat them as busy. For
+    /// an expired request, the deadline for the creditor to report what blocked the request.
     pub(super) try_until: Option<Time>,
     pub(super) note: Option<Arc<Note>>,
     /// Whether the creditor has denied the request.

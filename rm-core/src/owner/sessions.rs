@@ -16,8 +16,8 @@ impl<T: ResourceType> Owner<T> {
     /// Resets the loan IDs before a session with a different creditor, or with a new incarnation of
     /// the same one. The new creditor's loan IDs are unrelated to the old ones and may be smaller.
     ///
-    /// The reset is unnecessary if the creditor is a root, because a root's epoch increases with
-    /// each restart. A loan with a pending claim keeps its ID.
+    /// Resetting the loan IDs is unnecessary if the creditor is a root, because a root's epoch
+    /// increases with each restart. A loan with a pending claim keeps its ID.
     ///
     /// # Panics
     ///
@@ -73,9 +73,9 @@ impl<T: ResourceType> Owner<T> {
         self.lent = T::Credit::empty();
         self.forget_value();
         self.class = None;
-        // The debtors' loans were part of the lost credit, so later returns that carry those loan
-        // IDs are ignored. The debtors' fencing limits are reset too, because this owner's next
-        // loan may have a lower limit.
+        // The loans to debtors were part of the credit that this owner has lost, so later returns
+        // with those loan IDs are ignored. Also reset the debtors' fencing token limits, because
+        // this owner's next loan may have a lower limit.
         let room = self.settings.fence_room;
         for (_, debtor) in self.debtors.iter_mut() {
             *debtor = Debtor {

@@ -1,9 +1,9 @@
 //! The second phase of `balance`. It applies the lending policy to the results of the pass over the
 //! queue, and sends the `Return`, `Want`, `Grant` and `Recall` messages.
 //!
-//! The message order matters. A return is sent before any `Busy`, `Unwant` or `Want` from the same
-//! call to `balance`, so that the creditor's ledger never shows more credit than the debtor has
-//! asked to keep.
+//! The order of outgoing messages matters. A `Return` is sent before any `Busy`, `Unwant` or `Want`
+//! from the same call to `balance`, so that the creditor's ledger never shows more credit than the
+//! debtor has asked to keep.
 
 use smallvec::SmallVec;
 
@@ -134,8 +134,8 @@ impl<T: ResourceType> Owner<T> {
         );
         self.forget_class();
         if T::PROTECTS_VALUE && !Self::may_read(give, &self.capital) {
-            // The returned credit includes none of the credit needed to write the resource's value.
-            // The value must therefore not be recorded as returned.
+            // None of the returned credit is needed to write the resource's value, so do not record
+            // the value as returned.
             return;
         }
         if !Self::may_read(&self.borrowed, &self.capital) {
@@ -201,8 +201,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Adds each debtor with a pending recall to the planned changes of this pass over the queue.
-    /// The recall is then withdrawn, unless the pass has asked for the credit again.
+    /// Includes every debtor with a pending recall in the planned changes. Its recall is then
+    /// withdrawn, unless the current pass over the queue has asked for the credit again.
     fn plan_recalled(&self, walk: &mut Walk<T::Credit, T::Level>) {
         if self.recalling > 0 && !walk.is_cut {
             let recalled = self
@@ -291,8 +291,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Requests a higher fencing limit from the creditor if half of the token range is used or a
-    /// debtor needs more. Only one request is outstanding at a time.
+    /// Asks the creditor for more fencing tokens if half of the allotted tokens are used or a
+    /// debtor needs more. Only one such request is outstanding at a time.
     pub(super) fn ask_for_limit(&mut self, fx: &mut Effects<T>) {
         let Upstream::Debtor {
             peer: Some(creditor),
@@ -311,8 +311,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns `true` if a debtor needs a fencing limit above this owner's own, and the creditor
-    /// has not been asked yet.
+    /// Returns `true` if a debtor needs more fencing tokens than this owner can supply, and the
+    /// creditor has not been asked for more yet.
     fn owes_limit(&self) -> bool {
         !self.fence.is_asked() && self.debtors.owes_limits()
     }

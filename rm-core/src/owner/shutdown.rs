@@ -116,10 +116,10 @@ impl<T: ResourceType> Owner<T> {
     }
 }
 
-/// Returns the ordering key for the entry that a shutdown adds to its recalls. Entries must be
-/// sorted and this one comes last, so the key is moved past any newer entry in the creditor's
-/// recall (`steps`). Returns `None` if no later key exists, which defers the recall until the
-/// creditor's entry is satisfied.
+/// Returns the ordering key under which a graceful shutdown recalls loans. A recall's entries must
+/// be sorted with the shutdown last, so the key is moved past every entry in `steps`, the
+/// creditor's recall. Returns `None` if no later key exists, in which case the shutdown's recall
+/// waits until the creditor's entry is satisfied.
 fn behind<C>(order: Order, steps: &[RecallStep<C>]) -> Option<Order> {
     let Some(last) = steps.last().map(|last| last.step.order) else {
         return Some(order);

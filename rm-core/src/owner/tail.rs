@@ -1,15 +1,15 @@
-//! The tail of a long queue: the requests that can only wait, because earlier requests have
+//! The tail of a long queue: the requests that cannot make progress, because earlier requests have
 //! reserved all obtainable credit.
 //!
-//! A walk (a pass over the queue) stops once it has granted, reserved or requested all credit.
-//! Later requests would find no free credit, no peer to ask and no holder to notify. The cost of an
-//! input therefore does not depend on the length of the tail. Requests also join and leave the tail
-//! without a walk.
+//! A pass over the queue stops once it has granted, reserved or requested all credit. The remaining
+//! requests, called the *tail*, would find no free credit, no peer to ask and no holder to notify.
+//! The cost of an input therefore does not depend on the length of the tail. Requests can also join
+//! and leave the tail without a pass.
 //!
-//! **Invariant.** A pass over the whole queue would decide no more than one that stops early. This
-//! is strictly true as long as a recall can list every request (up to [`STEPS_MAX`]), and builds
-//! with debug assertions verify it. In longer queues, credit for the last requests is requested
-//! after earlier requests have been served.
+//! **Invariant.** Stopping a pass over the queue early never misses a decision. This is strictly
+//! true as long as a recall can list every request (up to [`STEPS_MAX`]), and builds with debug
+//! assertions verify it. In longer queues, credit for the last requests is requested after earlier
+//! requests have been served.
 
 use super::queue::Tail;
 use super::walk::Walk;
@@ -22,8 +22,8 @@ use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
 impl<T: ResourceType> Owner<T> {
-    /// Checks whether all requests after `last`, the most recently processed one, can only wait. If
-    /// so, returns them as the queue's tail.
+    /// Checks whether any request after `last`, the most recently processed one, can make progress.
+    /// If none can, returns the position at which this blocked part of the queue starts.
     pub(super) fn tail_behind(
         &self,
         walk: &Walk<T::Credit, T::Level>,
@@ -69,8 +69,8 @@ impl<T: ResourceType> Owner<T> {
         if self.is_root() || walk.loan.reaches(&all) {
             return true;
         }
-        // The requests already sent are enough only if they cover every component of the resource's
-        // credit. Each later request must then wait behind them.
+        // The wants for the creditor suffice only if together they ask for some of every part of
+        // the resource. Each later request must then wait behind them.
         walk.wanted.len() >= WANTS_MAX && walk.waits.is_power_of_two() && {
             let nothing = T::Level::of(&T::Credit::empty());
             let wanted = walk.wanted.iter();
@@ -92,8 +92,7 @@ impl<T: ResourceType> Owner<T> {
         })
     }
 
-    /// Returns `true` if a new request belongs to the tail of the queue, where requests can only
-    /// wait.
+    /// Returns `true` if a new request would be too far back in the queue to make progress.
     pub(super) fn joins_tail(&self, item: &Waiting<T::Level>) -> bool {
         let hears = item
             .asker
@@ -105,8 +104,7 @@ impl<T: ResourceType> Owner<T> {
             && self.waiting.is_in_tail(item.order, item.asker)
     }
 
-    /// Adds a request to the tail of the queue, where it has to wait. A `try` request is denied
-    /// instead.
+    /// Queues a request that is too far back to make progress. A `try` request is denied instead.
     pub(super) fn join_tail(&mut self, item: Box<Waiting<T::Level>>, fx: &mut Effects<T>) {
         if item.try_only {
             self.deny(&item, Refusal::Busy, fx);
@@ -115,8 +113,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Finishes handling an input that changed only the tail of the queue, and so needs no
-    /// decision.
+    /// Finishes handling an input that needs no decision, because it affected only requests that
+    /// are too far back in the queue to make progress.
     pub(super) fn decide_nothing(&mut self, now: Time) {
         self.forget_idle_debtors();
         if cfg!(debug_assertions) {

@@ -71,8 +71,8 @@ impl RootTerm {
     }
 }
 
-/// The unanswered claims and reserved queue positions that are left over from a root change. An
-/// owner drops this state as soon as it is empty.
+/// A new root's unanswered claims, and the queue positions that it reserves for requests that were
+/// waiting at the previous root. An owner drops this state as soon as it is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Succession<C> {
     /// Unanswered claims, oldest first, with at most one per session.
@@ -80,7 +80,8 @@ pub(super) struct Succession<C> {
     /// The sorted ordering keys of the requests that were waiting at the previous root. They act as
     /// barriers that hold back newer requests.
     pub(super) bars: Vec<Order>,
-    /// The time at which the queue positions reserved in `bars` expire.
+    /// The time at which the requests from the previous root's queue (`bars`) stop holding back
+    /// newer requests.
     pub(super) barred_until: Time,
 }
 
@@ -423,9 +424,9 @@ impl<T: ResourceType> Owner<T> {
         (!left.bars.is_empty()).then_some(left.barred_until)
     }
 
-    /// Releases the queue positions that were reserved for this requester after a root change, up
-    /// to `order`. A debtor resends its requests in order, so an older request that has not arrived
-    /// by now has ended.
+    /// Stops reserving queue positions for this requester's requests from the previous root's
+    /// queue, up to `order`. A debtor resends its requests in order, so an older request that has
+    /// not arrived by now has ended.
     pub(super) fn lift_bars(&mut self, order: Order) {
         if let Some(left) = &mut self.succession {
             left.bars

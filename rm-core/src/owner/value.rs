@@ -18,10 +18,10 @@
 //! the value is marked as possibly stale. This applies even if no value is known, because the first
 //! write may have been lost.
 //!
-//! A return that is in flight during a root change is lost too. If the type [protects its
-//! value](ResourceType::PROTECTS_VALUE), the debtor keeps a copy of the value that it returned (a
-//! *receipt*), and sends the copy with its empty claim. The new root then does not need to mark the
-//! value as possibly stale.
+//! A return that is in flight during a root change is lost, along with the value that it carries.
+//! If the type [protects its value](ResourceType::PROTECTS_VALUE), the debtor keeps a copy of the
+//! value that it returned (a *receipt*), and sends the copy with its empty claim. The new root then
+//! does not need to mark the value as possibly stale.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ use crate::message::{BLOCKER_VALUE_MAX, Blocker, BlockerKind};
 use crate::resource::{Lending, ResourceType};
 use crate::value::{READ_ONLY_LABEL, VALUE_BYTES_MAX, Value, ValueState, WriteError};
 
-/// An owner's local copy of the value.
+/// An owner's local copy of the value that is attached to its resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct KnownValue {
     pub(super) value: Option<Arc<Value>>,
@@ -61,8 +61,8 @@ impl<T: ResourceType> Owner<T> {
         self.known.value.clone().or_else(nothing_written)
     }
 
-    /// Records that the root has seen all of this new debtor's writes to the resource's value, by
-    /// storing an empty receipt (a copy of the last value returned).
+    /// Records that this new debtor has no writes to the resource's value that the root has not
+    /// seen. It does so by marking the empty local copy as the last value returned.
     pub(crate) const fn start_with_receipt(&mut self) {
         self.known.is_receipt = T::PROTECTS_VALUE;
     }
@@ -80,8 +80,9 @@ impl<T: ResourceType> Owner<T> {
         T::PROTECTS_VALUE && note.is_some_and(|note| note.label == READ_ONLY_LABEL)
     }
 
-    /// Returns the answer to a read-only request. Returns `None` unless `free` includes some of the
-    /// credit that a writer needs, which proves that there is no writer.
+    /// Returns the answer to a request that only reads the resource's value. Returns `None` unless
+    /// `free` includes some of the credit that a writer needs, which proves that there is no
+    /// writer.
     pub(super) fn answer_to_read(&self, free: &T::Credit) -> Option<Blocker> {
         let value = self.value().cloned();
         let value = value.unwrap_or_else(|| Arc::new(Value::not_written()));
@@ -188,16 +189,17 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns the resource's value if this owner should send it to the creditor by returning its
-    /// unused credit. Without that return, the creditor would mark the value as possibly stale if
-    /// this owner failed.
+    /// Returns the resource's value if returning unused credit would protect it. Until some credit
+    /// is returned, a failure of this owner would make the creditor mark the value as possibly
+    /// stale.
     #[must_use]
     pub fn unreturned_value(&self) -> Option<&Arc<Value>> {
         self.value().filter(|_| self.can_prevent_doubt())
     }
 
-    /// Returns the size of the value if returning the spare credit would protect the value against
-    /// a failure of this owner. A missing value counts as size 0 if the type sets `PROTECTS_VALUE`.
+    /// Returns the size of the resource's value, if returning unused credit would keep the value
+    /// from becoming stale when this owner fails. A missing value counts as size 0 if the type sets
+    /// `PROTECTS_VALUE`.
     pub(crate) fn unreturned_bytes(&self) -> Option<usize> {
         let bytes = self.value().map(|value| value.bytes.len());
         let bytes = bytes.or(T::PROTECTS_VALUE.then_some(0));
@@ -210,7 +212,8 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns `true` if a hold or loan of `credit` allows writing the value.
     ///
-    /// Consumable credit is never recombined, so such a resource has no value.
+    /// A resource with consumable credit has no attached value, because its credit is never
+    /// recombined.
     pub(super) fn may_write(credit: &T::Credit, capital: &T::Credit) -> bool {
         T::LENDING == Lending::Loaned && credit.covers(&T::written_with(capital))
     }
@@ -242,8 +245,9 @@ impl<T: ResourceType> Owner<T> {
         self.known = KnownValue::default();
     }
 
-    /// Called when the last of the credit that protects the value has been returned. Forgets the
-    /// value, or keeps a copy for a later claim if the type sets `PROTECTS_VALUE`.
+    /// Handles the return of the last credit that kept other nodes from writing the resource's
+    /// value. Forgets the value, or keeps a copy for a later claim if the type sets
+    /// `PROTECTS_VALUE`.
     pub(super) fn on_write_credit_returned(&mut self) {
         if T::PROTECTS_VALUE {
             self.known.is_receipt = true;

@@ -22,15 +22,15 @@ use crate::value::Value;
 /// creditor-debtor link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LinkNumber {
-    /// The link's debtor, identified by its index in the tree, which is also its [`PeerId`].
-    /// [`OWN_LINK`] denotes the link to the current node's creditor.
+    /// The debtor of the creditor-debtor link, identified by its index in the tree of nodes, which
+    /// is also its [`PeerId`]. [`OWN_LINK`] denotes the link to the current node's creditor.
     pub(crate) link: u8,
     pub(crate) kind: NumberKind,
     pub(crate) value: u64,
 }
 
-/// The link index that denotes the link from an owner or channel to its creditor. Index 0 is
-/// available because the root is never a debtor.
+/// The index that stands for the link between the current node and its creditor. Other links are
+/// numbered by their debtor, and 0 is free because the root is never a debtor.
 pub(crate) const OWN_LINK: u8 = 0;
 
 /// Whether a `LinkNumber` is a loan ID or a request version.

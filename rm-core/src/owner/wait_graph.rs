@@ -50,8 +50,8 @@ impl WaitGraph {
     }
 }
 
-/// A vertex of the wait-for graph: a waiting request, or an entry (step) in the creditor's recall.
-/// Such an entry represents a request on another node.
+/// A vertex of the wait-for graph. It is either a waiting request or an entry in the creditor's
+/// recall, which represents a request on another node.
 enum WaitVertex<'a, T: ResourceType> {
     Request(&'a Waiting<T::Level>),
     Step(Order, &'a T::Credit),
@@ -79,13 +79,13 @@ impl<T: ResourceType> Owner<T> {
             return WaitGraph::default();
         }
         let holds = self.blocking_holds(&items);
-        // Express the amount that each item asks for as a part of the resource's total credit.
+        // Convert each requested amount to a part of the resource's total credit.
         let asked = items.iter().map(|item| match item {
             WaitVertex::Request(waiting) => waiting.level.draw(&self.capital),
             WaitVertex::Step(_, keep) => self.recalled_by(keep).draw(&self.capital),
         });
         let asked: Vec<T::Credit> = asked.collect();
-        // For each item, a bit mask of the older items that block it directly or transitively.
+        // For each vertex, a bit mask of the older vertices that block it directly or transitively.
         let mut in_front: Vec<u64> = Vec::with_capacity(items.len());
         let mut behind = Vec::new();
         for (index, item) in items.iter().enumerate() {

@@ -20,7 +20,7 @@ pub(super) struct Walk<C, L> {
     /// The expected size of the loan from the creditor, once all requests processed so far are
     /// served.
     pub(super) loan: L,
-    /// The part of the loan that the recall entries processed so far take back.
+    /// How much of the loan the creditor is recalling for the requests processed so far.
     pub(super) owed: L,
     /// The credit to return to the creditor now.
     pub(super) give: C,
@@ -28,8 +28,8 @@ pub(super) struct Walk<C, L> {
     pub(super) keep_total: C,
     /// The projected state of each debtor that this pass over the queue has affected.
     pub(super) plans: BTreeMap<PeerId, DebtorPlan<C, L>>,
-    /// For each group, an amount that covers what its older conversions still lack. The key `None`
-    /// stands for conversions without a group.
+    /// For each request group, an amount that covers what the group's conversions processed so far
+    /// still lack. The key `None` stands for conversions without a group.
     pub(super) convert_missed: BTreeMap<Option<GroupId>, L>,
     /// The requests for credit to send to the creditor, sorted by request order.
     pub(super) wanted: SmallVec<[(Order, L); 1]>,
@@ -160,9 +160,9 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         }
     }
 
-    /// Returns `true` if there is no need to record more waiting requests for notifying holders.
-    /// Either the recorded requests already contend for all credit, or their maximum number has
-    /// been reached.
+    /// Returns `true` if enough waiting requests have been recorded to notify every affected
+    /// holder. That is the case once they ask for all credit between them, or their maximum number
+    /// is reached.
     pub(super) fn is_missed_enough(&self, capital: &C) -> bool {
         self.missed.len() >= MISSED_MAX || self.missed_by_new.reaches(&L::of(capital))
     }
@@ -214,14 +214,14 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         }
     }
 
-    /// Returns the credit that a debtor's request can take from what is reserved for that debtor's
-    /// older requests. Returns `None` unless that credit covers all of `tail`.
+    /// Returns the credit that a debtor's request can take from the credit reserved for the same
+    /// debtor's older requests. Returns `None` unless it covers the whole amount `tail`.
     ///
-    /// Reserved credit is excluded if older requests from other nodes are waiting for it. The
-    /// debtor may already have withdrawn the request for which the credit was reserved, in which
-    /// case the credit belongs to those other requests. They are older than this request but not
-    /// older than the reservation, because a request that lacks credit leaves none of that credit
-    /// for later ones.
+    /// A request cannot take reserved credit that older requests from other nodes are waiting for.
+    /// The debtor may already have withdrawn the request that made the reservation, in which case
+    /// the credit belongs to those other requests. In age, they lie between the reserving request
+    /// and this one, because a request that lacks credit leaves none of that credit for later
+    /// requests.
     pub(super) fn take_from_reserved<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,

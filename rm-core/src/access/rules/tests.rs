@@ -160,7 +160,7 @@ fn invalid_rule_sets_are_rejected() {
         refused(vec![about("a*", &[Action::Write], "x/")], vec![all]),
         unreachable
     );
-    // The allow rule still allows reads.
+    // Denying writes does not override the whole allow rule, which still allows reads.
     let deny = vec![rule("*", &[Action::Write])];
     assert!(Rules::new(vec![rule("a", &[Action::Write])], deny).is_ok());
     let many = (0..=RULES_MAX).map(|n| rule(&format!("a{n}"), &[Action::Read]));

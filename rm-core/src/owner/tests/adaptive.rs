@@ -134,8 +134,8 @@ fn wants(number: u64, version: u64, level: u64) -> Message<Units> {
     })
 }
 
-/// Delivers a debtor's want for the amount `level` to the creditor `top`, and returns the messages
-/// that the creditor sends.
+/// Sends the creditor `top` a debtor's want for the amount `level`, and returns the creditor's
+/// messages.
 fn ask(top: &mut UnitsOwner, from: PeerId, number: u64, level: u64) -> Vec<Message<Units>> {
     let mut fx = Fx::new();
     top.on_message(NOW, from, wants(number, number, level), &mut fx)
