@@ -50,16 +50,15 @@ pub const ROOT: usize = 0;
 /// Maximum number of messages to deliver before assuming a livelock. No scenario needs this many.
 const MESSAGES_MAX: usize = 10_000;
 
-/// The timestamp gap between consecutive requests, which lets a test insert other requests between
-/// them.
+/// The gap between the timestamps of consecutive requests. The gap lets a test insert other
+/// requests between them.
 const AGE_STEP: u64 = 1 << 32;
 
 /// A handle to a request made in a [`Cluster`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asked(u32);
 
-/// The position of a new request in the global request order, which sorts all requests from oldest
-/// to youngest.
+/// The position of a new request among all requests, which are sorted from oldest to youngest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(
     clippy::exhaustive_enums,
@@ -68,7 +67,8 @@ pub struct Asked(u32);
 pub enum Age {
     /// The same timestamp as the given request. Ties are broken by node, then by creation order.
     AsOldAs(Asked),
-    /// Older than the given request, but younger than every request that precedes it.
+    /// Immediately before the given request: older than it, but younger than all other older
+    /// requests.
     OlderThan(Asked),
     /// Younger than every earlier request.
     #[default]
@@ -87,8 +87,8 @@ pub struct Options {
     pub label: Option<String>,
     /// The group that the request belongs to.
     pub group: Option<GroupId>,
-    /// If set, the holder promises to release its hold within this time after the hold starts to
-    /// block another request.
+    /// If set, the holder promises to release the lock within this time once it blocks another
+    /// request.
     pub gives_way: Option<Duration>,
 }
 
@@ -154,7 +154,7 @@ pub struct Cluster<T: ResourceType> {
     granted: Vec<Asked>,
     /// All requests, indexed by sequence number. The first request has sequence number 1.
     ordered: Vec<Asked>,
-    /// For each node, the number of notifications that cached credit is about to leave the node.
+    /// For each node, how often it was notified that it is about to give up cached credit.
     leaving: Vec<usize>,
     now: Time,
 }
@@ -298,7 +298,7 @@ impl<T: ResourceType> Cluster<T> {
         }
     }
 
-    /// Returns `true` if a new request can be given a timestamp between `than` and the next older
+    /// Returns `true` if there is a free timestamp between the request `than` and the next older
     /// request. At most 32 requests can be inserted between two consecutive requests.
     #[must_use]
     pub fn can_be_older(&self, than: Asked) -> bool {
@@ -409,7 +409,7 @@ impl<T: ResourceType> Cluster<T> {
         });
     }
 
-    /// Makes a debtor return all credit that is neither held nor awaited by a request at that node.
+    /// Makes a debtor return all credit that its local requests neither hold nor wait for.
     pub fn return_spare(&mut self, node: usize) {
         self.input(node, |owner, now, fx| owner.return_spare(now, fx));
     }
@@ -426,7 +426,8 @@ impl<T: ResourceType> Cluster<T> {
             class: Class::New,
             stamp: Stamp(self.ordered.len() as u64 * AGE_STEP + AGE_STEP / 2),
             party: incarnation(node),
-            // No request uses this sequence number.
+            // A shutdown is ordered like a request, so give it a sequence number that no request
+            // uses.
             seq: u64::MAX,
         };
         self.input(node, |owner, now, fx| {
@@ -452,11 +453,11 @@ impl<T: ResourceType> Cluster<T> {
         self.is_shutdown_complete(node)
     }
 
-    /// Writes the resource's value on behalf of an exclusive holder.
+    /// Writes the value stored with the resource, on behalf of an exclusive holder.
     ///
     /// # Errors
     ///
-    /// Returns the owner's error if the owner rejects the write.
+    /// Returns an error if the holder's node rejects the write.
     pub fn write_value(&mut self, asked: Asked, bytes: &[u8]) -> Result<(), WriteError> {
         let mut written = Ok(());
         self.input(self.node(asked), |owner, _, _| {
@@ -482,14 +483,15 @@ impl<T: ResourceType> Cluster<T> {
     /// Panics if `node` is the root.
     pub fn lose(&mut self, node: usize) {
         assert!(node != ROOT, "the root has no creditor");
-        // A creditor has a lower number than its debtors, so this list is in top-down order.
+        // Collect the nodes that lose their session. Creditors have lower numbers than their
+        // debtors, so the list is in top-down order.
         let mut lost = vec![node];
         for below in node + 1..self.size() {
             if lost.contains(&self.tree.creditor(below)) {
                 lost.push(below);
             }
         }
-        // Update all ledgers before checking the invariants.
+        // Update the credit records of all affected nodes before checking the invariants.
         for &node in &lost {
             self.end_session(node);
         }

@@ -4,7 +4,7 @@
 use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::resource::ResourceType;
 
-/// Returns the level (the description of what a request needs) for the credit `ask` in the given
+/// Builds a `Level`, which describes what a request needs, from the credit `ask` and a
 /// compatibility class.
 pub(super) fn level<T: ResourceType>(
     ask: &T::Credit,
@@ -22,11 +22,11 @@ pub(super) fn differ(one: Option<CompatibilityClass>, other: Option<Compatibilit
     one.is_some() && other.is_some() && one != other
 }
 
-/// Returns the amount that a request effectively waits for when the resource's current
-/// compatibility class is `present`.
+/// Returns the amount of credit that a request must wait for, given that the resource is currently
+/// in compatibility class `present`.
 ///
-/// A request in a class other than `present` needs all the credit to which compatibility classes
-/// apply, because the class can be changed only with all of that credit.
+/// Changing the resource's compatibility class requires all the credit that classes apply to. A
+/// request in a class other than `present` therefore needs all of that credit.
 pub(super) fn reckoned<T: ResourceType>(
     ask: &T::Level,
     present: Option<CompatibilityClass>,

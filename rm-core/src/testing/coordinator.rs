@@ -5,9 +5,8 @@
 //! has timed out. Updates arrive in order, but they may stop until the client reconnects. During an
 //! outage, no requests are processed.
 //!
-//! All times are in the simulator's real time, not a node's local clock. Events for a client are
-//! returned as a [`Delivery`]. The simulator is responsible for delaying a delivery while the
-//! client is paused.
+//! All times are on the simulator's global clock, not on a node's local clock. Events for a client
+//! are returned as a [`Delivery`]. The simulator must delay a delivery while the client is paused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -49,7 +48,7 @@ impl Store {
         Answer::Done { revision }
     }
 
-    /// Deletes a record, as the cluster coordinator does when it cleans up on its own.
+    /// Deletes a record without a client request, simulating the cluster coordinator's own cleanup.
     pub fn clean_up(&mut self, key: &RecordKey) {
         if self.now.records.remove(key).is_some() {
             self.now.revision += 1;
@@ -155,7 +154,8 @@ enum Transit<T> {
 #[derive(Clone, Debug, Default)]
 struct Client {
     is_connected: bool,
-    /// The connection's generation. Updates sent on an earlier connection are dropped.
+    /// A counter that identifies the current connection. Store updates sent on an earlier
+    /// connection are dropped.
     connection: u32,
     /// The arrival time of the most recent store update sent to the client. Later updates must not
     /// arrive before this time.

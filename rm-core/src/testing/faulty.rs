@@ -1,9 +1,9 @@
-//! A counting credit with injectable bugs, used to test that each check in the test kit detects the
-//! bug it targets.
+//! A semaphore credit type with injectable bugs. It is used to verify that each check in the test
+//! kit detects the bug it targets.
 
 use crate::credit::{Credit, Malformed};
 
-/// The capital at which `join` saturates with [`JOIN_SATURATES`].
+/// The resource's total credit. With the [`JOIN_SATURATES`] bug, `join` saturates at this amount.
 pub const CAPITAL: u64 = 8;
 
 pub const SOUND: u8 = 0;
@@ -18,7 +18,7 @@ pub const LESS_WRAPS: u8 = 8;
 pub const RAISE_EXCEEDS_THE_CAPITAL: u8 = 9;
 pub const RESTRICT_KEEPS_ALL: u8 = 10;
 pub const CONFLICT_IS_ONE_SIDED: u8 = 11;
-/// Any two non-empty holds are reported as conflicting, even if the capital covers both.
+/// Any two non-empty holds are reported as conflicting, even if there is enough credit for both.
 pub const CONFLICT_IS_LOOSE: u8 = 12;
 pub const EMPTY_CONFLICTS: u8 = 13;
 pub const SLICE_ROUNDS_UP: u8 = 14;
@@ -27,7 +27,7 @@ pub const ENCODE_TRUNCATES: u8 = 16;
 pub const RAISE_SATURATES_EARLY: u8 = 17;
 pub const DECODE_BELIEVES_A_LENGTH: u8 = 18;
 pub const JOIN_PANICS: u8 = 19;
-/// Joining two units with one unit yields two.
+/// Adding one unit to two units yields two instead of three.
 pub const JOIN_LOSES: u8 = 20;
 /// Subtracting more than one unit loses an extra unit.
 pub const LESS_LOSES: u8 = 21;
@@ -37,8 +37,8 @@ pub const LESS_LOSES_BY_ONE: u8 = 22;
 pub const LESS_LOSES_AMONG_MANY: u8 = 23;
 /// Decoding does not check the length of its input.
 pub const DECODE_IGNORES_THE_LENGTH: u8 = 24;
-/// Values of `FAULT` from this number upward inject no bug into the credit. Tests use them to
-/// select bugs in their own resource type or level type.
+/// The first value of `FAULT` that injects no bug into the credit type. Tests use this and higher
+/// values to select bugs in their own `ResourceType` or `Level` implementations.
 pub const ELSEWHERE: u8 = 100;
 
 /// Semaphore units with at most one injected bug.

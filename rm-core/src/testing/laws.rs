@@ -5,10 +5,10 @@
 //! and [`check_type`] for the methods of a [`ResourceType`]. A failure reports the name of the law,
 //! the smallest counterexample found, and the seed that reproduces it.
 //!
-//! Many laws hold trivially for unrelated amounts. Each sample therefore has three amounts, and the
+//! Many laws hold trivially for unrelated amounts of credit. Each sample has three amounts, so the
 //! later ones are often derived from the earlier ones: a copy, a subset, or an amount that covers
-//! both. The strategy may generate amounts above the capital, because the laws that involve the
-//! capital hold for those too.
+//! both. The strategy may generate more than the resource's total credit (its capital), because the
+//! laws that involve the capital must hold for such amounts too.
 //!
 //! If a method panics, the law under test is reported as broken.
 
@@ -164,12 +164,13 @@ pub fn check_credit<C: Credit>(
     })
 }
 
-/// Tests that two amounts in `asks` conflict whenever their sum exceeds the capital.
+/// Tests that two amounts in `asks` conflict whenever their sum exceeds the resource's total
+/// credit.
 ///
 /// # Errors
 ///
-/// Fails if two amounts can never be held concurrently but do not conflict. Consecutive holds of
-/// those amounts could get the same fencing token.
+/// Fails if two amounts can never be held concurrently but are not reported as conflicting.
+/// Consecutive holds of those amounts could then get the same fencing token.
 pub fn check_asks<T: ResourceType>(
     resource_type: &T,
     asks: &[T::Credit],
@@ -221,7 +222,7 @@ pub fn check_type<T: ResourceType>(
         capital,
         &samples,
         settings,
-        // Consumable credit is exempt, because the same credit is never held twice.
+        // This law does not apply to consumable credit, which is never held twice.
         |a, _, _| {
             let may_meet = T::LENDING == Lending::Loaned && a.conflicts(a, capital);
             !may_meet || T::ticks(a, capital)
@@ -387,7 +388,7 @@ fn samples<C: Credit>(
 /// Maximum length of the random byte strings that are decoded.
 const RANDOM_BYTES_MAX: usize = 64;
 
-/// A law over three amounts and the capital.
+/// A predicate that tests a law on three amounts of credit and the resource's total credit.
 type Law<C> = fn(&C, &C, &C, &C) -> bool;
 
 /// Returns each law's statement and predicate, in the order in which the documentation of
@@ -478,8 +479,8 @@ fn lattice_laws<C: Credit>() -> [(&'static str, Law<C>); 8] {
     ]
 }
 
-/// Returns the laws of `raise` (addition that saturates at the capital) and `restrict` (restriction
-/// to the components of another amount).
+/// Returns the laws of `raise`, which adds credit up to the resource's total, and of `restrict`,
+/// which keeps only the components that another amount has.
 fn capital_laws<C: Credit>() -> [(&'static str, Law<C>); 10] {
     [
         (
@@ -562,8 +563,7 @@ fn use_laws<C: Credit>() -> [(&'static str, Law<C>); 7] {
     ]
 }
 
-/// The numbers of parts with which `slice` is tested. Zero is not valid, but it must not cause a
-/// panic.
+/// The part counts to pass to `slice`. Zero is invalid, but must not cause a panic.
 const SLICES: [u32; 5] = [0, 1, 3, 16, u32::MAX];
 
 fn bytes_of<C: Credit>(credit: &C) -> Vec<u8> {
@@ -572,8 +572,7 @@ fn bytes_of<C: Credit>(credit: &C) -> Vec<u8> {
     bytes
 }
 
-/// Returns `true` if `decode` returns, with either a value or an error. Only a panic breaks the
-/// law.
+/// Returns `true` if `decode` does not panic, whether it yields a value or an error.
 fn is_answered<C: Credit>(bytes: &[u8]) -> bool {
     matches!(C::decode(bytes), Ok(_) | Err(Malformed))
 }

@@ -82,14 +82,14 @@ pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> &str {
 
 /// Returns the number of resources that are accessed on this thread while `f` runs.
 ///
-/// Tests use this count to bound the work that a domain does for one input. An input that concerns
-/// one session or one resource must not access all resources.
+/// Tests use the number of accessed resources to bound the work that a `Domain` does for one input.
+/// An input that concerns one session or one resource must not access all resources.
 pub fn visits(f: impl FnOnce()) -> usize {
     crate::runtime::visits_during(f)
 }
 
 /// Returns the key of the resource used in explorations and simulations. A type under test must
-/// have the same capital for every key.
+/// have the same total credit for every key.
 pub(crate) fn any_key() -> ResourceKey {
     ResourceKey::new(b"any").expect("the name is a valid resource key")
 }

@@ -1,5 +1,5 @@
-//! Delivery of messages to owners, and handling of the effects (outgoing messages, request outcomes
-//! and notifications) that the owners return.
+//! Message delivery in a test cluster. This module also handles the nodes' output, which consists
+//! of messages, request outcomes and notifications.
 
 use super::{Asked, Cluster, MESSAGES_MAX, Mail, Outcome};
 use crate::effect::{Effect, Effects};
@@ -82,7 +82,8 @@ impl<T: ResourceType> Cluster<T> {
                     self.in_flight.push_back(Mail { from, to, message });
                 }
                 Effect::Wanted { token, by } => {
-                    // A graceful shutdown is not a request, so it has no entry in `ordered`.
+                    // The waiter may be a graceful shutdown, which is not a request and has no
+                    // entry in `ordered`.
                     let by = self.ordered.get(by.order.seq as usize - 1);
                     self.entries[token.index as usize].told.extend(by);
                 }

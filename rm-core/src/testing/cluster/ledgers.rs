@@ -53,8 +53,8 @@ impl<T: ResourceType> Cluster<T> {
             .iter()
             .filter_map(|mail| mail.message.credit());
         let all = total(here.chain(self.holds_of_all()).chain(in_flight));
-        // Adding two overlapping amounts of credit fails, so the sum also shows that no unit is in
-        // two places.
+        // Addition fails if two amounts of credit overlap, so computing the sum also checks that no
+        // unit is in two places.
         let is_whole = match T::LENDING {
             Lending::Loaned => all == self.capital,
             Lending::UsedUp => self.capital.covers(&all),

@@ -85,8 +85,8 @@ impl<T: ResourceType> Cluster<T> {
         core::mem::take(&mut self.entries[asked.0 as usize].told)
     }
 
-    /// Returns how many times, since the previous call, the node was notified that cached credit is
-    /// about to leave it.
+    /// Returns how often the node was notified that it is about to give up cached credit, and
+    /// resets the count.
     pub fn take_leaving(&mut self, node: usize) -> usize {
         core::mem::take(&mut self.leaving[node])
     }

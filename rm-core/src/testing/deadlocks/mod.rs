@@ -32,9 +32,9 @@ pub struct Scenario<A: ResourceType, B: ResourceType> {
     pub types: (A, B),
     /// The tasks and their scripts, oldest first.
     pub tasks: Vec<Task<A::Level, B::Level>>,
-    /// Maximum total number of times that tasks may cancel a waiting request.
+    /// Maximum number of request cancellations, summed over all tasks.
     pub withdrawals: u8,
-    /// Maximum number of probes that each task sends.
+    /// Maximum number of deadlock probes that each task sends.
     pub looks: u8,
     /// Maximum number of states to visit. If the scenario has more states, a deterministic
     /// pseudorandom subset is visited.
@@ -71,8 +71,8 @@ pub struct Explored {
     pub deadlocks: u64,
     /// Number of requests that were denied because of a deadlock.
     pub denials: u64,
-    /// Number of deadlocks that remained undetected after each waiting transaction sent one more
-    /// probe.
+    /// Number of deadlocks that remained undetected even after each waiting transaction sent
+    /// another deadlock probe.
     pub missed: u64,
     /// Number of states that were discovered but not visited.
     pub left: u64,
@@ -94,8 +94,8 @@ pub fn explore<A: ResourceType, B: ResourceType>(
     let mut open = vec![first];
     let mut random = 1_u64;
     while !open.is_empty() && explored.states < scenario.states_max {
-        // Usually pick a state near the end of the list, which keeps the list short. Occasionally
-        // pick from the whole list.
+        // Usually continue from a recently discovered state, which keeps the list of unvisited
+        // states short. Occasionally pick any unvisited state.
         random = random
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);

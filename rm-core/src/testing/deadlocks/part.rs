@@ -1,4 +1,4 @@
-//! One resource in the model: the ledgers of all nodes and the messages between them.
+//! One resource in the deadlock model, with each node's credit and the messages in flight.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(super) struct Part<T: ResourceType> {
     down: Vec<Mail<T>>,
 }
 
-/// The decision (grant or denial) that a node's owner makes on the request of the node's task.
+/// A node's decision to grant or deny its task's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Said {
     Denied,
@@ -125,8 +125,8 @@ impl<T: ResourceType> Part<T> {
         said
     }
 
-    /// Returns the holders and waiters that certainly block the request at which a deadlock probe
-    /// has arrived.
+    /// Returns the holders and waiters that are known to block the request that a deadlock probe
+    /// has reached.
     pub(super) fn find_blockers(
         &self,
         node: usize,
@@ -151,8 +151,8 @@ impl<T: ResourceType> Part<T> {
         self.owners[node].asker_of(request)
     }
 
-    /// Returns `true` if the given request conflicts with the request at which a deadlock probe has
-    /// arrived.
+    /// Returns `true` if the given request conflicts with the request that a deadlock probe has
+    /// reached.
     pub(super) fn do_conflict(&self, node: usize, token: Token, probe: &Probe) -> bool {
         let owner = &self.owners[node];
         let level = probe.level.read_level::<T::Credit, T::Level>();

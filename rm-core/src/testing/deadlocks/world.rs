@@ -47,7 +47,8 @@ pub(super) struct World<A: ResourceType, B: ResourceType> {
     pub(super) first: Part<A>,
     pub(super) second: Part<B>,
     pub(super) task_states: Vec<TaskState>,
-    /// Probes in flight, each with its destination node and the sender's peer ID at that node.
+    /// The deadlock probes in flight, each with its destination node and the peer ID by which that
+    /// node knows the sender.
     probes: Vec<(usize, PeerId, Probe)>,
     pub(super) schedules: Vec<ProbeSchedule>,
     moment: u64,
@@ -63,7 +64,8 @@ pub(super) struct TaskState {
     asked: u32,
     pub(super) given_back: u64,
     probes: u8,
-    /// Whether the task has a probe in flight and was stuck at some point since that probe started.
+    /// Whether the task has a deadlock probe in flight and has been deadlocked at some point since
+    /// sending it.
     was_stuck: bool,
     is_denied: bool,
 }
@@ -89,7 +91,7 @@ impl TaskState {
     const fn hear(&mut self, said: Option<Said>) {
         match said {
             Some(Said::Granted) => self.stage = Stage::Runs,
-            // A task whose request is denied immediately continues without the lock.
+            // If the request is denied immediately, the task continues without the lock.
             Some(Said::Denied) => self.stage = Stage::Runs,
             None => {}
         }
@@ -201,8 +203,8 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
             }
         }
         for index in 0..self.probes.len() {
-            // Probe loss needs no transition, because it is equivalent to a probe that is never
-            // delivered.
+            // Losing a deadlock probe needs no transition of its own, because it is the same as
+            // never delivering the probe.
             add(&mut |next| next.handle_probe(scenario, index));
         }
         all
@@ -213,8 +215,8 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         self.probes
             .sort_by_key(|(to, from, probe)| (*to, *from, probe.number, probe.path.len()));
         if self.probes.is_empty() {
-            // With no probes in flight, the probe schedules describe only finished probes and can
-            // be reset.
+            // When no deadlock probe is in flight, each node's probe schedule refers only to
+            // finished probes and can be reset.
             self.schedules.fill(ProbeSchedule::default());
         }
         for node in 0..self.task_states.len() {
@@ -326,9 +328,9 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         Ok(())
     }
 
-    /// Returns `true` if a task could not proceed even if all younger transactions ended, all tasks
-    /// without a transaction released their locks, and all running tasks finished. Tasks without a
-    /// transaction keep their pending requests.
+    /// Returns `true` if a task would stay blocked even in the best case. In that case, all younger
+    /// transactions end, all running tasks finish, and tasks without a transaction release their
+    /// locks but keep their pending requests.
     fn is_stuck(&self, scenario: &Scenario<A, B>, node: usize) -> bool {
         if self.task_states[node].waits_for().is_none() || !self.task_states[node].is_transaction {
             return false;

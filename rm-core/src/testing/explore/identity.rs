@@ -1,7 +1,7 @@
 //! State fingerprints: 128-bit hashes over the owners, channels and clients.
 //!
-//! Two states with the same future behavior get the same fingerprint. `owner::view` documents which
-//! fields of an owner are left out of the fingerprint.
+//! Two states that behave identically from now on get the same fingerprint (hash). `owner::view`
+//! documents which fields of a node's `Owner` are not hashed.
 
 use core::hash::{Hash, Hasher};
 
@@ -22,7 +22,8 @@ use crate::resource::ResourceType;
 /// Buffers that are reused for each state.
 #[derive(Debug, Default)]
 pub(super) struct Scratch {
-    /// For each link, all occurrences of its loan IDs and want versions, in owners and in messages.
+    /// For each debtor-creditor link, every loan ID and want version that occurs in a node's state
+    /// or in a message.
     links: Vec<[SmallVec<[u64; 8]>; 2]>,
     bytes: Vec<u8>,
 }
@@ -41,8 +42,8 @@ impl Scratch {
         }
     }
 
-    /// Appends the rank of each recorded loan ID and want version. Only the relative order of these
-    /// numbers affects behavior.
+    /// Appends the rank in sorted order of each recorded loan ID and want version. Only the
+    /// relative order of these numbers affects behavior.
     fn add_ranks(&mut self) {
         for numbers in self.links.iter_mut().flatten() {
             for number in numbers.iter() {
@@ -113,8 +114,8 @@ fn number_of(class: Option<CompatibilityClass>) -> u32 {
     class.map_or(0, |CompatibilityClass(number)| 1 + u32::from(number))
 }
 
-/// Hashes a message except for its loan IDs and want versions, which are recorded in `numbers`
-/// instead. The message is destructured field by field, as owners are when they are hashed.
+/// Hashes a message field by field, in the same way as an `Owner`. Loan IDs and want versions are
+/// not hashed, but are recorded in `numbers`.
 #[expect(clippy::too_many_lines, reason = "one arm for each message")]
 pub(super) fn hash_message<C: Credit, L: Hash>(
     message: &Message<C, L>,

@@ -1,5 +1,5 @@
-//! The invariants that the explorer checks in every state, in every quiescent state, and in final
-//! states.
+//! The invariants that the model checker verifies. They apply to all states, to states with no
+//! message in flight, or to final states.
 //!
 //! A state is *quiescent* when no message is in flight. In such a state, every request that can be
 //! decided must have been decided.
@@ -21,7 +21,7 @@ use crate::testing::compatibility::{differ, level, reckoned};
 struct Pending<L> {
     client: usize,
     order: Order,
-    /// The credit that the request needs in addition to what its client holds.
+    /// The credit that the request needs beyond what its client already holds.
     need: L,
     try_only: bool,
 }
@@ -78,7 +78,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         }
     }
 
-    /// Checks that all credit that a creditor records as lent is at the debtor or in flight.
+    /// Checks that the credit that a creditor has lent is either at the debtor or in flight.
     fn check_ledgers(&self) -> Result<(), Fault> {
         for debtor in 1..self.world.owners.len() {
             let creditor = self.plan.tree.creditor(debtor);
@@ -173,8 +173,8 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         Ok(())
     }
 
-    /// Checks that all credit to which compatibility classes apply is in the same class (or in none
-    /// yet), and that all owners, messages and holders agree on that class.
+    /// Checks that the resource has at most one compatibility class at a time. All nodes, messages
+    /// and holders must agree on the class of the credit that classes apply to.
     fn check_classes(&self) -> Result<(), Fault> {
         let all = T::coloured(&self.plan.capital);
         if all.is_empty() {
@@ -212,13 +212,14 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         }
     }
 
-    /// Returns the current compatibility class. Only valid in a quiescent state.
+    /// Returns the resource's current compatibility class. Only valid when no message is in flight.
     fn compatibility_class(&self) -> Option<CompatibilityClass> {
         self.owners().find_map(Owner::compatibility_class)
     }
 
-    /// Returns the amount that a request waits for when no message is in flight. A request outside
-    /// the current compatibility class waits for all credit to which classes apply.
+    /// Returns the amount that a request waits for when no message is in flight. If the request is
+    /// not in the resource's current compatibility class, it waits for all the credit that classes
+    /// apply to.
     fn reckoned(&self, ask: &T::Credit, class: Option<CompatibilityClass>) -> T::Level {
         reckoned::<T>(
             &level::<T>(ask, class),
@@ -263,8 +264,8 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         pending
     }
 
-    /// Checks that a quiescent state has no undecided `try` request, and that no waiting request
-    /// could be granted by allocating the free credit in request order.
+    /// Checks progress when no message is in flight. Every `try` request must be decided. Handing
+    /// out the free credit oldest request first must not satisfy any waiting request.
     fn check_progress(&self, pending: &[Pending<T::Level>]) -> Result<(), Fault> {
         let plan = self.plan;
         let mut free = match T::LENDING {
@@ -293,12 +294,14 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         Ok(())
     }
 
-    /// Checks that a quiescent state has no want, reservation or recall for a finished request.
+    /// Checks that finished requests leave no want, reservation or recall behind once all messages
+    /// are delivered.
     fn check_nothing_left_over(&self, pending: &[Pending<T::Level>]) -> Result<(), Fault> {
         let plan = self.plan;
         let is_over = |order: &Order| {
             let is_pending = pending.iter().any(|request| request.order.seq == order.seq);
-            // A graceful shutdown has an ordering key like a request, but never counts as finished.
+            // A graceful shutdown is queued like a request, but its wants and recalls are allowed
+            // to remain.
             !is_pending && !plan.is_shutdown_order(*order)
         };
         let fault = |node: usize, what: &str, order: Order| {
@@ -324,9 +327,9 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         Ok(())
     }
 
-    /// Checks graceful shutdowns in a quiescent state. An owner's shutdown may be incomplete only
-    /// if a holder at that owner or one of its descendants blocks it. The owner must not keep free
-    /// credit.
+    /// Checks graceful shutdowns when no message is in flight. A node's shutdown must be complete
+    /// unless a holder at that node or one of its descendants blocks it. The node must not keep
+    /// free credit.
     fn check_shutdowns(&self) -> Result<(), Fault> {
         let plan = self.plan;
         for (node, owner) in self.owners().enumerate() {
@@ -360,8 +363,8 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         Ok(())
     }
 
-    /// Checks that, in a quiescent state, every want queued at a creditor is also outstanding at
-    /// its debtor with the same version.
+    /// Checks that creditor and debtor agree on the pending wants when no message is in flight.
+    /// Each want queued at the creditor must be outstanding at the debtor, with the same version.
     fn check_wants_on_both_sides(&self) -> Result<(), Fault> {
         let plan = self.plan;
         for (node, owner) in self.owners().enumerate() {

@@ -99,8 +99,8 @@ use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::testing::any_key;
 
-/// Default maximum number of states to explore for each request order: 20 million. Each state takes
-/// 32 bytes.
+/// Default maximum number of states to explore for each ordering of the requests: 20 million. Each
+/// state takes 32 bytes.
 pub const STATES_MAX: usize = 20_000_000;
 
 /// Default maximum number of steps in an execution. Scripts are finite, so a longer execution is a
@@ -119,8 +119,8 @@ pub struct Explorer<T: ResourceType> {
 }
 
 impl<T: ResourceType> Explorer<T> {
-    /// Creates a scenario with no clients for a resource of the given type. Choose a type with a
-    /// small capital, because the number of states grows with the capital.
+    /// Creates a scenario with no clients for a resource of the given type. Choose a type with
+    /// little total credit, because the number of states grows with the amount of credit.
     #[must_use]
     pub fn new(resource_type: &T, tree: Tree) -> Self {
         Self {
@@ -188,8 +188,9 @@ impl<T: ResourceType> Explorer<T> {
         clients.into_iter().fold(self, Self::client)
     }
 
-    /// Includes the fencing counters in the state. This increases the number of states, but checks
-    /// that fencing tokens increase on every path to a hold, not just on one path to each state.
+    /// Treats states with different fencing counters as distinct. This increases the number of
+    /// states, but checks that fencing tokens increase on every path to a hold, not just on one
+    /// path to each state.
     #[must_use]
     pub fn with_fences(mut self) -> Self {
         self.plan.clocks = FenceHashing::Kept;
@@ -201,8 +202,8 @@ impl<T: ResourceType> Explorer<T> {
     /// undelivered `Want`s for the same request. This option disables partial-order reduction, so
     /// no interleaving is skipped.
     ///
-    /// A message that is delivered before the superseding message is sent is not dropped, so every
-    /// combination of dropped and delivered messages is explored.
+    /// A superseded message may still be delivered before its replacement is sent, so the search
+    /// covers every combination of dropped and delivered messages.
     #[must_use]
     pub fn with_merged_registers(mut self) -> Self {
         self.plan.registers = Registers::Merged;

@@ -1,4 +1,5 @@
-//! The plan of one exploration run, and the translation of script steps into owner inputs.
+//! The parameters for exploring one request order, and the code that feeds the clients' script
+//! steps to their nodes.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ pub(super) struct Plan<T: ResourceType> {
     pub(super) tree: Tree,
     pub(super) clients: Vec<Client<T::Credit>>,
     pub(super) requests: Vec<Place>,
-    /// The ordering key of each request.
+    /// The sort key of each request, which determines its position in the wait queue.
     pub(super) orders: Vec<Order>,
     pub(super) capital: T::Credit,
     pub(super) settings: Arc<Settings>,
@@ -78,8 +79,8 @@ impl<T: ResourceType> Plan<T> {
         }
     }
 
-    /// Applies an input to an owner. A root that has exhausted its consumable credit also starts
-    /// its next epoch. If the input reduces a hold, returns the hold's fencing token.
+    /// Applies an input to a node's `Owner`. If the input reduces a hold, returns the hold's
+    /// fencing token. If a root runs out of consumable credit, it also starts its next epoch.
     pub(super) fn apply(
         &self,
         store: &Store<T>,
@@ -162,19 +163,21 @@ impl<T: ResourceType> Plan<T> {
     }
 }
 
-/// The state-space reduction, which selects the interleavings to visit.
+/// The strategy for skipping equivalent interleavings, which reduces the number of states to visit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reduction {
     /// Visits all interleavings. Use this for a credit type that may violate the algebraic laws, or
     /// as a baseline for comparison.
     None,
-    /// Uses persistent sets to visit only one ordering of independent steps at different nodes. The
-    /// search still reaches every quiescent state and every step of every owner, so it finds the
-    /// same violations in a fraction of the states.
+    /// Visits only one ordering of independent steps at different nodes, using persistent sets (a
+    /// form of partial-order reduction). The search still reaches every step of every node and
+    /// every state with no message in flight, so it finds the same violations in a fraction of the
+    /// states.
     ///
-    /// This reduction is disabled where it could hide a violation: when superseded messages are
-    /// dropped from the queues, and when two requests conflict although the capital covers both.
+    /// The search skips no interleavings where doing so could hide a violation. That is the case if
+    /// superseded messages are dropped from the queues, or if two requests conflict even though the
+    /// resource has enough credit for both.
     PersistentSets,
 }
 
@@ -183,8 +186,8 @@ pub enum Reduction {
 pub(super) enum Input {
     /// A message from the adjacent node `from`.
     Deliver { from: u8, message: MessageId },
-    /// A client releases its hold. This replaces a scripted cancellation if the request has already
-    /// been granted.
+    /// A client releases its hold. Used in place of a scripted cancellation if the request has
+    /// already been granted.
     End { client: u8, step: u8 },
     /// A client performs the step with index `step` in its script.
     Step { client: u8, step: u8 },
@@ -207,7 +210,7 @@ impl Input {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fault(pub(super) String);
 
-/// Returns the plan for each run of a scenario.
+/// Returns one plan for each request order that the scenario explores.
 pub(super) fn plans<T: ResourceType>(
     base: &Plan<T>,
     orders: &script::Orders,

@@ -1,4 +1,5 @@
-//! Partial-order reduction, which selects a sufficient subset of the enabled steps.
+//! Partial-order reduction. It selects a subset of the enabled steps that is enough to find every
+//! violation.
 //!
 //! Steps at different nodes are independent. A step consumes a message or performs a client action,
 //! changes one owner and its clients, and appends to queues. It leads to the same state whether
@@ -39,9 +40,9 @@
 //!    ends with the next request. By 3, that state is visited. By 1, taking the cluster's message
 //!    first, the executions without another request are visited too.
 //!
-//! If superseded messages are dropped from the queues, a sender modifies queued messages that the
-//! receiver could consume, so steps at different nodes are no longer independent. The reduction is
-//! disabled in that case.
+//! Partial-order reduction is disabled if superseded messages are dropped from the queues. A sender
+//! then modifies queued messages that the receiver could consume, so steps at different nodes are
+//! no longer independent.
 
 use smallvec::SmallVec;
 
@@ -53,7 +54,7 @@ use crate::credit::Credit;
 use crate::resource::ResourceType;
 use crate::testing::compatibility::differ;
 
-/// A summary of where in the tree steps are enabled.
+/// A summary of which nodes and channels have an enabled step.
 struct EnabledSteps {
     /// For each node, the number of enabled steps in its subtree, excluding the link to its
     /// creditor.
@@ -63,8 +64,8 @@ struct EnabledSteps {
 }
 
 impl<T: ResourceType> Plan<T> {
-    /// Returns the configured reduction, or no reduction if skipping interleavings could hide a
-    /// violation.
+    /// Returns the configured partial-order reduction, or `Reduction::None` if skipping
+    /// interleavings could hide a violation.
     pub(super) fn sound_reduction(&self) -> Reduction {
         if self.registers == Registers::AsTheyCome && self.is_lawful() {
             self.reduction
@@ -73,7 +74,8 @@ impl<T: ResourceType> Plan<T> {
         }
     }
 
-    /// Returns `true` if the clients' requests conflict only when their sum exceeds the capital.
+    /// Returns `true` if the clients' requests conflict only when together they exceed the
+    /// resource's total credit.
     fn is_lawful(&self) -> bool {
         let asks = || self.clients.iter().flat_map(|client| client.asks());
         let fits = |a: &T::Credit, b: &T::Credit| {
@@ -146,8 +148,8 @@ impl<T: ResourceType> Plan<T> {
         unrest
     }
 
-    /// Returns the smallest cluster that contains `node`. Here, a cluster is a set of nodes that
-    /// cannot receive new input from outside until one of them acts.
+    /// Returns the smallest set of nodes that contains `node` and cannot receive new input from
+    /// outside until one of its nodes acts.
     fn cluster(&self, node: usize, unrest: &EnabledSteps) -> Members {
         let mut members: Members = SmallVec::from_elem(false, self.tree.len());
         members[node] = true;
@@ -173,7 +175,7 @@ impl<T: ResourceType> Plan<T> {
     }
 }
 
-/// For each node, whether it is in the cluster.
+/// A set of nodes, stored as one flag per node.
 type Members = SmallVec<[bool; 8]>;
 
 impl EnabledSteps {

@@ -4,8 +4,8 @@
 //! outcome. The exception is a cancellation, which is enabled while a request is still waiting. It
 //! is therefore tried before the grant, while the grant is in flight, and after the grant.
 //!
-//! If an acquire is denied, the script continues after the step that would have ended that hold. If
-//! a conversion is denied, the script continues at the release.
+//! If an acquire is denied, the client skips all steps up to and including the matching release or
+//! cancellation. If a conversion is denied, the client skips ahead to the release.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,8 @@ pub const NODES_MAX: usize = 255;
 /// Maximum number of steps in a client's script.
 pub(super) const STEPS_OF_CLIENT_MAX: usize = 200;
 
-/// A tree of owners. The root has the capital, and every other owner borrows from its parent.
+/// A tree of nodes. The root starts with all the credit, and every other node borrows from its
+/// parent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tree {
     /// Name and parent of each node; the root is its own parent. Parents come before their
@@ -164,8 +165,8 @@ impl<C> Client<C> {
         self.then(Step::Convert { to, class: None })
     }
 
-    /// Appends a step that reduces the hold to `keep`, or to an equal amount if units are
-    /// interchangeable.
+    /// Appends a step that reduces the held credit to `keep`. If units are interchangeable, the
+    /// client may keep any equal amount.
     #[must_use]
     pub fn reduce(self, keep: C) -> Self {
         self.then(Step::Reduce { keep })
@@ -206,8 +207,8 @@ impl<C> Client<C> {
         self.shut_down_gracefully()
     }
 
-    /// Appends a step that writes the value, which requires holding the whole capital. Every later
-    /// holder must read this value.
+    /// Appends a step that writes the resource's value. The client must hold all of the resource's
+    /// credit, and every later holder must read this value.
     #[must_use]
     pub fn write_value(self) -> Self {
         self.then(Step::WriteValue)
@@ -238,7 +239,7 @@ impl<C> Client<C> {
         self
     }
 
-    /// Returns the index of the first step after the end of the hold to which `step` belongs.
+    /// Returns the index of the first step after the hold that includes `step` has ended.
     pub(super) fn end_of_hold(&self, step: usize) -> usize {
         let rest = self.steps.iter().enumerate().skip(step);
         for (index, next) in rest {
@@ -267,7 +268,7 @@ impl<C> Client<C> {
         step + release.expect("a script has a release after each conversion")
     }
 
-    /// Returns which of the client's holds `step` belongs to, counting from 1.
+    /// Returns the number of the hold that includes `step`. A client's holds are numbered from 1.
     pub(super) fn hold_of(&self, step: usize) -> u32 {
         let acquires = self.steps[..=step]
             .iter()
@@ -362,7 +363,7 @@ pub(super) fn requests<C: Credit>(clients: &[Client<C>]) -> Vec<Place> {
 
 /// The request orders to explore. Each order is explored in a separate run.
 ///
-/// A request's age (its position in the request order) is fixed in advance and is independent of
+/// Each request's position in the wait queue (its age) is fixed in advance and does not depend on
 /// its arrival time, so an old request can arrive late.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -370,7 +371,7 @@ pub enum Orders {
     /// Every permutation of the new requests, combined with every permutation of the conversions.
     /// Conversions get later timestamps, but are still served before new requests.
     All,
-    /// Every permutation of the clients. The requests of each client are consecutive.
+    /// Every permutation of the clients, with each client's requests kept together.
     ByClient,
     /// The given orders. Each is a list of all request numbers, oldest first. Requests are numbered
     /// from 0, by client and then by step.
@@ -452,8 +453,8 @@ fn orders_of(requests: usize) -> usize {
 
 const TOO_MANY: &str = "too many orders to try them all: use Orders::ByClient or Orders::Sampled";
 
-/// Returns the ordering key for request `number`, which is at position `age` in the run's request
-/// order.
+/// Returns the sort key for request `number`, which is at position `age` in the request order being
+/// explored.
 pub(super) fn order_of(number: usize, age: usize, place: Place, node: usize) -> Order {
     Order {
         class: place.class,

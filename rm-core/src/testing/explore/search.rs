@@ -5,8 +5,8 @@
 //! Client scripts are finite, so a cycle consists only of protocol messages and is a livelock. The
 //! search stores complete states only for the current path, and 16 bytes for every other state.
 //!
-//! Depth-first search tends to find long counterexamples. When it finds one, a breadth-first search
-//! then looks for the shortest.
+//! Depth-first search tends to find long counterexamples, so after a failure, a breadth-first
+//! search looks for the shortest one.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -191,8 +191,8 @@ fn cycle_of(stack: &[Frame], states: usize, identity: u128) -> Found {
     }
 }
 
-/// Returns the shortest path to any fault. Falls back to `found` if the search exceeds the state
-/// limit.
+/// Returns the shortest path to any violation. Falls back to the counterexample `found` if the
+/// search exceeds the state limit.
 fn shorter<T: ResourceType>(plan: &Plan<T>, found: Found) -> Found {
     let mut mover = Mover::new(plan);
     let start = mover.start();
@@ -248,8 +248,8 @@ fn shorter_cycle<T: ResourceType>(plan: &Plan<T>, found: Found) -> Found {
     }
 }
 
-/// Returns the shortest path from `start` to a fault, or the shortest non-empty path to one of the
-/// `goals`. Uses no reduction, because a reduced search would find longer paths.
+/// Returns the shortest path from `start` to a violation, or the shortest non-empty path to one of
+/// the `goals`. Tries all interleavings, because skipping some would yield longer paths.
 fn breadth_first<T: ResourceType>(
     mover: &mut Mover<'_, T>,
     start: &World,
@@ -296,8 +296,8 @@ fn breadth_first<T: ResourceType>(
     None
 }
 
-/// An executor that applies actions and memoizes their results. It treats a panic in an owner as a
-/// fault.
+/// An executor that applies actions and memoizes their results. It reports a panic in an `Owner` as
+/// a violation.
 struct Mover<'a, T: ResourceType> {
     plan: &'a Plan<T>,
     store: Store<T>,
@@ -339,7 +339,7 @@ impl<'a, T: ResourceType> Mover<'a, T> {
     }
 }
 
-/// Runs `act` and converts a panic into a fault.
+/// Runs `act` and reports a panic as a violation.
 pub(super) fn without_panic<R>(act: impl FnOnce() -> Result<R, Fault>) -> Result<R, Fault> {
     quietly(|| catch_unwind(AssertUnwindSafe(act))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);

@@ -1,13 +1,13 @@
-//! Hash consing for the explorer. Each owner, message, queue and credit is stored once and
+//! Interning for the model checker. Each node state, message, queue and credit is stored once and
 //! referenced by ID.
 //!
-//! An exploration repeatedly encounters the same owner state with the same input. The result is
-//! computed once and memoized. A state is therefore a short list of IDs, and repeating a step in a
-//! different global state is a table lookup.
+//! An exploration applies the same input to the same node state many times, so the result is
+//! memoized. A global state is just a short list of IDs, and repeating a step in another global
+//! state is a table lookup.
 //!
-//! Two owners have the same ID if they are equal. They have the same *shape* if they and their
-//! peers will behave identically from now on, apart from loan IDs and want versions (see
-//! `owner::view`). Both relations are decided by 128-bit hashes.
+//! Two node states have the same ID if they are equal. They have the same *shape* if the nodes and
+//! their peers will behave identically from now on, apart from loan IDs and want versions (see
+//! `owner::view`). IDs and shapes are both compared by 128-bit hash.
 
 use core::hash::Hash;
 use std::collections::HashMap;
@@ -94,13 +94,14 @@ pub(super) struct Queue {
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) owner: OwnerId,
-    /// The effects that the owner emitted.
+    /// The `Owner`'s output, such as messages to send and request outcomes.
     pub(super) told: Vec<Told>,
     /// The new fencing token, if the input reduced a hold.
     pub(super) fence: u64,
 }
 
-/// An effect emitted by an owner, with its messages and credit interned.
+/// One output of an `Owner`, such as a message or a request outcome, with its messages and credit
+/// interned.
 #[derive(Debug)]
 pub(super) enum Told {
     Deny {
@@ -316,7 +317,8 @@ impl<T: ResourceType> Store<T> {
         let mut fx = core::mem::take(&mut self.fx);
         let fence = without_panic(|| {
             let fence = plan.apply(self, &mut next, input, &mut fx)?;
-            // With debug assertions, the owner already runs this check after every input.
+            // With debug assertions, the `Owner` already checks its own invariants after every
+            // input.
             if !cfg!(debug_assertions) {
                 next.check();
             }
@@ -397,7 +399,8 @@ fn hash_of(value: &impl Hash) -> u128 {
     hash.digest128()
 }
 
-/// Interns the hash of a shape (a value without its loan IDs and want versions) and returns its ID.
+/// Returns the interned ID of `hash`, which covers a value except for its loan IDs and want
+/// versions.
 fn shape(shapes: &mut HashedMap<u128, u32>, hash: u128) -> u32 {
     let next = number(shapes.len());
     *shapes.entry(hash).or_insert(next)

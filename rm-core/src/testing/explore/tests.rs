@@ -39,7 +39,8 @@ fn correct_type_passes_with_deterministic_state_count() -> Result<(), Violation>
 
 #[test]
 fn fences_distinguish_more_states() -> Result<(), Violation> {
-    // After the canceled request ends, only the fencing counter shows whether it was granted.
+    // A canceled request may or may not have been granted first. Only the fencing counter
+    // distinguishes the two resulting states.
     let takes_all = |node| Client::at(node).acquire(Units(2));
     let clients = || two_takers::<SOUND>().client(takes_all(0).cancel());
     assert!(clients().with_fences().run()?.states > clients().run()?.states);
@@ -159,7 +160,7 @@ fn merged_registers_change_state_count_without_violations() -> Result<(), Violat
     Ok(())
 }
 
-/// A consumable resource type that issues the same units in every epoch.
+/// A resource type with consumable credit that issues the same units in every epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Quota;
 

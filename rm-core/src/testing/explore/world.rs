@@ -75,7 +75,7 @@ pub(super) struct World {
     /// The message queues, indexed by channel.
     pub(super) queues: SmallVec<[QueueId; 8]>,
     pub(super) clients: SmallVec<[ClientState; 4]>,
-    /// For each mode, the highest fencing token of any hold that has ended.
+    /// For each lock mode, the highest fencing token among the holds that have ended.
     pub(super) ended: SmallVec<[(Mode, u64); 2]>,
     /// The most recently written value, which consists of the writer's client number and step.
     pub(super) written: Option<[u8; 2]>,
@@ -144,7 +144,8 @@ impl World {
         actions
     }
 
-    /// Performs one action and applies the owner's effects. Returns the owner's node.
+    /// Performs one action and processes the resulting messages and outcomes. Returns the node at
+    /// which the action ran.
     pub(super) fn go<T: ResourceType>(
         &mut self,
         plan: &Plan<T>,
@@ -246,7 +247,7 @@ impl World {
         self.clients[index].is_alone = is_alone;
     }
 
-    /// Applies the effects emitted by the owner at `node`.
+    /// Processes the messages, request outcomes and notifications that `node` produced.
     pub(super) fn settle<T: ResourceType>(
         &mut self,
         plan: &Plan<T>,
@@ -343,7 +344,8 @@ impl World {
         let is_try = matches!(script.steps[step], Step::Acquire { try_only: true, .. });
         let is_closing = *why == Denied::ShuttingDown && self.shuts_down_above(plan, store, node);
         let client = &mut self.clients[index];
-        // No request has a deadline or exceeds the capital, so few denial reasons are valid.
+        // Only a few denial reasons are valid, because no request has a deadline or asks for more
+        // than the resource's total credit.
         match (client.phase, why) {
             (Phase::Converting, why)
                 if is_closing || matches!(why, Denied::WouldDeadlock { .. }) =>
@@ -382,8 +384,8 @@ impl World {
             || node != 0 && self.shuts_down_above(plan, store, plan.tree.creditor(node))
     }
 
-    /// Returns the client that is waiting for the outcome of `token`, and the step that made the
-    /// request.
+    /// Returns the client that is waiting for the request `token`, and the script step that made
+    /// the request.
     fn pending<T: ResourceType>(
         &self,
         plan: &Plan<T>,

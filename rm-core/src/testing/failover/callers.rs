@@ -54,7 +54,7 @@ pub(super) struct Stage<'a, T: ResourceType> {
     pub(super) random: &'a mut Random,
     pub(super) oracle: &'a mut Oracle<T>,
     pub(super) out: &'a mut Outbox,
-    /// Whether the run is ending, so that callers start no new requests.
+    /// Whether the simulation is ending, in which case callers start no new requests.
     pub(super) is_closing: bool,
 }
 
@@ -74,8 +74,8 @@ pub(super) struct Asking<T: ResourceType> {
     drop_at: Time,
     /// Whether the request is a `try` or has a timeout.
     is_bounded: bool,
-    /// For a read-only request, the last value written before the request was made, or 0 if it is
-    /// unknown.
+    /// For a read-only request, the number that was last written to the resource before the request
+    /// was made, or 0 if unknown.
     read_since: Option<u64>,
 }
 
@@ -90,7 +90,7 @@ pub(super) struct Holding<T: ResourceType> {
 }
 
 impl<T: ResourceType> Caller<T> {
-    /// Returns the time of the caller's next scheduled action, in the simulator's real time.
+    /// Returns the time of the caller's next scheduled action, on the simulator's global clock.
     pub(super) fn next_at(&self, is_closing: bool) -> Time {
         match self {
             Self::Idle(_) if is_closing => Time::MAX,
@@ -104,8 +104,8 @@ impl<T: ResourceType> Caller<T> {
         matches!(self, Self::Idle(_))
     }
 
-    /// Polls the futures that notify the caller about its hold. Returns the time, on the caller's
-    /// clock, by which these futures must report that the hold is lost.
+    /// Polls the `lost()` and `wanted()` futures of the caller's hold. Returns the deadline, on the
+    /// caller's clock, by which they must report that the hold is lost.
     pub(super) fn listen(&mut self, counts: &mut Counts) -> Result<Option<Time>, Fault> {
         let Self::Holding(Holding {
             listener: Some(listener),
@@ -298,8 +298,8 @@ fn begin<T: ResourceType>(
         stage.plan.hold.draw(stage.random)
     };
     let held = Rc::new(held);
-    // A lock whose holder listens for notifications never switches to its compact representation.
-    // To test both cases, only every second hold gets a listener.
+    // A lock is never compacted in memory while its holder listens for notifications. Give only
+    // every second hold a listener, so that compacted locks are tested too.
     let listens = stage.out.counts.granted.is_multiple_of(2);
     Ok(Holding {
         listener: listens.then(|| Listener::new(&held)),

@@ -8,7 +8,7 @@ use crate::resource::ResourceType;
 use crate::time::Time;
 use crate::value::Value;
 
-/// An oracle that summarizes all past holds.
+/// A checker that compares each new hold against a summary of all earlier holds.
 pub(super) struct Oracle<T: ResourceType> {
     resources: Vec<Known<T>>,
     values: u64,
@@ -20,9 +20,9 @@ struct Known<T: ResourceType> {
     tokens: Vec<(T::Credit, u64)>,
     /// The most recent value written by a hold that was not lost.
     written: Option<u64>,
-    /// The time until which holders may be unaware of a forced release.
+    /// The time until which former holders may not know that an operator revoked their lock.
     excused: Time,
-    /// Whether a forcibly released holder may have written the latest value.
+    /// Whether the latest value may have been written by a holder whose lock an operator revoked.
     is_last_write_unknown: bool,
 }
 
@@ -45,14 +45,14 @@ impl<T: ResourceType> Oracle<T> {
         &self.resources[resource].capital
     }
 
-    /// Records a forced release. The former holders may be unaware of it until `until`.
+    /// Records that an operator revoked a lock. The former holders may not know this until `until`.
     pub(super) fn excuse(&mut self, resource: usize, until: Time) {
         let known = &mut self.resources[resource];
         known.excused = until;
         known.is_last_write_unknown = true;
     }
 
-    /// Returns `true` if some holders may still be unaware of a forced release.
+    /// Returns `true` if former holders may not know yet that an operator revoked their lock.
     pub(super) fn is_excused(&self, resource: usize, now: Time) -> bool {
         now < self.resources[resource].excused
     }
@@ -133,7 +133,7 @@ impl<T: ResourceType> Oracle<T> {
             .unwrap_or_default()
     }
 
-    /// Checks that a read-only request got a value no older than the write numbered `since`.
+    /// Checks that a read-only request returned write number `since` or a later write.
     pub(super) fn on_answered_read(
         &self,
         resource: usize,
@@ -159,7 +159,8 @@ impl<T: ResourceType> Oracle<T> {
         known.is_last_write_unknown &= now < known.excused;
     }
 
-    /// Checks that the total credit under valid leases does not exceed the capital.
+    /// Checks that the credit borrowed under valid leases does not exceed the resource's total
+    /// credit.
     pub(super) fn check_valid_credit<'a>(
         &self,
         resource: usize,

@@ -51,7 +51,8 @@ pub(super) struct DriftingHost {
 struct Inner {
     queue: VecDeque<(PeerId, Item)>,
     parties: BTreeMap<PeerId, Incarnation>,
-    /// The creditors to which all claims have been sent, each with the epoch of the view.
+    /// The creditors that have been sent all claims, each paired with the epoch of the view that
+    /// prompted the claims.
     claimed: Vec<(PeerId, u32)>,
 }
 
@@ -73,13 +74,13 @@ impl DriftingHost {
         self.inner().queue.pop_front()
     }
 
-    /// Removes and returns the creditors for which all claims have already been taken from the
-    /// outgoing queue. Each creditor is paired with the epoch of the view.
+    /// Removes and returns the creditors whose claims have all left the outgoing queue. Each
+    /// creditor is paired with the epoch of the view that prompted the claims.
     pub(super) fn take_claimed(&self) -> Vec<(PeerId, u32)> {
         core::mem::take(&mut self.inner().claimed)
     }
 
-    /// Records the process incarnation of a debtor.
+    /// Records which process, and which restart of that process, a debtor is.
     pub(super) fn introduce(&self, peer: PeerId, incarnation: Incarnation) {
         self.inner().parties.insert(peer, incarnation);
     }

@@ -148,8 +148,9 @@ impl Faults {
                 self.inject_fault(world, ill)
             }
             Kind::Deaths | Kind::Heirs => {
-                // Leave time between crashes. A member sends the list of its borrowers to other
-                // members only after it has stopped waiting for credit lent by a former root.
+                // Leave enough time between crashes for members to exchange their lists of
+                // borrowers. A member sends its list only after it has stopped waiting for credit
+                // lent by a former root.
                 let pause = if world.plan.kind == Kind::Heirs { 4 } else { 2 };
                 self.next = world.now.after(pause * LEASE);
                 let index = self.random.below(world.plan.members as u64) as usize;
@@ -256,7 +257,7 @@ impl Faults {
         Ok(())
     }
 
-    /// Drains all members one after another, and restarts them in random order.
+    /// Shuts down all members gracefully, one after another, and restarts them in random order.
     fn stop_all<T: ResourceType>(&mut self, world: &mut World<T>) {
         let members = world.plan.members;
         let first = self.random.below(members as u64) as usize;
@@ -313,8 +314,8 @@ impl Faults {
         let long = LEASE + part(random, LEASE);
         let luck = random.below(3);
         let (goes, from, until, others) = match luck {
-            // The client learns too late that the temporary member joined and left, and the
-            // client's lease is still valid.
+            // The client is cut off until after the temporary member has joined and left, but not
+            // long enough for its lease to expire.
             0 => {
                 let goes = comes.after(3 * SECOND + part(random, 2 * SECOND));
                 (
@@ -330,8 +331,8 @@ impl Faults {
                 let until = from.after(LEASE / 2 + part(random, LEASE));
                 (comes.after(long), from, until, 0..1)
             }
-            // The client receives packets only from the temporary member, and none from the members
-            // that later take over its resources.
+            // The client receives packets from the temporary member, but not from the members that
+            // later take over that member's resources.
             _ => {
                 let goes = comes.after(long);
                 let from = comes.after(long - part(random, 4 * SECOND));
@@ -363,8 +364,8 @@ impl Faults {
         self.next = until.max(goes).after(part(&mut self.random, LEASE));
     }
 
-    /// Partitions a member and one other process from all others. The member also loses access to
-    /// the coordinator for long enough to be evicted. The member's partition heals first.
+    /// Cuts off a member and one other process from the rest of the network. The member also loses
+    /// access to the coordinator for long enough to be evicted. The member is reconnected first.
     fn cut_together<T: ResourceType>(&mut self, world: &mut World<T>) {
         let now = world.now;
         let count = world.processes.len();
@@ -442,7 +443,7 @@ impl Faults {
         for index in 0..world.processes.len() {
             let process = &mut world.processes[index];
             process.paused_until = process.paused_until.min(world.now);
-            // Treat a draining process as stopped, and restart it.
+            // Treat a process that is shutting down gracefully as stopped, and restart it.
             let goes = process.live.as_ref().is_some_and(|live| live.is_draining);
             if goes {
                 world.kill(index, true);
@@ -505,7 +506,7 @@ fn run_follow_up<T: ResourceType>(world: &mut World<T>, cure: FollowUp) -> Resul
     Ok(())
 }
 
-/// In half of the cases, gives a restarted process proof that its previous incarnation is dead. In
+/// In half of the cases, gives a restarted process proof that its predecessor is dead. In
 /// production, the lock on the data directory provides this proof.
 fn prove<T: ResourceType>(world: &mut World<T>, index: usize) {
     let has_proof = world.random.percent(50);

@@ -47,8 +47,8 @@ impl<T: ResourceType> World<T> {
         is_returned
     }
 
-    /// Waits one lease duration, so that any loans to debtors that the roots do not know about
-    /// expire. Then returns all unused credit and checks that it reaches the roots.
+    /// Waits one lease duration, so that loans unknown to the current roots expire. Then returns
+    /// all unused credit and checks that it reaches the roots.
     fn return_all_credit(&mut self) -> Result<(), Fault> {
         self.go_on(self.now.after(LEASE * 3), Self::is_known)?;
         for process in &mut self.processes {
@@ -69,7 +69,7 @@ impl<T: ResourceType> World<T> {
         self.check_all_returned()
     }
 
-    /// Returns `true` if all callers are idle and the lenders of all members are active.
+    /// Returns `true` if all callers are idle and every member is ready to lend.
     fn is_quiet(&self) -> bool {
         self.processes.iter().all(|process| {
             let Some(live) = &process.live else {
@@ -87,15 +87,15 @@ impl<T: ResourceType> World<T> {
         })
     }
 
-    /// Returns `true` if all lenders have finished waiting for unknown debtors' loans to expire,
-    /// and have sent their handover reports to all members.
+    /// Returns `true` if every member has sent its handover report to all other members and is no
+    /// longer waiting for unknown loans to expire.
     fn is_known(&self) -> bool {
         let lives = self.processes.iter().flat_map(|process| &process.live);
         let mut lendings = lives.filter_map(|live| live.lending.as_ref());
         let borrowers = self.processes.len();
         lendings.all(|lending| {
-            // The number of debtors equals the number of processes once the sessions of dead
-            // processes have ended.
+            // Once the sessions of dead processes have ended, each member has exactly one debtor
+            // per process.
             lending.lender.next_tick().is_none() && lending.debtors() == borrowers
         })
     }
@@ -134,8 +134,8 @@ impl<T: ResourceType> World<T> {
         words
     }
 
-    /// Checks that all credit is back at the roots, and that no orphaned or unconfirmed loan
-    /// remains.
+    /// Checks that all credit is back at the roots, and that no loan is left unclaimed or
+    /// unconfirmed after a change of root.
     fn check_all_returned(&self) -> Result<(), Fault> {
         for (index, key) in self.keys.iter().enumerate() {
             let mut found = 0;

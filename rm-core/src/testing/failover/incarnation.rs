@@ -1,4 +1,4 @@
-//! One incarnation of a simulated process: the state that is lost when the process dies.
+//! The in-memory state of a simulated process, which is lost when the process dies.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(super) enum Ticket {
     Propose(u32),
 }
 
-/// How a process gets its registration number as a lender, if it has one.
+/// The source of the registration number that identifies a process as a lender. Clients have none.
 pub(super) enum Seat {
     Client,
     /// A standalone server, which uses its epoch as its registration number.
@@ -35,7 +35,7 @@ pub(super) enum Seat {
     Coordinated(Box<Coordination>),
 }
 
-/// One incarnation of a process.
+/// The state of a process from its start until it dies.
 pub(super) struct Live<T: ResourceType> {
     pub(super) borrower: Borrower,
     pub(super) seat: Seat,
@@ -45,15 +45,16 @@ pub(super) struct Live<T: ResourceType> {
     pub(super) handles: Vec<Handle<T>>,
     pub(super) bell: Arc<WakeFlag>,
     pub(super) boot: Boot,
-    /// The number of this process's most recent cluster registration that has ended permanently.
+    /// The registration number of this process's most recent cluster membership that has ended
+    /// permanently.
     pub(super) over: Option<u64>,
     pub(super) view_epoch: u32,
     pub(super) ask_at: Time,
     pub(super) sweep_at: Time,
     pub(super) good_until: Time,
     pub(super) is_draining: bool,
-    /// The local time by which a holder that awaits notifications must learn that its hold is lost,
-    /// unless the lease is extended.
+    /// The local time by which holders that await notifications must be told that their lock is
+    /// lost. Extending the lease postpones this time.
     pub(super) notify_by: Time,
 }
 
@@ -150,7 +151,7 @@ impl<T: ResourceType> Live<T> {
         }
     }
 
-    /// Checks that a view arrived before the first packet sent in that view.
+    /// Checks that the receiver of a packet already knows the view in which the packet was sent.
     fn check_head(&self, side: Side, id: ConnectionId, packet: &Packet) -> Result<(), Fault> {
         let lending = self.lending.as_ref().filter(|it| it.has(id));
         let view = match side {
@@ -162,7 +163,8 @@ impl<T: ResourceType> Live<T> {
             Side::Creditor => lending.is_some(),
         };
         let own = view.map_or(0, |view| view.epoch());
-        // Packets on a connection that has since been closed are ignored.
+        // Skip the epoch check if the connection has since been closed, because the packet will be
+        // ignored.
         let own = if is_known { own } else { u32::MAX };
         if packet.epoch > own {
             return Err(Fault(format!(
@@ -173,7 +175,7 @@ impl<T: ResourceType> Live<T> {
         Ok(())
     }
 
-    /// Makes both the lender and the borrower adopt a view.
+    /// Passes a new view to both the creditor side and the debtor side of the process.
     pub(super) fn learn(
         &mut self,
         local: Time,
@@ -228,7 +230,7 @@ impl<T: ResourceType> Live<T> {
         Ok(())
     }
 
-    /// Counts the holds whose credit was successfully claimed from a new root.
+    /// Counts the holds that survived a change of root because the new root confirmed their claim.
     pub(super) fn count_carried(&self, stage: &mut Stage<'_, T>) {
         for key in core::mem::take(&mut stage.out.carried) {
             let is_of = |caller: &&Caller<T>| match caller {

@@ -17,8 +17,8 @@ use crate::resource::ResourceType;
 use crate::session::packet::Body;
 use crate::view::View;
 
-/// Without faults, the maximum time until a member learns that other members have recorded a new
-/// debtor.
+/// Maximum time for other members to acknowledge that they have recorded a new debtor, if no fault
+/// is injected.
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum time that live debtors may take to claim their credit after a new root becomes active.
@@ -82,8 +82,8 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// Checks that, in every running process, a holder that awaits notifications is woken when its
-    /// hold expires.
+    /// Checks that every running process wakes a holder that awaits notifications when the holder's
+    /// lease expires.
     fn check_notifications(&self) -> Result<(), Fault> {
         for process in &self.processes {
             let Some(live) = &process.live else {
@@ -134,16 +134,16 @@ impl<T: ResourceType> World<T> {
         if self.plan.kind == Kind::Heirs {
             self.check_successors()?;
         }
-        // Run this check only without faults, because a fault can delay the acknowledgment that a
-        // new borrower must wait for.
+        // Check that new borrowers get a session promptly, but only if no fault was injected. A
+        // fault can delay the acknowledgment that they wait for.
         if self.plan.keeps_holds && self.out.counts.faults.is_empty() {
             self.check_sessions_are_admitted()?;
         }
         Ok(())
     }
 
-    /// Checks that a new root does not wait for a full lease when all borrowers are alive and have
-    /// therefore claimed their credit.
+    /// Checks that a new root does not wait for old leases to expire if all borrowers are alive and
+    /// have claimed their credit.
     fn check_successors(&self) -> Result<(), Fault> {
         for process in &self.processes {
             let lending = process.live.as_ref().and_then(|live| live.lending.as_ref());
@@ -161,8 +161,8 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// Checks that no borrower is kept waiting for a session because the lender cannot announce the
-    /// borrower to another member.
+    /// Checks that no new borrower is stuck waiting for a session because its creditor cannot
+    /// announce it to another member.
     fn check_sessions_are_admitted(&self) -> Result<(), Fault> {
         for process in &self.processes {
             let lending = process.live.as_ref().and_then(|live| live.lending.as_ref());
@@ -175,9 +175,9 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// Checks that no root waits for leases to expire, provided that no member has ever left. In
-    /// that case, the state of every resource is known to some member. A wait of a few milliseconds
-    /// is allowed, because roots use such a wait to signal that a value may have been lost.
+    /// Checks that no root waits for old leases to expire. Applies only if no member has ever left,
+    /// so that some member knows the state of every resource. A wait of a few milliseconds is
+    /// allowed, because roots use it to signal that a value may have been lost.
     fn check_no_grace_wait(&self) -> Result<(), Fault> {
         for process in &self.processes {
             let lending = process.live.as_ref().and_then(|live| live.lending.as_ref());

@@ -1,8 +1,8 @@
 //! A simulated holder that only awaits its notifications.
 //!
-//! Any call on a resource detects an expired lease as a side effect, so a holder that polls
-//! `is_valid` cannot reveal a missing wake-up. A [`Listener`] polls `lost()` and `wanted()` only
-//! after their wakers have been woken, as an async runtime does.
+//! Any call on a resource also detects an expired lease, so a holder that polls `is_valid` would
+//! hide a missing wake-up. Like an async runtime, a [`Listener`] polls `lost()` and `wanted()` only
+//! after they have been woken.
 
 use core::future::Future;
 use core::pin::Pin;

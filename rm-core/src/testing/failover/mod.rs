@@ -32,7 +32,7 @@ use super::panic_text;
 use super::random::Random;
 use crate::resource::ResourceType;
 
-/// The kind of scenario that a schedule (one seeded simulation run) simulates.
+/// The kind of scenario to simulate, which determines the faults that are injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_enums, reason = "constructed by tests")]
 pub enum Kind {
@@ -49,10 +49,11 @@ pub enum Kind {
     Heirs,
     /// A standalone server that restarts quickly. No client may lose a hold.
     Restarts,
-    /// All kinds of faults, plus immediate forced releases by an operator. Until the holders learn
-    /// of a forced release, only fencing protects the resource.
+    /// All kinds of faults, plus an operator who revokes locks without waiting for their holders.
+    /// Until the holders find out, only fencing tokens protect the resource.
     Forced,
-    /// A root and one of its debtors are partitioned together, and the root recovers first.
+    /// A root and one of its debtors are cut off from the other nodes together, and the root is
+    /// reconnected first.
     Together,
     /// A member joins and then leaves, while a client is partitioned from some or all of the
     /// members.
@@ -102,15 +103,15 @@ const TRACED: usize = 120;
 pub struct Failure {
     /// A description of the violation.
     pub what: String,
-    /// The kind of the schedule.
+    /// The kind of scenario that was simulated.
     pub kind: Kind,
-    /// The seed of the schedule.
+    /// The seed of the failed simulation run.
     pub seed: u64,
     /// The number of the event after which the violation was detected.
     pub event: u64,
     /// The last lines of the trace before the violation.
     pub trace: String,
-    /// The command that replays the schedule.
+    /// The command that replays the failed simulation run.
     pub replay: String,
 }
 
@@ -132,23 +133,23 @@ pub struct Schedule<'a, T: ResourceType> {
     pub resource_type: &'a T,
     /// A function that randomly generates the amount that each request asks for.
     pub ask: fn(&mut Random) -> T::Level,
-    /// The test command that replays the schedule when it is prefixed with `RM_SEED=n`.
+    /// The command that replays this simulation when prefixed with `RM_SEED=n`.
     pub replay: &'a str,
 }
 
 impl<T: ResourceType> Schedule<'_, T> {
-    /// Runs the schedule and returns its statistics.
+    /// Runs the simulation and returns its statistics.
     ///
     /// # Errors
     ///
-    /// Returns the violation and the trace that led to it. A failing schedule is run a second time
-    /// to record the trace.
+    /// Returns the violation and the trace that led to it. A failing simulation is run a second
+    /// time to record the trace.
     pub fn run(&self) -> Result<Counts, Box<Failure>> {
         self.run_as(false)
     }
 
-    /// Runs the schedule with clean stops enabled, so that servers may also shut down gracefully
-    /// and save their ledgers.
+    /// Runs the simulation, and also lets servers shut down gracefully and save their records of
+    /// lent credit.
     ///
     /// # Errors
     ///

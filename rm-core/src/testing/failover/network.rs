@@ -59,7 +59,7 @@ pub(super) enum What {
 #[derive(Clone, Debug)]
 struct End {
     process: usize,
-    /// The incarnation number of the process.
+    /// A number that distinguishes restarts of the process.
     incarnation: u32,
     /// The arrival time of the last queued event. Later events must not arrive before this time.
     last: Time,
@@ -278,8 +278,8 @@ impl Network {
         self.connections.retain(|_, ends| !is_dead(ends));
     }
 
-    /// Delivers the next event and returns it with its destination process. `lives` returns a
-    /// process's current incarnation, or `None` if the process is dead.
+    /// Delivers the next event and returns it with its destination process. `lives` returns the
+    /// number that identifies a process's current restart, or `None` if the process is dead.
     pub(super) fn step(
         &mut self,
         lives: impl Fn(usize) -> Option<u32>,

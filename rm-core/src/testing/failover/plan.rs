@@ -60,11 +60,11 @@ pub(super) struct Plan<T: ResourceType> {
     pub(super) keeps_holds: bool,
     /// Whether a standalone server may use a different lease duration after a restart.
     pub(super) changes_lease: bool,
-    /// Number of resources processed per batch. A batch size of one exercises every interleaving
-    /// with other work.
+    /// Number of resources processed per batch. With a batch size of one, other work can run
+    /// between any two resources.
     pub(super) batch: usize,
-    /// Whether the schedule includes clean stops, in which servers save their ledgers and whole
-    /// clusters shut down gracefully.
+    /// Whether servers and whole clusters may shut down gracefully and save their records of lent
+    /// credit.
     pub(super) stops_cleanly: bool,
 }
 
@@ -141,7 +141,8 @@ impl<T: ResourceType> Plan<T> {
             keeps_holds: is_calm,
             stops_cleanly: false,
             changes_lease: kind == Kind::Standalone && random.percent(50),
-            // Use a clone of the generator, so that this choice does not shift later random values.
+            // Draw the batch size from a clone of the generator, so that later random values are
+            // unaffected.
             batch: if random.clone().percent(50) {
                 1
             } else {

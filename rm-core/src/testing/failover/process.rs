@@ -38,7 +38,7 @@ pub(super) enum Input {
 pub(super) struct Disk {
     pub(super) epoch: u32,
     pub(super) lease: Duration,
-    /// The incarnations that may have borrowed credit, if known.
+    /// The processes that may have borrowed credit from this server, if known.
     pub(super) borrowers: Option<BTreeSet<Incarnation>>,
 }
 
@@ -57,8 +57,8 @@ pub(super) struct Process<T: ResourceType> {
     pub(super) inbox: VecDeque<Input>,
     pub(super) disk: Disk,
     pub(super) last_reg: Option<u64>,
-    /// The ledgers saved by an earlier incarnation. They are never cleared, so later incarnations
-    /// are also offered stale ledgers.
+    /// The loan records that the process saved before an earlier shutdown. They are never cleared,
+    /// so later restarts are also tested with stale records.
     pub(super) saved: Option<SavedLedgers>,
 }
 
@@ -89,7 +89,7 @@ impl<T: ResourceType> Process<T> {
         Domain::new(settings, role, host).with_type(plan.resource_type.clone())
     }
 
-    /// Starts a new incarnation of the process.
+    /// Starts or restarts the process with fresh in-memory state.
     pub(super) fn start(
         &mut self,
         now: Time,
@@ -189,7 +189,8 @@ impl<T: ResourceType> Process<T> {
         live.learn(local, &view, out)
     }
 
-    /// Starts the lender of a registered process, which can then become a root.
+    /// Starts the creditor side of a process that has registered with the cluster. The process can
+    /// then become a root.
     fn lend(&mut self, now: Time, plan: &Plan<T>, reg: u64, leases: (Duration, Duration)) {
         let Some(boot) = self.live.as_ref().map(|live| live.boot) else {
             return;
@@ -281,8 +282,8 @@ impl<T: ResourceType> Process<T> {
             && matches!(live.seat, Seat::Exclusive)
         {
             if lending.lender.is_active() && lending.lender.grace(local).is_zero() {
-                // All leases granted by earlier incarnations of this server have expired, so only
-                // the current lease duration matters.
+                // All leases granted before this server restarted have expired, so only the current
+                // lease duration needs to be stored.
                 self.disk.lease = lending.lease();
                 lending.borrowers.on_grace_over();
             }
@@ -293,7 +294,7 @@ impl<T: ResourceType> Process<T> {
         live.transmit(local, stage.out)
     }
 
-    /// Passes the membership state from the coordination state machine to the lender.
+    /// Tells the `Lender` the current state of this process's cluster membership.
     fn sync(&mut self, stage: &mut Stage<'_, T>, requests: &mut Requests) -> Result<(), Fault> {
         let local = self.clock.read(stage.now);
         let incarnation = self.incarnation;
@@ -357,7 +358,7 @@ impl<T: ResourceType> Process<T> {
         Ok(())
     }
 
-    /// Returns the real time of the process's next step.
+    /// Returns the time of the process's next step, on the simulator's global clock.
     pub(super) fn next_at(&self, now: Time, is_closing: bool) -> Time {
         let Some(live) = &self.live else {
             return Time::MAX;

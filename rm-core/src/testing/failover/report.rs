@@ -10,7 +10,7 @@ use crate::message::{Message, Unclaimed};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counts {
-    /// Number of schedules run.
+    /// Number of simulation runs.
     pub schedules: u64,
     /// Number of simulated events.
     pub events: u64,
@@ -34,7 +34,7 @@ pub struct Counts {
     pub doubtful: u64,
     /// Number of times that a server saved its ledgers.
     pub saved: u64,
-    /// Number of read-only requests that a creditor answered with the value.
+    /// Number of read-only requests that a creditor answered by sending the resource's value.
     pub answered_reads: u64,
     /// Number of claims confirmed.
     pub claimed: u64,
@@ -42,8 +42,8 @@ pub struct Counts {
     pub refused: u64,
     /// Number of claims that the debtor was told to retry.
     pub again: u64,
-    /// Number of times that a root stopped waiting for earlier loans because all borrowers had
-    /// claimed their credit.
+    /// Number of times that a new root stopped waiting for old leases to expire because all
+    /// borrowers had claimed their credit.
     pub settled: u64,
     /// Number of holds that survived a change of root.
     pub carried: u64,
@@ -63,7 +63,8 @@ pub struct Counts {
     pub faults: std::collections::BTreeMap<&'static str, u64>,
     /// The longest wait of any request without a timeout.
     pub longest_wait: Duration,
-    /// The longest time from the end of all faults until the cluster was idle and fully active.
+    /// The longest recovery time, measured from the end of all faults until all callers were idle
+    /// and all members were ready to lend.
     pub longest_healing: Duration,
 }
 
@@ -83,7 +84,7 @@ impl Counts {
         self.longest_wait = self.longest_wait.max(waited);
     }
 
-    /// Merges the counters of another schedule into these.
+    /// Adds the counters of another simulation run to these counters.
     pub fn add(&mut self, other: &Self) {
         let Self {
             schedules,

@@ -56,7 +56,8 @@ pub(super) struct World<T: ResourceType> {
     pub(super) trusted: Vec<Vec<(T::Credit, Time)>>,
     pub(super) is_closing: bool,
     pub(super) last_view: Option<View>,
-    /// Whether no member has left yet and the members still retain all past views.
+    /// Whether the cluster's history is fully known: no member has left, and no past view has been
+    /// discarded.
     pub(super) is_complete: bool,
 }
 
@@ -124,10 +125,11 @@ impl<T: ResourceType> World<T> {
         }
     }
 
-    /// Runs the schedule: injects faults, ends them, and checks that the cluster recovers.
+    /// Runs the simulation: injects faults, ends them, and checks that the cluster recovers.
     pub(super) fn run(&mut self) -> Result<(), Fault> {
         self.out.counts.schedules = 1;
-        // In a `Heirs` schedule, the last client starts only after the first crash.
+        // In the `Heirs` scenario, which crashes members that borrow nothing, the last client
+        // starts only after the first crash.
         let last = self.processes.len() - usize::from(self.plan.kind == Kind::Heirs);
         for index in self.plan.late..last {
             self.start(index)?;
@@ -146,7 +148,7 @@ impl<T: ResourceType> World<T> {
         self.settle()
     }
 
-    /// Starts a new incarnation of a process.
+    /// Starts or restarts a process with fresh in-memory state.
     pub(super) fn start(&mut self, index: usize) -> Result<(), Fault> {
         let (boot, run) = (self.random.next_u64(), self.random.next_u64());
         let process = &mut self.processes[index];
@@ -176,7 +178,7 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// Simulates an operator's forced release of a resource at its root.
+    /// Simulates an operator revoking a lock from its holders at the root.
     pub(super) fn release(&mut self, resource: usize, force: Force) -> Result<(), Fault> {
         let key = &self.keys[resource];
         let now = self.now;
@@ -210,7 +212,7 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// Saves the ledgers of a standalone server that is about to stop.
+    /// Saves the loan records of a standalone server that is about to stop.
     pub(super) fn save(&mut self, index: usize) {
         let process = &mut self.processes[index];
         let live = process.live.as_mut();
@@ -302,7 +304,8 @@ impl<T: ResourceType> World<T> {
         self.work(index)
     }
 
-    /// Refreshes a process's cached wake-up time and valid credit.
+    /// Recomputes the cached wake-up time of a process, and the credit that it has under a valid
+    /// lease.
     pub(super) fn refresh_process(&mut self, index: usize) {
         let process = &self.processes[index];
         self.due[index] = process.next_at(self.now, self.is_closing);

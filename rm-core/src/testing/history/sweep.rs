@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::{Amount, Record, Violation, What, conflict, describe};
 use crate::credit::Credit;
 
-/// An interval during which a request held an unchanged amount.
+/// An interval during which a request held a constant amount of credit.
 pub(super) struct Hold<'a, A> {
     amount: &'a A,
     fence: u64,
@@ -74,7 +74,8 @@ impl<'a, A: Amount> Hold<'a, A> {
 /// The indices of the current holds, grouped by amount.
 type Together<'a, A> = Vec<(&'a A, BTreeSet<usize>)>;
 
-/// Finds two concurrent holds that conflict, or concurrent holds that together exceed the capital.
+/// Finds two concurrent holds that conflict, or concurrent holds that together exceed the
+/// resource's total credit.
 pub(super) fn overlap<A: Amount>(capital: &A::Credit, holds: &[Hold<'_, A>]) -> Option<Violation> {
     const END: u8 = 0;
     const BEGIN: u8 = 1;
@@ -130,8 +131,8 @@ pub(super) fn overlap<A: Amount>(capital: &A::Credit, holds: &[Hold<'_, A>]) -> 
     None
 }
 
-/// Finds a hold that began after a conflicting hold had ended but does not have a larger fencing
-/// token.
+/// Finds a fencing token violation: a hold that began after a conflicting hold ended, but whose
+/// token is not larger.
 pub(super) fn falling_token<A: Amount>(
     capital: &A::Credit,
     holds: &[Hold<'_, A>],

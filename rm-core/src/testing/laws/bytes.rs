@@ -1,5 +1,4 @@
-//! The laws for decoding untrusted bytes into credit or into levels (descriptions of what a request
-//! needs).
+//! The laws for decoding untrusted bytes into a `Credit` or a `Level`.
 //!
 //! A peer can send any bytes, by accident or deliberately. Almost valid input is the most
 //! dangerous, so mutated encodings are tested before random bytes. A mutation truncates or extends

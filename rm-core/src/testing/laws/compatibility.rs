@@ -29,8 +29,8 @@ pub(super) fn check_classes<T: ResourceType>(
         .filter_map(|level| T::colour_of(&level))
         .collect();
     let has_classes = !told.is_empty();
-    // A type that uses `InClass` as its level, or declares that classes apply to some of its
-    // credit, is expected to have at least two classes.
+    // A type must have at least two compatibility classes if its `Level` is `InClass`, or if it
+    // declares that classes apply to some of its credit.
     let is_meant = TypeId::of::<T::Level>() == TypeId::of::<InClass<T::Credit>>()
         || !T::coloured(capital).is_empty();
     check(
@@ -85,8 +85,8 @@ pub(super) fn check_classes<T: ResourceType>(
     )
 }
 
-/// Returns the compatibility classes that requests of this type can have and that survive encoding,
-/// up to a fixed maximum.
+/// Returns the compatibility classes that this type's requests can have, up to a fixed maximum.
+/// Omits classes that do not survive an encoding round trip.
 pub(in crate::testing) fn of_requests<T: ResourceType>(
     capital: &T::Credit,
 ) -> Vec<CompatibilityClass> {
@@ -103,8 +103,8 @@ pub(in crate::testing) fn of_requests<T: ResourceType>(
         .collect()
 }
 
-/// Returns the level that requests the whole capital in the given compatibility class, or `None` if
-/// the type panics. The result is unspecified for a class that the type does not have.
+/// Returns a `Level` that requests all of the resource's credit in the given compatibility class,
+/// or `None` if the type panics. The result is unspecified for a class that the type does not have.
 fn with_class_of<T: ResourceType>(
     capital: &T::Credit,
     class: CompatibilityClass,
@@ -113,7 +113,8 @@ fn with_class_of<T: ResourceType>(
     quietly(|| catch_unwind(AssertUnwindSafe(tint))).ok()
 }
 
-/// Returns `true` if a level and its compatibility class survive an encoding round trip.
+/// Returns `true` if a request's `Level`, including its compatibility class, survives an encoding
+/// round trip.
 fn travels<T: ResourceType>(level: &T::Level) -> bool {
     let mut bytes = Vec::new();
     level.write(&mut bytes);

@@ -7,10 +7,9 @@
 //! The growth is visible long before memory runs out, and detecting it needs no custom allocator.
 //! Only Linux reports the peak address space size, so the check finds nothing on other platforms.
 //!
-//! If the decoder reads a length in a different format than the check wrote it, the length could be
-//! huge on the first attempt, and a failed allocation aborts the process. Eight-byte lengths are
-//! therefore tried first, in the byte order that the encoding suggests. Four-byte lengths are
-//! chosen to have the same value in both byte orders.
+//! A failed allocation aborts the process, so the check avoids writing a length that the decoder
+//! could misread as huge. It tries eight-byte lengths first, in the byte order that the encoding
+//! suggests. Four-byte lengths are chosen to have the same value in both byte orders.
 
 use core::cell::RefCell;
 use core::ops::Range;
@@ -24,7 +23,8 @@ use crate::credit::Malformed;
 /// encoding usually affects all of them.
 const ENCODINGS: usize = 16;
 
-/// Number of byte offsets to try in each encoding, starting at the first byte.
+/// Number of byte offsets in each encoding at which to insert a huge length, starting at the first
+/// byte.
 const PLACES_MAX: usize = 24;
 
 /// The exponents of the lengths that the check inserts into encodings. The lengths are powers of
@@ -35,15 +35,16 @@ const POWERS: Range<u32> = 16..32;
 /// activity in the process usually allocates less.
 const GROWTH_MIN: u64 = 16 << 10;
 
-/// Number of consecutive inserted lengths that must each increase memory use before the check
-/// fails. One is not enough, because other threads also allocate.
+/// The check fails if memory use grows for this many inserted lengths in a row. One is not enough,
+/// because other threads also allocate.
 const GROWTHS: u32 = 3;
 
 /// A function that writes a power-of-two length at an offset in an encoding, or returns `None` if
 /// that is not possible.
 type Claim = fn(&[u8], usize, u32) -> Option<Vec<u8>>;
 
-/// The formats in which a length can be encoded, in the order in which they are safe to try.
+/// The length encodings to try, ordered so that a decoder is unlikely to misread a length as huge
+/// and abort.
 const CLAIMS: [Claim; 3] = [eight_bytes, four_bytes, groups_of_seven_bits];
 
 /// Tests `decode` on `encodings` in which some bytes are replaced by a huge length.
@@ -58,8 +59,8 @@ pub(super) fn check_lengths<V>(
         tried.replace(bytes);
         drop(decode(&tried.borrow()));
     };
-    // Disable shrinking. The peak address space never decreases, so a failure can be observed only
-    // once.
+    // Disable proptest's shrinking. The process's peak address space size never decreases, so a
+    // failure can be observed only once.
     let encodings = proptest::collection::vec(encodings, ENCODINGS).no_shrink();
     run(
         law,

@@ -101,9 +101,9 @@ fn each_law_mentions_at_least_one_amount() {
     }
 }
 
-/// A buggy resource type. If `TICKS` is `false`, a hold that conflicts with itself never advances
-/// the fencing counter. If `TICKS` is `true`, the type wrongly declares that only a loan of the
-/// whole capital can advance the counter.
+/// A buggy resource type. If `TICKS` is `false`, even an exclusive hold never advances the fencing
+/// counter. If `TICKS` is `true`, the type wrongly declares that a debtor can advance the counter
+/// only if it has borrowed all the credit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Forgetful<const TICKS: bool>;
 

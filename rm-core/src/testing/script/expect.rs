@@ -16,8 +16,8 @@ impl<T: ResourceType> Parser<'_, T> {
                     tokens.next();
                     let name = tokens.name("the name of a node")?;
                     let row = self.row(name, tokens)?;
-                    // A row of `expect books` (a ledger assertion) contains commas itself, so it
-                    // must be the last expectation in the list.
+                    // `expect books`, which asserts a node's credit balances, uses commas itself,
+                    // so it must be the last expectation in the list.
                     return self.push(Step::Books(vec![row]));
                 }
                 Some("granted") => self.grants(tokens)?,
@@ -93,7 +93,7 @@ impl<T: ResourceType> Parser<'_, T> {
         while tokens.take("and") {
             names.push(tokens.name("a name")?);
         }
-        // Parse the predicate once for each subject.
+        // Parse the rest of the expectation once for each name that precedes it.
         let said = tokens.clone();
         match self.subjects(&names)? {
             Subjects::Nodes(nodes) => {

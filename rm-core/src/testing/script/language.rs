@@ -15,7 +15,7 @@ use crate::testing::any_key;
 
 /// The meaning of a word that denotes credit in a script.
 enum Meaning<C> {
-    /// A fixed amount, which a preceding count multiplies.
+    /// A fixed amount of credit. A count before the word multiplies the amount, as in `3 read`.
     Amount(C),
     /// An amount that is parsed from the next token.
     Argument {
@@ -26,9 +26,9 @@ enum Meaning<C> {
 
 /// The vocabulary that scripts use for the credit of one resource type.
 ///
-/// For every type, `all` is the capital and `nothing` is the empty credit. Define further words
-/// with [`word`](Self::word) or [`word_with`](Self::word_with). See the module documentation for an
-/// example.
+/// For every type, `all` is the resource's total credit and `nothing` is the empty credit. Define
+/// further words with [`word`](Self::word) or [`word_with`](Self::word_with). See the module
+/// documentation for an example.
 pub struct Language<T: ResourceType> {
     resource_type: T,
     words: Vec<(&'static str, Meaning<T::Credit>)>,
@@ -95,8 +95,8 @@ impl<T: ResourceType> Language<T> {
         self.with(name, Meaning::Argument { example, read })
     }
 
-    /// Defines a word for a request level that is not an amount of credit, such as `any 3`. The
-    /// arguments are the same as for [`word_with`](Self::word_with).
+    /// Defines a word for a request that does not name a fixed amount of credit, such as `any 3`.
+    /// The arguments are the same as for [`word_with`](Self::word_with).
     ///
     /// # Panics
     ///

@@ -80,7 +80,7 @@
 //!
 //! An amount is `all`, `nothing`, or a word defined for the type. A word can have a count before it
 //! (`3 read`) or an argument after it (`units 3`). Amounts can be combined with `+` and `-`. A
-//! request can also use a word for a level that is not an amount of credit, such as `any 3`.
+//! request can also use a word that does not name a fixed amount of credit, such as `any 3`.
 
 mod expect;
 mod language;
@@ -159,7 +159,7 @@ pub struct Failure {
     pub found: String,
     /// The script, with a marker at the failing line.
     pub script: Marked,
-    /// The ledgers of all nodes and the messages in flight.
+    /// The credit balances of all nodes, and the messages in flight.
     pub books: String,
 }
 

@@ -85,7 +85,7 @@ pub(super) struct Parser<'a, T: ResourceType> {
     steps: Vec<Placed<T>>,
 }
 
-/// The subjects of a step or expectation, as node or request numbers.
+/// The nodes or requests that a step or expectation refers to, identified by number.
 pub(super) enum Subjects {
     Nodes(Vec<usize>),
     Requests(Vec<usize>),
@@ -351,7 +351,8 @@ impl<T: ResourceType> Parser<'_, T> {
             .try_for_each(|&subject| self.push(step(subject)))
     }
 
-    /// Parses a further row of `expect books`, such as `T: cached all - 2 read, lent 2 read`.
+    /// Parses an additional node's credit balances in `expect books`, such as
+    /// `T: cached all - 2 read, lent 2 read`.
     fn ledger_row(&mut self, names: &[&str], tokens: &mut Tokens<'_>) -> Reading<()> {
         let [name] = names else {
             return Err("a `books` row must name exactly one node".into());
@@ -372,7 +373,7 @@ impl<T: ResourceType> Parser<'_, T> {
         }
     }
 
-    /// Parses a ledger row, starting at the colon after the node name.
+    /// Parses one node's expected credit balances, starting at the colon after the node name.
     pub(super) fn row(&self, name: &str, tokens: &mut Tokens<'_>) -> Reading<Row<T::Credit>> {
         tokens.expect(":")?;
         let (mut cached, mut held, mut lent) = (None, None, None);

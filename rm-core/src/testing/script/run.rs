@@ -63,7 +63,7 @@ struct Play<'a, T: ResourceType> {
     cluster: Cluster<T>,
     /// The requests made so far.
     asked: Vec<Asked>,
-    /// Number of messages delivered since the last `messages` expectation.
+    /// Number of messages delivered since the script last asserted the message count.
     arrived: usize,
 }
 
@@ -288,7 +288,7 @@ impl<T: ResourceType> Play<'_, T> {
         let mut found = Vec::new();
         let all = self.numbers(self.cluster.granted()).into_iter();
         for request in all.filter(|request| requests.contains(request)) {
-            // A converted request is granted more than once. Only its last grant counts.
+            // A request is granted again each time it is converted. Keep only its last grant.
             found.retain(|&other| other != request);
             found.push(request);
         }
@@ -324,7 +324,8 @@ impl<T: ResourceType> Play<'_, T> {
         ))
     }
 
-    /// Compares all ledgers with the expected rows. Omitted entries must be empty.
+    /// Compares each node's credit balances with the expected ones. A balance that the script omits
+    /// must be empty.
     fn ledgers(&self, rows: &[Row<T::Credit>]) -> Result<(), Unmet> {
         for node in 0..self.cluster.size() {
             let empty = T::Credit::empty();
@@ -375,8 +376,8 @@ fn is(denied: &Denied, why: Why) -> bool {
         Denied::WouldDeadlock { .. } => why == Why::Deadlock,
         // Test owners have no access rules, and all use the same resource type.
         Denied::NotAllowed { .. } | Denied::Unlike { .. } => false,
-        // Only the runtime produces these two denial reasons, when it reports an outcome to a
-        // caller.
+        // `InCircle` and `Lost` never occur here. Only the runtime produces them, when it reports
+        // an outcome to a caller.
         Denied::InCircle { .. } | Denied::Lost(_) => false,
     }
 }

@@ -81,10 +81,10 @@ pub(super) struct Row<C> {
     pub(super) lent: C,
 }
 
-/// Any expectation other than `expect books`, which asserts the contents of the ledgers.
+/// Any assertion in a script other than `expect books`, which checks all credit balances.
 #[derive(Clone, Debug)]
 pub(super) enum Expectation<C> {
-    /// The denial of `request` lists `other` as a blocker.
+    /// `request` was denied, and the denial names `other` as a blocking request.
     Behind {
         request: usize,
         other: usize,
@@ -103,8 +103,8 @@ pub(super) enum Expectation<C> {
     },
     /// A hold was lost.
     Lost(usize),
-    /// Whether a node was notified that cached credit is about to leave it, since the previous
-    /// `Leaving` expectation.
+    /// Whether a node has been notified, since the previous `Leaving` expectation, that it is about
+    /// to give up cached credit.
     Leaving {
         node: usize,
         was_told: bool,
@@ -133,8 +133,8 @@ pub(super) enum Expectation<C> {
         is: Ordering,
         second: usize,
     },
-    /// A holder was notified of these waiting requests, in this order, since the previous `Told`
-    /// expectation.
+    /// Since the previous `Told` expectation, a holder has been notified of these waiting requests,
+    /// in this order.
     Told {
         request: usize,
         of: Vec<usize>,

@@ -40,8 +40,8 @@ pub(super) struct Client<'a, T: ResourceType> {
     pub(super) kind: &'a Clients<T>,
     pub(super) node: u32,
     pub(super) phase: Phase,
-    /// A generation counter that increases on each phase change. Actions scheduled for an earlier
-    /// generation are ignored.
+    /// A counter that increases each time the client changes phase. Actions that were scheduled
+    /// under an earlier value are ignored.
     pub(super) turn: u32,
     /// Number of rounds (request, hold and release cycles) that the client has started.
     round: u32,
@@ -52,14 +52,14 @@ pub(super) struct Client<'a, T: ResourceType> {
     deadline: Option<u64>,
     pub(super) try_only: bool,
     group: u32,
-    /// Number of younger requests that have overtaken the client's request.
+    /// Number of younger requests that were granted ahead of the client's request.
     pub(super) passed: u32,
     /// The held credit, which is empty if the client has no hold.
     pub(super) holds: T::Credit,
     /// The compatibility class of the hold.
     pub(super) class: Option<CompatibilityClass>,
     fence: u64,
-    /// The remaining hold time after a conversion.
+    /// How much longer the client keeps its lock after a conversion.
     hold_left: u64,
     /// Whether the client has been notified of a waiter during the current hold.
     pub(super) told: bool,
@@ -178,7 +178,7 @@ impl<T: ResourceType> World<'_, T> {
         let state = &self.clients[client];
         let (node, order, ask) = (state.node as usize, state.order, state.asked.clone());
         if takes_first {
-            // Try the fast path first, as the async API does.
+            // First try to take cached credit without queueing, as the async API does.
             let taken = self.input(node, cause, |owner, now, _| {
                 owner.take(now, token, &ask, None)
             })?;
@@ -203,7 +203,7 @@ impl<T: ResourceType> World<'_, T> {
         self.alone = is_alone.then_some(client as u32);
     }
 
-    /// Records a new request in the client and the oracle, but does not submit it to the owner.
+    /// Records a new request for the invariant checks and in the client, without submitting it.
     fn ask(&mut self, client: usize, ask: Ask<T>, class: Class, phase: Phase) {
         let round = self.clients[client].round;
         let order = self.order(client, class, round);
@@ -278,7 +278,7 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// Ends a round and schedules the next one.
+    /// Ends a client's acquire-release cycle and schedules the next one.
     fn rest(&mut self, client: usize) {
         self.enter(client, Phase::Idle);
         let think = self.clients[client].kind.think.draw(&mut self.choices);
@@ -355,7 +355,7 @@ impl<T: ResourceType> World<'_, T> {
         self.rest(client);
         let puts_back = self.choices.one_in(2);
         self.input(node, cause, |owner, now, fx| {
-            // Try the fast path first, as the async API does.
+            // First try to take cached credit without queueing, as the async API does.
             if !(puts_back && owner.put_back(token)) {
                 owner.release(now, token, fx);
             }
@@ -367,7 +367,8 @@ impl<T: ResourceType> World<'_, T> {
                 owner.return_spare(now, fx);
                 before.less(owner.cached())
             })?;
-            // Consumable credit is dropped instead of being returned.
+            // Spare credit of a consumable type is discarded instead of being returned to the
+            // creditor.
             self.use_up(&dropped)?;
         }
         Ok(())

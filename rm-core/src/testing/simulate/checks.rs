@@ -1,5 +1,5 @@
-//! The invariants that a simulation checks after every event, in quiescent states, and at the end.
-//! The parent module documents how often each check runs and why that is sufficient.
+//! The invariants that a simulation checks after every event, when no message is in flight, and at
+//! the end. The parent module documents how often each check runs and why that is sufficient.
 
 use super::actions::Phase;
 use super::oracle::Fault;
@@ -22,7 +22,7 @@ impl<T: ResourceType> World<'_, T> {
     /// Returns the interval, in events, between global checks. The interval grows with the size of
     /// the simulation.
     fn world_size(&self) -> u64 {
-        // Small simulations are checked globally every few events.
+        // In a small simulation, the checks that cover all nodes run every few events.
         self.nodes.len().max(self.oracle.waits()) as u64 / 8
     }
 
@@ -102,8 +102,8 @@ impl<T: ResourceType> World<'_, T> {
         )))
     }
 
-    /// Checks that a quiescent state has no undecided `try` request, and that no waiting request
-    /// could be granted by allocating the free credit in request order.
+    /// Checks progress when no message is in flight. Every `try` request must be decided. Handing
+    /// out the free credit oldest request first must not satisfy any waiting request.
     fn check_progress(&self) -> Result<(), Fault> {
         let mut free = self.issued.less(self.oracle.held_total());
         let mut owners = self.nodes.iter().filter_map(|node| node.owner.as_ref());
@@ -116,7 +116,8 @@ impl<T: ResourceType> World<'_, T> {
                     "the system is idle, but the try request of {name} is undecided"
                 )));
             }
-            // Consumable credit is never recalled, so a request may wait while some is free.
+            // Consumable credit is never recalled, so a request may wait even if another node has
+            // some free.
             let asked = reckoned::<T>(&state.asked, class, &self.plan.capital);
             let need = asked.beyond(&T::Level::of(&state.holds));
             if T::LENDING == Lending::Loaned && need.draw_all(&free).is_some() {
@@ -150,8 +151,8 @@ impl<T: ResourceType> World<'_, T> {
         self.check_shutdowns()
     }
 
-    /// Checks that, in a quiescent state, every holder that blocks a request has been notified at
-    /// least once during its hold.
+    /// Checks that, once all messages are delivered, every holder that blocks a request has been
+    /// notified at least once during its hold.
     fn check_notices(&self) -> Result<(), Fault> {
         let waiting: Vec<_> = self.oracle.waiting().map(|(_, client)| client).collect();
         if T::LENDING == Lending::UsedUp || waiting.len() > NOTIFIED_WAITERS_MAX {
@@ -190,7 +191,8 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// Checks that a quiescent state has no want, reservation or recall for a finished request.
+    /// Checks that finished requests leave no want, reservation or recall behind once all messages
+    /// are delivered.
     fn check_nothing_left_over(&self) -> Result<(), Fault> {
         let is_over = |order: &Order| {
             if order.seq as u32 == NO_CLIENT {

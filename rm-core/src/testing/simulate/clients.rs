@@ -19,7 +19,7 @@ pub(super) type Ask<T> = <T as ResourceType>::Level;
 /// A function that randomly generates the amount that a request asks for.
 type DrawAsk<T> = Arc<dyn Fn(&mut Random) -> Ask<T> + Send + Sync>;
 
-/// A function that generates the target amount of a conversion from the currently held credit.
+/// A function that picks the amount to convert a hold to, given the currently held credit.
 type DrawChange<T> = Arc<dyn Fn(&mut Random, &<T as ResourceType>::Credit) -> Ask<T> + Send + Sync>;
 
 /// The nodes on which a group of clients runs.
@@ -50,10 +50,10 @@ impl Sometimes {
 }
 
 /// A group of simulated clients with the same behavior. By default, each selected node has one
-/// client, which repeatedly requests the whole capital as fast as possible.
+/// client, which repeatedly requests all of the resource's credit as fast as possible.
 ///
-/// All closures must be deterministic functions of the random numbers that they draw. Otherwise a
-/// run cannot be replayed.
+/// Any closure passed to this builder must depend only on the random numbers that it draws.
+/// Otherwise a run cannot be replayed.
 #[derive(Clone)]
 pub struct Clients<T: ResourceType> {
     pub(super) place: Place,
@@ -139,21 +139,21 @@ impl<T: ResourceType> Clients<T> {
         self
     }
 
-    /// Sets the number of rounds after which a client stops.
+    /// Sets the number of rounds (acquire-release cycles) after which a client stops.
     #[must_use]
     pub const fn rounds(mut self, count: u64) -> Self {
         self.rounds = count;
         self
     }
 
-    /// Sets the delay before each client's first round.
+    /// Sets the delay before each client's first request.
     #[must_use]
     pub fn starting(mut self, after: impl Into<DurationRange>) -> Self {
         self.start = after.into();
         self
     }
 
-    /// Sets the think time between rounds.
+    /// Sets how long a client pauses before each new request.
     #[must_use]
     pub fn thinking(mut self, duration: impl Into<DurationRange>) -> Self {
         self.think = duration.into();
@@ -167,8 +167,7 @@ impl<T: ResourceType> Clients<T> {
         self
     }
 
-    /// In `percent` percent of the rounds, makes the hold last for `duration` instead of the usual
-    /// duration.
+    /// Makes `percent` percent of the holds last for `duration` instead of the usual hold time.
     #[must_use]
     pub fn stuck(mut self, percent: u32, duration: impl Into<DurationRange>) -> Self {
         self.stuck = sometimes(percent, duration);
@@ -197,7 +196,7 @@ impl<T: ResourceType> Clients<T> {
         self
     }
 
-    /// In `percent` percent of the rounds, cancels the request if it is still waiting after
+    /// Makes clients cancel `percent` percent of their requests if they are still waiting after
     /// `timeout`.
     #[must_use]
     pub fn cancelling(mut self, percent: u32, timeout: impl Into<DurationRange>) -> Self {
@@ -205,7 +204,7 @@ impl<T: ResourceType> Clients<T> {
         self
     }
 
-    /// In `percent` percent of the rounds, changes the hold halfway through to the amount that
+    /// Makes clients change `percent` percent of their holds halfway through, to the amount that
     /// `change` returns. Uses [`reduce`] if the current hold covers that amount, and [`convert`]
     /// otherwise.
     ///
@@ -222,17 +221,17 @@ impl<T: ResourceType> Clients<T> {
         self
     }
 
-    /// After `percent` percent of the rounds, makes the node return the cached credit that no local
-    /// request is waiting for.
+    /// After `percent` percent of the acquire-release cycles, makes the node return the cached
+    /// credit that no local request is waiting for.
     #[must_use]
     pub const fn returning_spare(mut self, percent: u32) -> Self {
         self.return_spare = percent;
         self
     }
 
-    /// In `percent` percent of the rounds that end with a hold of the whole capital, makes the
-    /// client write the value before releasing. Every holder must read the most recently written
-    /// value.
+    /// Makes a client that holds all of the resource's credit write the resource's value before
+    /// releasing, in `percent` percent of the cases. Every holder must read the most recently
+    /// written value.
     #[must_use]
     pub const fn writing(mut self, percent: u32) -> Self {
         self.write = percent;

@@ -1,4 +1,5 @@
-//! Fairness checks, which bound overtaking and the time that a request waits for free credit.
+//! Fairness checks. They limit how long younger requests may overtake a request, and how long it
+//! may wait while enough credit is free.
 //!
 //! * **An owner respects the order of the requests that it knows about.** It grants nothing to a
 //!   request while it knows of an older conflicting request, either as a local waiter or through an
@@ -10,26 +11,25 @@
 //!   unheld credit, minus the credit that older requests need, covers it. It must be granted at
 //!   most two round trips later.
 //!
-//! Together, the three fairness rules bound every wait. A request waits until all older requests,
-//! and all holds granted before it propagated, have been released, plus two round trips. A request
-//! that does not conflict with its own mode gets four round trips. The reason is that each debtor
-//! is asked for the whole missing amount. Credit that arrives for the request may therefore be
-//! recalled for an older request, which then gets more than it needs. Under policies in which
-//! debtors keep all credit that was not recalled, this can repeat indefinitely, and there is no
-//! bound.
+//! Together, the fairness rules bound every wait. A request waits for all older requests, and for
+//! all holds granted before the other nodes learned of it, plus two round trips. A request for a
+//! shared mode gets four round trips, because each debtor is asked for the whole missing amount.
+//! Credit that arrives for the request may therefore be recalled for an older request, which then
+//! gets more than it needs. If the lending policy lets debtors keep all credit that was not
+//! recalled, this can repeat indefinitely, and there is no bound.
 //!
-//! **When propagation starts.** A request normally starts to propagate when it is made. It starts
-//! again when an older request at the same node finishes, if that request's want also covered this
-//! one. It also starts again when the node returns credit for an older request elsewhere. If that
-//! return crosses the grant in flight, the creditor considers the request served until the node
-//! sends a new want, at most one round trip later.
+//! **When propagation starts.** A request normally starts to propagate to other nodes when it is
+//! made. Propagation restarts when an older request at the same node finishes, if the two requests
+//! shared a want. It also restarts when the node returns credit for an older request at another
+//! node. If the returned credit and a grant cross in flight, the creditor considers the request
+//! served until the node sends a new want, at most one round trip later.
 //!
-//! The fairness checks apply only to flat trees (all nodes borrow from the root) in which a single
-//! recall can list the requests of all clients. In a deep tree, a request can temporarily lose its
-//! position. With more clients, a request far back in the queue is not propagated at all. With
-//! consumable credit, every node has its own supply, so there is no order between nodes. A `try`
-//! never waits, so it cannot be overtaken. For types with compatibility classes, a request's needs
-//! depend on the classes of other requests, so only progress is checked.
+//! The fairness checks apply only if all nodes borrow directly from the root, and one recall
+//! message can list the requests of all clients. In a deeper tree, a request can temporarily lose
+//! its queue position. With more clients, other nodes never learn of a request far back in the
+//! queue. With consumable credit, every node has its own supply, so there is no order between
+//! nodes. A `try` never waits, so it cannot be overtaken. For types with compatibility classes, a
+//! request's needs depend on the classes of other requests, so only progress is checked.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
@@ -47,12 +47,13 @@ use crate::resource::{Lending, ResourceType};
 /// The state of the fairness checks.
 pub(super) struct Fairness {
     is_kept: bool,
-    /// Whether the overtaking bound was requested explicitly, regardless of the tree's shape.
+    /// Whether the test asked to limit how long younger requests may overtake a request, regardless
+    /// of the tree's shape.
     bounds_bypass: bool,
     /// Maximum message delay, in nanoseconds.
     delay_max: u64,
-    /// The requests that are due (that the free credit could satisfy), each with the time at which
-    /// it became due.
+    /// The waiting requests that the free credit could satisfy, each with the time since when this
+    /// has been true.
     due: BTreeMap<Order, u64>,
     /// The requests that stopped waiting within the last two round trips, each with its node and
     /// the time at which it stopped.
@@ -75,7 +76,7 @@ impl Fairness {
         }
     }
 
-    /// Disables the fairness checks if there are too many clients.
+    /// Disables the fairness checks if one recall message cannot list the requests of all clients.
     pub(super) const fn limit(&mut self, clients: usize) {
         self.is_kept &= clients <= STEPS_MAX;
     }
@@ -97,7 +98,7 @@ impl Fairness {
         self.over.push_back((node, order, now));
     }
 
-    /// Returns the last time that a request at `node` older than `order` stopped waiting.
+    /// Returns when a request older than `order` last stopped waiting at `node`.
     fn older_over(&self, node: u32, order: Order) -> Option<u64> {
         let mut latest = self.over.iter().rev();
         let older = latest.find(|&&(at, other, _)| at == node && other < order);
@@ -114,8 +115,8 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// Checks that a request that is about to be granted has not waited too long since free credit
-    /// could have satisfied it.
+    /// Checks that a request is being granted soon enough after the free credit became sufficient
+    /// for it.
     pub(super) fn check_grant(&mut self, client: usize) -> Result<(), Fault> {
         let order = self.clients[client].order;
         match self.fairness.due.get(&order) {
@@ -183,8 +184,8 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// Returns the latest time at which a waiting request could have started to propagate from its
-    /// node.
+    /// Returns the latest time at which a node could have started to tell other nodes about a
+    /// client's waiting request.
     fn propagation_start(&self, client: usize) -> u64 {
         let state = &self.clients[client];
         let is_older_try = |(_, other): (Order, u32)| {
@@ -207,7 +208,8 @@ impl<T: ResourceType> World<'_, T> {
         since.max(asks_again.unwrap_or_default()).min(self.now)
     }
 
-    /// Records the requests that this grant overtakes, and checks that overtaking them is allowed.
+    /// Records the older waiting requests that a new grant overtakes, and checks that the fairness
+    /// rules allow this.
     pub(super) fn note_bypasses(&mut self, client: usize) -> Result<(), Fault> {
         let state = &self.clients[client];
         let node = state.node as usize;
@@ -239,9 +241,8 @@ impl<T: ResourceType> World<'_, T> {
     /// Returns `true` if the owner at `node` knows that a request needs some of `credit`, because
     /// the request waits there or the creditor has recalled credit for it.
     ///
-    /// A want lists only those components of a multi-component credit of which the node needs more.
-    /// If the request also needs components that the node already has, the node reports that need
-    /// only when it has to return them.
+    /// If credit has several components, a want lists only the ones that the node is short of. The
+    /// node reports that a request needs the other components only when it has to return them.
     fn knows(&self, node: usize, order: Order, credit: &T::Credit) -> bool {
         self.nodes[node].owner.as_ref().is_some_and(|owner| {
             let asks_back = |step: &Step<T::Credit>| {

@@ -21,8 +21,9 @@
 //! - A request is denied only if it is a contended `try`, has a deadline, is a conversion that
 //!   would deadlock, or has a node on its path to the root that is shutting down.
 //!
-//! In a flat tree, the simulator also checks that overtaking and waiting are bounded by the time
-//! that a request takes to propagate. `fairness.rs` documents the rules.
+//! If all nodes borrow directly from the root, the simulator also checks fairness. Overtaking and
+//! waiting must be bounded by the time that a request takes to reach other nodes. `fairness.rs`
+//! documents the rules.
 //!
 //! **Periodically**, at intervals that keep the run time linear, the simulator checks the
 //! following:
@@ -34,9 +35,9 @@
 //!    blocks a request has been notified. An owner that is shutting down has only the credit held
 //!    at or below it.
 //!
-//! The credit total and the state with no messages in flight are checked once every `n / 8` events,
-//! where `n` is the number of nodes or of waiting requests, whichever is larger. The lists of an
-//! owner with `d` debtors are checked once every `d / 64` events.
+//! Checks 1 and 3 (credit conservation, and the state when no message is in flight) run once every
+//! `n / 8` events, where `n` is the larger of the number of nodes and the number of waiting
+//! requests. The internal lists of a node with `d` debtors are checked once every `d / 64` events.
 //!
 //! **At the end**, the simulator repeats the checks above. Every request must have an outcome, no
 //! want, reservation or recall may remain, and every graceful shutdown must have completed.
@@ -154,9 +155,10 @@ struct Plan<T: ResourceType> {
     skew: u64,
     until: u64,
     events_max: u64,
-    /// Maximum wait for each named request group, in nanoseconds.
+    /// The maximum allowed wait for each named group of clients, in nanoseconds.
     waits_max: Vec<(&'static str, u64)>,
-    /// Whether to fail if a request is overtaken after it has had time to propagate.
+    /// Whether the run fails if a request is overtaken after it has had time to reach the other
+    /// nodes.
     bounds_bypass: bool,
     records: bool,
     sabotage: Option<Sabotage>,
@@ -180,8 +182,8 @@ impl<T: ResourceType> Simulation<T> {
             // Each client has at most one pending request, so the number of clients already limits
             // the number of wants.
             wants_per_debtor_max: usize::MAX,
-            // A small range of fencing tokens makes owners frequently exhaust and extend their
-            // range.
+            // Allot fencing tokens in small ranges, so that nodes often run out and must ask for
+            // more.
             fence_room: 4,
             ..Settings::default()
         };
@@ -252,7 +254,8 @@ impl<T: ResourceType> Simulation<T> {
         self
     }
 
-    /// Sets the time after which no client starts a round and no link stalls. Defaults to 1 s.
+    /// Sets the time after which clients start no new acquire-release cycle and links no longer
+    /// stall. Defaults to 1 s.
     pub fn until(mut self, end: Duration) -> Self {
         self.plan.until = saturating_nanos(end);
         self
@@ -290,19 +293,19 @@ impl<T: ResourceType> Simulation<T> {
         self
     }
 
-    /// Makes the run fail if a request in the report group `name` is granted after waiting longer
-    /// than `most`.
+    /// Makes the run fail if a request is granted after waiting longer than `most`. Applies to the
+    /// requests that the report groups under `name`.
     pub fn bounding_wait(mut self, name: &'static str, most: Duration) -> Self {
         self.plan.waits_max.push((name, saturating_nanos(most)));
         self
     }
 
-    /// Makes the run fail if a request overtakes an older conflicting request that has had time to
-    /// propagate.
+    /// Makes the run fail if a request is granted ahead of an older conflicting request that has
+    /// had time to reach the other nodes.
     ///
-    /// A request's propagation time is the number of links between its node and the overtaking
-    /// request's node, multiplied by the maximum delay including stalls. This check is always
-    /// enabled in flat trees with up to 64 clients.
+    /// The time allowed for an older request to reach a younger request's node is the number of
+    /// links between their nodes, multiplied by the maximum delay including stalls. This check is
+    /// always enabled if all nodes borrow from the root and there are at most 64 clients.
     pub fn bounding_bypass(mut self) -> Self {
         self.plan.bounds_bypass = true;
         self

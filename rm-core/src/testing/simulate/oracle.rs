@@ -24,7 +24,7 @@ pub(super) struct Oracle<T: ResourceType> {
     /// The number of current holds in each mode.
     held: Vec<(Mode<T::Credit>, u32)>,
     held_total: T::Credit,
-    /// For each mode, the highest fencing token of any hold that has ended.
+    /// For each lock mode, the highest fencing token among the holds that have ended.
     ended: Vec<(Mode<T::Credit>, u64)>,
     /// The waiting clients, grouped by requested amount.
     waiting: Vec<(T::Level, BTreeMap<Order, u32>)>,
@@ -140,7 +140,7 @@ impl<T: ResourceType> Oracle<T> {
     }
 
     /// Returns the waiting clients whose requests are older than `order` and conflict with `mode`.
-    /// Returns none for consumable credit, because every node has its own supply.
+    /// The result is empty for consumable credit, because every node has its own supply.
     pub(super) fn passed_by(&self, mode: &Mode<T::Credit>, order: Order) -> Vec<u32> {
         let conflicts = |ask| T::LENDING == Lending::Loaned && self.conflicts(ask, mode);
         self.waiting

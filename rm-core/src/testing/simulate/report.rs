@@ -26,8 +26,8 @@ pub struct Report<C> {
     pub bypass_age_max: Duration,
     /// The largest number of times that a single request was overtaken.
     pub passed_max: u32,
-    /// The longest time that a request waited while enough credit was neither held nor needed by an
-    /// older request. This is zero if the fairness checks were disabled.
+    /// The longest time that a request waited although enough credit was free and no older request
+    /// needed it. This is zero if the fairness checks were disabled.
     pub idle_max: Duration,
     /// The number of times that a holder was notified of a waiting request.
     pub notices: u64,
@@ -56,13 +56,13 @@ pub struct Group {
     pub cancelled: u64,
     /// The number of messages caused by the actions of this group's clients.
     pub messages: u64,
-    /// The total number of hops over all granted requests.
+    /// The total number of message hops that led to grants, summed over all granted requests.
     ///
     /// A request's hop count is the length of the message chain that led to its grant. The chain
     /// starts at the last client action, which is either the request itself or the release of a
     /// hold that blocked it.
     pub hops: u64,
-    /// The largest hop count of any granted request.
+    /// The longest chain of messages that led to a grant.
     pub hops_max: u32,
     /// The sorted wait times of all granted requests, in nanoseconds.
     waits: Vec<u64>,

@@ -8,8 +8,8 @@ use crate::credit::Credit;
 use crate::id::Class;
 use crate::resource::ResourceType;
 
-/// The placeholder client number in the ordering key of a graceful shutdown, which belongs to no
-/// client.
+/// The placeholder client number for a graceful shutdown, which is queued like a request but
+/// belongs to no client.
 pub(super) const NO_CLIENT: u32 = u32::MAX;
 
 impl<T: ResourceType> World<'_, T> {
@@ -34,8 +34,8 @@ impl<T: ResourceType> World<'_, T> {
         })
     }
 
-    /// Checks graceful shutdowns in a quiescent state. A node's shutdown must be complete unless
-    /// the node or one of its descendants has a holder. The node must not keep free credit.
+    /// Checks graceful shutdowns when no message is in flight. A node's shutdown must be complete
+    /// unless the node or one of its descendants has a holder. The node must not keep free credit.
     pub(super) fn check_shutdowns(&self) -> Result<(), Fault> {
         for &(node, _) in &self.plan.shutdowns {
             let node = node as usize;

@@ -6,7 +6,8 @@ use crate::id::Token;
 use crate::resource::{Lending, ResourceType};
 
 impl<T: ResourceType> World<'_, T> {
-    /// Randomly writes the value if a client that is about to release holds the whole capital.
+    /// Randomly decides whether a client writes the resource's value before releasing. Only a
+    /// client that holds all the credit may write.
     pub(super) fn maybe_write(&mut self, client: usize, token: Token) -> Result<(), Fault> {
         let state = &self.clients[client];
         let node = state.node as usize;

@@ -29,8 +29,8 @@ use crate::testing::render;
 use crate::time::Time;
 use crate::timestamp::HybridClock;
 
-/// The initial reading of the clocks that timestamp requests. It is large so that a clock can have
-/// negative skew.
+/// The initial reading of the clocks that timestamp requests. It is large so that a clock can run
+/// behind without underflowing.
 const CLOCK_START: u64 = 1 << 60;
 
 const FIRST_EPOCH: u32 = 1;
@@ -38,7 +38,7 @@ const FIRST_EPOCH: u32 = 1;
 /// A simulation event.
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    /// A client action, which is ignored if the client's `turn` has changed.
+    /// A client action. It is ignored if the client has changed phase since `turn` was recorded.
     Client { client: u32, turn: u32, act: Act },
     /// A request deadline expires at a node.
     Deadline { node: u32 },
@@ -82,8 +82,8 @@ impl PartialEq for Scheduled {
 
 impl Eq for Scheduled {}
 
-/// The cause of an input to an owner: the length of the message chain that led to the input, and
-/// the request group that started the chain.
+/// The origin of an input to a node: the length of the message chain that led to the input, and the
+/// group of requests that started the chain.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cause {
     pub(super) hops: u32,
@@ -105,7 +105,8 @@ pub(super) struct Node<T: ResourceType> {
     pub(super) owner: Option<Box<Owner<T>>>,
     /// The credit in flight on the link, in both directions.
     pub(super) in_flight: T::Credit,
-    /// The earliest possible arrival time of the next message on the link, upward and downward.
+    /// The earliest time at which the next message may arrive on the link, toward the creditor and
+    /// toward the debtor.
     clear: [u64; 2],
     clock: HybridClock,
     skew: u64,
@@ -154,7 +155,7 @@ pub(super) struct World<'a, T: ResourceType> {
     /// end.
     pub(super) used: Vec<u32>,
     /// The event number at which the total credit was last checked. `checked_at` is the event
-    /// number of the last quiescent-state check.
+    /// number of the last check with no message in flight.
     pub(super) summed_at: u64,
     pub(super) checked_at: u64,
     trace_from: u64,
@@ -200,7 +201,7 @@ impl<'a, T: ResourceType> World<'a, T> {
                 notices: 0,
                 history: Vec::new(),
             },
-            // Group 0 collects the activity that no client caused.
+            // The first statistics group counts the activity that no client caused.
             groups: vec![("deadlines", Group::default())],
             network,
             choices,
@@ -226,8 +227,9 @@ impl<'a, T: ResourceType> World<'a, T> {
         world
     }
 
-    /// Creates the clients and schedules their first rounds. The clients of each node are
-    /// consecutive, because their tokens are indexed from the node's first client.
+    /// Creates the clients and schedules their first requests. Clients at the same node get
+    /// consecutive indices, because a request's `Token` stores an offset from the node's first
+    /// client.
     fn settle_clients(&mut self) {
         let plan = self.plan;
         for (node, place) in self.nodes.iter_mut().enumerate() {

@@ -1,8 +1,8 @@
 //! Fault injection for your own code. A trial tests what happens when a node fails between
 //! acquiring and releasing a lock.
 //!
-//! The other tools in this kit test a resource type. This one tests a program that *uses* a
-//! resource type. You describe a scenario with a few nodes and the tasks that run on them. The
+//! A trial tests a program that *uses* a resource type, whereas the other tools in this kit test
+//! the type itself. You describe a scenario with a few nodes and the tasks that run on them. The
 //! trial runs the scenario repeatedly, in simulated time on a single thread:
 //!
 //! 1. It runs once without faults, with a schedule determined by the seed.
@@ -10,9 +10,9 @@
 //!    for every point, node and fault.
 //! 3. It repeats both steps with the next seed.
 //!
-//! Your code therefore loses its locks at every point at which it can be interleaved with other
-//! events. The locks are the production implementation. Each node has its own [`Domain`], which
-//! borrows from a server that never fails.
+//! A trial makes your code lose its locks at every point at which other events can interleave with
+//! it. The locks are the production implementation. Each node has its own [`Domain`], which borrows
+//! from a server that never fails.
 //!
 //! A run fails if your code panics, if a [final check](Stage::finally) panics, or if tasks wait
 //! forever after the fault has ended. For example, tasks that acquire two locks in opposite orders
@@ -36,16 +36,17 @@
 //!
 //! # Limitations
 //!
-//! Each run injects one fault, and each seed yields one schedule. A passing trial shows that your
-//! code tolerates losing a lock at each of its points. It does not cover all schedules or two
-//! concurrent faults. The correctness of the locks themselves is tested by the
-//! [explorer](super::explore) and the [simulator](super::simulate).
+//! Each run injects one fault, and each seed yields one task interleaving. A passing trial shows
+//! that your code tolerates losing a lock wherever it yields. It does not cover all interleavings
+//! or two concurrent faults. The locks themselves are tested by the [explorer](super::explore) and
+//! the [simulator](super::simulate).
 //!
 //! # Examples
 //!
-//! Two services each increment a number in a store. The trial pauses each service beyond its lease
-//! at some point, and then resumes it. If the store checks fencing tokens on both the read and the
-//! write, it rejects the stale service. Otherwise an update is lost, and the trial reports how:
+//! In this example, two services each increment a number in a store. The trial pauses each service
+//! until its lease has expired, and then resumes it. If the store checks fencing tokens on both the
+//! read and the write, it rejects the stale service. Otherwise an update is lost, and the trial
+//! reports how:
 //!
 //! ```
 //! use std::{cell::Cell, rc::Rc};
@@ -119,11 +120,11 @@ use super::simulate::seeds;
 use crate::resource::ResourceType;
 use crate::runtime::Domain;
 
-/// Maximum number of points (places where a fault can be injected) in a fault-free run. Each point
-/// adds one run per node and fault.
+/// Maximum number of yield points in a fault-free run. A fault can be injected at each yield point,
+/// which adds one run per node and kind of fault.
 pub const POINTS_MAX: usize = 1_000;
 
-/// Default number of schedules.
+/// Default number of task interleavings to test, one per seed.
 const SEEDS: u64 = 8;
 
 type Register = Arc<dyn Fn(Domain) -> Domain>;
@@ -169,8 +170,8 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// Creates a trial for code that uses resources of the given type. By default, it tests eight
-    /// schedules and all faults.
+    /// Creates a fault injection test for code that uses resources of the given type. By default,
+    /// it tests eight task interleavings and all kinds of faults.
     #[must_use]
     pub fn new<T: ResourceType>(resource_type: T) -> Self {
         let trial = Self {
@@ -189,8 +190,8 @@ impl Trial {
         self
     }
 
-    /// Sets the number of schedules, each generated from its own seed. If `RM_SEED` is set, only
-    /// that seed is used.
+    /// Sets the number of task interleavings to test, each generated from its own seed. If
+    /// `RM_SEED` is set, only that seed is used.
     #[must_use]
     pub const fn seeds(mut self, count: u64) -> Self {
         self.seeds = count;
@@ -204,8 +205,8 @@ impl Trial {
         self
     }
 
-    /// Runs the scenario with each schedule, first without faults and then with each fault at each
-    /// yield point.
+    /// Runs the scenario once per seed without faults, and then again with each fault at each yield
+    /// point.
     ///
     /// `scenario` is called once per run. It must create the nodes, the store and the tasks, and
     /// register the final checks.
@@ -256,7 +257,7 @@ impl fmt::Debug for Trial {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Passed {
-    /// The number of schedules. Each has one fault-free run.
+    /// The number of task interleavings tested. Each has one fault-free run.
     pub orders: u64,
     /// The number of runs with a fault.
     pub faults: u64,
@@ -288,7 +289,7 @@ impl fmt::Display for Passed {
 pub struct Failure {
     /// A description of the failure.
     pub what: String,
-    /// The seed of the schedule.
+    /// The seed that determined the task interleaving.
     pub seed: u64,
     /// A description of the injected fault, including the failed node and the yield point at which
     /// it failed.

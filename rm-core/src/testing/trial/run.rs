@@ -17,7 +17,8 @@ use crate::testing::random::Random;
 /// Maximum number of steps in a run. A terminating scenario needs far fewer.
 const TURNS_MAX: usize = 100_000;
 
-/// A paused node resumes before time advances with a probability of one in this number.
+/// When idle, the simulation resumes a paused node with probability `1 / WAKES_EARLY`, and
+/// otherwise advances time.
 const WAKES_EARLY: u64 = 2;
 
 /// A fault to inject, with the node that fails and the yield point at which it fails.
@@ -79,7 +80,8 @@ pub(super) fn once(
             trace: std::mem::take(&mut world.trace),
         }
     });
-    // Break the reference cycles: tasks refer to the world, and checks may refer to tasks.
+    // Drop the tasks and final checks to break reference cycles. Tasks refer to the `World`, and
+    // checks may refer to tasks.
     let (tasks, checks) = {
         let mut world = world.borrow_mut();
         (world.take_tasks(), std::mem::take(&mut world.checks))

@@ -64,7 +64,7 @@ impl Node {
         &self.name
     }
 
-    /// Returns the node's domain, from which you create lock handles.
+    /// Returns the node's `Domain`, from which you create lock handles.
     #[must_use]
     pub const fn domain(&self) -> &Domain {
         &self.domain

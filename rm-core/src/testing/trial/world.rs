@@ -1,9 +1,9 @@
 //! The state of one run: a server and its debtors, with their messages, leases and tasks.
 //!
 //! The caller drives all progress. [`World::choices`] lists the enabled steps, and [`World::act`]
-//! executes one of them. Tasks are the exception, because user code must run while the world is not
-//! borrowed. The caller polls a task between [`World::lift`] and [`World::put_back`]. Time advances
-//! only when no step is enabled or when a node fails.
+//! executes one of them. `act` does not poll tasks, because user code must not run while the
+//! `World` is borrowed. Instead, the caller polls a task between [`World::lift`] and
+//! [`World::put_back`]. Time advances only when no step is enabled or when a node fails.
 //!
 //! **Leases.** All nodes share one clock. A healthy session is renewed whenever time advances. When
 //! a fault cuts a session, its messages in both directions are dropped, and time advances to the
@@ -198,7 +198,7 @@ impl World {
         }
     }
 
-    /// Takes a task out of the world for polling, and returns it with its waker.
+    /// Removes a task from the `World` so that it can be polled, and returns it with its waker.
     pub(super) fn lift(&mut self, index: usize) -> Option<(Task, Waker)> {
         let running = &mut self.tasks[index];
         running.woken.0.store(false, Ordering::Relaxed);
@@ -309,8 +309,8 @@ impl World {
         waiting.map(name).collect()
     }
 
-    /// Removes all tasks. They refer to this world, so the caller must drop them while it is not
-    /// borrowed.
+    /// Removes and returns all tasks. They refer to the `World`, so the caller must drop them while
+    /// the `World` is not borrowed.
     pub(super) fn take_tasks(&mut self) -> Vec<Task> {
         let tasks = self.tasks.iter_mut();
         tasks.filter_map(|running| running.task.take()).collect()
@@ -359,7 +359,7 @@ impl World {
 
     fn notice(&mut self, node: usize) {
         if !self.nodes[node].session.is_taken_back {
-            // A new session from the same process incarnation ends the previous session.
+            // The server ends the old session when the same process opens a new one.
             self.take_back(node);
         }
         let now = self.now();

@@ -21,7 +21,7 @@ const MS: Duration = Duration::from_millis(1);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Simulated {
-    /// The number of runs, one for each combination of seed, tree and policy.
+    /// The number of runs, one for each combination of seed, topology and lending policy.
     pub runs: u64,
     /// The total number of simulated events.
     pub events: u64,
@@ -65,7 +65,7 @@ fn trees() -> [(&'static str, Tree); 4] {
     ]
 }
 
-/// Simulates every tree under every policy, with the number of seeds that the budget allows.
+/// Simulates every topology under every lending policy, with as many seeds as `budget` allows.
 pub(super) fn simulate<T: ResourceType>(
     resource_type: &T,
     asks: &[Ask<T::Credit>],

@@ -20,9 +20,9 @@
 //! A law failure reports the law and the smallest counterexample. An exploration failure reports
 //! the scenario and a shortest trace. A simulation failure reports the seed and the replay command.
 //!
-//! Use a *small* instance of your type, with the same rules but a capital of three or four units.
-//! The number of states grows with the capital, and most bugs that occur with many units also occur
-//! with few.
+//! Use a *small* instance of your type, with the same rules but only three or four units of credit.
+//! The number of states grows with the amount of credit, and most bugs that occur with many units
+//! also occur with few.
 //!
 //! # Examples
 //!
@@ -66,13 +66,14 @@ use crate::credit::Credit;
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 
-/// Maximum number of samples. Every pair of samples generates scenarios.
+/// Maximum number of sample requests. Scenarios are generated for every pair of samples.
 pub const SAMPLES_MAX: usize = 6;
 
-/// Maximum number of amounts within the capital on which the laws are tested.
+/// Maximum number of test amounts for the law checks that do not exceed the resource's total
+/// credit.
 const AMOUNTS_MAX: usize = 64;
 
-/// Maximum number of amounts above the capital on which the laws are tested.
+/// Maximum number of test amounts for the law checks that exceed the resource's total credit.
 const AMOUNTS_BEYOND_MAX: usize = 4;
 
 /// The thoroughness of a verification.
@@ -80,18 +81,18 @@ const AMOUNTS_BEYOND_MAX: usize = 4;
 #[non_exhaustive]
 pub enum Budget {
     /// Explores scenarios with two or three clients, and simulates a few seeds. In an optimized
-    /// build, this takes seconds for a type with a small capital.
+    /// build, this takes seconds for a type with only a few units of credit.
     #[default]
     Quick,
-    /// In addition to the `Quick` checks, explores scenarios with four clients or a three-level
-    /// tree, and more request orders. Repeats each scenario with fencing counters in the state and
-    /// with superseded messages dropped, and simulates many seeds. This takes minutes.
+    /// Runs the `Quick` checks, plus scenarios with four clients or a three-level tree, more
+    /// request orders, and many simulation seeds. Also repeats each scenario with fencing counters
+    /// tracked and with superseded messages dropped. This takes minutes.
     Thorough,
 }
 
 impl Budget {
-    /// Returns the maximum number of states per run. If a type exceeds this limit, its capital is
-    /// too large for exploration.
+    /// Returns the maximum number of states to explore per request order. A type that exceeds this
+    /// limit has too much credit to explore exhaustively.
     const fn states_max(self) -> usize {
         match self {
             Self::Quick => 1_000_000,
@@ -163,9 +164,9 @@ impl<C: Credit> Samples<C> {
         })
     }
 
-    /// Returns the samples, plus the amounts derived from the samples and the capital by joining,
-    /// meeting and subtracting. Most amounts are within the capital, because the conflict laws hold
-    /// trivially above it.
+    /// Returns the amounts to test the laws on: the samples, plus amounts derived from them and
+    /// `capital` by joining, meeting and subtracting. Few amounts exceed `capital`, because the
+    /// conflict laws hold trivially above it.
     fn amounts(&self, capital: &C) -> Vec<C> {
         let mut amounts = vec![C::empty(), capital.clone()];
         amounts.extend(self.asks.iter().cloned());
@@ -325,7 +326,7 @@ pub fn verify<T: ResourceType>(
 }
 
 /// Returns the lending policies to test. Those that grant extra credit use a fraction of 1/4,
-/// because a sixteenth of a small capital would be empty.
+/// because 1/16 of a few units would be nothing.
 fn policies() -> [Policy; 4] {
     [
         Policy::Exact,

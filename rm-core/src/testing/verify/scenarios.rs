@@ -1,9 +1,9 @@
 //! Small exploration scenarios generated from the sample requests.
 //!
-//! Every pair of samples is explored at two leaves in each way that two requests can interact: as
-//! plain requests, as `try` requests, with cancellation, with voluntary returns, and as an upgrade
-//! or downgrade. The samples with the most and the fewest conflicts form the most important pair,
-//! which is also explored in larger trees.
+//! For every pair of sample requests, the scenarios place the requests at two leaf nodes and cover
+//! each way that they can interact: as plain requests, as `try` requests, with cancellation, with
+//! voluntary returns, and as an upgrade or downgrade. The sample with the most conflicts and the
+//! sample with the fewest are also explored together in larger trees.
 
 use core::fmt;
 
@@ -52,8 +52,8 @@ impl<C: Credit> Ask<C> {
     }
 }
 
-/// Returns a request for each sample. Samples that can be held concurrently also get one request
-/// per tested compatibility class.
+/// Returns a request for each sample amount. If an amount can be shared with other holders, also
+/// returns a request for it in each tested compatibility class.
 pub(super) fn asks<T: ResourceType>(
     samples: &[T::Credit],
     capital: &T::Credit,
@@ -311,7 +311,7 @@ impl<C: Credit> Maker<C> {
     }
 }
 
-/// Returns a tree in which the root lends to one leaf and to a relay with two leaves.
+/// Returns a tree in which the root lends to one leaf and to an intermediate node with two leaves.
 fn relay_tree() -> Tree {
     Tree::root()
         .with("M", ROOT)
@@ -320,7 +320,8 @@ fn relay_tree() -> Tree {
         .with("L3", ROOT)
 }
 
-/// Returns a chain of two relays with two leaves at the bottom.
+/// Returns a tree with a chain of two intermediate nodes below the root, and two leaves at the
+/// bottom.
 fn deep_tree() -> Tree {
     Tree::root()
         .with("M", ROOT)

@@ -1,4 +1,4 @@
-//! The driver of a borrower (the debtor side of a process), which keeps a session with each cluster
+//! The simulated I/O driver for the debtor side of a process. It keeps a session with each cluster
 //! member in the view.
 
 use core::time::Duration;
@@ -20,7 +20,7 @@ use crate::time::Time;
 use crate::view::{RootId, View};
 
 /// Minimum delay before opening a new session after a lease expires. The delay gives operations
-/// that were started under a lost hold time to stop.
+/// that relied on a lost lock time to stop.
 const PAUSE_AFTER_EXPIRY: Duration = Duration::from_millis(250);
 /// Initial delay before reconnecting. The delay doubles after each consecutive failure, up to
 /// [`AGAIN_MAX`].
@@ -42,7 +42,7 @@ struct Upward {
     is_welcome: bool,
 }
 
-/// The borrower (debtor side) of one process incarnation.
+/// The debtor side of a process, from its start until it dies.
 #[derive(Debug)]
 pub(in crate::testing::failover) struct Borrower {
     pub(in crate::testing::failover) domain: Domain,
@@ -82,8 +82,8 @@ impl Borrower {
         }
     }
 
-    /// Adopts a view and forwards it on every session. Sessions with departed members are dropped,
-    /// since no credit depends on them any longer.
+    /// Switches to a new view and forwards it on every session. Drops the sessions with members
+    /// that have left, because no credit depends on those sessions anymore.
     pub(in crate::testing::failover) fn adopt(&mut self, view: &Arc<View>, out: &mut Outbox) {
         if self.domain.adopt(view).is_none() {
             return;
@@ -173,7 +173,7 @@ impl Borrower {
         self.connect(now, out)
     }
 
-    /// Ends a session that cannot be resumed, once no hold depends on it.
+    /// Ends a session that cannot be resumed, once no held lock depends on it.
     fn end_useless(&mut self, now: Time, root: RootId, out: &mut Outbox) -> Result<(), Fault> {
         let Some(upward) = self.upward.get_mut(&root) else {
             return Ok(());
@@ -245,7 +245,7 @@ impl Borrower {
         pause
     }
 
-    /// Processes a session's effects, including any further effects that they cause.
+    /// Processes the events that a session has emitted, and any further events that they cause.
     fn work_off(
         &mut self,
         now: Time,
@@ -292,9 +292,8 @@ impl Borrower {
                     self.domain.on_root_up(root, upward.peer, trust);
                 }
                 Some(trust) if trust.extend(deadline) => {}
-                // The borrower's resources have already treated the session's lease as expired.
-                // They would wait forever for a new session unless the current session is
-                // terminated.
+                // The resources have already seen the lease expire, so it is too late to extend it.
+                // End the session, or they would wait forever for a new one.
                 Some(_) => upward.session.lapse(fx),
             },
             SessionEffect::Disconnected(why) => {
@@ -331,7 +330,7 @@ impl Borrower {
         Ok(())
     }
 
-    /// Moves the domain's outgoing messages into the sessions.
+    /// Moves outgoing messages from the `Domain` into the sessions.
     pub(in crate::testing::failover) fn hand_over(
         &mut self,
         now: Time,
@@ -409,7 +408,7 @@ impl Borrower {
         next
     }
 
-    /// Disconnects gracefully from every root.
+    /// Gracefully closes the session with each server.
     pub(in crate::testing::failover) fn bye(&mut self, out: &mut Outbox) -> Result<(), Fault> {
         let now = self.fake_host.now();
         let roots: Vec<_> = self.upward.keys().copied().collect();

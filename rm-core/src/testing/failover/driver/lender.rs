@@ -1,5 +1,5 @@
-//! The driver of a cluster member's lender (its creditor side). It accepts connections and
-//! sessions, and passes the handover reports of other members to the lender state machine.
+//! The simulated I/O driver for the creditor side of a cluster member. It accepts connections and
+//! sessions, and passes other members' handover reports to the `Lender` state machine.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ use crate::view::{Member, MemberState, RootId, View};
 
 mod admission;
 
-/// The session limit, which exceeds the number of process incarnations in any simulation.
+/// Maximum number of sessions. No simulation starts this many processes, even counting restarts.
 const SESSIONS_MAX: usize = 1_000;
 
 /// A session with a debtor.
@@ -46,7 +46,8 @@ impl Downward {
     }
 }
 
-/// The creditor side of a cluster member. A member that registers again gets a new one.
+/// The creditor side of a cluster member. It is recreated each time the member registers with the
+/// cluster.
 #[derive(Debug)]
 pub(in crate::testing::failover) struct Lending {
     pub(in crate::testing::failover) domain: Domain,
@@ -58,11 +59,11 @@ pub(in crate::testing::failover) struct Lending {
     downward: BTreeMap<PeerId, Downward>,
     /// Connections that have no session yet.
     pending: BTreeMap<ConnectionId, Line>,
-    /// The `Hello` packets of connections that must wait for a session until the debtor's entry in
-    /// the borrower list has been acknowledged.
+    /// The `Hello` packets of debtors that are waiting for a session. A session opens only after
+    /// the debtor's addition to the list of borrowers has been acknowledged.
     hellos: BTreeMap<ConnectionId, Hello>,
-    /// The members whose handover report could not be acknowledged for lack of a connection, each
-    /// with the epoch of its report.
+    /// The members whose handover report is unacknowledged because there was no connection to them,
+    /// each with the report's epoch.
     unanswered: BTreeMap<RootId, u32>,
     /// Whether this process borrows nothing itself.
     uses_nothing: bool,
@@ -116,8 +117,8 @@ impl Lending {
         }
     }
 
-    /// Restores a standalone server's list of the borrowers that may still have credit from the
-    /// server's previous incarnation.
+    /// Restores the list of borrowers that may still have credit from before a standalone server's
+    /// restart.
     pub(in crate::testing::failover) fn come_after(
         &mut self,
         borrowers: Option<BTreeSet<Incarnation>>,
@@ -134,14 +135,14 @@ impl Lending {
         self.uses_nothing = true;
     }
 
-    /// Returns `true` if `incarnation` is the lender's own process. Its holds cannot outlive the
-    /// lender.
+    /// Returns `true` if `incarnation` identifies the lender's own process, whose holds cannot
+    /// outlive the lender.
     fn is_own(&self, incarnation: Incarnation) -> bool {
         incarnation.boot == self.config.boot
     }
 
-    /// Adopts a view. The view is first sent on every session, so no response from an older view
-    /// can follow it. Returns `true` if this member was evicted from the cluster.
+    /// Switches to a new view. The view is sent on every session first, so that no response from an
+    /// older view can follow it. Returns `true` if this member was evicted from the cluster.
     pub(in crate::testing::failover) fn adopt(
         &mut self,
         now: Time,
@@ -167,13 +168,14 @@ impl Lending {
         self.lender.adopt(now, view, &frozen) == Adopted::Evicted
     }
 
-    /// Returns `true` if the lender is leaving and has no other member to hand over to.
+    /// Returns `true` if this member is leaving the cluster and no other member can take over its
+    /// resources.
     pub(in crate::testing::failover) fn is_last_to_leave(&self) -> bool {
         let members = self.lender.view().map(|view| view.members());
         matches!(members, Some([only]) if only.state == MemberState::Leaving)
     }
 
-    /// Ends the lender and returns its ledgers, if it was the only root.
+    /// Stops lending and returns the records of all loans, provided that this was the only server.
     pub(in crate::testing::failover) fn save(
         &mut self,
         now: Time,
@@ -227,8 +229,9 @@ impl Lending {
         self.work_off(peer, fx, out)
     }
 
-    /// Handles the handover report that another member sends for a view. The report arrives over a
-    /// session that this process opened to that member, so the sender's identity is known.
+    /// Handles a report in which another member hands over resources after a view change. The
+    /// report arrives over a session that this process opened to that member, so the sender's
+    /// identity is known.
     pub(in crate::testing::failover) fn on_report(
         &mut self,
         now: Time,
@@ -261,8 +264,8 @@ impl Lending {
         }
     }
 
-    /// Checks that no connected member has to repeat its handover report to get a response. Call
-    /// this after [`transmit`](Self::transmit).
+    /// Checks that every connected member's handover report has been answered, so that none has to
+    /// be resent. Call this after [`transmit`](Self::transmit).
     pub(in crate::testing::failover) fn check_answered(&mut self) -> Result<(), Fault> {
         let present = self.lender.view().map(|view| view.epoch());
         self.unanswered.retain(|_, epoch| Some(*epoch) == present);
@@ -379,7 +382,7 @@ impl Lending {
         Ok(())
     }
 
-    /// Moves the domain's outgoing messages into the sessions.
+    /// Moves outgoing messages from the `Domain` into the sessions.
     pub(in crate::testing::failover) fn hand_over(
         &mut self,
         out: &mut Outbox,

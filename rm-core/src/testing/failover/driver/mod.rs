@@ -2,8 +2,8 @@
 //! production state machines, and makes no decisions itself.
 //!
 //! This module also serves as a specification for real drivers. Every process has a *borrower* (its
-//! debtor side), and a cluster member also has a *lender* (its creditor side). Each has its own
-//! domain and communicates over the connections of its sessions. Both follow these rules:
+//! debtor side), and a cluster member also has a *lender* (its creditor side). The borrower and the
+//! lender each have their own `Domain` and their own connections, and they follow these rules:
 //!
 //! * **Headers.** Every packet identifies its sender's view. The view itself is sent on a
 //!   connection before the first packet of that view ([`Line::say`]), so a receiver never sees a
@@ -41,7 +41,7 @@ pub(super) enum Out {
     Packet(super::network::Side, ConnectionId, Box<Packet>),
 }
 
-/// The outbox shared by all processes, with the trace and counters.
+/// The network operations requested by all processes, along with the trace and the counters.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     pub(super) list: Vec<Out>,
@@ -49,7 +49,8 @@ pub(super) struct Outbox {
     /// The human-readable trace, if tracing is enabled.
     pub(super) trace: Option<Vec<String>>,
     pub(super) counts: super::report::Counts,
-    /// The resources whose loans a new root has confirmed to the current process during this step.
+    /// The resources for which a new root confirmed the current process's loan during this
+    /// simulation step.
     pub(super) carried: Vec<ResourceKey>,
 }
 

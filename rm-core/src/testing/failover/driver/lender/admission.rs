@@ -26,13 +26,13 @@ impl Lending {
         self.admit(now, line, hello, out)
     }
 
-    /// Returns `true` if `incarnation` need not be recorded as a borrower, because it is the
-    /// lender's own process and borrows nothing.
+    /// Returns `true` if `incarnation` need not be added to the list of borrowers, because it is
+    /// the lender's own process and borrows nothing.
     pub(super) fn is_listed_always(&self, incarnation: Incarnation) -> bool {
         self.uses_nothing && self.is_own(incarnation)
     }
 
-    /// Opens sessions for the waiting debtors whose entry in the borrower list has been
+    /// Opens a session for each waiting debtor once its addition to the list of borrowers has been
     /// acknowledged.
     pub(super) fn admit_listed(&mut self, now: Time, out: &mut Outbox) -> Result<(), Fault> {
         let is_listed = |hello: &Hello| self.lender.is_listed(incarnation_of(hello));
