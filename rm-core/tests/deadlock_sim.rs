@@ -1,6 +1,6 @@
-//! Simulations of lock transactions that acquire random locks. An observer with a global view
-//! checks that every victim was in a deadlock, that no deadlock persists, and that no transaction
-//! is denied if all of them lock in the same order.
+//! Simulations of lock transactions that acquire random locks. An observer that sees all nodes
+//! checks that every denied transaction was in a deadlock, that no deadlock persists, and that no
+//! transaction is denied if all of them lock in the same order.
 
 #![allow(
     clippy::disallowed_methods,
@@ -25,8 +25,8 @@ use rm_rwlock::{RwCredit, RwLockType};
 const NODES: usize = 5;
 const LOCKS: usize = 4;
 const TICK: Duration = Duration::from_millis(100);
-/// The maximum lifetime of a deadlock if no probe is lost. The next probe of the youngest
-/// transaction finds the cycle within 30 seconds.
+/// How long a deadlock may last if no deadlock probe is lost. The youngest transaction's next probe
+/// finds the cycle within 30 seconds.
 const CYCLE_MAX: Duration = Duration::from_secs(35);
 
 type Lock = Handle<RwLockType>;
@@ -41,7 +41,7 @@ struct Task {
     held: Vec<Held<RwLockType, Lock>>,
     waiting: Option<Pin<Box<Acquire<RwLockType, Lock>>>>,
     works_until: Time,
-    /// The last time at which the task was part of a cycle.
+    /// The last time at which the task was part of a wait-for cycle.
     in_cycle: Option<Time>,
     /// A number that is unique among all tasks of the run.
     number: u64,
@@ -180,7 +180,8 @@ impl Simulation {
                 task.works_until = now.after(TICK * self.random.u32(..30));
             }
             Poll::Ready(Err(AcquireError::WouldDeadlock { holders })) => {
-                // A probe takes several ticks to complete.
+                // The cycle may have ended while the deadlock probe was in flight, so allow a few
+                // ticks.
                 if task.in_cycle.is_none_or(|last| now.since(last) > 20 * TICK) {
                     return Err(format!(
                         "task {index} was denied but was not in a deadlock: {holders:?}"
@@ -300,9 +301,9 @@ impl Simulation {
     /// Returns the tasks that block a waiting task: transactions that hold the lock in a
     /// conflicting mode, and tasks with an older conflicting request.
     ///
-    /// Other nodes see a request at the queue position of the oldest request from the same node
-    /// that asks for at least as much credit. If `by_node` is set, a request on another node blocks
-    /// the task only if it is ahead of that position.
+    /// Other nodes see a request at the queue position of the oldest request from its node that
+    /// needs at least as much credit. If `by_node` is set, this function uses that position when it
+    /// compares the task's request with requests from other nodes.
     fn blockers_of(
         &self,
         index: usize,
@@ -359,8 +360,8 @@ fn simulate(seeds: u64, is_ordered: bool, drops_probes: bool) -> (usize, usize) 
 #[test]
 fn every_victim_was_in_a_deadlock_and_no_deadlock_persists() {
     let (victims, done) = simulate(12, false, false);
-    // The number of transactions denied because of a deadlock depends on the seed. It is about one
-    // per completed transaction.
+    // The number of deadlock victims depends on the seed, but is about one per completed
+    // transaction.
     assert!(victims > 0 && 3 * done > victims);
 }
 

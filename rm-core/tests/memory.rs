@@ -106,8 +106,8 @@ fn bytes_each(domain: &Domain, made_by: impl Fn(u64) -> Item) -> [u64; 2] {
             .expect("no protocol violation");
     }
     let used = each();
-    // Visiting every resource once takes two sweeps. The first visit clears a resource's used flag,
-    // and the second visit compacts the resource.
+    // Two eviction sweeps cover every resource once. The first pass clears a resource's used flag,
+    // and the second pass compacts the resource.
     for _ in 0..5 {
         domain.sweep();
     }
@@ -149,7 +149,7 @@ fn fetch(domain: &Domain, number: u64) -> Held<RwLockType, Handle<RwLockType>> {
     guard
 }
 
-/// Returns the bytes per lock after a single use and before any sweep.
+/// Returns the bytes per lock after a single use and before any eviction sweep.
 fn bytes_each_used_once(domain: &Domain) -> u64 {
     let before = ALLOCATOR.allocated();
     (0..RESOURCES).for_each(|number| drop(fetch(domain, number)));
@@ -159,7 +159,7 @@ fn bytes_each_used_once(domain: &Domain) -> u64 {
 }
 
 /// Returns the bytes per held lock, including its guard. The first value is measured after the
-/// grant, and the second after checking each guard and sweeping.
+/// grant, and the second after checking each guard and running eviction sweeps.
 fn bytes_each_held(domain: &Domain) -> [u64; 2] {
     let before = ALLOCATOR.allocated();
     let each = || (ALLOCATOR.allocated() - before) as u64 / RESOURCES;
@@ -202,7 +202,7 @@ fn a_resource_at_rest_is_small() {
     assert!(once <= 250, "{once}");
     assert!(held.iter().all(|&bytes| bytes <= 400), "{held:?}");
     assert!(kept[1] <= 300, "{kept:?}");
-    // About six bytes per lent lock go to the index of the debtor's resources.
+    // The limit includes about six bytes per lent lock for the index of each debtor's resources.
     assert!(lent.iter().all(|&bytes| bytes <= 160), "{lent:?}");
     assert!(cached[1] <= 200, "{cached:?}");
 }

@@ -10,7 +10,7 @@ use rm_core::testing::verify::{Failed, SAMPLES_MAX, Samples, Verified, verify};
 
 /// A fault in the resource type: an exclusive hold does not advance the fencing counter.
 const SHARES_TOKENS: u8 = faulty::ELSEWHERE;
-/// A fault in the `Size` type, which describes a request: one unit satisfies a request for two.
+/// A bug in the `Size` request type: one unit of credit satisfies a request for two.
 const DRAWS_LESS: u8 = faulty::ELSEWHERE + 1;
 
 /// The total number of units of a large semaphore.
@@ -138,8 +138,8 @@ fn level_satisfied_by_too_little_credit_breaks_a_law() {
     assert!(law.starts_with("draw_all(c) is draw(c)"), "{law}");
 }
 
-/// The injected fault affects only an amount of one unit, which cannot be derived from the sample
-/// request for four units. One unit arises only when a lending policy splits the four.
+/// The injected bug appears only when subtracting exactly one unit. The sample requests four units,
+/// so an amount of one arises only when a lending policy splits them.
 #[test]
 fn exploration_finds_a_fault_that_the_samples_miss() {
     match verify(
@@ -157,8 +157,8 @@ fn exploration_finds_a_fault_that_the_samples_miss() {
     }
 }
 
-/// Only the simulation finds this fault. The exhaustive search of small cases never lends the
-/// affected amount, and the checks of the credit laws do not use that amount either.
+/// Only the simulation finds the injected bug, which appears when about 850 units remain. Neither
+/// the exhaustive search of small cases nor the credit law checks reach that amount.
 #[test]
 fn what_small_worlds_do_not_show_is_found_by_simulation() {
     let asks = [5, 7].map(Units::<{ faulty::LESS_LOSES_AMONG_MANY }>);

@@ -14,8 +14,8 @@
 //!   includes paused nodes, whose membership is judged by their own clocks.
 //! * The epoch increases by one from each view to the next.
 //!
-//! After the faults stop, the view must contain exactly the running nodes that did not leave, and
-//! each of them must have that view.
+//! After the faults stop, the view must list exactly the running nodes that have not left the
+//! cluster, and all of those nodes must know that view.
 //!
 //! `world/data_loss.rs` adds a coordinator that loses its data, and has checks of its own.
 //!

@@ -20,8 +20,8 @@ const LEASE: Duration = Duration::from_secs(15);
 const M: Duration = Duration::from_secs(4);
 /// The time at which fault injection stops.
 const FAULTS_UNTIL: Duration = Duration::from_secs(80);
-/// How long the cluster may take to recover after the last fault. This allows for an eviction, a
-/// join, and one second between epochs.
+/// How long the cluster may take to recover after the last fault. This is enough time to evict a
+/// member and admit a new one, with one second between epochs.
 const HEALED_AFTER: Duration = Duration::from_secs(40);
 const EVENTS_MAX: u32 = 400_000;
 const FIRST_EPOCH: u32 = 3_000_000;
@@ -76,8 +76,8 @@ enum Ticket {
 /// A simulated node, with its clock and, while it runs, its state machine.
 struct Node {
     machine: Option<Coordination>,
-    /// The number of the current process incarnation. Responses to earlier incarnations are
-    /// dropped.
+    /// A number that distinguishes restarts of the node. Responses to requests from before a
+    /// restart are dropped.
     process: u32,
     offset: u64,
     rate_per_mille: u64,
@@ -85,7 +85,7 @@ struct Node {
     /// The messages that arrived while the node was paused.
     inbox: VecDeque<Delivery<Ticket>>,
     leaves: bool,
-    /// The contents of its data directory.
+    /// The contents of the node's data directory.
     directory: Option<Remembered>,
 }
 
@@ -117,7 +117,7 @@ pub(crate) struct World {
     /// The end time of each active fault, such as a partition, an outage or a slow network.
     repair_at: Vec<(Time, Fault, usize)>,
     events: u32,
-    /// The lease with which nodes start.
+    /// The lease duration with which nodes start.
     lease: Duration,
     /// Set when the coordinator has lost data.
     lost: Option<data_loss::LostCluster>,
@@ -235,7 +235,8 @@ impl World {
         let mut members: Vec<_> = view.members().iter().map(|it| it.reg).collect();
         members.sort_unstable();
         regs.sort_unstable();
-        // If no node remains, there is none to remove the last member from the view.
+        // Allow a stale view if all nodes are gone, because no node is left to remove the last
+        // member.
         if !regs.is_empty() && members != regs {
             return Err(format!("{view} does not match the running nodes {regs:?}"));
         }
@@ -378,7 +379,7 @@ impl World {
         Ok(())
     }
 
-    /// Starts a new process incarnation of the node.
+    /// Starts or restarts the node's process.
     fn start(&mut self, index: usize) {
         let terms = LeaseTerms::new(self.lease).expect("a lease");
         let record = Record {
@@ -469,7 +470,8 @@ impl World {
         self.work(index);
     }
 
-    /// Deletes a random record, as if the coordinator had expired its lease early.
+    /// Deletes a random record from the coordinator's store, as if the record's lease had expired
+    /// early.
     fn clean_up(&mut self) {
         let records = &self.coordinator.store().snapshot().records;
         let which = self.random.below(records.len() as u64);

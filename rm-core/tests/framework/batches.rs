@@ -1,5 +1,5 @@
 //! Tests of operations that send messages about many resources. The messages are sent in batches
-//! that fit the session's window, starting with the resources that are in use.
+//! that fit the session's send window, starting with the resources that are in use.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -29,15 +29,13 @@ const LOCKS: usize = 300;
 /// The number of messages that fit into a session's window.
 const ROOM: usize = 20;
 
-/// A host with a small session window, and with access rules that deny everything after they
-/// change.
+/// A fake host with a small send window. Once its access rules change, they deny everything.
 #[derive(Default)]
 struct Narrow {
     fake_host: FakeHost,
     queued: AtomicUsize,
     generation: AtomicUsize,
-    /// The epoch of the latest view in which the client told its creditor that it had sent all
-    /// claims.
+    /// The latest epoch for which the client told its creditor that it had sent all claims.
     claims_said: AtomicU32,
 }
 
@@ -164,7 +162,7 @@ fn client(value_bytes: usize) -> (Domain, Arc<Narrow>) {
     (client, host)
 }
 
-/// Simulates a server restart by connecting the client to the server's next incarnation.
+/// Simulates a server restart by connecting the client to a new server process.
 fn restart(client: &Domain) {
     let (second, root) = view(2);
     assert!(client.adopt(&second).is_some());

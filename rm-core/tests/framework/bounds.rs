@@ -19,11 +19,11 @@ use rm_core::view::{Member, MemberState, RootId, View};
 use crate::net::Net;
 use crate::single_node;
 
-/// Enough resources to put several in each shard.
+/// A resource count large enough to put several resources in each shard of the resource table.
 const MANY: usize = 600;
 
-/// An upper bound on the number of resource accesses by an operation that checks each shard or only
-/// a few resources.
+/// The most resource accesses allowed for an operation that touches only a few resources or checks
+/// each shard once.
 const FEW: usize = 20;
 
 const LEASE: Duration = Duration::from_secs(15);
@@ -83,7 +83,8 @@ fn ending_a_session_visits_only_its_own_resources() {
     read(&mut net, 2, "lock/1");
     read(&mut net, 2, "own");
     for _ in 0..4 {
-        // Sweep until the resources are idle, so that they cause no further background work.
+        // Run the eviction sweep until the resources are idle, so that they cause no further
+        // background work.
         net.advance(Duration::from_secs(1));
         net.sweep();
     }
@@ -163,19 +164,19 @@ fn client_waiting_for_a_release_visits_only_held_resources() {
     assert!(!client.is_held_over(root));
 }
 
-/// The work done by a joining member that takes over half of the locks.
+/// Measurements of the work that a new cluster member does to take over half of the locks.
 struct Joined {
     /// The maximum number of resource accesses in a single call to the lender.
     probes: usize,
-    /// The number of timer wakeups until all inherited loans are reclaimed.
+    /// The number of timer wakeups until the new member has reclaimed all loans that it took over.
     wakes: usize,
-    /// Whether the member reported its borrowers while other nodes could still hold inherited
-    /// loans.
+    /// Whether the new member sent its list of borrowers while the loans that it took over could
+    /// still be in use.
     told_early: bool,
 }
 
-/// Adds a second member to a cluster that has lent `locks` locks to a few sessions. The ledgers are
-/// transferred in many parts.
+/// Adds a second member to a cluster that has lent `locks` locks to a few sessions. The loan
+/// records are sent to the new member in many parts.
 #[expect(clippy::too_many_lines, reason = "one scenario")]
 fn join(locks: u64) -> Joined {
     let ((there, _), (joins, fake_host)) = (
@@ -270,8 +271,8 @@ fn join(locks: u64) -> Joined {
     }
 }
 
-/// Delivers one member's pending report to another member and delivers the acknowledgment back.
-/// Returns `true` if the report listed borrowers.
+/// Delivers the pending handover report of member `from` to member `to`, and returns the
+/// acknowledgment to `from`. Returns `true` if the report listed borrowers.
 fn report(from: &mut Lender, to: &mut Lender, [from_id, to_id]: [RootId; 2], now: Time) -> bool {
     let Some(Body::Report(report)) = from.say(now, to_id) else {
         return false;

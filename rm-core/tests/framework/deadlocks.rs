@@ -121,8 +121,8 @@ fn cycle_is_found_after_a_second_with_four_messages_per_member() {
             .collect();
         let youngest: Vec<_> = (1..=nodes).map(|node| node == nodes).collect();
         assert_eq!(victims, youngest);
-        // The probes of all transactions but the youngest stop when they reach a younger
-        // transaction.
+        // Only the youngest transaction's deadlock probe completes the cycle. Every other probe
+        // stops when it reaches a younger transaction.
         let others = 2 * (nodes - 1);
         println!("a cycle of {nodes}: {} messages", net.probes_sent());
         assert_eq!(net.probes_sent() as usize, 4 * nodes + others, "of {nodes}");
@@ -166,7 +166,7 @@ fn later_probe_finds_the_cycle_if_earlier_probes_are_lost() {
 
 #[test]
 fn no_request_is_denied_if_a_waiter_cancels_between_the_two_probes() {
-    // Vary the number of probe messages that are delivered before the waiter cancels.
+    // Vary the number of deadlock probe messages that are delivered before the waiter cancels.
     for probes in 0..12 {
         let mut net = star(3);
         let mut ring = ring(&mut net, 3);
@@ -217,7 +217,8 @@ fn retried_transaction_keeps_its_age() {
     drop((held, ring_of_two));
     net.settle();
 
-    // The other transaction starts before the retry, but is still the younger one.
+    // A retry keeps the age of the first attempt, so the other transaction is younger even though
+    // it starts before the retry.
     net.advance(SECOND);
     let younger = net.domain(2).transaction();
     let again = first.retry();
@@ -345,13 +346,14 @@ fn no_request_is_denied_if_a_waiter_cancels_after_the_probe_has_passed() {
             net.deliver_probe();
         }
         drop(ring.remove(0));
-        // Deliver only probes, so that no other node sees the release.
+        // Deliver only deadlock probes, so that no other node learns that the lock was released.
         while net.deliver_probe() {}
         assert!(!is_victim(&mut ring[1].1), "after {probes} probe messages");
     }
 }
 
-/// Returns a genuine probe sent by `node`, whose request keeps waiting for a lock held by `holder`.
+/// Returns a real deadlock probe from `node`, whose request is left waiting for a lock held by
+/// `holder`.
 fn probe_of(net: &mut Net, node: usize, holder: usize) -> (Probe, impl Sized + use<>) {
     let name = format!("wanted-by-{node}");
     let [older, younger] = [holder, node].map(|node| net.domain(node).transaction());
@@ -365,11 +367,12 @@ fn probe_of(net: &mut Net, node: usize, holder: usize) -> (Probe, impl Sized + u
     (probe, (held, request))
 }
 
-/// Creates a deadlock between nodes 1 and 2, and lets the `flooders` send more probes than any rate
-/// limit allows. Checks that the deadlock is still detected by its first probe.
+/// Creates a deadlock between nodes 1 and 2, while the nodes in `flooders` send more deadlock
+/// probes than any rate limit allows. Checks that the first probe from within the deadlock still
+/// detects it.
 ///
-/// `creditors` defines the tree of nodes. Each flooder waits for a lock that node 1 holds, so its
-/// probes are forwarded to a node in the deadlock.
+/// `creditors` defines the tree of nodes. Each node in `flooders` waits for a lock that node 1
+/// holds, so its probes are forwarded to a node in the deadlock.
 fn assert_cycle_is_found_during_flood(creditors: &[usize], flooders: std::ops::Range<usize>) {
     let mut net = Net::new(creditors, 0, |_, _| {});
     let probes: Vec<_> = flooders
@@ -409,6 +412,6 @@ fn a_flood_of_probes_from_many_sessions_hides_no_deadlock() {
 
 #[test]
 fn a_flood_of_probes_hides_no_deadlock_of_a_client_behind_the_same_relay() {
-    // Node 2 and the flooder both borrow through node 3.
+    // Node 2 and the node that floods it with probes both borrow through node 3.
     assert_cycle_is_found_during_flood(&[0, 3, 0, 3], 4..5);
 }

@@ -54,8 +54,7 @@ enum Mail {
     Word,
     /// From the creditor to `b`: confirms the transfer.
     Confirm,
-    /// From a debtor to the creditor: renews the lease, starting from the time at which this
-    /// message was sent.
+    /// From a debtor to the creditor: renews the lease, counting from the time `sent`.
     Renew { of: Debtor, sent: u8 },
     /// The response to a renewal.
     Extended { of: Debtor, sent: u8 },
@@ -67,7 +66,7 @@ enum Debtor {
     B,
 }
 
-/// The creditor's ledger, which records the debtor that has the unit as far as the creditor knows.
+/// The creditor's record of which debtor has the unit of credit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Ledger {
     LentToA,
@@ -148,8 +147,8 @@ impl World {
                     Ledger::LentToB => Debtor::B,
                     Ledger::LentAgain => return,
                 };
-                // The debtor's lease expires no later than the creditor's wait, so the debtor has
-                // stopped using the unit by the time it is reclaimed.
+                // The debtor's lease expires no later than `take_back`, so the debtor has stopped
+                // using the credit by the time the creditor reclaims it.
                 if world.now >= world.take_back[holder as usize] {
                     world.ledger = Ledger::LentAgain;
                 }

@@ -26,8 +26,8 @@ use rm_rwlock::{RwCredit, RwLockType};
 
 use crate::single_node::{CREDITOR, DEBTOR, ROOT, order};
 
-/// A resource type other than the read-write lock. It has a single unit of read credit, and no
-/// extra unit with which a reader can reserve an upgrade.
+/// A second resource type. Unlike the read-write lock, it has a single unit of read credit and no
+/// extra unit for reserving an upgrade.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Mutual;
 
@@ -354,7 +354,7 @@ fn debtor_over_its_cache_limit_returns_only_the_excess() {
             .deliver(CREDITOR, grant(name, RwCredit::READ))
             .expect("no protocol violation");
     }
-    // The first sweep only marks the resources as unused.
+    // The first eviction sweep only marks the resources as unused.
     domain.sweep();
     assert_eq!(fake_host.said().len(), 0);
     domain.sweep();

@@ -1,5 +1,5 @@
-//! Tests of eviction. Unused credit is returned and its resource is evicted, while resources in use
-//! stay cached.
+//! Tests of cache eviction. A debtor returns unused credit and evicts the resource, but keeps the
+//! resources that are in use.
 
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -54,15 +54,16 @@ fn is_cached(net: &Net, name: &str) -> bool {
     net.lock(1, name).try_read_cached().is_some()
 }
 
-/// Converts the debtor's ledger for a lock from its compact form to its full form if `is_awake` is
-/// set. A ledger is compact after its first use, and sweeps treat the two forms differently.
+/// If `is_awake` is set, expands the debtor's state for a lock from its compact form to its full
+/// form. The state is compact after the first use, and eviction sweeps treat the two forms
+/// differently.
 fn wake_if(is_awake: bool, net: &Net, name: &str) {
     if is_awake {
         net.handle(1, name).with_owner(|_| ());
     }
 }
 
-/// Runs enough sweeps to visit every resource several times.
+/// Runs enough eviction sweeps to visit every resource several times.
 fn sweeps(net: &mut Net) {
     for _ in 0..6 {
         net.sweep();
@@ -216,7 +217,8 @@ fn least_recently_used_resources_are_evicted_first() {
     };
     let stayed = |numbers: core::ops::Range<u32>| numbers.filter(is_lent).count();
     let (first, second, last) = (stayed(0..256), stayed(256..512), stayed(512..768));
-    // With exact LRU eviction, 0, 256 and 256 locks of the three groups would stay cached.
+    // Exact LRU eviction would keep none of the first 256 locks and all of the other 512. The
+    // actual policy only approximates LRU.
     assert!(
         first <= 100 && second >= 160 && last >= 230,
         "{first}, {second}, {last}"
@@ -238,8 +240,8 @@ fn a_scan_over_many_names_leaves_most_of_the_working_set_cached() {
     for number in 0..4096 {
         read(&mut net, &format!("scanned-{number}"));
         net.advance(Duration::from_millis(100));
-        // Each lock in the working set is used once per 1,024 scanned names, so an LRU list would
-        // evict it every time.
+        // Each frequently used lock is read once per 1,024 scanned names, so exact LRU eviction
+        // would drop it before every use.
         if number % 8 == 0 {
             read(&mut net, &working[number / 8 % working.len()]);
         }

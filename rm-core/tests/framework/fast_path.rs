@@ -327,7 +327,8 @@ fn inspecting_the_ledger_does_not_close_the_fast_path() {
     let reader = read(&lock);
     assert_eq!(held(&lock), (READ, 1));
     assert!(reader.value().is_ok() && reader.valid_for().is_none());
-    // Acquire through the fast path directly, because the slow path would reopen the fast path.
+    // Call the fast path directly. A normal acquire could fall back to the slow path, which would
+    // reenable the fast path.
     let second = Held::pass(lock.clone(), FastPath::Shared).expect("the fast path is open");
     assert_eq!(held(&lock), (READ, 1));
     drop((reader, second));
@@ -366,8 +367,8 @@ fn fast_path_writes_stop_when_the_token_range_needs_extending() {
 
 #[test]
 fn contended_fast_path_uses_per_thread_counters_and_leaks_no_reader() {
-    // Enough rounds for the fast path to detect contention, unless the machine is very slow. The
-    // test passes either way.
+    // Enough iterations for the fast path to detect contention, unless the machine is very slow.
+    // The test passes even if no contention is detected.
     const ROUNDS: u64 = if cfg!(miri) { 100 } else { 400_000 };
     let lock = lock(&domain(ROOT).0);
     thread::scope(|scope| {

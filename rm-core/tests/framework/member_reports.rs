@@ -1,5 +1,6 @@
-//! Tests of the reports that two cluster members exchange when their connection is established
-//! late. No timer runs, so only a new connection can trigger a retransmission.
+//! Tests of the handover reports that two cluster members exchange after a view change, when their
+//! connection is established late. No timer runs, so only a new connection can trigger a
+//! retransmission.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,7 +67,7 @@ impl Side {
     }
 }
 
-/// Creates two members that have adopted their cluster's first view and have sent nothing yet.
+/// Creates two members that know their cluster's first view and have sent nothing yet.
 fn founders() -> [Side; 2] {
     let members = [("one", 1), ("two", 2)].map(|(name, reg)| Member {
         name: name.into(),
@@ -100,7 +101,8 @@ fn converse(one: &mut Side, two: &mut Side) {
     assert_eq!(one.said, []);
 }
 
-/// Creates two members, where the first is waiting for the second to acknowledge a new client.
+/// Creates two members. The first has announced a new client and is waiting for the second to
+/// acknowledge it.
 fn with_new_client() -> [Side; 2] {
     let [mut one, mut two] = founders();
     converse(&mut one, &mut two);

@@ -249,7 +249,7 @@ impl Net {
         }
     }
 
-    /// Runs a sweep at every node and delivers the resulting messages.
+    /// Runs an eviction sweep at every node and delivers the resulting messages.
     pub fn sweep(&mut self) {
         for node in 0..self.len() {
             self.domain(node).sweep();
@@ -257,8 +257,8 @@ impl Net {
         self.settle();
     }
 
-    /// Asserts that all credit of a lock is accounted for, with each unit in exactly one ledger. No
-    /// message may be in flight.
+    /// Asserts that all credit of a lock is accounted for, with each unit recorded in exactly one
+    /// place. No message may be in flight.
     pub fn check(&self, name: &str) {
         assert!(self.network.busy().is_empty(), "no message is in flight");
         let handles: Vec<_> = (0..self.len())

@@ -345,8 +345,8 @@ fn parser_never_panics_on_random_text() {
     });
 }
 
-/// Step templates for a small cluster. Each one parses on its own, but may be impossible in a given
-/// state.
+/// Templates for the script steps of a small cluster. Each step parses on its own, but may be
+/// impossible to execute in a given state.
 const STEPS: [&str; 28] = [
     "{n} at {a}: read",
     "{n} at {a}: write",
@@ -384,8 +384,8 @@ fn random_script_passes_or_fails_without_panicking() {
         let nodes = ["T", "A", "B", "C"];
         let mut text = String::from("tree T; A, B < T; C < B\nR0 at T: read; R1 at C: read\n");
         let mut requests = 2;
-        // Most random steps are impossible, so a step is kept only if the extended script still
-        // passes.
+        // Most random script steps cannot be executed, so keep a step only if the script still
+        // passes with it.
         for _ in 0..random.index(30) {
             let step = STEPS[random.index(STEPS.len())];
             let step = step

@@ -1,5 +1,5 @@
-//! A single node with a fake host. It has a manual clock, peers that never respond, and one
-//! read-write lock that it owns or has borrowed.
+//! A test fixture with a single node and a fake host. The node has a manual clock, peers that never
+//! respond, and one read-write lock that it owns or has borrowed.
 
 #![allow(dead_code, reason = "each test binary uses only some of the items")]
 

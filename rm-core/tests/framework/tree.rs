@@ -1,4 +1,5 @@
-//! Tests of trees of domains, in which relays borrow, lend and serve local callers concurrently.
+//! Tests of trees of nodes, in which intermediate nodes borrow, lend and serve local callers
+//! concurrently.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -34,7 +35,7 @@ const ROUNDS: u32 = 12;
 struct Usage {
     readers: u32,
     writers: u32,
-    /// The token of the last writer.
+    /// The fencing token of the last writer.
     fence: u64,
 }
 
@@ -215,7 +216,8 @@ fn locks_exclude_each_other_at_every_level_of_a_tree_and_no_credit_is_lost() {
         let policy = policies[(seed % 3) as usize];
         let mut net = Net::new(&FOUR_LEVELS, seed, |_, settings| {
             settings.owner = settings.owner.clone().with_policy(policy);
-            // In every second run, sweeps return unused credit immediately.
+            // For every second seed, the idle timeout is zero, so eviction sweeps return unused
+            // credit immediately.
             settings.idle_time = (seed % 2 == 0).then_some(Duration::ZERO);
         });
         let usages = Usages::default();
@@ -243,8 +245,8 @@ fn unused_credit_is_returned_through_the_whole_tree_and_evicted() {
         write(&mut net, node, "x");
     }
     assert_eq!(net.domain(1).totals().loans, 1);
-    // Each node returns its credit after its own debtor has returned that credit and the idle
-    // timeout has passed.
+    // Credit moves up one level per iteration. A node returns it only after the node's own debtor
+    // has returned it and the idle timeout has passed.
     for _ in 0..3 {
         sweeps(&mut net);
         net.advance(Duration::from_secs(601));
@@ -274,7 +276,7 @@ fn relay_with_a_loan_keeps_the_resource_and_returns_only_spare_credit() {
 fn relay_uses_new_loan_ids_after_evicting_a_resource() {
     let mut net = Net::chain(3);
     let leaf = net.lock(2, "x");
-    // The leaf borrows from the relay twice and returns each loan.
+    // The leaf node borrows from the intermediate node twice and returns each loan.
     for _ in 0..2 {
         now(&mut net, async { drop(leaf.write().await.expect("free")) });
         net.handle(2, "x").return_spare();
@@ -323,7 +325,8 @@ fn relay_loans_are_lost_with_its_session_and_wants_are_resent_on_the_next() {
     let mut cx = Context::from_waker(Waker::noop());
     assert!(waiting.as_mut().poll(&mut cx).is_pending());
     net.settle();
-    // The leaf's session ends together with the relay's session, before the root learns of either.
+    // Ending the intermediate node's session also ends the leaf's session, before the root learns
+    // of either.
     net.end(1);
     assert!(!reading.is_valid());
     assert_eq!(now(&mut net, reading.lost()), LostReason::SessionEnded);
@@ -478,8 +481,8 @@ fn relay_reclaims_the_credit_of_a_dead_debtor() {
     let before = write(&mut net, 2, "x");
     sweeps(&mut net);
     net.end(2);
-    // The relay may ask the root for more fencing tokens, because it must skip all the tokens that
-    // it had allotted to the dead debtor.
+    // The intermediate node may ask the root for more fencing tokens, because it must skip all the
+    // tokens that it had allotted to the dead debtor.
     net.settle();
     net.check("x");
     let after = write(&mut net, 1, "x");

@@ -1,9 +1,9 @@
 //! Tests of an owner whose peers send arbitrary messages.
 //!
-//! One owner receives random, well-typed messages from random creditors and debtors, mixed with
-//! valid input from local callers and the driver. Numbers are drawn from small pools so that
-//! request ordering keys, versions and loan IDs collide. Peers therefore reuse keys that belong to
-//! other peers or to the owner's own requests. These invariants are checked after every input:
+//! One `Owner` receives random, well-typed messages from random creditors and debtors, mixed with
+//! valid input from local callers and the runtime. Numbers are drawn from small pools so that
+//! request sort keys, versions and loan IDs collide. Peers therefore reuse keys that belong to
+//! other peers or to local requests. These invariants are checked after every input:
 //!
 //! * The ledger is consistent ([`Owner::check`]), and no two local holds conflict.
 //! * A message that was rejected as a protocol violation changed nothing.
@@ -82,8 +82,8 @@ struct World {
     owner: Owner<RwLockType>,
     now: Time,
     callers: BTreeMap<u32, (Token, Caller)>,
-    /// A counter for the generation of each request's `Token` and for creditor session IDs.
-    /// Contains the last number used.
+    /// The last number used as a `Token` generation or as a creditor session ID. The two share this
+    /// counter.
     next: u32,
     epoch: u32,
     /// The largest fencing token granted for exclusive access so far.
@@ -330,7 +330,7 @@ impl World {
         })
     }
 
-    /// Returns an ordering key that no local request uses. A peer may have used it.
+    /// Returns a request sort key that no local request uses. A peer may have used it.
     fn fresh_order(&mut self, class: Class) -> Option<Order> {
         (0..).find_map(|_| {
             let order = Order {
@@ -340,19 +340,19 @@ impl World {
                 ..self.random.order()
             };
             let mut own = self.owner.waiting().filter(|w| w.token.is_some());
-            // Compare ordering keys without their `class` field, which can change for a request
-            // that belongs to a group.
+            // Ignore the `class` field when comparing sort keys, because it can change for a
+            // request that belongs to a group.
             let is_other = |other: Order| Order { class, ..other } != order;
             own.all(|w| is_other(w.order)).then_some(order)
         })
     }
 
-    /// Generates a valid event from the driver.
+    /// Generates a valid event of the kind that the runtime passes to an `Owner`.
     fn driver(&mut self) -> Event<RwLockType> {
         if self.random.one_in(3) {
             return moves::driver(&mut self.random, &self.owner, self.epoch);
         }
-        // Include the placeholder for a disconnected loan holder.
+        // Sometimes pick `ABSENT`, the placeholder peer ID for a disconnected debtor.
         let peer = self.random.pick(&[0, 1, 2, moves::ABSENT]);
         let peer = PeerId(peer);
         match self.random.below(10) {
@@ -442,8 +442,8 @@ impl World {
         caller
     }
 
-    /// Checks a granted token. At a root, a hostile debtor must not be able to move the fencing
-    /// counter backward or past its limit.
+    /// Checks the fencing token of a grant. At a root, a hostile debtor must not be able to move
+    /// the fencing counter backward or past its limit.
     fn on_token(&mut self, fence: u64, caller: Caller) {
         assert_ne!(fence, 0, "no token is zero");
         if self.owner.is_root() && !fence.is_multiple_of(2) {

@@ -1,4 +1,4 @@
-//! Random peer messages and driver events related to a change of root.
+//! Random peer messages and runtime events that occur when a resource moves to another root.
 
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ use rm_rwlock::{RwCredit, RwLockType};
 use crate::random::Inputs as _;
 use crate::{DEBTORS, capital};
 
-/// The first placeholder peer ID for disconnected loan holders.
+/// The first of the placeholder peer IDs that stand for disconnected debtors with outstanding
+/// loans.
 pub(crate) const ABSENT: u64 = 1_000;
 
 /// Generates a claim, a claim response or a revocation, with an epoch close to the current one.
@@ -53,7 +54,7 @@ pub(crate) fn message(random: &mut Random, loan: LoanId, epoch: u32) -> Message<
     }
 }
 
-/// Generates a valid event from the driver.
+/// Generates a valid event of the kind that the runtime passes to an `Owner`.
 pub(crate) fn driver(
     random: &mut Random,
     owner: &Owner<RwLockType>,

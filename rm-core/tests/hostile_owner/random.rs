@@ -13,8 +13,7 @@ use super::{SHARES, capital, incarnation};
 
 /// Random inputs for an owner.
 pub(crate) trait Inputs {
-    /// Returns a credit that is usually within the capital (the resource's total credit), but
-    /// sometimes exceeds it.
+    /// Returns a random amount of credit, which sometimes exceeds the resource's total credit.
     fn credit(&mut self) -> RwCredit;
 
     /// Returns a credit that a correct caller may request.
@@ -23,7 +22,8 @@ pub(crate) trait Inputs {
     /// Returns a credit that a correct caller may convert to.
     fn to(&mut self) -> RwCredit;
 
-    /// Returns one of a few ordering keys, so that peers and local callers often use the same one.
+    /// Returns one of a few request sort keys, so that peers and local callers often use the same
+    /// one.
     fn order(&mut self) -> Order;
 
     /// Returns a small version or the largest one.

@@ -56,8 +56,8 @@ const L: u64 = 15_000 * MS;
 /// The time at which fault injection stops. The run continues for `HEALED_FOR` afterward.
 const FAULTS_UNTIL: u64 = 12 * L;
 const HEALED_FOR: u64 = 8 * L;
-/// The time at which both sides stop sending items, so that all of them can arrive before the run
-/// ends.
+/// The time at which the debtor and the creditor stop sending messages, so that all messages can
+/// arrive before the run ends.
 const TALK_UNTIL: u64 = FAULTS_UNTIL + HEALED_FOR - 2 * L;
 const EVENTS_MAX: u32 = 200_000;
 
@@ -89,8 +89,8 @@ struct World {
     connect_at: Option<u64>,
     /// The number of times a session was resumed on a new connection.
     resumed: usize,
-    /// The lease deadline on the debtor's clock, as computed by the deliberately broken lease rules
-    /// that test the checker.
+    /// The lease deadline on the debtor's clock under deliberately broken lease rules. The broken
+    /// rules verify that the checks can fail.
     broken_validity: Option<Time>,
     creditors: BTreeMap<usize, CreditorSession>,
     /// The connection that each creditor session uses.
@@ -99,14 +99,14 @@ struct World {
     /// For each session, the time of the last renewal received, on the creditor's clock.
     received: BTreeMap<usize, Time>,
     taken_back: BTreeSet<usize>,
-    /// The session whose lease was valid at the last check. `lost` has the sessions whose leases
-    /// are no longer valid.
+    /// The session whose lease was valid at the last check. Sessions whose lease has expired are in
+    /// `lost`.
     trusted: Option<usize>,
     lost: BTreeSet<usize>,
     fault_at: u64,
     talk_at: u64,
-    /// The number of items sent per session in each direction. The matching counts of received
-    /// items are in `heard`.
+    /// For each session, the number of messages sent in each direction. `heard` has the numbers
+    /// received.
     said: BTreeMap<usize, [u64; 2]>,
     heard: BTreeMap<usize, [u64; 2]>,
     jeopardies: u32,
@@ -289,7 +289,7 @@ impl World {
         if let Some((_, Body::Hello(hello))) = packet {
             return self.on_hello(connection, &hello);
         }
-        // Nothing is read from a connection that a later one replaced.
+        // The creditor no longer reads from a connection once a newer connection has replaced it.
         let mut used = self.used.iter().filter(|&(_, &used)| used == connection);
         let session = used.next().map(|(&n, _)| n);
         let (local, mut fx) = (self.creditor_local(), SessionEffects::new());
@@ -361,7 +361,8 @@ impl World {
         self.creditor_did(n, &mut fx)
     }
 
-    /// Responds with `Gone` to a hello that is outdated or belongs to a reclaimed session.
+    /// Responds with `Gone` to a `Hello` that is outdated, or whose session's credit has been
+    /// reclaimed.
     fn is_gone(&mut self, connection: usize) -> Verdict {
         let reason = String::new();
         let pipe = &mut self.connections[connection].down;
@@ -431,8 +432,8 @@ impl World {
         };
         let pipe = &mut self.connections.last_mut().expect("it is connected").up;
         while let Some(body) = session.transmit(local, batch) {
-            // The deliberately broken lease rules may still consider the lease valid. In that case,
-            // do not send the `Bye` packet.
+            // Do not send `Bye` while the debtor still considers its lease valid, which can happen
+            // under the deliberately broken lease rules.
             if !(trusts && matches!(body, Body::Bye { .. })) {
                 pipe.send(self.now, body, &mut self.random);
             }
@@ -475,7 +476,7 @@ impl World {
         Ok(())
     }
 
-    /// Sends one item from each side.
+    /// Makes the debtor and the creditor each send one numbered message.
     fn talk(&mut self) {
         self.talk_at = self.now + self.random.below(1_500) * MS + MS;
         let Some(n) = self.sessions.checked_sub(1) else {

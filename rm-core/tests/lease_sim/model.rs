@@ -43,8 +43,7 @@ pub(crate) struct Process {
     pub(crate) lateness: u64,
     /// The total time for which the clock has been stopped, including the current pause.
     stopped: u64,
-    /// The time for which the clock had been running when it last stopped. The clock never shows
-    /// less than this.
+    /// The clock's running time when it last stopped. The clock never shows less than this.
     frozen: u64,
 }
 

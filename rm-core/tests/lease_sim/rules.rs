@@ -19,7 +19,7 @@ pub(crate) enum Rules {
     /// The debtor measures the lease from when it receives the acknowledgment instead of when it
     /// sent the renewal.
     DeadlineFromAck,
-    /// Neither side allows for drift.
+    /// Neither the debtor nor the creditor allows for clock drift.
     NoDriftMargin,
     /// An acknowledgment that arrives after the deadline makes the lease valid again.
     NotSticky,

@@ -1,5 +1,5 @@
-//! The numbered items that the two sides exchange. The messages serve only to carry sequence
-//! numbers.
+//! The numbered messages that the debtor and the creditor exchange. They serve only to carry
+//! sequence numbers.
 
 use rm_core::credit::Opaque;
 use rm_core::id::{Class, Incarnation, LoanId, Order, ResourceKey, Stamp, TypeId};

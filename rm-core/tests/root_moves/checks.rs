@@ -6,8 +6,8 @@ use rm_rwlock::RwCredit;
 use crate::world::{World, capital};
 
 impl World {
-    /// Checks that a writer's token exceeds all earlier tokens, and that a reader's token exceeds
-    /// those of all earlier writers.
+    /// Checks that a writer's fencing token exceeds all earlier tokens, and that a reader's token
+    /// exceeds those of all earlier writers.
     pub(crate) fn on_token(&mut self, fence: u64) -> Result<(), String> {
         let (writers, all) = &mut self.tokens;
         let is_writer = !fence.is_multiple_of(2);

@@ -174,7 +174,7 @@ fn root_dies_and_loses_its_ledger_while_an_orphan_may_be_lost() {
 }
 
 /// Returns a test plan with the given root for each epoch. Nodes may skip views and return spare
-/// credit, one loan whose root has moved may be lost, and one session may end.
+/// credit. In addition, one session may end, and one loan may be lost after its root has moved.
 fn everything(roots: &[usize]) -> Plan {
     let mut plan = plan(roots, [&[READ, capital()], &[capital(), READ, capital()]]);
     plan.skips = true;

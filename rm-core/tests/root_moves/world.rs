@@ -28,7 +28,7 @@ use rm_rwlock::{RwCredit, RwLockType};
 /// The number of lenders, and also the number of debtors.
 pub(crate) const PAIR: usize = 2;
 const NOW: Time = Time::from_nanos(1);
-/// The placeholder peer that holds all credit after a ledger is lost.
+/// The placeholder peer that is assumed to hold all credit after a root's loan records are lost.
 const UNKNOWN: PeerId = PeerId(900);
 
 /// The parameters of an exploration.
@@ -40,12 +40,11 @@ pub(crate) struct Plan {
     pub(crate) asks: [Vec<RwCredit>; PAIR],
     /// Whether nodes may skip views.
     pub(crate) skips: bool,
-    /// The maximum number of orphaned loans (loans that no new root has confirmed yet) that may be
-    /// lost.
+    /// The maximum number of loans that may be lost before a new root confirms them.
     pub(crate) losses: u8,
     /// The maximum number of sessions that may end.
     pub(crate) ends: u8,
-    /// Whether the first root dies and loses its ledger before the second view is published.
+    /// Whether the first root dies and loses its loan records before the second view is published.
     pub(crate) death: bool,
     /// Whether each debtor may return its spare credit once.
     pub(crate) returns: bool,
@@ -60,7 +59,7 @@ pub(crate) fn capital() -> RwCredit {
 
 type Mail = (u32, Message<RwCredit>);
 
-/// A copy of a ledger, saved by a former root.
+/// A copy of a resource's loan records, saved by a former root.
 #[derive(Clone, Debug, Hash)]
 struct Copy {
     version: u32,
@@ -71,10 +70,10 @@ struct Copy {
 pub(crate) struct Lender {
     pub(crate) epoch: u32,
     pub(crate) owner: Option<Owner<RwLockType>>,
-    /// The latest epoch in which the lender's ledger was active.
+    /// The latest epoch in which this lender was the resource's active root.
     version: u32,
     copy: Option<Copy>,
-    /// The lender's report for each view that it adopted.
+    /// The handover report that the lender produced for each view that it adopted.
     reports: Vec<(u32, Option<Copy>)>,
 }
 
@@ -132,7 +131,7 @@ pub(crate) enum Step {
     LenderAdopts(usize, u32),
     DebtorAdopts(usize, u32),
     Activate(usize),
-    /// The lease expires for a loan that has no session at the lender.
+    /// A loan expires because its debtor has no session with the lender.
     Expire(usize, PeerId),
     LoseOrphan(usize),
     EndSession(usize, usize),
@@ -192,7 +191,7 @@ impl World {
         self.plan.roots[epoch as usize - 1]
     }
 
-    /// Returns the debtor's ID and the lender's ID for the session between them.
+    /// Returns the peer IDs by which a debtor and a lender identify their shared session.
     pub(crate) fn peers(&self, debtor: usize, lender: usize) -> (PeerId, PeerId) {
         let session = self.sessions[debtor][lender];
         (
@@ -435,7 +434,7 @@ impl World {
         self.of_debtor(debtor, &mut fx)
     }
 
-    /// Makes a lender adopt a view and report it to the other lender.
+    /// Switches a lender to a new view, and sends its handover report to the other lender.
     fn adopt(&mut self, index: usize, epoch: u32) -> Result<(), String> {
         let root = self.root(epoch);
         let lender = &mut self.lenders[index];

@@ -1,14 +1,14 @@
 //! A coordinator that loses its data while nodes keep running, restart, or are cut off from it.
 //!
-//! A new member starts granting unclaimed credit one lease period after it joins. It starts
-//! immediately if it founded the cluster or takes over from a member that is already granting. The
-//! following conditions must therefore hold whenever a node that was in the cluster before the data
-//! loss considers itself a member of a new cluster:
+//! A new member starts granting unclaimed credit one lease period after it joins, or immediately if
+//! it founded the cluster or takes over from a member that is already granting. Suppose that a node
+//! was in the cluster before the data loss and now considers itself a member of a new cluster. The
+//! following conditions must then hold:
 //!
-//! * its epoch is above all epochs of the lost cluster;
-//! * its view is not marked as founded, and has no member of a view from before the reset;
-//! * no member of the lost cluster still believes in its membership;
-//! * at most one current lease remains of the leases that those members could have renewed.
+//! * The node's epoch is above all epochs of the lost cluster.
+//! * The node's view is not marked as newly founded, and has no member from before the data loss.
+//! * No member of the lost cluster still considers itself a member.
+//! * Any lease that those old members could have renewed expires within one current lease period.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,15 +28,15 @@ pub(crate) enum Loss {
     Restored,
 }
 
-/// The checker's knowledge of the lost cluster.
+/// What the invariant checks know about the cluster that existed before the data loss.
 pub(super) struct LostCluster {
     last_view: View,
-    /// The true time at which the last member of the lost cluster stops considering itself a
-    /// member.
+    /// The true time at which the last node stops considering itself a member of the cluster that
+    /// existed before the data loss.
     believed_until: Time,
-    /// The nodes that remember the lost cluster.
+    /// The nodes that remember the cluster from before the data loss.
     witnesses: Vec<usize>,
-    /// The members of the cluster that a new node founded.
+    /// The members of the cluster that a new node founded after the data loss.
     founders: BTreeSet<RootId>,
 }
 
@@ -65,15 +65,15 @@ impl World {
         if loss == Loss::FoundedByNewNode && self.random.percent(50) {
             self.overtake_lost_epoch()?;
         }
-        // Nodes also restart and lose their connection while the reset cluster waits for old leases
-        // to expire.
+        // Keep injecting restarts and disconnects while the new cluster waits for leases from
+        // before the data loss to expire.
         self.next_fault = self.now.after(M / 2);
         self.go_on(self.now.after(LEASE), &[Fault::Kill, Fault::Disconnect])?;
         self.go_on(self.now.after(HEALED_AFTER), &[])?;
         self.heal()
     }
 
-    /// Lets the new cluster's founder catch up with the lost cluster's epoch before any other node
+    /// Lets the node that founded a new cluster reach the old cluster's epoch before any other node
     /// connects. The two clusters can then be told apart only by the `Origin` of their views.
     fn overtake_lost_epoch(&mut self) -> Result<(), String> {
         let cuts = std::mem::take(&mut self.repair_at);
@@ -97,7 +97,8 @@ impl World {
         ends.max().unwrap_or(Time::ZERO)
     }
 
-    /// Restarts some nodes, or all of them with a shorter lease, and cuts some off for a while.
+    /// Restarts some nodes, or restarts all nodes with a shorter lease. Also disconnects some nodes
+    /// for a while.
     fn restart_some(&mut self, loss: Loss) {
         // A restored cluster keeps the lease duration that is stored in the backup.
         let changes_lease = loss != Loss::Restored && self.random.percent(40);
