@@ -5,15 +5,16 @@
 //! complete list of possible borrowers, the root can stop waiting as soon as each of them has
 //! claimed its loans.
 //!
-//! The list contains process incarnations, not locks, so it changes only when a session begins or
-//! ends. When a session ends, its incarnation is removed from the list, unless it may still have
-//! loans from the root's previous incarnation.
+//! The borrower list contains process incarnations, not locks, so it changes only when a session
+//! begins or ends. When a borrower's session ends, the borrower is removed from the list, unless it
+//! may still have loans from before the root restarted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::Incarnation;
 
-/// The process incarnations that may have valid loans from a root or from its previous incarnation.
+/// The set of processes that may have valid loans from a root, including loans made before the root
+/// restarted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Borrowers {
     /// The number of open sessions for each process incarnation that has at least one.
@@ -24,8 +25,8 @@ pub struct Borrowers {
 }
 
 impl Borrowers {
-    /// Creates the list for a new incarnation of the root. `former` is the previous incarnation's
-    /// list, if a complete one exists.
+    /// Creates the borrower list for a newly started root. `former` is the list from before the
+    /// restart, if a complete one exists.
     #[must_use]
     pub const fn after(former: Option<BTreeSet<Incarnation>>) -> Self {
         let present = BTreeMap::new();
@@ -61,8 +62,8 @@ impl Borrowers {
         }
     }
 
-    /// Records that all loans from the previous incarnation have expired. Returns `true` if the
-    /// list changed.
+    /// Records that all loans from before the root's restart have expired. Returns `true` if the
+    /// borrower list changed.
     pub fn on_grace_over(&mut self) -> bool {
         let former = self.former.replace(BTreeSet::new());
         let is_gone = |incarnation: &Incarnation| !self.present.contains_key(incarnation);

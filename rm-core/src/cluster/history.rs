@@ -1,4 +1,5 @@
-//! A member's history of views, which determines the state of resources that have no ledger.
+//! A cluster member's history of views. The history determines what the member assumes about a
+//! resource that has no ledger (record of loans).
 //!
 //! At any time, most resources of a cluster have no ledger (record of loans), because nothing is
 //! lent and their root has evicted them from memory. A missing ledger must therefore usually mean
@@ -35,8 +36,8 @@ use crate::view::{Member, MemberState, RootId, View};
 /// Maximum number of past views that a member retains.
 pub const PAST_MAX: usize = 8;
 
-/// The nominal remaining wait that a member reports when all loans have expired but resource values
-/// may have been lost. A duration of zero would mean that no value was lost.
+/// The nominal wait that a member reports when all loans have expired but the values stored in
+/// resources may have been lost. Reporting zero would mean that no value was lost.
 const DOUBT: Duration = Duration::from_nanos(1);
 
 /// Whether this member is the root of a resource and, if so, whether it is ready to lend.
@@ -58,8 +59,8 @@ pub(crate) enum MissingLedger {
     Free,
     /// No credit is lent, but the resource's value may have been lost.
     Doubtful,
-    /// All credit may be lent to an unknown node. Contains the pseudo debtor (a placeholder for
-    /// that node) and the time at which the loan expires.
+    /// All credit may be lent to an unknown node. Contains a placeholder ID for that node and the
+    /// time at which the loan expires.
     Unknown(PeerId, Time),
 }
 
@@ -75,14 +76,14 @@ struct Past {
 #[derive(Clone, Debug)]
 struct Activation {
     view: Arc<View>,
-    /// The state to assume for a resource that no member's report covers.
+    /// The state to assume for a resource that is not covered by any member's handover report.
     lost: MissingLedger,
-    /// Whether there may be resources that no report covers.
+    /// Whether some resources may not be covered by any member's handover report.
     may_be_lost: bool,
     /// The history reported by each member, including this one.
     told: Vec<MemberHistory>,
-    /// The resource types for which a missing ledger means that the resource's value may have been
-    /// lost.
+    /// The resource types that may have lost values. If a resource of such a type has no ledger,
+    /// its value is possibly stale.
     doubted_types: BTreeSet<TypeId>,
 }
 
@@ -98,12 +99,12 @@ struct MemberHistory {
     doubted_types: BTreeSet<TypeId>,
 }
 
-/// What one member's report implies about one resource.
+/// The information about one resource that can be derived from one member's handover report.
 struct Testimony {
-    /// The newest view in which the member was active as the resource's root.
+    /// The epoch of the newest view in which the reporting member served the resource as its root.
     version: u32,
     absent: MissingLedger,
-    /// The roots to which the resource was assigned after the view in `version`.
+    /// The members to which the resource was assigned in views later than epoch `version`.
     given: Vec<RootId>,
 }
 
@@ -133,7 +134,7 @@ impl History {
         self.past.push(Past { view, activation });
     }
 
-    /// Records that the process that this member replaces was the only root in `view`.
+    /// Records that this member's predecessor process was the only root in `view`.
     pub(crate) fn inherit(&mut self, view: Arc<View>, missing: &MissingValues) {
         let activation = |lost, doubted_types| Activation {
             view: Arc::clone(&view),
@@ -152,7 +153,7 @@ impl History {
     }
 
     /// Returns the known state of resources without a ledger. Returns `None` unless this member was
-    /// the only root, and was active, in the most recent view that had any root.
+    /// the sole active root in the most recent view that had a root.
     pub(crate) fn as_only_root(&self, now: Time) -> Option<MissingValues> {
         let last = self.past.iter().rfind(|it| roots(&it.view).count() > 0)?;
         let activation = last.activation.as_ref()?;
@@ -167,7 +168,7 @@ impl History {
         })
     }
 
-    /// Returns `true` if this member is active in the current view.
+    /// Returns `true` if this member has started serving resources in the current view.
     pub(crate) fn is_active(&self) -> bool {
         let present = self.past.last();
         present.is_some_and(|past| past.activation.is_some())
@@ -183,15 +184,15 @@ impl History {
         former_lease: Duration,
         pseudo_debtors: &mut PseudoDebtors,
     ) {
-        // This member's own report need not list resource types with possibly stale values, because
-        // each of its resources already records whether its value is possibly stale.
+        // This member's own report can omit the list of types with possibly stale values, because
+        // each local resource already has its own staleness flag.
         let own = (self.me, now, self.reported(now, &BTreeSet::new()));
         let Some(present) = self.past.last_mut() else {
             return;
         };
         let view = Arc::clone(&present.view);
         let mut told: Vec<_> = others.into_iter().chain([own]).collect();
-        // Only reports about earlier views are relevant.
+        // Keep only the reported views that precede the current view.
         for (_, _, past) in &mut told {
             past.retain(|past| past.view.epoch() < view.epoch());
         }
@@ -219,9 +220,9 @@ impl History {
         present.activation = Some(Arc::new(activation));
     }
 
-    /// Stops waiting for unreported loans, because they have ended. These are the loans that no
-    /// member had reported when view `epoch` was activated. Returns the pseudo debtor (placeholder)
-    /// that represented them.
+    /// Stops waiting for the loans that no member had reported when view `epoch` was activated,
+    /// because those loans have ended. Returns the ID of the placeholder debtor that represented
+    /// them.
     pub(crate) fn end_lost(&mut self, now: Time, epoch: u32) -> Option<PeerId> {
         let mut past = self.past.iter_mut();
         let past = past.find(|past| past.view.epoch() == epoch)?;
@@ -242,8 +243,8 @@ impl History {
             .is_some_and(|it| matches!(it.lost, MissingLedger::Unknown(_, until) if now < until))
     }
 
-    /// Returns `true` if `pseudo_debtor` has no loans because it was created for a view in which no
-    /// ledger was lost.
+    /// Returns `true` if the placeholder debtor `pseudo_debtor` has no loans. It was created to
+    /// stand in for lost ledgers, but none were lost in its view.
     pub(crate) fn is_idle(&self, pseudo_debtor: PeerId) -> bool {
         let mut activations = self.past.iter().filter_map(|past| past.activation.as_ref());
         activations.any(|it| {
@@ -300,7 +301,7 @@ impl History {
         for past in self.past.iter().rev().take_while(mine) {
             is_mine = true;
             // Use the earliest view that this member activated since it became the resource's root,
-            // because the resource's ledger was opened in that view.
+            // because it started to track the resource's loans in that view.
             opened = past.activation.as_ref().or(opened);
         }
         match opened {
@@ -314,8 +315,8 @@ impl History {
     }
 
     /// Returns the history to report to other members. It lists the views in which this member was
-    /// active, and how long unrecorded loans may remain valid. `doubted` lists the resource types
-    /// that may have lost a value.
+    /// active, and how long loans that are in no ledger may remain valid. `doubted` lists the
+    /// resource types that may have lost a value.
     pub(crate) fn reported(&self, now: Time, doubted: &BTreeSet<TypeId>) -> Vec<ReportedPast> {
         let reported = self.past.iter().map(|past| {
             let activation = past.activation.as_ref();
@@ -329,7 +330,7 @@ impl History {
         reported.collect()
     }
 
-    /// Returns how long unrecorded loans (those in no ledger) may remain valid, in real time.
+    /// Returns how long loans that are not recorded in any ledger may remain valid, in real time.
     /// Returns the lease duration if this member is not yet active.
     pub(crate) fn grace(&self, now: Time) -> Duration {
         self.past.last().map_or(Duration::ZERO, |past| {
@@ -338,8 +339,8 @@ impl History {
         })
     }
 
-    /// Returns the epoch of the newest view in which a reporting member was the resource's active
-    /// root. Used for a resource with no reported ledger. Returns 0 if there is no such view.
+    /// For a resource whose ledger no member reported, returns the epoch of the newest view in
+    /// which one of the reporting members served the resource. Returns 0 if there is no such view.
     pub(crate) fn version_without_ledger(&self, type_id: TypeId, key: &ResourceKey) -> u32 {
         let opened = self.past.last().and_then(|past| past.activation.as_ref());
         let told = opened.iter().flat_map(|opened| &opened.told);
@@ -380,7 +381,7 @@ impl Activation {
         told.any(is_doubt) || (self.may_be_lost && is_doubt(self.lost))
     }
 
-    /// Returns how long unrecorded loans (those in no ledger) may remain valid, in real time,
+    /// Returns how long loans that are not recorded in any ledger may remain valid, in real time,
     /// rounded up.
     fn remaining(&self, now: Time) -> Duration {
         let told = self.told.iter().flat_map(|told| &told.past);
@@ -457,7 +458,8 @@ impl MemberHistory {
     }
 }
 
-/// The kind of view from which the members' reports give a complete history of every resource.
+/// The kind of view at which a complete history starts. From that view on, the members' reports
+/// account for every resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Since {
     /// The first view of the cluster, before which nothing was lent.
@@ -466,13 +468,13 @@ enum Since {
     Opened,
 }
 
-/// Finds a view from which the members' reports together cover every resource that was lent.
-/// Returns `None` if some resource may not be covered by any report.
+/// Finds a starting view such that the members' reports account for every resource lent since.
+/// Returns `None` if some resource may be missing from all reports.
 ///
-/// A view qualifies if reports have arrived from all its members, and from the members of every
-/// later view that was adopted. A view that no reporting member adopted can be ignored. It was
-/// never active, because activation requires all its members to adopt it, and those include the
-/// members of the qualifying view.
+/// A view qualifies as the starting view if reports have arrived from all its members, and from the
+/// members of every later view that was adopted. A view that no reporting member adopted can be
+/// ignored. It cannot have become active, because that requires all its members to adopt it,
+/// including the members of the starting view.
 fn known_since(told: &[MemberHistory], present: &View) -> Option<Since> {
     if present.is_founding() {
         return Some(Since::Founding);
@@ -491,7 +493,7 @@ fn known_since(told: &[MemberHistory], present: &View) -> Option<Since> {
     for (&epoch, view) in views.iter().rev() {
         let mut roots = roots(view);
         if roots.clone().next().is_none() {
-            // No member opened a ledger in this view, so the view covers no resource.
+            // This view has no root, so nothing was lent in it.
             continue;
         }
         if !roots.clone().all(|id| past_of(id).is_some()) {

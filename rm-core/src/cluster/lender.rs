@@ -1,10 +1,10 @@
 //! The lender: the part of a cluster member that acts as a root and hands resources over when the
 //! view changes.
 //!
-//! The lender drives a [`Domain`] (a node's set of resources) that has the role
-//! [`Root`](crate::runtime::Role::Root) and holds no locks itself. The member's own process borrows
-//! from the lender like any other debtor, so its locks survive if the lender is evicted from the
-//! cluster.
+//! The lender drives a [`Domain`] (a node's set of resources) in the
+//! [`Root`](crate::runtime::Role::Root) role. That domain holds no locks itself. The member's own
+//! process borrows from the lender like any other debtor, so the process keeps its locks if the
+//! lender is evicted from the cluster.
 //!
 //! # Steps of a view change
 //!
@@ -62,7 +62,7 @@ const FIRST_RELEASE_TYPE_MAX: TypeId = TypeId(5);
 /// The lowest ID of an application-defined resource type.
 const APPLICATION_TYPE_MIN: TypeId = TypeId(1_024);
 
-/// The debtor of a session, and the time until which its loans may be valid.
+/// A snapshot of one session's debtor and the time until which its loans may be valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_structs, reason = "constructed by the driver")]
 pub struct Frozen {
@@ -84,8 +84,8 @@ pub enum Adopted {
     /// The view does not include this lender's registration. The lender has shut down and dropped
     /// its ledgers.
     Evicted,
-    /// The view changes nothing. It is not newer than the current view, or it precedes the view in
-    /// which this registration joined.
+    /// The view is ignored. Either it is not newer than the current view, or it dates from before
+    /// this lender joined the cluster.
     Known,
     /// The view is now the current view.
     Present,
@@ -96,8 +96,8 @@ pub enum Adopted {
 struct Copy {
     version: u32,
     given: Vec<RootId>,
-    /// Whether this member served the resource from this ledger. If `false`, the copy came from
-    /// another member's report.
+    /// Whether this member served the resource using this copy of the ledger. If `false`, the copy
+    /// came from another member's handover report.
     is_own: bool,
     ledger: Ledger<Opaque>,
     /// The expiry time of each loan, on this node's clock.
@@ -106,8 +106,8 @@ struct Copy {
 
 type Key = (TypeId, ResourceKey);
 
-/// Maximum number of resources whose ledgers are opened in one timer tick. Opening that many takes
-/// a few hundred microseconds, during which the driver's other work has to wait.
+/// Maximum number of ledgers that are restored in one timer tick after a view change. That many
+/// take a few hundred microseconds, during which the driver's other work has to wait.
 const LEDGERS_MAX: usize = 1 << 8;
 
 /// The part of a cluster member that acts as a root. See the [module
@@ -121,13 +121,13 @@ pub struct Lender {
     pseudo_debtors: PseudoDebtors,
     reporting: Reporting,
     copies: BTreeMap<Key, Vec<Copy>>,
-    /// The remaining work to activate the current view.
+    /// The work that remains before this member can lend in the current view.
     pending: Option<PendingActivation>,
     good_until: Time,
     /// The longest lease under which credit may have been lent before this lender's first view.
     former_lease: Duration,
-    /// The process incarnations that may still have credit lent before the first view, if all of
-    /// them are known.
+    /// The processes that may still hold credit that was lent before this lender's first view.
+    /// `None` unless all of them are known.
     first_borrowers: Option<BTreeSet<Incarnation>>,
     /// The process incarnations that may still have credit from a departed member. The key is the
     /// epoch in which this lender began to wait for their claims.
@@ -136,23 +136,23 @@ pub struct Lender {
     /// while this lender may need to wait for claims.
     claimed: BTreeSet<Incarnation>,
     lists: Lists,
-    /// How many times this lender stopped waiting for a previous root's loans before they expired,
-    /// because all borrowers had claimed their loans.
+    /// How many times this lender was able to stop waiting early for a previous root's leases to
+    /// expire, because all borrowers had claimed their loans.
     settled: u64,
-    /// The ledgers that the previous process saved. They are kept until the first view shows
-    /// whether they are still up to date.
+    /// The ledgers that this lender's predecessor process saved. They are kept until this lender's
+    /// first view shows whether they are still up to date.
     saved: Option<SavedLedgers>,
     /// The loans taken over from the process that this lender replaces, if that process was a
     /// standalone server.
     inherited: Option<InheritedLoans>,
-    /// The resource types whose reported ledgers were dropped because the type is not registered at
-    /// this member.
+    /// The resource types that are not registered at this member, and whose ledgers it therefore
+    /// dropped from other members' reports.
     dropped_types: BTreeSet<TypeId>,
     is_over: bool,
 }
 
 impl Lender {
-    /// Creates the lender for the registration `me`, which lends through `domain`.
+    /// Creates a lender with the member ID `me` that lends the resources of `domain`.
     #[must_use]
     pub fn new(me: RootId, domain: &Domain) -> Self {
         let history = History::new(me);
@@ -188,16 +188,17 @@ impl Lender {
         self
     }
 
-    /// Declares that only the borrowers in `former` may have credit lent before the first view.
-    /// Once they have claimed their loans, other requests no longer need to wait.
+    /// Declares that only the borrowers in `former` may hold credit that was lent before this
+    /// lender's first view. Once they have claimed their loans, other requests no longer need to
+    /// wait.
     ///
-    /// Declare the former borrowers only if this lender is the sole member of its views, because
-    /// other members may have made unreported loans. Call this before the first view is adopted.
+    /// Call this only if this lender is the cluster's sole member, because other members may have
+    /// made unreported loans. The call must precede the adoption of the first view.
     pub fn know_borrowers(&mut self, former: BTreeSet<Incarnation>) {
         self.first_borrowers = Some(former);
     }
 
-    /// Returns the longest lease duration that may apply to a loan that a debtor claims at this
+    /// Returns the longest lease duration that a loan may have when a debtor claims it from this
     /// lender.
     #[must_use]
     pub fn claimed_lease(&self, terms: LeaseTerms) -> Duration {
@@ -218,9 +219,9 @@ impl Lender {
 
     /// Adopts a new view. `frozen` returns the debtor and the lease expiry of each session.
     ///
-    /// Before this call, the driver must pass the view to every session and stop answering renewals
-    /// under an older epoch. Otherwise a later answer could extend the loan of a resource that has
-    /// moved.
+    /// Before this call, the driver must pass the new view to every session and stop answering
+    /// lease renewals under an older epoch. Otherwise a later answer could extend a loan on a
+    /// resource that has moved to another member.
     pub fn adopt(
         &mut self,
         now: Time,
@@ -246,7 +247,7 @@ impl Lender {
             return Adopted::Known;
         };
         self.resume(now, view);
-        // Finish any activation in progress before moving to the next view.
+        // Finish restoring the current view's ledgers before moving to the next view.
         self.go_on(now, &domain, usize::MAX);
         for copies in self.copies.values_mut() {
             copies.retain(|copy| copy.is_own);
@@ -272,11 +273,11 @@ impl Lender {
         domain.doubted_types().chain(dropped).collect()
     }
 
-    /// Corrects a report from a member that runs the first release. Values are marked as possibly
-    /// stale for all resource types that were added after that release.
+    /// Corrects a handover report from a member that runs the first release of this software. For
+    /// all resource types added after that release, values are marked as possibly stale.
     ///
-    /// A member that runs the first release drops the ledgers of resource types that it does not
-    /// know, but still reports that no value was lost.
+    /// A member that runs the first release of this software drops the ledgers of resource types
+    /// that it does not know, but still reports that no value was lost.
     fn doubt_later_types(&self, report: &mut Report) {
         let Some(domain) = self.domain.upgrade().filter(|_| !report.keeps_borrowers) else {
             return;
@@ -288,10 +289,10 @@ impl Lender {
         }
     }
 
-    /// Handles a part of another member's report and returns the acknowledgment.
+    /// Handles one part of another member's handover report and returns the acknowledgment.
     ///
-    /// Returns `None` if the part does not belong to the current view. The sender then retransmits
-    /// it.
+    /// Returns `None` if this part of the report is not for the current view. The sender then
+    /// retransmits the part.
     #[must_use = "the reporting member waits for the acknowledgment"]
     pub fn on_report(&mut self, now: Time, from: RootId, mut report: Report) -> Option<Body> {
         if self.is_over {
@@ -354,7 +355,8 @@ impl Lender {
     /// Records that member `from` has received a part of this member's report.
     pub fn on_report_ack(&mut self, from: RootId, epoch: u32, part: u32, is_active: bool) {
         if self.reporting.on_ack(from, epoch, part, is_active) {
-            // Once the acknowledging member is active, its ledgers supersede the copies sent to it.
+            // The acknowledging member now serves the resources that were handed over to it, so
+            // drop the local copies of their ledgers.
             let view = self.history.view().map(Arc::clone);
             let is_its = |(type_id, key): &Key| {
                 let root = view.as_ref().and_then(|view| view.root_id(*type_id, key));
@@ -404,8 +406,8 @@ impl Lender {
     }
 
     /// Records that a debtor has claimed all its loans from this member, as of the view with
-    /// `epoch`. Returns `true` if the debtor knows the current view, and therefore has no unclaimed
-    /// loans from a previous incarnation.
+    /// `epoch`. Returns `true` if that view is at least as new as this member's. The debtor then
+    /// has no unclaimed loans left from a previous process incarnation.
     pub fn on_claims_said(&mut self, now: Time, incarnation: Incarnation, epoch: u32) -> bool {
         let is_recent = self.view().is_some_and(|view| epoch >= view.epoch());
         if is_recent && (!self.is_active() || !self.waits.is_empty()) {
@@ -420,8 +422,9 @@ impl Lender {
 
     /// Handles a session request from `incarnation`. Returns `true` if the session may start now.
     ///
-    /// Another member must first learn of the new borrower. If this returns `false`, check
-    /// [`is_listed`](Self::is_listed) after each acknowledgment and each view change.
+    /// A new borrower's session may start only after another member has learned of the borrower. If
+    /// this returns `false`, check [`is_listed`](Self::is_listed) after each acknowledgment and
+    /// each view change.
     pub fn on_borrower(&mut self, now: Time, incarnation: Incarnation) -> bool {
         self.lists.enter(now, incarnation)
     }
@@ -447,29 +450,30 @@ impl Lender {
         self.lists.leave(incarnation);
     }
 
-    /// Returns `true` if new borrowers have waited for a session for longer than `timeout` because
-    /// no other member has acknowledged their entries in this member's borrower list.
+    /// Returns `true` if new borrowers have been waiting longer than `timeout` for a session. A
+    /// session cannot start until another member acknowledges that the borrower was added to this
+    /// member's list.
     #[must_use]
     pub fn keeps_borrowers_waiting(&self, now: Time, timeout: Duration) -> bool {
         self.lists.is_stuck(now, timeout)
     }
 
-    /// Returns `true` if a new view with the same members is needed, because new borrowers are
-    /// blocked until another member acknowledges them and none does. A new view unblocks the
-    /// borrowers, because no borrower list has been announced in it yet.
+    /// Returns `true` if a new view with the same members is needed to unblock new borrowers. They
+    /// are blocked when no other member acknowledges their addition to the borrower list. A new
+    /// view unblocks them because it starts without a replicated list.
     ///
     /// New borrowers count as blocked after half a lease, which is long enough for a dead member to
     /// be removed from the view. A shorter timeout could insert an extra view just before that
-    /// removal. The dead member's successors would then lack its borrower list, because they rely
-    /// on the list from the last view that contained the member.
+    /// removal. The members that take over would then lack the dead member's borrower list, because
+    /// they use only the list from the last view that contained it.
     #[must_use]
     pub fn needs_epoch(&self, now: Time) -> bool {
         let lease = self.view().map(|view| view.lease().length());
         lease.is_some_and(|lease| self.keeps_borrowers_waiting(now, lease / 2))
     }
 
-    /// Returns how many times this lender stopped waiting for a previous root's loans before they
-    /// expired, because all borrowers had claimed their loans.
+    /// Returns how many times this lender was able to stop waiting early for a previous root's
+    /// leases to expire, because all borrowers had claimed their loans.
     #[must_use]
     pub const fn settled(&self) -> u64 {
         self.settled
@@ -480,8 +484,8 @@ impl Lender {
         let Some(domain) = self.domain.upgrade().filter(|_| !self.is_over) else {
             return;
         };
-        // Until all ledgers are open, any pseudo debtor (a placeholder for a debtor without a
-        // session) may still be assigned more loans.
+        // Until all ledgers are restored, more loans may still be assigned to any placeholder
+        // debtor.
         if self.pending.is_none() {
             domain.on_debtors_down(self.pseudo_debtors.take_over(now));
         }
@@ -500,7 +504,8 @@ impl Lender {
         times.into_iter().flatten().min().filter(|_| !self.is_over)
     }
 
-    /// Returns `true` if all ledgers of the current view are open.
+    /// Returns `true` if this member has restored all its ledgers for the current view and can
+    /// lend.
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.history.is_active() && self.pending.is_none()

@@ -1,7 +1,7 @@
 //! Replication of borrower lists between members.
 //!
-//! When a member dies, its ledgers are lost. Its successors must then wait until its debtors'
-//! leases expire. If the successors know who the debtors are, they only need to wait until each
+//! When a member dies, its ledgers are lost. The members that take over must then wait until its
+//! debtors' leases expire. If they know who the debtors are, they only need to wait until each
 //! debtor has claimed its loans. Every member therefore sends the others a list of the process
 //! incarnations that have a session with it. The list contains no locks. Each change to the list is
 //! numbered and is sent in a [`Report`](super::Report) until it is acknowledged.
@@ -39,7 +39,7 @@ pub const RUNS_MAX: usize = 4_096;
 pub struct BorrowerChange {
     /// The process incarnation that is added or removed.
     pub party: Incarnation,
-    /// Whether the incarnation is removed because it no longer has any loans.
+    /// `true` if the borrower is being removed from the list because it no longer has any loans.
     pub is_gone: bool,
 }
 
@@ -53,8 +53,8 @@ pub struct BorrowerChanges {
     /// The sequence number of the first change. The other changes are numbered consecutively.
     /// Numbering starts at 0 in each view.
     pub first: u64,
-    /// The number of changes that make up the initial list. A receiver's copy of the list is
-    /// complete once it includes these changes.
+    /// The number of changes that make up the initial borrower list. A receiver's copy of the list
+    /// is complete once it includes these changes.
     pub initial: u64,
     /// The changes.
     pub changes: Vec<BorrowerChange>,
@@ -67,46 +67,46 @@ pub struct BorrowerChanges {
     reason = "the wire format encodes every field"
 )]
 pub struct KeptBorrowers {
-    /// The member to which the list belongs.
+    /// The departed member whose borrowers are listed.
     pub of: RootId,
-    /// Whether the copy is complete.
+    /// Whether this copy of the borrower list is complete.
     pub is_complete: bool,
-    /// The process incarnations on the list, or a subset of them.
+    /// The process incarnations on the borrower list, or a subset of them.
     pub parties: Vec<Incarnation>,
 }
 
 /// This member's borrower list and its copies of other members' lists.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lists {
-    /// The number of sessions of each of this member's debtors.
+    /// The number of open sessions that each debtor has with this member.
     present: BTreeMap<Incarnation, usize>,
-    /// The state of announcing this member's list. `None` if announcing has not started in this
-    /// view.
+    /// The progress of sending this member's borrower list to other members. `None` if sending has
+    /// not started in this view.
     told: Option<AnnouncedList>,
     kept: BTreeMap<RootId, Kept>,
-    /// The copies of other members' lists from the previous view.
+    /// The copies of other members' borrower lists from the previous view.
     former: BTreeMap<RootId, Kept>,
 }
 
 /// The replication state of this member's borrower list.
 #[derive(Clone, Debug)]
 struct AnnouncedList {
-    /// The sequence number of the first retained change.
+    /// The sequence number of the oldest list change that is still retained.
     base: u64,
     changes: VecDeque<BorrowerChange>,
     initial: u64,
     readers: BTreeMap<RootId, Reader>,
     /// At least one member has acknowledged all changes before this sequence number.
     taken: u64,
-    /// The borrowers whose list entries no member has acknowledged, each with the entry's sequence
-    /// number and the time at which the borrower started waiting.
+    /// The new borrowers that no other member has acknowledged yet. Each is mapped to the sequence
+    /// number of its list entry and the time at which it started waiting.
     open: BTreeMap<Incarnation, (u64, Time)>,
     /// The time at which the oldest unacknowledged borrower started waiting. Remains set if the
     /// borrower gives up.
     unheard: Option<Time>,
 }
 
-/// The replication progress of a member that receives the list.
+/// The replication progress of one member that receives this member's borrower list.
 #[derive(Clone, Copy, Debug, Default)]
 struct Reader {
     /// The member has acknowledged all changes before this sequence number. `None` if the member
@@ -151,7 +151,8 @@ impl Lists {
         self.told = None;
     }
 
-    /// Starts announcing this member's list, unless it is already announced or `readers` is empty.
+    /// Starts sending this member's borrower list to `readers`. Does nothing if sending has already
+    /// started or `readers` is empty.
     pub(super) fn begin(&mut self, readers: impl Iterator<Item = RootId>) {
         if self.told.is_some() {
             return;
@@ -176,8 +177,8 @@ impl Lists {
         });
     }
 
-    /// Adds `incarnation`, which requests a session, to the list. Returns `true` if credit may be
-    /// lent to it.
+    /// Adds a process that is requesting a session to the borrower list. Returns `true` if credit
+    /// may be lent to it.
     pub(super) fn enter(&mut self, now: Time, incarnation: Incarnation) -> bool {
         if let Entry::Vacant(entry) = self.present.entry(incarnation) {
             entry.insert(0);
@@ -211,7 +212,7 @@ impl Lists {
         self.leave(incarnation);
     }
 
-    /// Removes `incarnation` from the list if it has no session.
+    /// Removes `incarnation` from the borrower list if it has no session.
     pub(super) fn leave(&mut self, incarnation: Incarnation) {
         if self.present.get(&incarnation) == Some(&0) {
             self.present.remove(&incarnation);
@@ -222,15 +223,15 @@ impl Lists {
         }
     }
 
-    /// Returns `true` if new borrowers have waited for longer than `timeout` for any member to
-    /// acknowledge their list entries.
+    /// Returns `true` if new borrowers have been waiting longer than `timeout` for another member
+    /// to acknowledge their addition to the borrower list.
     pub(super) fn is_stuck(&self, now: Time, timeout: Duration) -> bool {
         let unheard = self.told.as_ref().and_then(|told| told.unheard);
         unheard.is_some_and(|since| now.since(since) > timeout)
     }
 
-    /// Returns the changes to send to member `to` now, if any. Unacknowledged changes are
-    /// retransmitted after `again`.
+    /// Returns the borrower list changes to send to member `to` now, if any. Unacknowledged changes
+    /// are retransmitted after the interval `again`.
     pub(super) fn say(
         &mut self,
         now: Time,
@@ -263,7 +264,8 @@ impl Lists {
         }
     }
 
-    /// Returns the next time at which changes are due for a member that is ready to receive them.
+    /// Returns the next time at which borrower list changes must be sent to a member that is ready
+    /// to receive them.
     pub(super) fn next_send_time(
         &self,
         again: Duration,
@@ -300,8 +302,8 @@ impl Lists {
         }
     }
 
-    /// Applies changes to another member's list. Returns the sequence number of the next expected
-    /// change.
+    /// Applies changes to the local copy of another member's borrower list. Returns the sequence
+    /// number of the next expected change.
     pub(super) fn on_changes(&mut self, from: RootId, told: BorrowerChanges) -> u64 {
         let kept = self.kept.entry(from).or_default();
         let next = kept.next.unwrap_or(0);
@@ -328,8 +330,8 @@ impl Lists {
         self.kept.get(&member)?.next
     }
 
-    /// Returns the copies of the lists of members that were in the previous view but are not in the
-    /// current one.
+    /// Returns the local copies of the borrower lists of members that have left since the previous
+    /// view.
     pub(super) fn of_gone(&self, is_member: impl Fn(RootId) -> bool) -> Vec<KeptBorrowers> {
         let gone = self.former.iter().filter(|(of, _)| !is_member(**of));
         let lists = gone.map(|(&of, kept)| KeptBorrowers {

@@ -1,14 +1,14 @@
 //! Cluster members and the handover of resources between them when the view changes.
 //!
-//! A clustered node has two parts that fail independently. Its **lender** is the root of the
-//! resources that the view assigns to it. The lender has a registration and loses its ledgers when
-//! that registration leaves the view. Its **borrower** uses resources, including those of its own
-//! lender, and has sessions with all members. When a lender dies, the borrower keeps its loans and
+//! A clustered node has two parts that fail independently. The **lender** is the root of the
+//! resources that the view assigns to the node. It loses its ledgers when its registration is
+//! removed from the view. The **borrower** uses resources, including those of the node's own
+//! lender, and has sessions with all members. When a lender dies, each borrower keeps its loans and
 //! claims them from the next lender. A client is only a borrower. Recovery is described in
 //! `docs/internals/recovery.md`.
 //!
-//! Both parts are pure state machines. The logic is in this module and in [`owner`](crate::owner),
-//! and the driver provides I/O and clocks.
+//! A node's lender and borrower are both pure state machines. Their logic is in this module and in
+//! [`owner`](crate::owner), and the driver provides I/O and clocks.
 
 mod borrowers;
 mod history;

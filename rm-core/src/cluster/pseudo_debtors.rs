@@ -5,8 +5,8 @@
 //! The loan is reclaimed once it has certainly expired. Credit whose state is entirely unknown is
 //! assigned to a pseudo debtor with an unknown holder.
 //!
-//! Loans of the same holder that expire at nearly the same time share a pseudo debtor
-//! ([`together`]). Each holder therefore needs only a few pseudo debtors, regardless of how many
+//! Loans that have the same holder and expire at nearly the same time share one placeholder debtor
+//! ([`together`]). Each holder therefore needs only a few placeholders, regardless of how many
 //! resources it has.
 
 use core::time::Duration;
@@ -16,10 +16,10 @@ use crate::id::PeerId;
 use crate::ledger::LoanHolder;
 use crate::time::Time;
 
-/// The first peer ID of a pseudo debtor, which is above all session IDs.
+/// The lowest peer ID of a placeholder debtor. All session IDs are below it.
 const FIRST: u64 = 1 << 62;
 
-/// Returns `true` if `peer` is a pseudo debtor rather than a session.
+/// Returns `true` if `peer` is a placeholder debtor rather than a real session.
 #[must_use]
 pub const fn is_pseudo_debtor(peer: PeerId) -> bool {
     peer.0 >= FIRST
@@ -29,7 +29,7 @@ pub const fn is_pseudo_debtor(peer: PeerId) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PseudoDebtor {
     pub(crate) holder: LoanHolder,
-    /// The time at which the pseudo debtor's loans expire, on this node's clock.
+    /// The time at which this placeholder debtor's loans expire, on this node's clock.
     pub(crate) until: Time,
 }
 
@@ -41,12 +41,12 @@ pub(crate) fn together(until: Time, lease: Duration) -> Time {
     later.map_or(Time::MAX, Time::from_nanos)
 }
 
-/// All pseudo debtors of one lender.
+/// All of one lender's placeholders for debtors without a session.
 #[derive(Clone, Debug)]
 pub(crate) struct PseudoDebtors {
     next: u64,
     all: BTreeMap<PeerId, PseudoDebtor>,
-    /// The pseudo debtors, ordered by expiry time.
+    /// The placeholder debtors, ordered by expiry time.
     ends: BTreeSet<(Time, PeerId)>,
 }
 
@@ -59,7 +59,7 @@ impl PseudoDebtors {
         }
     }
 
-    /// Adds a pseudo debtor for `holder` that expires at `until`.
+    /// Adds a placeholder debtor that stands in for `holder` and expires at `until`.
     pub(crate) fn add(&mut self, holder: LoanHolder, until: Time) -> PeerId {
         let peer = PeerId(self.next);
         self.next += 1;
@@ -72,7 +72,7 @@ impl PseudoDebtors {
         self.all.get(&peer).copied()
     }
 
-    /// Removes and returns the pseudo debtors that have expired by `now`.
+    /// Removes and returns the placeholder debtors that have expired by `now`.
     pub(crate) fn take_over(&mut self, now: Time) -> Vec<PeerId> {
         let mut over = Vec::new();
         while let Some(&(until, peer)) = self.ends.first()
@@ -85,14 +85,14 @@ impl PseudoDebtors {
         over
     }
 
-    /// Removes a pseudo debtor before it expires.
+    /// Removes a placeholder debtor before it expires.
     pub(crate) fn remove(&mut self, peer: PeerId) {
         if let Some(pseudo_debtor) = self.all.remove(&peer) {
             self.ends.remove(&(pseudo_debtor.until, peer));
         }
     }
 
-    /// Returns the IDs of all pseudo debtors.
+    /// Returns the IDs of all placeholder debtors.
     pub(crate) fn peers(&self) -> impl Iterator<Item = PeerId> + '_ {
         self.all.keys().copied()
     }

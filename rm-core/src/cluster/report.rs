@@ -20,8 +20,8 @@ pub const PART_BYTES: usize = 256 << 10;
 /// loans are omitted, and the receiver only learns that the credit may be lent.
 pub const LEDGER_LOANS_MAX: usize = 1_024;
 
-/// Maximum number of resource types that a report lists as having possibly stale values. Beyond
-/// this limit, the report marks the values of all types as possibly stale.
+/// Maximum number of resource types that a handover report can flag as having possibly stale
+/// values. If there are more, the report flags all types.
 pub const DOUBTED_TYPES_MAX: usize = 256;
 
 /// A member's confirmation that it has adopted a view, with the ledgers for which the receiver is
@@ -37,7 +37,7 @@ pub const DOUBTED_TYPES_MAX: usize = 256;
 pub struct Report {
     /// The epoch of the view.
     pub epoch: u32,
-    /// The reporter's registration.
+    /// The registration number of the member that sends the report.
     pub reg: u64,
     /// The number of this part, starting at 0.
     pub part: u32,
@@ -52,7 +52,8 @@ pub struct Report {
     /// The reporter's copies of the borrower lists of departed members. They are sent before the
     /// ledgers.
     pub kept: Vec<KeptBorrowers>,
-    /// Changes to the reporter's own borrower list. Sent after all parts have been acknowledged.
+    /// Changes to the sender's own borrower list. Sent only after all parts of the report have been
+    /// acknowledged.
     pub borrowers: Option<BorrowerChanges>,
 }
 
@@ -65,9 +66,9 @@ pub struct Report {
 pub struct ReportedPast {
     /// The view.
     pub view: Arc<View>,
-    /// How long loans that are not in any reported ledger may remain valid, in real time. Zero
-    /// means that there are no such loans and no value was lost. `None` if the reporter was not
-    /// active in the view.
+    /// How long loans that are missing from the reported ledgers may remain valid, in real time.
+    /// Zero means that there are no such loans and no resource lost its value. `None` if the sender
+    /// never served resources in this view.
     pub remaining: Option<Duration>,
     /// The resource types whose values may have been lost. If this set is not empty, all unreported
     /// loans have expired and no other type has lost a value.
@@ -88,9 +89,9 @@ pub struct ReportedLedger {
     pub type_id: TypeId,
     /// The name of the resource.
     pub key: ResourceKey,
-    /// The epoch of the newest view in which a root served the resource from this ledger.
+    /// The epoch of the newest view in which a root used this ledger to serve the resource.
     pub version: u32,
-    /// The roots to which the ledger has been assigned since the view in `version`, including the
+    /// The members to which the ledger has been assigned since epoch `version`, including the
     /// receiver.
     pub given: Vec<RootId>,
     /// The ledger.
@@ -100,7 +101,7 @@ pub struct ReportedLedger {
 }
 
 impl Report {
-    /// Returns a copy of this part with only its header fields.
+    /// Returns a copy of this part of the report with only its header fields.
     pub(super) fn without_content(&self) -> Self {
         Self {
             past: Vec::new(),

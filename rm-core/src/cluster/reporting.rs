@@ -1,13 +1,13 @@
-//! The exchange of reports. Tracks which members have reported for the current view and which parts
-//! remain to be sent.
+//! The exchange of handover reports after a view change. Tracks which members have reported and
+//! which parts of this member's reports remain to be sent.
 //!
 //! A report is sent one part at a time, each after the previous part has been acknowledged. An
 //! unacknowledged part is retransmitted on each new connection and after [`AGAIN`]. Lost or
 //! duplicated parts are therefore harmless, and nothing is buffered beyond what the current view
 //! needs.
 //!
-//! An acknowledgment travels over a different connection than the part that it acknowledges, and
-//! that connection may be established later. The last acknowledgment is therefore also
+//! The acknowledgment for a part of a report travels over a different connection than the part
+//! itself, and that connection may be established later. The last acknowledgment is therefore also
 //! retransmitted on each new connection.
 //!
 //! A new view discards all unfinished reports and starts a new exchange.
@@ -29,12 +29,12 @@ pub const AGAIN: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug)]
 struct UnsentReports {
     parts: Vec<Report>,
-    /// The index of the first unacknowledged part.
+    /// The index of the report's first unacknowledged part.
     next: usize,
-    /// The time at which the first unacknowledged part was last sent.
+    /// The time at which the report's first unacknowledged part was last sent.
     said: Option<Time>,
-    /// Whether the receiver has activated the current view, and has therefore taken over the
-    /// ledgers sent to it.
+    /// Whether the receiving member has started serving the current view, and has therefore taken
+    /// over the ledgers sent to it.
     is_active: bool,
 }
 
@@ -69,14 +69,14 @@ pub(crate) enum Arrival {
     Fresh(Vec<ReportedLedger>),
     /// The part is a duplicate and must be acknowledged again.
     Known,
-    /// The part belongs to another view, or an earlier part is missing. It must not be
-    /// acknowledged.
+    /// This part of the report belongs to another view, or an earlier part is missing. It must not
+    /// be acknowledged.
     Stray,
 }
 
 impl Reporting {
-    /// Starts the exchange for a new view. Each member in `reports` is sent the given parts and is
-    /// expected to send its own report.
+    /// Starts the exchange of handover reports for a new view. Each member in `reports` is sent the
+    /// given parts and is expected to send its own report.
     pub(crate) fn begin(
         &mut self,
         epoch: u32,
@@ -119,8 +119,8 @@ impl Reporting {
         Arrival::Fresh(report.books)
     }
 
-    /// Records that a member has received a part of this member's report. Returns `true` if this is
-    /// the first acknowledgment to state that the member has activated the view.
+    /// Records that a member has received a part of this member's report. Returns `true` the first
+    /// time that the member confirms that it is serving the new view.
     pub(crate) fn on_ack(&mut self, from: RootId, epoch: u32, part: u32, is_active: bool) -> bool {
         let Some(outgoing) = self.outgoing.get_mut(&from) else {
             return false;
@@ -154,7 +154,7 @@ impl Reporting {
     }
 
     /// Returns the part of the report to send to member `to` now, if any. The last part is
-    /// retransmitted until that member has activated the view.
+    /// retransmitted until that member confirms that it is serving the new view.
     pub(crate) fn say(&mut self, now: Time, to: RootId) -> Option<Report> {
         let outgoing = self.outgoing.get_mut(&to)?;
         if outgoing.next_send_time(self.again)? > now {
@@ -164,7 +164,7 @@ impl Reporting {
         match outgoing.parts.get(outgoing.next) {
             Some(part) => Some(part.clone()),
             // The member has the whole report. Resend the last part without content, only to ask
-            // whether the member has activated the view.
+            // whether the member has started serving the new view.
             None => outgoing.parts.last().map(Report::without_content),
         }
     }
@@ -190,7 +190,8 @@ impl Reporting {
         missing.map(|(&id, _)| id)
     }
 
-    /// Returns the history that each other member reported, with the arrival time of its last part.
+    /// Returns the view history that each other member reported, with the time at which the last
+    /// part of its report arrived.
     pub(crate) fn pasts(&self) -> Vec<(RootId, Time, Vec<ReportedPast>)> {
         let pasts = self.incoming.iter();
         pasts
@@ -227,7 +228,7 @@ impl Reporting {
         outgoing.parts.last().map(Report::without_content)
     }
 
-    /// Returns the time of the next transmission.
+    /// Returns the next time at which a part of a report must be sent.
     pub(crate) fn next_send_time(&self) -> Option<Time> {
         let open = self.outgoing.values();
         open.filter_map(|outgoing| outgoing.next_send_time(self.again))

@@ -18,15 +18,15 @@ use crate::view::View;
 
 use super::store::{Record, RecordKey, Snapshot};
 
-/// The last observed state of a registration.
+/// The last heartbeat observed from one registered node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LastHeartbeat {
     pub(super) key: RecordKey,
     pub(super) record: Record,
-    /// The revision that last modified the record.
+    /// The store revision that last modified the node's registration record.
     pub(super) modified: u64,
-    /// Whether the node has rewritten the record since it registered, which proves that the node
-    /// knows its registration number.
+    /// Whether the node has rewritten its registration record at least once, which proves that the
+    /// node knows its registration number.
     pub(super) is_confirmed: bool,
     /// The time at which the last heartbeat was observed.
     pub(super) since: Time,
@@ -37,8 +37,8 @@ pub(super) struct LastHeartbeat {
 pub(super) struct Liveness {
     /// The registrations, keyed by `reg`.
     entries: BTreeMap<u64, LastHeartbeat>,
-    /// The members of the view whose records have been deleted, with the time at which each
-    /// deletion was observed.
+    /// The members of the view whose registration records have been deleted, with the time at which
+    /// each deletion was observed.
     gone: BTreeMap<u64, Time>,
 }
 

@@ -38,17 +38,17 @@
 //!
 //! # Why a node never relies on a membership that has ended
 //!
-//! An evicted node sent its last successful heartbeat before the evicting node observed that write.
-//! The membership is valid for one membership lease `M` after the write was sent, and the eviction
-//! starts `M` after the observation. Each side corrects for the drift of its own clock. The
-//! comparison in the evicting transaction guarantees that no later write has succeeded. If a write
-//! is still in flight, the node's record is gone when it arrives. The argument does not depend on
-//! the coordinator's own timers.
+//! An evicted node sent its last successful heartbeat before the evicting node observed it. With a
+//! membership lease of `M`, the membership ends `M` after the heartbeat was sent, and the eviction
+//! starts `M` after it was observed. Each side corrects for the drift of its own clock. The
+//! evicting transaction checks that no later heartbeat has succeeded. A heartbeat that is still in
+//! flight finds the node's registration record gone. This argument does not depend on the
+//! coordinator's own timers.
 //!
 //! # Loss of the store's history
 //!
-//! The first epoch of an empty store is the number of minutes since 2020. If the stored view does
-//! not descend from the cluster that a node remembers, the node resets the cluster (see
+//! An empty store starts with an epoch equal to the number of minutes since 2020. If the stored
+//! view does not descend from the last view that a node remembers, the node resets the cluster (see
 //! `recovery.rs`). A process only accepts a registration number that is higher than all its earlier
 //! ones ([`Refusal::WentBack`]), because its peers could otherwise confuse two registrations. It
 //! registers repeatedly until the number is high enough, which takes seconds in a young cluster.
@@ -81,8 +81,8 @@ use self::recovery::Recovery;
 
 /// Minimum interval between two epochs, in real time.
 pub const EPOCH_EVERY: Duration = Duration::from_secs(1);
-/// Maximum number of registrations remembered as proven dead. Beyond this limit, the one with the
-/// lowest number is forgotten.
+/// Maximum number of registrations that are remembered as belonging to dead processes. Beyond this
+/// limit, the one with the lowest number is forgotten.
 pub const DEAD_MAX: usize = 256;
 
 /// An operation for the driver to run at the cluster coordinator.
@@ -92,7 +92,7 @@ pub const DEAD_MAX: usize = 256;
     reason = "a driver must implement every variant"
 )]
 pub enum Command {
-    /// Register the node. The revision of this write becomes the node's `reg`.
+    /// Register the node. The store revision of this write becomes the node's registration number.
     Register(Transaction),
     /// Send a heartbeat, which shows that the node is alive.
     Heartbeat(Beat, Transaction),
@@ -114,7 +114,7 @@ enum MembershipPhase {
     Out { register_at: Time },
     /// A registration is in flight.
     Registering,
-    /// The node has a record.
+    /// The node has a registration record at the cluster coordinator.
     In(Registration),
     /// The node has left the cluster and will not register again.
     Left,
@@ -124,7 +124,7 @@ enum MembershipPhase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Registration {
     reg: u64,
-    /// Whether the registration is in a view.
+    /// Whether a view lists this registration as a member.
     is_member: bool,
     /// The time until which the last successful heartbeat keeps the membership valid.
     good_until: Option<Time>,
@@ -144,7 +144,7 @@ struct Proposing {
     due_since: Option<Time>,
     /// The earliest time to propose the pending view change. Updated by each poll.
     at: Option<Time>,
-    /// The end of the backoff period that follows the result of the last proposal.
+    /// The end of the backoff period after the last view proposal completed.
     not_before: Time,
     /// If set, this node wants a view with a higher epoch than this value, even if the members do
     /// not change.
@@ -166,7 +166,7 @@ pub struct Coordination {
     /// The highest registration number that this node has had so far.
     last_reg: u64,
     liveness: Liveness,
-    /// The revision of the latest snapshot.
+    /// The revision of the latest snapshot read from the cluster coordinator.
     revision: u64,
     /// The view stored at the coordinator. `stored_since` is the time at which it was first
     /// observed.
@@ -178,7 +178,8 @@ pub struct Coordination {
     proposing: Proposing,
     checked_at: Time,
     refusal: Option<Refusal>,
-    /// The record of an unusable registration. The next registration deletes it.
+    /// The key of an earlier registration record that this node cannot use. It is deleted when the
+    /// node next registers.
     useless: Option<RecordKey>,
     recovery: Recovery,
 }
@@ -189,7 +190,7 @@ impl Coordination {
     ///
     /// # Errors
     ///
-    /// Returns [`BadRecord`] if the name or the record is not valid for a member of a view.
+    /// Returns [`BadRecord`] if `name` or `record` is not valid for a cluster member.
     pub fn new(now: Time, name: &[u8], run: u64, record: Record) -> Result<Self, BadRecord> {
         record.check(name)?;
         Ok(Self {
@@ -218,8 +219,8 @@ impl Coordination {
     /// Returns the time until which the membership is valid, exclusive. Returns `None` if the node
     /// is not a member or has given up its membership.
     ///
-    /// Compare the returned time with the clock before each use. Once that time has passed, the
-    /// node is suspended, and no event signals the suspension.
+    /// Compare the returned time with the clock each time you rely on the membership. Once that
+    /// time has passed, the node is suspended, and no event signals the suspension.
     #[must_use]
     pub fn good_until(&self) -> Option<Time> {
         match self.phase {
@@ -228,8 +229,8 @@ impl Coordination {
         }
     }
 
-    /// Returns the current registration number, if any. Ledgers from any other registration are
-    /// invalid.
+    /// Returns this node's current registration number, if any. Ledgers created under any other
+    /// registration are invalid.
     #[must_use]
     pub fn reg(&self) -> Option<u64> {
         match self.phase {
@@ -353,8 +354,8 @@ impl Coordination {
         self.is_connected = false;
     }
 
-    /// Handles the result of a proposal. The driver must pass in a current snapshot before the next
-    /// proposal.
+    /// Handles the result of a view proposal. The driver must pass in a current snapshot of the
+    /// coordinator's store before the next proposal.
     pub fn on_proposed(&mut self, now: Time, answer: Answer) {
         self.check_deadlines(now);
         self.proposing.is_in_flight = false;
@@ -387,7 +388,8 @@ impl Coordination {
         let MembershipPhase::In(life) = self.phase else {
             return;
         };
-        // The result of a registration may arrive before a snapshot that contains it.
+        // The coordinator may confirm a registration before this node receives a snapshot that
+        // contains it.
         let is_known = snapshot.revision >= life.reg;
         let has_left = self.is_known_to_leave(life.reg) && !life.is_member;
         if has_left || (is_known && self.liveness.entry(life.reg).is_none()) {
@@ -395,8 +397,8 @@ impl Coordination {
         }
     }
 
-    /// Records proof that the process behind registration `reg` is dead, such as acquiring the
-    /// exclusive lock on its data directory.
+    /// Records that the process behind registration `reg` is known to be dead, for example because
+    /// the caller has acquired the exclusive lock on its data directory.
     pub fn on_proof_of_death(&mut self, now: Time, reg: u64) {
         self.check_deadlines(now);
         if self.reg() != Some(reg) {
@@ -407,8 +409,8 @@ impl Coordination {
         }
     }
 
-    /// Starts a drain, in which the node remains a member but is the root of no resource. A node
-    /// that is not a member leaves immediately.
+    /// Starts draining the node, which then remains a member but hands over all its resources. A
+    /// node that is not a member leaves immediately.
     pub fn drain(&mut self, now: Time) {
         let is_member = matches!(self.phase, MembershipPhase::In(life) if life.is_member);
         if !is_member {
@@ -472,9 +474,9 @@ impl Coordination {
         (self.record.lease.member_length() / 16).max(GUARD)
     }
 
-    /// Returns `true` if the coordinator's record of registration `reg` has the state `Left`. The
-    /// stored record must be checked because a delayed earlier heartbeat may have overwritten that
-    /// state.
+    /// Returns `true` if the cluster coordinator has stored the state `Left` for registration
+    /// `reg`. Having written that state is not enough, because a delayed earlier heartbeat may have
+    /// overwritten it.
     fn is_known_to_leave(&self, reg: u64) -> bool {
         let entry = self.liveness.entry(reg);
         entry.is_some_and(|entry| entry.record.state == RecordState::Left)
@@ -490,7 +492,8 @@ impl Coordination {
         self.record.state = state;
     }
 
-    /// Processes the stored view. Returns `false` if this node cannot be a member of that cluster.
+    /// Processes the view read from the cluster coordinator. Returns `false` if this node cannot be
+    /// a member of that view's cluster.
     fn take_view(&mut self, now: Time, stored: &Stored<View>) -> bool {
         let (ours, cluster) = (self.record.lease.length(), stored.value.lease().length());
         if ours != cluster {

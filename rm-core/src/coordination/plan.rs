@@ -3,10 +3,10 @@
 //!
 //! # Proposal order
 //!
-//! Proposers are ranked, members before non-members and then by registration number. Once a change
-//! is pending, the proposer of rank `n` waits for `n` retry delays. Usually only one node proposes
-//! and the others see its view. Correctness does not depend on this, because the cluster
-//! coordinator commits only one of two proposals that are based on the same view.
+//! Nodes that may propose a view are ranked, members before non-members and then by registration
+//! number. Once a change is pending, the node of rank `n` waits `n` times the retry delay. Usually
+//! only one node proposes and the others see its view. Correctness does not depend on this, because
+//! the cluster coordinator commits only one of two proposals that are based on the same view.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ struct ViewChange {
 }
 
 impl Coordination {
-    /// Returns a proposal if one is due.
+    /// Returns a proposal for a new view, if one is due.
     pub(super) fn propose(&mut self, now: Time, first_epoch: u32) -> Option<Command> {
         self.proposing.at = None;
         if self.proposing.is_in_flight || self.recovery.needs_reset || !self.hears(now) {
@@ -99,9 +99,9 @@ impl Coordination {
             } else if let Some(entry) = self.liveness.entry(member.reg) {
                 members.push(entry.record.member(&member.name, member.reg));
             } else {
-                // Do not propose a view yet. The member cannot be evicted, because it may still
-                // rely on its membership. It cannot be kept either, because the transaction must
-                // check that its registration record exists, and the record is gone.
+                // Do not propose a view yet. This member's registration record is gone, so a
+                // transaction that keeps the member would fail its existence check. The member
+                // cannot be evicted either, because it may still consider its membership valid.
                 return None;
             }
         }
@@ -117,7 +117,8 @@ impl Coordination {
         is_due.then_some(ViewChange { members, evicted })
     }
 
-    /// Returns `true` if member `reg` can be evicted because it no longer relies on its membership.
+    /// Returns `true` if member `reg` can be evicted safely, because it no longer considers its
+    /// membership valid.
     fn must_go(&self, reg: u64, now: Time) -> bool {
         let has_left = |entry: &LastHeartbeat| entry.record.state == RecordState::Left;
         self.dead.contains(&reg)
@@ -149,8 +150,8 @@ impl Coordination {
             .collect()
     }
 
-    /// Returns the number of nodes that appear to be alive and are ahead of this node in the
-    /// proposal order.
+    /// Returns the number of apparently live nodes that get to propose a view before this node
+    /// does.
     fn rank(&self, now: Time) -> u32 {
         let is_member = |reg: u64| {
             let members = self.stored.as_ref().map(|stored| stored.value.members());
@@ -175,8 +176,8 @@ impl Coordination {
         let mut compares = vec![self.view_is_unchanged()];
         let mut changes = Vec::new();
         for reg in plan.evicted {
-            // The transaction need not check a record that is already deleted, because its creation
-            // revision is never reused.
+            // If the evicted member's record is already deleted, the transaction need not check it,
+            // because a deleted registration can never reappear.
             if let Some(entry) = self.liveness.entry(reg) {
                 let key = Key::Record(entry.key.clone());
                 compares.push(Compare::Modified(key, entry.modified));
@@ -194,7 +195,7 @@ impl Coordination {
         // registrations are distinct.
         let view = View::new(epoch, self.record.lease.length(), plan.members).ok()?;
         // If there is no stored view, this node is founding a cluster. A node that remembers an
-        // earlier cluster writes a reset view instead.
+        // earlier cluster never gets here, because it first resets the cluster with an empty view.
         let first = Origin {
             run: self.run,
             epoch,

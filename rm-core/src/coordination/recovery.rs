@@ -12,9 +12,9 @@
 //!   view until the old members have stopped renewing leases, and until at most one current lease
 //!   remains of the leases that they renewed.
 //!
-//! The required wait after a reset is stored at the cluster coordinator, so it also applies to
-//! nodes that remember no cluster and to nodes that restart during the wait. A node does not need
-//! to be registered to write a reset view.
+//! After a cluster reset, the required waiting time is stored at the cluster coordinator. It
+//! therefore also applies to nodes that remember no cluster and to nodes that restart during the
+//! wait. A node does not need to be registered to reset the cluster.
 //!
 //! A node that remembers no cluster cannot distinguish a coordinator that has lost its data from a
 //! new one. It founds a cluster and grants locks until a node that remembers the old cluster
@@ -29,10 +29,11 @@ use crate::view::{Origin, View};
 use super::store::{Change, Compare, Key, Snapshot, Transaction};
 use super::{Command, Coordination, MembershipPhase};
 
-/// Number of epochs to skip after an epoch that was read from a data directory.
+/// Safety margin that is added to an epoch read from a data directory.
 ///
-/// The margin is needed because the data directory is written in the background, and the cluster
-/// may have advanced after the node stopped. A cluster has at most one new epoch per second.
+/// The stored epoch may be out of date, because the data directory is written in the background and
+/// the cluster may have advanced after the node stopped. A cluster has at most one new epoch per
+/// second.
 pub const EPOCH_MARGIN: u32 = 64;
 
 /// A summary of a view. A node uses it to check whether a later view descends from that view.
@@ -43,8 +44,7 @@ pub struct SeenView {
     pub epoch: u32,
     /// The cluster's first epoch, or 0 if it is unknown.
     pub founded: u32,
-    /// The view's origin, which identifies the first view in its unbroken sequence of views, if
-    /// known.
+    /// Identifies the first view of the unbroken sequence that this view belongs to, if known.
     pub origin: Option<Origin>,
     /// The longest lease duration that may apply to a client's lock during this view.
     pub lease: Duration,
@@ -62,7 +62,7 @@ impl SeenView {
 
     /// Returns `true` if `origin` may belong to the same sequence of views as this view.
     ///
-    /// A missing origin always matches, because older versions omit the origin when they write a
+    /// A missing `Origin` always matches, because older software versions omit it when they write a
     /// view.
     #[must_use]
     pub fn matches_origin(&self, origin: Option<Origin>) -> bool {
@@ -76,7 +76,8 @@ impl SeenView {
 pub enum Remembered {
     /// The newest view that the node accepted.
     View(SeenView),
-    /// The node's last registration. Older versions stored nothing else.
+    /// Only the node's last registration is known, because older software versions stored nothing
+    /// else.
     Registration {
         /// The registration number.
         reg: u64,
@@ -88,7 +89,8 @@ pub enum Remembered {
 }
 
 impl Remembered {
-    /// Returns the longest lease under which a client may hold a lock in the remembered cluster.
+    /// Returns the longest lease duration that a client's lock may have in the cluster that the
+    /// node last belonged to.
     #[must_use]
     pub const fn lease(&self) -> Duration {
         match self {
@@ -97,8 +99,8 @@ impl Remembered {
         }
     }
 
-    /// Returns an epoch higher than any that the remembered cluster used, assuming that `self` was
-    /// read from a data directory. `first_epoch` is the current time in minutes since 2020.
+    /// Returns an epoch higher than any that the node's previous cluster used, assuming that `self`
+    /// was read from a data directory. `first_epoch` is the current time in minutes since 2020.
     #[must_use]
     pub fn epoch_bound(&self, first_epoch: u32) -> u32 {
         self.epoch().max(first_epoch).saturating_add(EPOCH_MARGIN)
@@ -111,8 +113,8 @@ impl Remembered {
         }
     }
 
-    /// Returns `true` if the stored view descends from the remembered cluster. A view also
-    /// qualifies if it descends from a reset view that accounts for that cluster's epochs and
+    /// Returns `true` if the stored view belongs to the cluster that the node remembers. A view
+    /// also qualifies if it follows a cluster reset that accounted for the old cluster's epochs and
     /// leases. `name` is the node's name.
     fn is_continued_by(&self, snapshot: &Snapshot, name: &[u8]) -> bool {
         let Some(view) = snapshot.view.as_ref().map(|stored| &stored.value) else {
@@ -140,15 +142,15 @@ impl Remembered {
     }
 }
 
-/// The state for detecting data loss at the cluster coordinator, by comparing the stored view with
-/// the remembered cluster.
+/// The state for detecting data loss at the cluster coordinator. A node compares the stored view
+/// with the last view that it remembers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recovery {
     remembered: Option<Remembered>,
     /// Whether `remembered` was read from a data directory.
     is_from_disk: bool,
-    /// Whether the stored view does not descend from `remembered`, so that the cluster must be
-    /// reset by writing a view without members.
+    /// Whether the cluster must be reset by writing a view without members. Set when the stored
+    /// view does not descend from `remembered`.
     pub(super) needs_reset: bool,
     /// The node grants locks only in epochs above this one.
     pub(super) epoch_floor: u32,
@@ -161,15 +163,15 @@ impl Recovery {
     }
 }
 
-/// Returns the longest lease of the replaced clusters if `view` is a reset view (the empty view
-/// written after the coordinator lost data).
+/// If `view` reset the cluster after the coordinator lost data, returns the longest lease duration
+/// that was in use before the reset.
 fn former_lease(view: &View) -> Option<Duration> {
     let origin = view.origin().filter(|it| it.epoch == view.epoch())?;
     (!origin.former_lease.is_zero()).then_some(origin.former_lease)
 }
 
 impl Coordination {
-    /// Sets the cluster that a new node remembers, as read from its data directory.
+    /// Tells a newly created node which cluster it belonged to, as recorded in its data directory.
     #[must_use]
     pub const fn remembering(mut self, remembered: Remembered) -> Self {
         self.recovery.remembered = Some(remembered);
@@ -192,8 +194,8 @@ impl Coordination {
         self.view.as_ref().map(SeenView::of)
     }
 
-    /// Returns how long the cluster must stay without members, if the stored view is a reset view
-    /// (the empty view written after the coordinator lost data).
+    /// Returns how long the cluster must stay without members, if it has just been reset because
+    /// the coordinator lost data.
     #[must_use]
     pub fn reset_wait(&self) -> Option<Duration> {
         let view = &self.stored.as_ref()?.value;
@@ -205,13 +207,13 @@ impl Coordination {
         Some(LeaseTerms::wait(membership + excess))
     }
 
-    /// Compares the stored view with the remembered cluster.
+    /// Checks whether the stored view belongs to the cluster that this node remembers.
     pub(super) fn check_history(&mut self, now: Time, snapshot: &Snapshot) {
         let Some(remembered) = self.recovery.remembered else {
             return;
         };
-        // A coordinator that was restored from a backup can reach the remembered epoch again with
-        // different members.
+        // A coordinator that was restored from a backup can reach the same epoch that this node
+        // remembers, but with different members.
         let stored = snapshot.view.as_ref().map(|stored| &stored.value);
         let has_diverged = self.view().zip(stored).is_some_and(|(seen, stored)| {
             seen.epoch() == stored.epoch() && seen.members() != stored.members()

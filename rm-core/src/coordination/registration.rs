@@ -111,8 +111,8 @@ impl Coordination {
         }
     }
 
-    /// Ends the registration after an eviction or the loss of its record. A node that was leaving
-    /// has nothing left to hand over, so it does not register again.
+    /// Ends this node's registration after the node was evicted or its record was deleted. A node
+    /// that was leaving has nothing left to hand over, so it does not register again.
     pub(super) fn fall_out(&mut self, now: Time) {
         self.phase = match self.record.state {
             RecordState::Full => MembershipPhase::Out { register_at: now },

@@ -29,7 +29,7 @@ pub struct RecordKey {
     pub name: Vec<u8>,
     /// The node's incarnation, which is a random number chosen by the process.
     pub run: u64,
-    /// The number of this registration attempt within the incarnation, starting at 1.
+    /// The number of this registration attempt by the process, starting at 1.
     pub attempt: u32,
 }
 
@@ -57,13 +57,12 @@ pub enum RecordState {
     Full,
     /// The node is handing over its resources.
     Leaving,
-    /// The node gave up its membership before it wrote this state, so any node may evict it
-    /// immediately.
+    /// The node has already given up its membership, so any node may evict it immediately.
     Left,
 }
 
 impl Record {
-    /// Returns the view member that corresponds to this record.
+    /// Builds the view's member entry for the node that published this record.
     #[must_use]
     pub fn member(&self, name: &[u8], reg: u64) -> Member {
         let state = match self.state {
@@ -96,7 +95,7 @@ impl Record {
     }
 }
 
-/// The reason why a record is not valid for a member of a view.
+/// The reason why a node's registration record is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BadRecord {
@@ -131,7 +130,7 @@ pub struct Snapshot {
     pub revision: u64,
     /// The view, if one has been written.
     pub view: Option<Stored<View>>,
-    /// The registrations. The creation revision of each is its `reg`.
+    /// The registration records. Each record's creation revision is its registration number.
     pub records: BTreeMap<RecordKey, Stored<Record>>,
 }
 

@@ -436,7 +436,8 @@ fn a_former_standalone_server_is_a_member_only_above_its_last_epoch() {
 #[test]
 fn a_member_resets_a_restored_store_that_has_another_view_with_its_epoch() {
     let mut room = Room::of(&["a", "b"]);
-    // After a restore, another node has written a different successor of the backup's view.
+    // After the coordinator is restored from a backup, another node writes a different view on top
+    // of the restored one.
     let stored = room.store.0.view.as_mut().unwrap();
     let view = &stored.value;
     let other = View::new(view.epoch(), LEASE_DEFAULT, view.members()[..1].to_vec()).unwrap();

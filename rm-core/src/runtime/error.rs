@@ -65,7 +65,7 @@ pub enum AcquireError {
         /// access.
         why: String,
     },
-    /// The server does not know the resource type, or defines a different capital (total credit)
+    /// The server does not know the resource type, or defines a different total amount of credit
     /// for it. Retrying does not help until both sides register the same type.
     #[error("resource type mismatch with the server: {why}")]
     Mismatch {
@@ -116,8 +116,8 @@ pub enum AcquireError {
     ///   [`Transaction::retry`](super::Transaction::retry).
     #[error("deadlock: {}", deadlock(holders))]
     WouldDeadlock {
-        /// The known blockers. For a cycle of transactions, these are the other transactions in the
-        /// cycle, and each one blocks the one listed before it.
+        /// The known blockers of the request. If lock transactions form a cycle, these are the
+        /// other transactions in the cycle, and each one blocks the one listed before it.
         holders: Vec<Holder>,
     },
 }
@@ -177,11 +177,11 @@ pub struct Holder {
     pub kind: BlockerKind,
     /// The request's distributed trace context, if it has one.
     pub trace: Option<TraceContext>,
-    /// The resource's value on the holder's node. Present only if the holder may write the value
-    /// and the resource type lets others read it concurrently.
+    /// The value stored in the resource, as the holder's node sees it. Present only if the holder
+    /// may write the value and the resource type lets others read it concurrently.
     pub value: Option<Arc<Value>>,
-    /// If the blocker is part of a deadlock between transactions, the resource on which it blocks
-    /// another transaction, such as `rw-lock accounts/7`. Otherwise empty.
+    /// In a deadlock between transactions, the resource on which this blocker blocks another
+    /// transaction, such as `rw-lock accounts/7`. Otherwise empty.
     pub at: String,
     /// If the blocker is part of a deadlock between transactions, the resource that it is waiting
     /// for. Otherwise empty.

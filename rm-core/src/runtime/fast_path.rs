@@ -1,16 +1,16 @@
 //! The lock-free fast path, on which callers acquire and release cached credit without taking the
 //! resource's mutex.
 //!
-//! The fast path is an atomic word stored next to the mutex. It is *open* while the owner has no
+//! The fast path is an atomic word stored next to the mutex. It is *open* while the resource has no
 //! pending decisions and the required credit is cached. A shared holder then enters with one
 //! `fetch_add` and leaves with one `fetch_sub`. An exclusive holder, which takes all of the
 //! resource's credit, also needs one read-modify-write (RMW) operation to enter and one to leave.
 //!
-//! A thread that locks the mutex first *closes* the fast path and learns which holders are using
-//! it. No caller can enter while the mutex is held, so the owner's ledger is exact (see `fast_path`
-//! in [`resource`](super::resource)). Callers never wait on the fast path. When it closes, any
-//! remaining holders are recorded as a hold in the ledger, and later callers fall back to the
-//! mutex.
+//! A thread that locks the resource's mutex first *closes* the fast path and learns which holders
+//! are using it. No caller can enter while the mutex is held, so the resource's ledger is exact
+//! (see `fast_path` in [`resource`](super::resource)). Callers never wait on the fast path. When it
+//! closes, any remaining holders are recorded as one hold in the ledger, and later callers fall
+//! back to the mutex.
 //!
 //! **Invariants.**
 //!
@@ -64,12 +64,12 @@ use crate::time::Time;
 const CLOSED: u64 = 1;
 /// Set while an exclusive holder is using the fast path.
 const INSIDE_EXCLUSIVE: u64 = 1 << 1;
-/// Set if shared holders are counted in the per-thread shards instead of the main atomic word. Used
-/// only in the main word.
+/// Set if shared holders are counted in per-thread atomic words instead of the main word. This flag
+/// is used only in the main word.
 const SHARDED: u64 = 1 << 2;
 /// Set if an exclusive holder may enter the fast path when there are no other holders.
 const SOLE: u64 = 1 << 3;
-/// The increment of the holder count for one shared holder.
+/// The amount that one shared holder adds to the fast path's atomic word.
 const ONE: u64 = 1 << 8;
 /// Mask for the number of shared holders.
 const COUNT: u64 = FULL | (FULL - ONE);
@@ -80,16 +80,16 @@ const FULL: u64 = 1 << 31;
 /// The remaining range is headroom for threads that have incremented the count and are about to
 /// undo the increment.
 const SHARERS_MAX: u64 = FULL + FULL / 2;
-/// The increment of the entry count. That count records how often the fast path was entered since
-/// it was opened.
+/// The amount that each acquisition adds to the entry count, which records how often the fast path
+/// was entered since it was opened.
 const ENTRY: u64 = 1 << 32;
 /// The number of fast-path entries after which contention is re-evaluated. Once it is reached,
 /// callers fall back to the mutex, so the count never grows much further.
 const DUE: u64 = if IS_MODELLED { ENTRY << 2 } else { ENTRY << 16 };
 /// Mask for the number of fast-path entries, including entries beyond the `DUE` threshold.
 const ENTRIES: u64 = !(ENTRY - 1);
-/// Mask that detects whether the entry count has reached `DUE`. If any of these bits is set, the
-/// next caller falls back to the mutex.
+/// Mask that detects whether the fast path's entry count has reached the `DUE` threshold. If any of
+/// these bits is set, the next caller falls back to the mutex.
 const OVERDUE: u64 = !(DUE - 1);
 
 /// One in this many fast-path acquisitions checks whether the task should yield.
@@ -100,11 +100,11 @@ const BARS: u64 = CLOSED | INSIDE_EXCLUSIVE | SHARDED | FULL | OVERDUE;
 /// The bits that prevent an exclusive holder from entering.
 const BARS_EXCLUSIVE: u64 = BARS | COUNT;
 
-/// The largest deadline that can be stored. Larger values identify the process instead, and are
-/// used when there is no lease.
+/// The largest lease deadline that the fast path can store. Larger values identify the process
+/// instead, and are used when there is no lease.
 pub(super) const DEADLINE_MAX: u64 = Process::NUMBER_MIN - 1;
 
-/// Maximum number of shards per fast path.
+/// Maximum number of per-thread atomic words for one fast path.
 const SHARDS_MAX: usize = if IS_MODELLED { 2 } else { 16 };
 
 /// A record of how a holder entered the fast path, which determines how it leaves.
@@ -137,8 +137,8 @@ pub enum FastPath {
 pub(super) enum FastPathRefusal {
     /// Fall back to the mutex.
     Shut,
-    /// Fall back to the mutex, and notify the owner that all holders have left. This happens if the
-    /// caller was briefly counted as a holder and was the last to leave.
+    /// Fall back to the mutex, and tell the resource that all fast-path holders have left. This
+    /// happens if the caller was briefly counted as a holder and was the last to leave.
     Last,
 }
 
@@ -159,8 +159,8 @@ pub(super) struct FastPathTerms {
     pub(super) sole: bool,
     /// Whether shared holders are counted in per-thread atomic words instead of the main word.
     pub(super) sharded: bool,
-    /// The fencing clock. `clock_end` is the end of the range of tokens that may be issued without
-    /// consulting the owner.
+    /// The counter from which fencing tokens are issued. The fast path may issue tokens up to
+    /// `clock_end` without taking the mutex.
     pub(super) clock: u64,
     pub(super) clock_end: u64,
     /// The session that the cached credit depends on. `until` is the session's lease deadline, or
@@ -179,7 +179,7 @@ pub(super) struct Inside {
     pub(super) is_full: bool,
     /// The number of times that the fast path was entered since it was opened.
     pub(super) entries: u64,
-    /// The fencing clock, as advanced by exclusive holders.
+    /// The fencing token counter, including the tokens that exclusive holders have taken.
     pub(super) clock: u64,
 }
 
@@ -187,8 +187,8 @@ pub(super) struct Inside {
 #[derive(Debug)]
 pub(super) struct FastPathState {
     word: AtomicU64,
-    /// The fencing clock. Only the current exclusive holder writes it, or the mutex holder while
-    /// the fast path is closed.
+    /// The fencing token counter. Only the current exclusive holder writes it, or the mutex holder
+    /// while the fast path is closed.
     clock: AtomicU64,
     clock_end: AtomicU64,
     session: AtomicU64,
@@ -215,8 +215,8 @@ impl FastPathState {
     /// yield. One in every [`STRETCH`] callers makes this check.
     #[inline(always)]
     pub(super) fn is_yield_check_due(&self) -> bool {
-        // Relaxed: this is only a hint. While the fast path is sharded, the main word's entry count
-        // does not advance, so every caller checks whether to yield.
+        // Relaxed: this is only a hint. While per-thread words are in use, the main word's entry
+        // count does not advance, so every caller checks whether to yield.
         self.word.load(Ordering::Relaxed) & (CLOSED | ((STRETCH - 1) * ENTRY)) == 0
     }
 
@@ -241,8 +241,8 @@ impl FastPathState {
 
     #[inline]
     fn enter_shared(&self, lease: &impl Lease) -> Result<(Pass, u64), FastPathRefusal> {
-        // Load first, so that callers that will be refused do not write to the word that holders
-        // are using. Relaxed: this is only a hint.
+        // Load first, so that a caller that will be refused does not write to the contended atomic
+        // word. Relaxed: this is only a hint.
         let seen = self.word.load(Ordering::Relaxed);
         let (number, word) = if seen & BARS == 0 {
             (0, &self.word)
@@ -256,8 +256,8 @@ impl FastPathState {
         if former & BARS != 0 || self.is_over(lease) {
             return Err(refused(self.leave(pass)));
         }
-        // Relaxed: the acquiring read-modify-write above has already made the fencing clock
-        // visible.
+        // Relaxed: the read-modify-write above has acquire ordering, so the fencing counter is
+        // already visible.
         Ok((pass, self.clock.load(Ordering::Relaxed)))
     }
 
@@ -275,8 +275,8 @@ impl FastPathState {
         if swap.is_err() {
             return Err(FastPathRefusal::Shut);
         }
-        // Relaxed: the acquiring compare-exchange has made the clock visible, and there is no other
-        // holder.
+        // Relaxed: the compare-exchange above has acquire ordering, so the fencing counter is
+        // visible. No other holder can change it.
         let clock = self.clock.load(Ordering::Relaxed);
         if clock >= self.clock_end.load(Ordering::Relaxed) || self.is_over(lease) {
             return Err(refused(self.leave_exclusive()));
@@ -288,8 +288,8 @@ impl FastPathState {
     /// `fork`.
     #[inline]
     fn is_over(&self, lease: &impl Lease) -> bool {
-        // Relaxed: the acquire operation on entry has made `until` and `session` visible. Any newer
-        // values are also valid limits for this holder.
+        // Relaxed: entering the fast path has acquire ordering, so `until` and `session` are
+        // visible. Any newer values are also valid limits for this holder.
         let until = self.until.load(Ordering::Relaxed);
         !Process::is_current_number(until)
             && (lease.now().as_nanos() >= until
@@ -297,14 +297,14 @@ impl FastPathState {
                 || lease.is_inherited())
     }
 
-    /// Leaves the fast path. Returns `true` if the owner must be notified. That is the case if the
+    /// Leaves the fast path. Returns `true` if the caller must notify the resource, because the
     /// fast path is closed and the caller was the last holder counted in its atomic word.
     #[inline]
     #[must_use]
     pub(super) fn leave(&self, pass: Pass) -> bool {
         match pass {
             Pass::Exclusive => {
-                // Advance the fencing clock as late as possible, because `close` assumes that an
+                // Advance the fencing counter as late as possible, because `close` assumes that an
                 // exclusive holder has not done so yet. Relaxed: there is no other holder.
                 let clock = self.clock.load(Ordering::Relaxed);
                 self.clock.store(clock + 2, Ordering::Relaxed);
@@ -347,8 +347,8 @@ impl FastPathState {
     /// hold has been lost.
     #[inline]
     pub(super) fn is_good(&self, lease: &impl Lease) -> bool {
-        // Relaxed: a thread can learn of a loss only after the fast path was closed. By coherence,
-        // its later load of this word cannot return a value from before the closing.
+        // Relaxed: a thread can learn that a hold was lost only after the fast path was closed. By
+        // coherence, its later load of this word must see the `CLOSED` flag or a newer value.
         self.word.load(Ordering::Relaxed) & CLOSED == 0 && !self.is_over(lease)
     }
 
@@ -370,13 +370,13 @@ impl FastPathState {
             }
         }
         let alone = former & INSIDE_EXCLUSIVE != 0;
-        // A current exclusive holder has taken the next token. If it is about to leave, it may have
-        // advanced the clock already, in which case one token is skipped.
+        // Account for the fencing token of a current exclusive holder. If that holder is about to
+        // leave, it may have advanced the counter already, and one token is skipped.
         let clock = self.clock.load(Ordering::Relaxed) + if alone { 2 } else { 0 };
         Inside {
             alone,
-            // While there is an exclusive holder, the shared count includes only callers that are
-            // about to back out.
+            // While there is an exclusive holder, any callers counted as shared holders are about
+            // to undo their increment and fall back to the mutex.
             shared: shared != 0 && !alone,
             is_full: shared & FULL != 0,
             entries,
@@ -407,7 +407,7 @@ impl FastPathState {
     ///
     /// # Panics
     ///
-    /// Panics if the entrant is exclusive and `opening` does not allow exclusive entry.
+    /// Panics if `entrant` is an exclusive holder and `opening` does not allow exclusive holders.
     pub(super) fn open(
         &self,
         opening: FastPathTerms,
@@ -422,7 +422,7 @@ impl FastPathState {
             until,
         } = opening;
         let mut pass = None;
-        // The caller that is admitted on opening is counted like any other holder.
+        // The caller that opens the fast path and enters it is counted like any other holder.
         let (mut single, mut shard) = (0, None);
         match entrant {
             Some(FastPath::Sole) => {
@@ -534,19 +534,20 @@ fn open_word(word: &AtomicU64, plus: u64) {
 /// worthwhile.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Contention {
-    /// The last time that the fast path's entry count was found to have reached the `DUE`
+    /// The last time that the number of fast-path acquisitions was found to have reached the `DUE`
     /// threshold.
     due_at: Time,
-    /// The number of the thread that last saw the entry count reach `DUE`, starting at 1. Zero if
-    /// the count has never reached `DUE`.
+    /// The thread that last saw the number of fast-path acquisitions reach the `DUE` threshold.
+    /// Thread numbers start at 1, and zero means that this has never happened.
     thread: u32,
     is_hot: bool,
 }
 
 impl Contention {
-    /// The fast path counts as busy if it reaches `DUE` entries within this time.
+    /// The fast path counts as busy if its acquisitions reach the `DUE` threshold within this time.
     const MANY_WITHIN_NANOS: u64 = 50_000_000;
-    /// The fast path stops being contended if it does not reach `DUE` entries for this long.
+    /// The fast path no longer counts as contended if its acquisitions stay below the `DUE`
+    /// threshold for this long.
     const COOL_AFTER_NANOS: u64 = 1_000_000_000;
 
     /// Updates the contention estimate when a request opens the fast path at `now`. The fast path

@@ -109,8 +109,8 @@ pub trait Host: Send + Sync + 'static {
 
     /// Called when the domain is no longer in use, so its sessions can be closed.
     ///
-    /// This is called once, on the thread that dropped the last user. The process may exit as soon
-    /// as it returns.
+    /// This is called once, on the thread that dropped the last `Domain` or handle. The process may
+    /// exit as soon as this method returns.
     fn on_domain_dropped(&self) {}
 
     /// Called when the domain's earliest deadline has moved earlier. The host must query the

@@ -11,15 +11,15 @@
 //! GracefulShutdown  the future for a graceful shutdown
 //! ```
 //!
-//! **Processing an input.** The runtime locks the resource and lets the owner decide. While still
-//! holding the lock, it appends the owner's messages to the sessions' send queues, which preserves
-//! their order, and stores outcomes in the callers' slots. It wakes callers and sessions only after
-//! unlocking. User code (wakers) therefore never runs under a lock, and the only blocking is on a
-//! mutex that is held for one decision.
+//! **Processing an input.** The runtime locks the resource and runs its state machine. While still
+//! holding the lock, it appends the resulting messages to the sessions' send queues, which
+//! preserves their order, and stores each caller's outcome. It wakes callers and sessions only
+//! after unlocking. User code (wakers) therefore never runs under a lock, and the only blocking is
+//! on a mutex that is held for one decision.
 //!
 //! **Cancellation.** Dropping an [`Acquire`] withdraws its request. If the request was already
-//! granted, the credit is released into the cache. A generation number in each slot distinguishes a
-//! late outcome from the outcome of the slot's next request.
+//! granted, the credit is released into the cache. The slot that stores a request's outcome is
+//! reused, so it has a generation number that keeps a late outcome from reaching the next request.
 //!
 //! **Lost holds.** A hold whose lease has expired is lost permanently. Every use first compares the
 //! clock with the lease deadline. A process that was suspended past the deadline therefore detects

@@ -22,8 +22,8 @@ pub struct DomainSettings {
     /// The maximum time by which a priority can backdate a request. A later request can overtake an
     /// earlier one only if it is made within this time. Defaults to 1 s.
     pub priority_max: Duration,
-    /// Per-type policies that override the type's own choice for all of its resources. Empty by
-    /// default.
+    /// Lending policies by resource type. An entry overrides the type's own choice for all of its
+    /// resources. Empty by default.
     ///
     /// For a type without an entry, [`ResourceType::policy`](crate::resource::ResourceType::policy)
     /// decides. If that returns `None`, the policy in `owner` applies.
@@ -34,8 +34,8 @@ pub struct DomainSettings {
     /// Maximum number of resources per type that one debtor's requests can create on this node. Its
     /// requests for further resources are refused.
     ///
-    /// Defaults to 1,048,576. That is four times a debtor's default cache size and a quarter of
-    /// `resources_max`, so one debtor cannot crowd out all others.
+    /// Defaults to 1,048,576 resources. That is four times a debtor's default cache size and a
+    /// quarter of `resources_max`, so one debtor cannot crowd out all others.
     pub debtor_resources_max: usize,
     /// How long a debtor keeps unused credit before returning it. With `None`, credit is never
     /// returned for being idle.

@@ -41,7 +41,8 @@ pub const TARGET: &str = "rm::lock";
 
 /// Provides the trace context for requests that do not specify one.
 ///
-/// The source is called once for each request that misses the cache, inside the request's own span.
+/// The trace context is requested once for each request that misses the cache, inside the request's
+/// own span.
 pub trait Source: Send + Sync + 'static {
     /// Returns the context of the current span, if there is one.
     fn current(&self) -> Option<TraceContext>;
@@ -114,7 +115,8 @@ pub(super) enum DeferredEvent {
     },
     /// The given number of holds were lost.
     Lost(LostReason, u64),
-    /// A recall was sent to a debtor on behalf of `steps` requests. `waiter` is the oldest of them.
+    /// A recall was sent to a debtor. `steps` is the number of waiting requests that it serves, and
+    /// `waiter` is the oldest of them.
     Recall {
         to: PeerId,
         steps: usize,
@@ -172,8 +174,8 @@ pub(super) fn on_deadlock(kind: &'static str, victim: &Link, cycle: &Cycle) {
     );
 }
 
-/// Emits the event for a recall received on behalf of `steps` requests. `waiter` is the oldest of
-/// them.
+/// Emits the event for a received recall. `steps` is the number of waiting requests that the recall
+/// serves, and `waiter` is the oldest of them.
 pub(super) fn on_recall(
     kind: &'static str,
     key: &ResourceKey,

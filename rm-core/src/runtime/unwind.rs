@@ -1,9 +1,9 @@
 //! Containment of panics in user callbacks: wakers, observers and `tracing` subscribers.
 //!
-//! Callbacks run with no lock held, and often on an unrelated thread. For example, the thread that
-//! releases a lock wakes the waiters. Their panics are therefore caught here, after the panic hook
-//! has reported them. The other waiters are still woken, no hold is leaked, and dropping a guard
-//! during unwinding does not abort the process.
+//! User callbacks run with no lock held, and often on an unrelated thread. For example, the thread
+//! that releases a lock wakes the waiters. A panic in a callback is therefore caught here, after
+//! the panic hook has reported it. The other waiters are still woken, no hold is leaked, and
+//! dropping a guard during unwinding does not abort the process.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -46,8 +46,8 @@ pub struct CreditorConfig {
     pub reg: u64,
     /// The cluster's lease terms.
     pub terms: LeaseTerms,
-    /// The longest lease duration that may apply to a loan that a debtor claims. This is the
-    /// cluster's lease, or the lease of the creditor's previous incarnation if that was longer.
+    /// The longest lease duration that a loan may have when a debtor claims it. This is the
+    /// cluster's lease, or the lease used before the creditor restarted if that was longer.
     pub claimed: Duration,
     /// The limit on messages that the debtor has not yet acknowledged.
     pub window: Window,
@@ -93,7 +93,7 @@ pub struct CreditorSession {
     /// The number that the debtor assigned to this session.
     number: u64,
     terms: LeaseTerms,
-    /// The longest lease duration that may apply to the loans that the debtor claims.
+    /// The longest lease duration that a loan may have when the debtor claims it.
     claimed: Duration,
     lease: CreditorLease,
     /// The first packet of each connection. Only `next_expected` changes between connections.
@@ -189,7 +189,7 @@ impl CreditorSession {
             Body::Renew { sent, heard } => {
                 self.lease.on_renew(now);
                 self.answer = Some(sent);
-                // The first lease renewal proves that the debtor received the `Welcome`.
+                // The first lease renewal proves that the debtor received the `Welcome` packet.
                 if self.heard.is_none_or(|former| heard > former) {
                     self.heard = Some(heard);
                     self.on_proof(now, fx);
@@ -208,9 +208,10 @@ impl CreditorSession {
         }
     }
 
-    /// Resumes this session on a new connection, in response to the debtor's hello (see
+    /// Resumes this session on a new connection, in response to the debtor's `Hello` packet (see
     /// [`Admission::Resumes`](super::Admission::Resumes)). The first packet to transmit is the
-    /// welcome. After this call, the driver must not read from or write to any earlier connection.
+    /// `Welcome`. After this call, the driver must not read from or write to any earlier
+    /// connection.
     ///
     /// # Errors
     ///
@@ -234,8 +235,8 @@ impl CreditorSession {
 
     /// Queues a credit message to the debtor.
     ///
-    /// While the session is disconnected, the message waits for the next connection. Once the
-    /// session has ended, the message is dropped. Any outstanding loans then end when the lease
+    /// While the session is disconnected, the message is held for the next connection. Once the
+    /// session has ended, the message is dropped, and any outstanding loans end when the lease
     /// expires.
     ///
     /// # Errors
@@ -341,8 +342,8 @@ impl CreditorSession {
     ///
     /// Lending requires proof that the debtor receives packets. Otherwise a link that works in only
     /// one direction would leave credit with a debtor that cannot use it. The proof is either a new
-    /// acknowledgment, or a lease renewal that confirms the receipt of a newer answer. The caller
-    /// must check its own membership separately.
+    /// acknowledgment, or a lease renewal that confirms a newer renewal response. The caller must
+    /// check its own cluster membership separately.
     #[must_use]
     pub fn may_lend(&self, now: Time) -> bool {
         let silence: Duration = self.terms.silence();

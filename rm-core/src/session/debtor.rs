@@ -5,11 +5,11 @@
 //!      \------refused, broken, no answer in time---------^
 //! ```
 //!
-//! A live session may lose its connection ([`SessionEffect::Disconnected`]) without harm. Borrowed
-//! credit stays usable until the lease deadline, and outgoing messages are queued. On the next
-//! connection ([`reconnect`](DebtorSession::reconnect)), the debtor sends another hello with the
-//! sequence number that it expects next. The welcome contains the number that the creditor expects.
-//! Both sides retransmit from those numbers, and the debtor sends a renewal first.
+//! A live session can safely lose its connection ([`SessionEffect::Disconnected`]). Borrowed credit
+//! stays usable until the lease deadline, and outgoing messages are queued. On the next connection
+//! ([`reconnect`](DebtorSession::reconnect)), the debtor sends another `Hello` with the sequence
+//! number that it expects next. The creditor's `Welcome` contains the number that the creditor
+//! expects. Both sides retransmit from those numbers, and the debtor first renews its lease.
 //!
 //! The session cannot be resumed ([`SessionEffect::Ended`]) if the creditor stops, refuses the
 //! session or violates the protocol. The session then just waits for its lease to expire. A caller
@@ -49,15 +49,15 @@ pub struct DebtorConfig {
     pub name: Vec<u8>,
     /// The debtor's incarnation.
     pub boot: Boot,
-    /// The secret that proves the debtor's incarnation. If the creditor checks it, [`Ticket::boot`]
-    /// must equal `boot`.
+    /// The secret with which the debtor proves its process identity. If the creditor checks it,
+    /// [`Ticket::boot`] must equal `boot`.
     pub ticket: Ticket,
-    /// The number of this session between this incarnation and this creditor. Numbers start at 1
-    /// and increase by one.
+    /// The sequence number of this session among those that this process has opened with this
+    /// creditor. Numbers start at 1 and increase by one.
     pub session: u64,
     /// The creditor's expected registration number, or 0 to accept any.
     pub reg: u64,
-    /// The capital (total credit) that the debtor defines for each of its resource types
+    /// The total credit per resource that the debtor defines for each of its resource types
     /// ([`Domain::capitals`](crate::runtime::Domain::capitals)).
     pub capitals: Vec<Capital>,
     /// The limit on messages that the creditor has not yet acknowledged.
@@ -110,7 +110,7 @@ struct Live {
     heard: u64,
     /// Whether to send a renewal as soon as the connection is writable.
     renew_due: bool,
-    /// Whether the session has reported that the lease is in jeopardy (about to expire).
+    /// Whether the session has reported that the lease is about to expire.
     in_jeopardy: bool,
     /// The pending announcement that all claims are complete. Set once all claims for a view have
     /// been queued.
@@ -183,8 +183,8 @@ impl DebtorSession {
 
     /// Queues a credit message to the creditor. Messages are not sent before the welcome arrives.
     ///
-    /// While the session is disconnected, the message waits for the next connection. Once the
-    /// session has ended, the message is dropped. Any outstanding loans then end when the lease
+    /// While the session is disconnected, the message is held for the next connection. Once the
+    /// session has ended, the message is dropped, and any outstanding loans end when the lease
     /// expires.
     ///
     /// # Errors
@@ -277,7 +277,7 @@ impl DebtorSession {
     }
 
     /// Terminates the session because a holder has already observed that the lease expired. The
-    /// expiry is final, even if a later answer has extended the deadline.
+    /// expiry is final, even if a later renewal response has extended the deadline.
     pub fn lapse(&mut self, fx: &mut SessionEffects) {
         if let DebtorState::Live(_) = self.state {
             self.terminate(TerminationReason::Expired, None, fx);
@@ -487,8 +487,9 @@ impl DebtorSession {
                     return false;
                 }
                 if live.lease.was_valid() {
-                    // Do not send `Bye`. Work that a holder started may take a moment to stop,
-                    // which is why the creditor waits slightly longer than the lease.
+                    // Do not send `Bye`, which would let the creditor reclaim the credit
+                    // immediately. A holder's work may take a moment to stop, so the creditor must
+                    // wait slightly longer than the lease.
                     self.terminate(TerminationReason::Expired, None, fx);
                 } else {
                     self.terminate_with_bye(TerminationReason::Unanswered, fx);

@@ -1,9 +1,9 @@
 //! Session effects, which are the ordered events that a session reports to its driver.
 //!
-//! The driver passes its own list of effects with each input. It must apply the effects before the
-//! next input and before it transmits. Applying them before transmitting matters because a
-//! terminated session notifies the creditor, which then reclaims the loans. The holds must be
-//! marked as lost before that happens.
+//! With each input, the driver passes in a list that the session fills with effects (events to act
+//! on). The driver must apply them before the next input and before it transmits. A terminated
+//! session notifies the creditor, which then reclaims the loans, so the holds must be marked as
+//! lost before that packet is sent.
 
 use thiserror::Error;
 
@@ -23,7 +23,7 @@ pub enum SessionEffect {
         /// The epoch of the view.
         epoch: u32,
     },
-    /// The next credit message from the peer. Pass it to the resource's owner.
+    /// The next credit message from the peer. Pass it to the resource's state machine.
     Deliver(Item),
     /// The connection has closed, and the session is waiting for a new one, so the debtor should
     /// reconnect. Borrowed credit stays valid until the lease deadline, and the creditor lends
@@ -41,17 +41,18 @@ pub enum SessionEffect {
     },
     /// The unresponsive peer is responding again.
     Heard,
-    /// Debtor only: the lease was extended in time and is no longer in jeopardy.
+    /// Debtor only: the lease was extended in time and is no longer at risk of expiring.
     JeopardyCleared,
     /// Debtor only: the lease deadline is near, and no renewal has been answered.
     JeopardyStarted {
-        /// The time at which all borrowed credit is lost unless an answer arrives.
+        /// The time at which all borrowed credit is lost unless the creditor answers a lease
+        /// renewal first.
         deadline: Time,
     },
     /// The peer is unresponsive. On a debtor, this means that nothing has arrived from the creditor
-    /// for half a lease. On a creditor, it means that the debtor has not proved for half a lease
-    /// that it receives packets. This effect is reported once, and [`Heard`](Self::Heard) ends the
-    /// condition. Until then a creditor lends nothing, because the credit would be stuck with a
+    /// for half a lease. On a creditor, it means that half a lease has passed without proof that
+    /// the debtor receives packets. This effect is reported once, and [`Heard`](Self::Heard) ends
+    /// the condition. Until then a creditor lends nothing, because the credit would be stuck with a
     /// debtor that cannot use it.
     Silent,
     /// Debtor only: the session has resumed on a new connection, without lost or duplicated
@@ -203,18 +204,18 @@ pub struct Refusal {
     pub text: String,
 }
 
-/// A violation of the session protocol, which a correct peer never commits. The offending packet
-/// has no other effect.
+/// A violation of the session protocol, which never occurs with a correct peer. The offending
+/// packet is otherwise ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum Misbehaviour {
-    /// The peer acknowledged an item that was never sent.
+    /// The peer acknowledged a message that was never sent.
     #[error(transparent)]
     AckBeyondSent(#[from] AckBeyondSent),
     /// The peer offered invalid lease terms.
     #[error("offered invalid lease terms: {0}")]
     BadLease(#[from] BadLease),
-    /// The peer skipped items in the sequence.
+    /// The peer skipped one or more sequence numbers.
     #[error(transparent)]
     Gap(#[from] Gap),
     /// The peer granted credit before it had answered a lease renewal.
@@ -235,7 +236,7 @@ pub enum Misbehaviour {
         /// The peer's protocol version.
         theirs: u32,
     },
-    /// The peer's welcome is for a different session than the requested one.
+    /// The peer's `Welcome` packet is for a different session than the requested one.
     #[error("sent a welcome for a different session than the requested one")]
     WrongSession,
     /// A debtor sent a message that only a creditor may send, or vice versa.

@@ -44,7 +44,7 @@ impl Session {
         }
     }
 
-    /// Returns the number of sent items that the peer has not acknowledged.
+    /// Returns the number of sent messages that the peer has not acknowledged.
     #[must_use]
     pub const fn in_flight(&self) -> usize {
         match self {
@@ -59,7 +59,7 @@ impl Session {
         self.in_flight()
     }
 
-    /// Returns `true` if the peer may not have received all queued items.
+    /// Returns `true` if the peer may not have received all queued messages.
     #[must_use]
     pub fn has_unacknowledged(&self) -> bool {
         let has_unsent = match self {
@@ -69,7 +69,7 @@ impl Session {
         has_unsent || self.in_flight() > 0
     }
 
-    /// Returns `true` if the send queue has capacity for many more items.
+    /// Returns `true` if the send queue has capacity for many more messages.
     #[must_use]
     pub fn has_room(&self) -> bool {
         match self {

@@ -15,10 +15,10 @@
 //! * `wait(T) = T (1 + rho) + g`. This duration elapses on the local clock only after `T` has
 //!   elapsed in real time.
 //!
-//! The debtor's lease ends no later than `s + L`, where `s` is the renewal's send time. Reclaiming
-//! starts no earlier than `r + L`, where `r` is its receipt time. A lost answer shortens the
-//! debtor's lease but never the creditor's wait. The guard interval `g` allows for timer
-//! granularity. All rounding is in the safe direction.
+//! For a lease of duration `L`, the debtor stops using its credit no later than `L` after it sent
+//! the renewal. The creditor reclaims the credit no earlier than `L` after it received the renewal.
+//! A lost answer shortens the debtor's lease but never the creditor's wait. The safety margin `g`
+//! allows for timer granularity. All rounding is in the safe direction.
 //!
 //! The answer to a renewal may grant less than the full lease duration `L`, because a creditor can
 //! lend borrowed credit only while its own lease is valid. Both sides then use the granted duration
@@ -40,8 +40,8 @@ use thiserror::Error;
 
 use crate::time::{Time, saturating_nanos};
 
-/// The shortest allowed lease. A shorter one would be consumed by the guard interval and by
-/// scheduling delays on a busy machine.
+/// The shortest allowed lease. A shorter one would be used up by the safety margin for timers and
+/// by scheduling delays on a busy machine.
 pub const LEASE_MIN: Duration = Duration::from_secs(1);
 /// The longest allowed lease. A dead debtor's credit is unavailable for the duration of its lease.
 pub const LEASE_MAX: Duration = Duration::from_secs(60 * 60);
@@ -124,8 +124,8 @@ impl LeaseTerms {
         nanos_u128(nanos).saturating_add(GUARD)
     }
 
-    /// Converts the remainder of a wait on the local clock into real time, for a node that takes
-    /// over the wait. Rounds up.
+    /// Converts a remaining wait from the local clock into real time, so that another node can
+    /// finish the wait. Rounds up.
     #[must_use]
     pub const fn remaining(left: Duration) -> Duration {
         let nanos = (left.as_nanos() * 1_000).div_ceil(1_000 + DRIFT_PER_MILLE as u128);
@@ -142,14 +142,14 @@ impl LeaseTerms {
     }
 
     /// Returns the renewal interval for a granted lease of `length`. This is a quarter of `length`,
-    /// but at least the guard interval.
+    /// but at least the safety margin `GUARD`.
     #[must_use]
     pub fn renew_every(length: Duration) -> Duration {
         (length / 4).max(GUARD)
     }
 
-    /// Returns how long before its deadline a lease is considered at risk of expiring (in
-    /// *jeopardy*). This is a quarter of `length`, the granted duration.
+    /// Returns how long before its deadline a lease is considered at risk of expiring. This is a
+    /// quarter of `length`, the granted duration.
     #[must_use]
     pub fn jeopardy(length: Duration) -> Duration {
         length / 4
@@ -185,8 +185,8 @@ impl Default for LeaseTerms {
 pub enum Renewed {
     /// The lease was extended.
     Extended,
-    /// The answer had no effect. It matched no outstanding renewal, did not move the deadline
-    /// forward, or arrived too late.
+    /// The creditor's answer had no effect. It matched no outstanding renewal, did not move the
+    /// deadline forward, or arrived too late.
     Unchanged,
 }
 
@@ -202,16 +202,16 @@ pub struct DebtorLease {
     every: Duration,
     /// The send times of the unanswered renewals, in ascending order.
     unanswered: SmallVec<[Time; UNANSWERED_MAX]>,
-    /// The current validity period. `None` before the first answer.
+    /// The lease's current validity period. `None` until the creditor has answered a renewal.
     trust: Option<LeaseValidity>,
     /// Whether the lease has expired or was not granted in time. Never reset.
     over: bool,
 }
 
-/// The times at which a lease becomes at risk (enters *jeopardy*) and expires.
+/// The time at which a lease is considered at risk of expiring, and the time at which it expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct LeaseValidity {
-    /// The time at which the lease enters jeopardy (is considered at risk of expiring).
+    /// The time from which the lease is considered at risk of expiring.
     jeopardy: Time,
     /// The end of the lease, exclusive.
     deadline: Time,
@@ -232,9 +232,9 @@ impl DebtorLease {
         }
     }
 
-    /// Limits the wait for the first answer to `timeout`, even if the lease duration is longer.
-    /// Giving up early is safe because nothing has been borrowed yet, and another creditor may be
-    /// available.
+    /// Limits the wait for the first renewal response to `timeout`, even if the lease duration is
+    /// longer. Giving up early is safe because nothing has been borrowed yet, and another creditor
+    /// may be available.
     #[must_use]
     pub fn with_timeout(mut self, now: Time, timeout: Duration) -> Self {
         self.answer_by = self.answer_by.min(now.after(timeout));
@@ -254,8 +254,8 @@ impl DebtorLease {
     /// Handles the answer to the renewal that was sent at time `sent`. The answer makes the lease
     /// valid for `length` from that time.
     ///
-    /// `length` is capped at the full lease duration. An answer has no effect if it matches no
-    /// outstanding renewal or arrives after the lease has expired.
+    /// `length` is capped at the full lease duration. The creditor's answer has no effect if it
+    /// matches no outstanding renewal or arrives after the lease has expired.
     pub fn on_renew_ack(&mut self, now: Time, sent: Time, length: Duration) -> Renewed {
         if self.is_over(now) {
             return Renewed::Unchanged;
@@ -278,8 +278,8 @@ impl DebtorLease {
         let longer = self
             .trust
             .is_none_or(|trust| fresh.deadline > trust.deadline);
-        // If the lease that an answer grants has already expired on arrival, it must not become
-        // valid, even for an instant.
+        // The response may arrive after the lease that it grants has already expired. Such a lease
+        // must not become valid, even for an instant.
         if !longer || now >= fresh.deadline {
             return Renewed::Unchanged;
         }
@@ -290,7 +290,7 @@ impl DebtorLease {
     /// Returns `true` if the lease has ended by `now`. Once it has, all later calls also return
     /// `true`.
     ///
-    /// The lease ends at its deadline, or when the first answer does not arrive in time.
+    /// The lease ends at its deadline, or when the first renewal is not answered in time.
     #[must_use]
     pub fn is_over(&mut self, now: Time) -> bool {
         self.over |= now >= self.over_at();
@@ -315,8 +315,8 @@ impl DebtorLease {
         self.trust.is_some()
     }
 
-    /// Returns the time at which the lease expires, or `None` before the first answer and after
-    /// expiry.
+    /// Returns the time at which the lease expires. Returns `None` before the first renewal is
+    /// answered and after expiry.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
         self.trust
@@ -333,7 +333,7 @@ impl DebtorLease {
             .map(|trust| trust.jeopardy)
     }
 
-    /// Returns the time at which the lease ends unless an answer arrives first.
+    /// Returns the time at which the lease ends unless a renewal is answered first.
     #[must_use]
     pub fn over_at(&self) -> Time {
         self.trust.map_or(self.answer_by, |trust| trust.deadline)
@@ -353,11 +353,11 @@ pub struct CreditorLease {
     /// The receipt time of the newest renewal. Initially the time at which the session was
     /// accepted.
     received: Time,
-    /// The latest time until which the debtor may consider its lease valid, given the answers sent
-    /// so far.
+    /// The latest time until which the debtor may consider its lease valid, given the renewal
+    /// responses sent so far.
     promised: Option<Time>,
-    /// The time until which the loans that the debtor claimed may be valid, regardless of the
-    /// answers to its renewals.
+    /// The time until which the debtor's claimed loans may be valid under their earlier lease,
+    /// regardless of any renewals in this session.
     claimed: Time,
     /// The earliest time at which the loans may be reclaimed.
     take_back_at: Time,
@@ -387,8 +387,8 @@ impl CreditorLease {
     }
 
     /// Records that the newest renewal was answered with a lease of `length` in real time. If that
-    /// is less than the full lease duration, the wait before reclaiming shrinks accordingly. It
-    /// still covers all earlier answers.
+    /// is less than the full lease duration, the loans can be reclaimed sooner, but never before a
+    /// lease granted earlier has expired.
     pub fn on_answer(&mut self, length: Duration) {
         let until = self.received.after(LeaseTerms::wait(length));
         let promised = self.promised.map_or(until, |former| former.max(until));
@@ -396,9 +396,9 @@ impl CreditorLease {
         self.take_back_at = promised.max(self.claimed);
     }
 
-    /// Records that the debtor has claimed a loan from an earlier lease of duration `lease`, which
-    /// may be longer than the current one. The earlier lease was last renewed before `now`, so it
-    /// expires no later than `now + lease`.
+    /// Records that the debtor has claimed a loan that was made under an earlier lease. That lease
+    /// has the duration `lease`, which may be longer than the current one. It was last renewed
+    /// before `now`, so it expires no later than `now + lease`.
     pub fn on_claim(&mut self, now: Time, lease: Duration) {
         self.on_renew(now);
         self.claimed = self.claimed.max(now.after(LeaseTerms::wait(lease)));

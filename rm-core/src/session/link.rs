@@ -1,10 +1,10 @@
 //! The link state that both sides of a session need: message sequences, acknowledgments, liveness
 //! and the final packet.
 //!
-//! An acknowledgment is piggybacked on the next outgoing items. If there are none, a standalone
-//! acknowledgment is sent after [`ACK_EVERY`] items or after [`ACK_DELAY`], whichever comes first,
-//! to free the peer's window. Ticks only mark work as due, and transmitting performs it. A blocked
-//! socket therefore causes no work.
+//! An acknowledgment is piggybacked on the next outgoing messages. If there are none, a standalone
+//! acknowledgment is sent after [`ACK_EVERY`] messages or after [`ACK_DELAY`], whichever comes
+//! first, to free the peer's send window. Timer ticks only mark packets as due, and the packets are
+//! built when the driver transmits. A blocked socket therefore causes no work.
 //!
 //! A link outlives its connection. Messages are queued while it is disconnected, and the next
 //! connection continues with the first item that the peer has not received. The peer counts as
@@ -23,12 +23,12 @@ use super::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects};
 use super::packet::{Body, Item};
 use super::sequence::{CannotResume, IN_FLIGHT, Incoming, Outgoing, Window, WindowFull};
 
-/// The number of received items that triggers an immediate acknowledgment.
+/// The number of received messages that triggers an immediate acknowledgment.
 pub const ACK_EVERY: usize = 64;
 /// The number of received bytes, as counted by [`Item::weight`], that triggers an immediate
 /// acknowledgment. This is a quarter of the in-flight limit.
 const ACK_BYTES: usize = IN_FLIGHT.bytes / 4;
-/// Maximum delay before a received item is acknowledged.
+/// Maximum delay before a received message is acknowledged.
 pub const ACK_DELAY: Duration = Duration::from_millis(50);
 
 /// The side of a session to which a link belongs.
@@ -41,9 +41,10 @@ pub(super) enum SessionSide {
 /// The content of a `Data` packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Data {
-    /// The sender has received all of the receiver's items up to this number.
+    /// The sender of this packet has received all of its peer's messages up to this sequence
+    /// number.
     pub(super) ack: u64,
-    /// The sequence number of the first item.
+    /// The sequence number of the first message in the packet.
     pub(super) first: u64,
     pub(super) items: Vec<Item>,
 }
@@ -77,7 +78,7 @@ pub(super) struct SessionLink {
     /// The arrival time of the oldest unacknowledged item. `None` if there is no such item or an
     /// acknowledgment is already due.
     ack_since: Option<Time>,
-    /// Whether an acknowledgment must be sent, even without items.
+    /// Whether an acknowledgment must be sent even if there are no messages to send with it.
     ack_due: bool,
     /// The last time at which the peer was known to be responsive.
     heard_at: Time,
@@ -125,7 +126,7 @@ impl SessionLink {
         &self.outgoing
     }
 
-    /// Queues an item. A link that has ended discards the item, which is no longer needed.
+    /// Queues a message. If the link has ended, the message is no longer needed and is discarded.
     pub(super) fn push(&mut self, item: Item) -> Result<(), WindowFull> {
         let downward = item.message.is_downward();
         assert_eq!(
@@ -199,8 +200,8 @@ impl SessionLink {
         }
     }
 
-    /// Ends the link in an orderly way. The queued items are sent over the current connection
-    /// regardless of the in-flight limit, followed by the final packet.
+    /// Ends the link in an orderly way. The queued messages are sent over the current connection,
+    /// ignoring the limit on unacknowledged data, and are followed by `final_packet`.
     ///
     /// If the link is not open, this call behaves like [`end`](Self::end) without a final packet.
     pub(super) fn part(&mut self, final_packet: Body) {
@@ -241,7 +242,7 @@ impl SessionLink {
         }
     }
 
-    /// Rewinds the outgoing sequence to the item that the peer expects next.
+    /// Rewinds the send queue to the message that the peer expects next.
     pub(super) fn resume(&mut self, next_expected: u64) -> Result<(), CannotResume> {
         if self.is_over() {
             return Err(CannotResume::Over);
@@ -314,7 +315,8 @@ impl SessionLink {
         })
     }
 
-    /// Marks all received items as acknowledged by the next outgoing packet.
+    /// Clears the pending acknowledgment, because the next outgoing packet acknowledges all
+    /// received messages.
     const fn acknowledge(&mut self) {
         self.acked = self.incoming.received();
         self.unacknowledged = 0;
@@ -348,7 +350,7 @@ macro_rules! link_accessors {
             self.link.outgoing().is_full()
         }
 
-        /// Returns `true` if the send queue has capacity for many more items.
+        /// Returns `true` if the send queue has capacity for many more messages.
         #[must_use]
         pub fn has_room(&self) -> bool {
             self.link.outgoing().has_room()

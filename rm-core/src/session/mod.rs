@@ -9,9 +9,10 @@
 //! implement the two sides, and [`CreditorSessions`] decides which sessions to admit. All three are
 //! pure state machines that take the time as an input and return their effects as data.
 //!
-//! The debtor sends a hello and receives a welcome. It then renews the lease immediately and after
-//! every quarter of the lease duration. Each answer extends the lease. If the lease expires, the
-//! debtor treats all borrowed credit as lost, and the creditor reclaims the credit slightly later.
+//! The debtor sends a `Hello` packet and receives a `Welcome`. It then renews the lease immediately
+//! and after every quarter of the lease duration. Each answered renewal extends the lease. If the
+//! lease expires, the debtor treats all borrowed credit as lost, and the creditor reclaims the
+//! credit slightly later.
 //!
 //! # Why two holders never use the same credit
 //!
@@ -23,8 +24,9 @@
 //! later session of the same incarnation, which the debtor opens only after it has dropped the
 //! earlier one.
 //!
-//! Loss is permanent. A later answer never revives a lease, and a process that was paused checks
-//! its clock before it does anything else. A broken connection has no effect on credit.
+//! The loss of a lease is permanent. A late renewal response never revives it, and a process that
+//! was paused checks its clock before it does anything else. A broken connection has no effect on
+//! credit.
 //!
 //! # Driving a session
 //!

@@ -102,8 +102,8 @@ pub enum Body {
     },
     /// Either side: asks whether a hold is still valid. Answered with `Inspected`.
     ///
-    /// A `CheckHold` packet is encoded as a `Show` query with an additional fencing token. Older
-    /// versions treat it as a plain `Show` query.
+    /// On the wire, a `CheckHold` packet is a `Show` query with an additional fencing token. Older
+    /// software versions treat it as a plain `Show` query.
     CheckHold {
         /// The request ID, which the answer echoes.
         id: u64,
@@ -127,9 +127,9 @@ pub enum Body {
         /// A human-readable description of the problem and its remedy.
         text: String,
     },
-    /// From the debtor: requests an extension of the lease, and confirms the newest answer that it
-    /// has received. If half a lease passes without such proof that the debtor receives packets,
-    /// the creditor considers the debtor unresponsive.
+    /// From the debtor: requests an extension of the lease, and confirms the newest `RenewAck` that
+    /// it has received. This proves that the debtor receives packets. After half a lease without
+    /// such proof, the creditor considers the debtor unresponsive.
     Renew {
         /// The debtor's clock reading just before sending. Other nodes treat it as an opaque
         /// number.
@@ -148,14 +148,16 @@ pub enum Body {
     ReportAck {
         /// The epoch of the view.
         epoch: u32,
-        /// The registration of the acknowledging member.
+        /// The registration number of the acknowledging member.
         reg: u64,
-        /// The number of the received part.
+        /// The number of the report part that is being acknowledged.
         part: u32,
-        /// Whether the acknowledging member has opened its ledgers for that view.
+        /// Whether the acknowledging member has restored its ledgers and started lending in the
+        /// view `epoch`.
         is_active: bool,
-        /// The sequence number of the next expected change to the reporter's borrower list. `None`
-        /// if the report contained no changes or the acknowledging member keeps no lists.
+        /// The sequence number of the next expected change to the reporting member's borrower list.
+        /// `None` if the report contained no changes, or if the acknowledging member does not store
+        /// other members' lists.
         borrowers: Option<u64>,
     },
     /// From the creditor: extends the lease.
@@ -184,9 +186,10 @@ pub struct Hello {
     pub name: Vec<u8>,
     /// The debtor's incarnation.
     pub boot: Boot,
-    /// The secret that proves the debtor's incarnation.
+    /// The secret with which the debtor proves its process identity.
     pub ticket: Ticket,
-    /// The number of this session between this incarnation and this creditor, starting at 1.
+    /// The sequence number of this session among those that this process has opened with this
+    /// creditor, starting at 1.
     pub session: u64,
     /// The registration number of the session's creditor. In a session's first hello, 0 accepts any
     /// creditor.
@@ -194,12 +197,12 @@ pub struct Hello {
     /// The sequence number of the next item that the debtor expects from the creditor. This is 1 in
     /// a new session.
     pub next_expected: u64,
-    /// The capital (total credit) of each of the debtor's resource types. Empty if the debtor does
-    /// not report them.
+    /// The total credit per resource for each of the debtor's resource types. Empty if the debtor
+    /// does not report these amounts.
     pub capitals: Vec<Capital>,
 }
 
-/// The capital (total credit per resource) of a resource type, as one node defines it.
+/// The total credit per resource of one resource type, as one node defines it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::exhaustive_structs,
@@ -208,15 +211,15 @@ pub struct Hello {
 pub struct Capital {
     /// The ID of the resource type.
     pub type_id: TypeId,
-    /// The capital (total credit) of a sample resource of this type, whose name is `any`.
+    /// The total credit of a sample resource of this type, whose name is `any`.
     pub amount: Opaque,
 }
 
-/// Maximum encoded size of a capital (a resource's total credit) that a node reports, in bytes.
-/// Larger capitals are not compared.
+/// Maximum encoded size, in bytes, of a resource's total credit when a node reports it. Amounts
+/// with a larger encoding are not compared.
 pub const CAPITAL_BYTES_MAX: usize = 64;
 
-/// Maximum number of resource types for which a node reports the capital (total credit).
+/// Maximum number of resource types whose total credit a node reports.
 pub const CAPITALS_MAX: usize = 256;
 
 /// A creditor's acceptance of a session.
@@ -274,8 +277,8 @@ pub struct Item {
     /// The request that last released the transferred credit, if that request is part of a
     /// distributed trace. Used only for diagnostics.
     pub let_go: Option<Arc<Note>>,
-    /// The resource's capital (total credit) as the debtor defines it, encoded in at most
+    /// The resource's total credit as the debtor defines it, encoded in at most
     /// [`CAPITAL_BYTES_MAX`] bytes. It is sent with requests and claims if it differs from the
-    /// capital that the `Hello` reported for the type.
+    /// amount that the `Hello` packet reported for the type.
     pub capital: Option<Box<Opaque>>,
 }

@@ -6,12 +6,13 @@
 //! partitioned. The first incarnation therefore keeps its lease, and both sessions exist
 //! concurrently.
 //!
-//! If a hello has the session number and registration number of an open session, it is a request to
-//! resume that session. Only the same incarnation may do so, and only with the identity that opened
-//! the session. The driver has [checked](super::check_ticket) the hello's incarnation, and the
-//! transport has verified its identity.
+//! A `Hello` packet that has the session number and registration number of an open session is a
+//! request to resume that session. Only the same process may do so, and only with the identity that
+//! opened the session. The driver has already [checked](super::check_ticket) which process sent the
+//! packet, and the transport has verified its identity.
 //!
-//! An identity may use at most half of the session limit, so that it cannot lock out all others.
+//! One authenticated identity may use at most half of the session limit, so that it cannot lock out
+//! all others.
 //!
 //! Only open sessions are tracked. A delayed `Hello` for an untracked session is answered with
 //! `Gone` if the debtor had received any messages in that session. Otherwise the `Hello` opens a
@@ -30,7 +31,7 @@ use crate::timestamp::HybridClock;
 use super::effect::Refusal;
 use super::packet::{Hello, RefuseCode, WIRE_VERSION};
 
-/// The admission decision for a hello.
+/// The creditor's decision on a debtor's `Hello` packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::exhaustive_enums,
@@ -64,7 +65,7 @@ pub enum Admission {
 /// The open sessions of one creditor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreditorSessions {
-    /// The creditor's registration.
+    /// The creditor's registration number.
     reg: u64,
     /// Maximum number of sessions.
     limit: usize,

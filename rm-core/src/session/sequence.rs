@@ -7,14 +7,14 @@
 //!
 //! # Backpressure
 //!
-//! The amount in flight (sent but not acknowledged) is limited to [`IN_FLIGHT`] or half of the
-//! [`Window`], whichever is smaller. A lease renewal, which is not sequenced, therefore waits
-//! behind only a few items. Further items are queued without a number and are merged. Merging drops
-//! a recall if a later recall or grant replaces it. It also drops a want (a request for credit) if
-//! a later want or a withdrawal replaces it. Recalls and wants overwrite state at the receiver, so
-//! only the latest matters. Transfers of credit are never dropped. The backlog thus stays at one
-//! item per pending update. It is merged whenever it has doubled since the last merge, which keeps
-//! the amortized cost per item low.
+//! The data in flight (sent but not acknowledged) is limited to [`IN_FLIGHT`] or half of the
+//! [`Window`], whichever is smaller. A lease renewal therefore waits behind only a few messages.
+//! Further messages form a backlog without sequence numbers, from which superseded messages are
+//! dropped (*merging*). A recall is superseded by a later recall or grant, and a want by a later
+//! want or a withdrawal. Recalls and wants overwrite state at the receiver, so only the latest
+//! matters. Transfers of credit are never dropped. The backlog thus stays at one message per
+//! pending update. It is merged whenever it has doubled since the last merge, which keeps the
+//! amortized cost per message low.
 //!
 //! # Invariants
 //!
@@ -44,8 +44,8 @@ pub const IN_FLIGHT: Window = Window {
 #[doc(hidden)]
 pub use self::IN_FLIGHT as UNDER_WAY;
 
-/// The backlog size at which merging starts. A quarter of the window is used instead if that is
-/// smaller.
+/// The backlog size at which superseded messages start to be dropped. A quarter of the send window
+/// is used instead if that is smaller.
 const MERGE_FROM: Window = Window {
     items: 1_024,
     bytes: 256 << 10,
@@ -114,7 +114,8 @@ impl Window {
         }
     }
 
-    /// Returns the backlog size at which merging starts for this window.
+    /// Returns the backlog size at which superseded messages start to be dropped, for this send
+    /// window.
     const fn merge_from(self) -> Self {
         let quarter = Self {
             items: self.items / 4,
@@ -137,27 +138,27 @@ impl Window {
     }
 }
 
-/// The outgoing half of a sequence.
+/// The sending side of a session's sequence of messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outgoing {
     window: Window,
     /// The limit on the amount in flight.
     in_flight_max: Window,
-    /// The unacknowledged items. Items sent on this connection come first, then other numbered
-    /// items, then unnumbered items.
+    /// The unacknowledged messages. Those sent on this connection come first, then those sent only
+    /// on earlier connections, then those that have no sequence number yet.
     kept: VecDeque<Item>,
     /// The number of items in `kept` that were sent over the current connection.
     sent: usize,
-    /// The total weight of the items in `kept` that were sent over the current connection.
+    /// The total size in bytes of the items in `kept` that were sent over the current connection.
     sent_bytes: usize,
     /// The number of items in `kept` that were sent over any connection and so have a sequence
     /// number.
     numbered: usize,
-    /// The total weight of `kept`.
+    /// The total size in bytes of the items in `kept`.
     bytes: usize,
     /// The peer has acknowledged all items up to this number.
     acked: u64,
-    /// The backlog size that triggers the next merge.
+    /// The backlog size at which superseded messages are next dropped.
     merge_at: Window,
 }
 
@@ -178,8 +179,8 @@ impl Outgoing {
         }
     }
 
-    /// Returns `true` if the window is full, in which case [`push`](Self::push) fails unless
-    /// merging frees some capacity.
+    /// Returns `true` if the send window is full. [`push`](Self::push) then fails unless superseded
+    /// messages can be dropped.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.kept().fills(self.window)
@@ -223,19 +224,19 @@ impl Outgoing {
         self.acked + self.sent as u64
     }
 
-    /// Returns an upper bound on the sequence number of the last queued item. Merging may lower the
-    /// actual number before the item is sent.
+    /// Returns an upper bound on the sequence number of the last queued message. The actual number
+    /// is lower if superseded messages are dropped before it is sent.
     #[must_use]
     pub fn last_kept(&self) -> u64 {
         self.acked + self.kept.len() as u64
     }
 
-    /// Appends an item. A large backlog is merged first.
+    /// Appends a message. If the backlog is large, superseded messages are dropped first.
     ///
     /// # Errors
     ///
-    /// Returns [`WindowFull`] and drops the item if the window is still full after merging. Later
-    /// items would be inconsistent without it, so the session is then unusable.
+    /// Returns [`WindowFull`] and discards the message if the window is full even without
+    /// superseded messages. Later messages depend on it, so the session is then unusable.
     pub fn push(&mut self, item: Item) -> Result<(), WindowFull> {
         if self.is_merge_due() {
             self.merge();
@@ -336,7 +337,7 @@ impl Outgoing {
         Ok(())
     }
 
-    /// Drops the `count` oldest items in place and returns their total weight.
+    /// Drops the `count` oldest messages in place and returns their total size in bytes.
     fn forget_first(&mut self, count: usize) -> usize {
         let weight = self.kept.range(..count).map(Item::weight).sum();
         self.kept.drain(..count);
@@ -374,7 +375,8 @@ impl Outgoing {
     fn waiting(&self) -> Window {
         Window {
             items: self.kept.len() - self.numbered,
-            // The bytes include items awaiting retransmission. At worst, merging starts early.
+            // This also counts messages that await retransmission. At worst, superseded messages
+            // are dropped earlier than necessary.
             bytes: self.bytes - self.sent_bytes,
         }
     }
@@ -423,7 +425,7 @@ impl Outgoing {
         self.merge_at = self.next_merge();
     }
 
-    /// Returns the backlog size at which the next merge is worthwhile.
+    /// Returns the backlog size at which it is next worth dropping superseded messages.
     fn next_merge(&self) -> Window {
         self.waiting().double(self.window.merge_from())
     }
@@ -462,7 +464,7 @@ pub struct AckBeyondSent {
     pub sent: u64,
 }
 
-/// The incoming half of a sequence.
+/// The receiving side of a session's sequence of messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Incoming {
     /// All items up to this number have been received.

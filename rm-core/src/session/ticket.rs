@@ -1,15 +1,17 @@
 //! Tickets, which prove that a `Hello` packet really comes from the process incarnation that it
 //! names.
 //!
-//! An incarnation's number is public, because it is part of every request's ordering key. The
-//! number alone must therefore not suffice to open a session. Otherwise another peer could end the
-//! incarnation's current session, or claim its loans after a change of root. Each process chooses a
-//! random *ticket* at startup, and its incarnation number is a hash of that ticket. Only creditors
-//! receive the ticket. Any creditor can verify it without prior knowledge of the incarnation.
+//! The number that identifies a process incarnation is public, because it is part of every
+//! request's ordering key. That number alone must therefore not suffice to open a session.
+//! Otherwise another peer could end the process's current session, or claim its loans after a
+//! change of root. Each process chooses a random *ticket* at startup, and its incarnation number is
+//! a hash of that ticket. Only creditors receive the ticket. Any creditor can verify it without
+//! prior knowledge of the process.
 //!
-//! The hash is SHA-256, truncated to the 64 bits of a [`Boot`]. Finding another ticket for a given
-//! number takes about 2^63 attempts, which must be completed during the lifetime of that
-//! incarnation. An eavesdropper on the connection can read the ticket, and only TLS prevents that.
+//! An incarnation number is the SHA-256 hash of the ticket, truncated to the 64 bits of a [`Boot`].
+//! Finding another ticket for a given number takes about 2^63 attempts, which must be completed
+//! while that process is still running. An eavesdropper on the connection can read the ticket, and
+//! only TLS prevents that.
 
 use core::fmt;
 
@@ -22,7 +24,7 @@ use crate::id::Boot;
 /// The length of a ticket in bytes.
 pub const TICKET_BYTES: usize = 16;
 
-/// The domain separation prefix of the hash.
+/// The prefix that is hashed before the ticket, for cryptographic domain separation.
 const DOMAIN: &[u8] = b"rm/boot/1";
 
 /// The secret of a process incarnation, chosen at random at startup. It is never printed.

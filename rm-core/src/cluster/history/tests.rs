@@ -26,7 +26,8 @@ fn view(epoch: u32, members: &[(&str, u64)]) -> Arc<View> {
     Arc::new(view.founded_in(1))
 }
 
-/// Returns a key that moves to each new member as the members in `names` join one by one.
+/// Returns a resource key that is reassigned to each new member as the members in `names` join one
+/// by one.
 fn key(names: &[&str]) -> ResourceKey {
     let leads = |key: &ResourceKey| {
         (1..=names.len()).all(|count| {
@@ -149,8 +150,8 @@ fn previous_roots_report_is_ignored_after_its_successor_dies() {
     let moved = key(&["a", "b"]);
     a.adopt(view(2, &[("a", 1), ("b", 2)]));
     a.activate(at(1), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
-    // `b` may have lent the resource. A node with the same name but another registration is a
-    // different member.
+    // Member `b` may have lent the resource. A node that registers again under the same name counts
+    // as a different member.
     a.adopt(view(3, &[("a", 1), ("c", 3)]));
     let c = vec![(id("c", 3), at(2), Vec::new())];
     a.activate(at(2), c, Duration::ZERO, &mut pseudo_debtors);
@@ -175,8 +176,8 @@ fn resource_that_returns_from_departed_member_is_unknown() {
     // `b` never became active, because the resource was reassigned before `a`'s report reached it.
     a.adopt(view(3, &[("a", 1)]));
     a.activate(at(9), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
-    // `a` cannot know that `b` never became active. It only knows that the resource was assigned to
-    // `b`, which has since left.
+    // Member `a` cannot know that `b` never served the resource. It knows only that the resource
+    // was assigned to `b`, which has since left.
     assert!(matches!(
         a.root_status(at(9), TYPE, &moved),
         RootStatus::Active(MissingLedger::Unknown(..))
@@ -248,8 +249,8 @@ fn departed_member_of_young_cluster_may_have_lent_credit() {
     ));
 }
 
-/// A view that is read from the cluster coordinator may have an epoch older than the cluster's
-/// founding epoch, because nothing validates it.
+/// The cluster coordinator does not validate views, so a stored view may have an epoch that
+/// precedes the cluster's first epoch.
 #[test]
 fn view_older_than_its_cluster_does_not_count_as_young() {
     let mut pseudo_debtors = PseudoDebtors::new();

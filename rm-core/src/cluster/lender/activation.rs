@@ -1,4 +1,4 @@
-//! Activation of a new view: the lender opens its ledgers in batches and resumes lending.
+//! Activation of a new view: the lender restores its ledgers in batches and resumes lending.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,32 +15,31 @@ use crate::session::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::RootId;
 
-/// The remaining work to activate a view.
+/// The work that remains before a member can lend in a new view.
 #[derive(Debug)]
 pub(super) struct PendingActivation {
-    /// The resources with a ledger that are still to be opened.
+    /// The resources whose ledgers have yet to be restored.
     keys: VecDeque<Key>,
     /// The shards of the resource table that may contain resources without a ledger. Set once the
-    /// ledgers of all `keys` are open.
+    /// ledgers of all `keys` are restored.
     shards: Option<Vec<(TypeId, usize)>>,
-    /// The pseudo debtor (placeholder) to which a resource's credit is assumed to be lent if its
-    /// ledger cannot be decoded.
+    /// The placeholder debtor for unreadable ledgers. If a resource's ledger cannot be decoded, its
+    /// credit is recorded as lent to this debtor.
     unknown: PeerId,
     /// Whether all ledgers so far could be decoded.
     is_readable: bool,
-    /// The pseudo debtors (placeholders for debtors without a session), keyed by loan holder,
-    /// expiry time and index. The index distinguishes loans in one ledger that have the same holder
-    /// and expiry time.
+    /// The placeholders for debtors without a session, keyed by loan holder, expiry time and index.
+    /// The index distinguishes loans in one ledger that have the same holder and expiry time.
     peers: BTreeMap<(LoanHolder, Time, usize), PeerId>,
-    /// The longest lease under which any credit in the ledgers being opened was lent.
+    /// The longest lease duration of any loan in the ledgers that are being restored.
     lease: Duration,
-    /// The time at which to open the next batch of ledgers.
+    /// The time at which to restore the next batch of ledgers.
     pub(super) due: Time,
 }
 
 impl PendingActivation {
-    /// Returns a pseudo debtor (a placeholder for a debtor without a session) for each loan in the
-    /// ledger `copy`.
+    /// Returns a placeholder debtor for each loan in the ledger `copy`, because the real debtors
+    /// have no session yet.
     fn peers_of(
         &mut self,
         now: Time,
@@ -50,7 +49,7 @@ impl PendingActivation {
         let mut seen = BTreeMap::<(LoanHolder, Time), usize>::new();
         let loans = copy.ledger.loans.iter().zip(&copy.until);
         let peer = |(loan, &until): (&LedgerLoan<Opaque>, &Time)| {
-            // Loans that have already expired are reclaimed once all ledgers are open.
+            // Loans that have already expired are reclaimed once all ledgers are restored.
             let until = together(until.max(now), self.lease);
             let nth = seen.entry((loan.lessee, until)).or_insert(0);
             *nth += 1;
@@ -62,9 +61,9 @@ impl PendingActivation {
 }
 
 impl Lender {
-    /// Opens the ledgers of the current view, so that lending can resume, if all members have
-    /// reported and this member's membership is valid. Opens one batch now and leaves the rest to
-    /// later ticks.
+    /// Starts restoring the ledgers for the current view so that lending can resume. Does nothing
+    /// until all members have reported and this node's membership is valid. Restores one batch now
+    /// and leaves the rest to later ticks.
     pub(super) fn activate(&mut self, now: Time) {
         let Some(domain) = self.domain.upgrade().filter(|_| !self.is_over) else {
             return;
@@ -93,8 +92,8 @@ impl Lender {
                 .pseudo_debtors
                 .peers()
                 .all(|it| self.history.is_idle(it));
-        // The borrower list is sent over sessions between members. Until at least one member has
-        // such a session, debtors must not be made to wait for the list to be acknowledged.
+        // The borrower list is sent over sessions between members. Until such a session exists, new
+        // debtors must not be made to wait for another member to acknowledge the list.
         let mut keepers = self.reporting.keepers();
         if is_all && keepers.any(|id| self.reporting.has_all(id)) {
             self.lists.begin(self.reporting.keepers());
@@ -108,8 +107,8 @@ impl Lender {
             if let Some(unknown) = self.history.end_lost(now, epoch) {
                 self.settled += 1;
                 self.pseudo_debtors.remove(unknown);
-                // Update the history first, so that newly created resources start with no loans.
-                // Then reclaim the unclaimed credit.
+                // Update the domain's view history first, so that newly created resources start
+                // with no loans. Then reclaim the credit that no debtor claimed.
                 domain.set_term(&self.history);
                 domain.on_debtors_down(vec![unknown]);
             }
@@ -159,8 +158,8 @@ impl Lender {
         });
     }
 
-    /// Continues to activate the current view by making roughly `most` more resources ready to
-    /// lend, starting with those that have a ledger.
+    /// Continues preparing resources for lending in the current view. Prepares roughly `most`
+    /// resources, starting with those that have a ledger.
     pub(super) fn go_on(&mut self, now: Time, domain: &Domain, most: usize) {
         let (Some(mut pending), Some(view)) = (self.pending.take(), self.view().cloned()) else {
             return;
@@ -208,7 +207,7 @@ impl Lender {
         self.pending = Some(pending);
     }
 
-    /// Ends the lender, which is no longer a member, and shuts down its domain.
+    /// Stops the lender after its removal from the cluster, and shuts down its domain.
     pub(super) fn end(&mut self) {
         self.is_over = true;
         self.copies.clear();

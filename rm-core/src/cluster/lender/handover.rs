@@ -44,12 +44,12 @@ impl Lender {
             is_collapsed,
         } in ledgers
         {
-            // If a ledger had too many loans, they were collapsed into one, and their holders are
+            // If a ledger had too many loans, they were merged into one loan whose holder is
             // unknown.
             let until = |loan: &LedgerLoan<Opaque>| match is_collapsed {
                 true => last,
-                // A loan holder that is missing from `ends` was a pseudo debtor (placeholder) that
-                // has expired, and its loans are being reclaimed.
+                // A loan holder that is missing from `ends` was a placeholder debtor that has
+                // expired, and its loans are being reclaimed.
                 false => ends.get(&loan.lessee).copied().unwrap_or(Time::ZERO),
             };
             let until = ledger.loans.iter().map(until).collect();
@@ -61,17 +61,18 @@ impl Lender {
                 until,
             };
             let copies = self.copies.entry((type_id, key)).or_default();
-            // Keep at most one copy of the ledger that originated at this member. The new copy
-            // supersedes all others.
+            // Keep at most one copy of each ledger that originated at this member. The new copy
+            // supersedes all other copies for the resource.
             copies.clear();
             copies.push(copy);
         }
     }
 
-    /// Records in each ledger copy the root to which `view` assigns the resource.
+    /// Updates each ledger copy with the member to which `view` assigns its resource.
     pub(super) fn give(&mut self, view: &View) {
         for copies in self.copies.values_mut() {
-            // A copy that was assigned to a member that has since left can never be used again.
+            // A ledger copy can never be used again if it was assigned to a member that has since
+            // left.
             copies.retain(|copy| copy.given.iter().all(|&id| view.has(id)));
         }
         self.copies.retain(|_, copies| !copies.is_empty());

@@ -1,10 +1,10 @@
 //! Handover of all ledgers from a stopping lender to the process that replaces it.
 //!
-//! A standalone server, or the last member of a cluster, has no other member to report to. It
-//! [saves](Lender::save) its ledgers instead. The successor adds two synthetic views to its own
-//! history: one in which it was the only root, and one without a root. It treats the saved ledgers
-//! as its own copies from the first of these views. The ordinary handover then applies, even if the
-//! receiving members run older versions.
+//! A standalone server, or the last member of a cluster, has no other member to hand its ledgers
+//! to, so it [saves](Lender::save) them. The process that replaces it adds two synthetic views to
+//! its own history: one in which it was the only root, and one without a root. It treats the saved
+//! ledgers as its own copies from the first of these views. The ordinary handover then applies,
+//! even if the receiving members run older versions.
 //!
 //! # Invariants
 //!
@@ -29,7 +29,7 @@ use crate::view::{Member, MemberState, View};
 /// because the restart must stay short enough for holders to claim their locks.
 const SAVED_LOANS_MAX: u64 = 16_384;
 
-/// The state that a sole root saves when it stops.
+/// The state that a cluster's only root saves when it stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_structs, reason = "a driver stores each field")]
 pub struct SavedLedgers {
@@ -37,7 +37,7 @@ pub struct SavedLedgers {
     ///
     /// An epoch of `None` means that the saved ledgers apply to the first view of a new cluster.
     pub epoch: Option<u32>,
-    /// The longest lease under which a loan in the ledgers may be valid.
+    /// The longest lease duration that may apply to any of the saved loans.
     pub lease: Duration,
     /// The state of the resources that have no ledger.
     pub missing: MissingValues,
@@ -64,8 +64,8 @@ pub enum MissingValues {
 pub(super) struct InheritedLoans {
     /// The time at which the last of the loans expires.
     until: Time,
-    /// The pseudo debtors (placeholders) to which the inherited loans are assigned. Set once all
-    /// ledgers are open.
+    /// The placeholder debtors to which the predecessor's loans are assigned. Set once all ledgers
+    /// are restored.
     debtors: Option<Vec<PeerId>>,
 }
 
@@ -79,8 +79,8 @@ impl Lender {
     /// Shuts down the lender and returns its ledgers, provided that it was the only root.
     ///
     /// Returns `None` and changes nothing if this lender was not the only root. `frozen` has the
-    /// same meaning as in [`adopt`](Self::adopt). A lender that never adopted a view returns its
-    /// predecessor's ledgers.
+    /// same meaning as in [`adopt`](Self::adopt). If this lender never adopted a view, it returns
+    /// the ledgers that it inherited from its predecessor.
     pub fn save(
         &mut self,
         now: Time,
@@ -96,7 +96,7 @@ impl Lender {
         let rootless = Arc::new(View::new(view.epoch(), view.lease().length(), Vec::new()).ok()?);
         self.go_on(now, &domain, usize::MAX);
         // Requests and claims that arrive from now on are ignored. Debtors resend them to the
-        // successor.
+        // process that replaces this one.
         let mut term = self.history.clone();
         term.adopt(rootless);
         domain.set_term(&term);
@@ -180,8 +180,8 @@ impl Lender {
         });
     }
 
-    /// Creates two synthetic views that stand for the replaced process in this lender's history:
-    /// one in which this lender was the only root, and one without a root.
+    /// Creates two synthetic views that represent the predecessor process in this lender's history.
+    /// This lender is the only root in the first view, and the second view has no root.
     fn views_before(&self, first: &View) -> Option<(View, View)> {
         let me = Member {
             state: MemberState::Full,
@@ -193,15 +193,16 @@ impl Lender {
         Some((alone, View::new(epoch + 1, lease, Vec::new()).ok()?))
     }
 
-    /// Records the pseudo debtors (placeholders) to which the predecessor's loans are assigned.
-    /// Called when the first view becomes active.
+    /// Records the placeholder debtors to which the predecessor's loans are assigned. Called when
+    /// this lender starts to lend in its first view.
     pub(super) fn note_inherited_debtors(&mut self, debtors: impl Iterator<Item = PeerId>) {
         if let Some(loans) = &mut self.inherited {
             loans.debtors.get_or_insert_with(|| debtors.collect());
         }
     }
 
-    /// Reclaims the inherited loans that remain after every previous borrower has made its claims.
+    /// Reclaims the predecessor's loans that remain unclaimed after all its borrowers have sent
+    /// their claims.
     pub(super) fn end_inherited_loans(&mut self, domain: &Domain) {
         let Some(debtors) = self.inherited.take().and_then(|loans| loans.debtors) else {
             return;

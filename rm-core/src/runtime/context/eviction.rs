@@ -1,5 +1,5 @@
-//! The eviction policy for cached credit: sampled LRU, in which cache hits halve a resource's
-//! effective age.
+//! The eviction policy for cached credit. It is a sampled LRU in which cache hits halve the age by
+//! which a resource is ranked.
 //!
 //! The periodic sweep that examines each resource and applies the eviction policy is in
 //! `table::reclaim`.
@@ -10,7 +10,8 @@ use crate::owner::CompactOwner;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// Maximum number of times that cache hits can halve a resource's effective age for eviction.
+/// Maximum number of times that cache hits can halve the idle time used to rank a resource for
+/// eviction.
 pub(super) const REUSES_MAX: u8 = 3;
 
 /// Limits on the credit that a debtor caches.
@@ -31,7 +32,8 @@ pub(in crate::runtime) struct CacheBudget {
 pub(in crate::runtime) struct Age {
     /// The last time that an eviction sweep found the resource in use.
     used_at: Tick,
-    /// The number of eviction sweeps that found a cache hit since the previous sweep.
+    /// The number of eviction sweeps that found that the resource had had a cache hit since the
+    /// previous sweep.
     reuses: u8,
 }
 
@@ -76,11 +78,12 @@ pub(in crate::runtime) enum EvictionVerdict<C> {
     /// Return the unused credit to the creditor, because the resource has been idle for too long.
     Return,
     /// Return the unused credit only if the cache is over its limit. Contains the resource's idle
-    /// time, discounted for cache hits.
+    /// time, which is scaled down if it has had cache hits.
     ReturnIfCrowded(u32),
-    /// Free the resource and keep its compact ledger in the shard.
+    /// Free the resource, and keep only a compact record of its loans in the table's shard.
     CompactInShard(CompactOwner<C>, Age),
-    /// Compact the ledger in place, because a handle to the resource still exists.
+    /// Compact the resource's state but keep the resource allocated, because a handle to it still
+    /// exists.
     CompactInCell,
     Stay,
     Evict,
@@ -96,9 +99,8 @@ pub(in crate::runtime) struct Round {
     /// The number of resources that must still return their credit to bring the cache within its
     /// limits.
     pub(in crate::runtime) excess: u64,
-    /// Whether resources may be evicted. An evicted resource keeps no state of its own. On a
-    /// cluster member, eviction can therefore lose information while unrecorded loans may still
-    /// exist.
+    /// Whether resources may be evicted. Eviction discards a resource's state, so on a cluster
+    /// member it can lose information while loans that are in no ledger may still exist.
     pub(in crate::runtime) may_evict: bool,
     /// Whether any credit was used or transferred since the last eviction sweep.
     pub(in crate::runtime) is_busy: bool,
@@ -119,8 +121,8 @@ impl Age {
         }
     }
 
-    /// Decides whether to keep unused credit cached or return it. `debtors` is the number of the
-    /// owner's debtors.
+    /// Decides whether to keep unused credit cached or return it. `debtors` is the number of
+    /// debtors that the resource has on this node.
     pub(in crate::runtime) fn verdict<T: ResourceType>(
         self,
         round: &Round,
@@ -131,8 +133,8 @@ impl Age {
         };
         let unused = round.now.since(self.used_at);
         let duration = Duration::from_nanos(u64::from(unused) << Tick::SHIFT);
-        // Returned consumable credit cannot be reused, so it leaves a gap in the sequence. Such
-        // credit is therefore returned only when the cache is over its limit.
+        // Consumable credit, such as a range of sequence numbers, cannot be reused once it is
+        // returned, and leaves a gap. Return it only when the cache is over its limit.
         if T::LENDING == Lending::Loaned && budget.idle_time.is_some_and(|limit| duration >= limit)
         {
             EvictionVerdict::Return

@@ -48,8 +48,8 @@ use crate::timestamp::HybridClock;
 
 use super::settings::Role;
 
-/// Maximum number of cached descriptions (`Note`s) for requests without a label. One is needed per
-/// mode, and all existing types together have fewer modes than this.
+/// Maximum number of request descriptions (`Note`s) that are cached for unlabeled requests. One is
+/// needed per lock mode, and all existing types together have fewer modes than this.
 const PLAIN_NOTES_MAX: usize = 32;
 
 /// The context that all resources of a domain share.
@@ -71,12 +71,12 @@ pub(super) struct DomainContext {
     pub(super) batch: usize,
     pub(super) role: Mutex<Role>,
     pub(super) routes: Mutex<Routes>,
-    /// On a cluster member, the view history, which determines the resources that this node is the
-    /// root of.
+    /// The view history of a cluster member, which determines the resources for which this node is
+    /// the root.
     pub(super) term: Mutex<Option<Arc<History>>>,
     /// On a cluster member, the time until which this node may lend, in nanoseconds.
     pub(super) good_until: AtomicU64,
-    /// Whether any request has had to wait because this node's permission to lend (`good_until`)
+    /// Whether any request has had to wait because this node's cluster membership (`good_until`)
     /// had expired.
     pub(super) has_suspended: AtomicBool,
     pub(super) ended: Arc<EndedSessions>,
@@ -96,7 +96,7 @@ pub(super) struct DomainContext {
     pub(super) reasons: Reasons,
     /// Debtors that are unresponsive and may not be receiving this node's messages.
     pub(super) unresponsive: UnresponsiveDebtors,
-    /// The capital (total credit) that each debtor has announced for each resource type.
+    /// The total credit per resource that each debtor has announced for each resource type.
     pub(super) announced_capitals: AnnouncedCapitals,
     /// Requests that are due to send a deadlock probe.
     pub(super) probes: Arc<DueProbes>,
@@ -144,10 +144,12 @@ impl DomainContext {
         !self.process.is_current()
     }
 
-    /// Returns the `Order` for a request made now, backdated by `priority`.
+    /// Returns the position in the global request order for a request made now. The request is
+    /// backdated by `priority`.
     pub(super) fn next_order(&self, class: Class, priority: Duration) -> Order {
         let now = self.host.stamp_now();
-        // A forked child can create a lock transaction, although it cannot use it.
+        // Do not lock the clock in a forked child. The child gets here because it can create a lock
+        // transaction, although it cannot use one.
         let stamp = if self.is_inherited() {
             Stamp(0)
         } else {
@@ -254,8 +256,8 @@ impl DomainContext {
         self.tally.count_recall();
     }
 
-    /// For each denied request, adds the debtors that have the needed credit to the list of
-    /// blockers. They are listed as holders, ahead of older waiters.
+    /// Adds to each denied request's list of blockers the debtors that have the credit it needed.
+    /// The debtors are listed as holders, ahead of older waiters.
     pub(super) fn report_borrowers<T: ResourceType>(&self, fx: &mut Effects<T>) {
         for Borrower { denial, peer } in fx.take_borrowers().into_iter().rev() {
             let holder = Blocker {

@@ -22,8 +22,8 @@ struct Reason {
 }
 
 impl Reasons {
-    /// Records a reason. Call this before notifying the holders, so that they can look the reason
-    /// up.
+    /// Records the reason for a forced release. Call this before notifying the holders, so that
+    /// they can look the reason up.
     pub(in crate::runtime) fn note(&self, type_id: TypeId, key: &ResourceKey, text: &Arc<str>) {
         let mut reasons = self.0.lock();
         reasons.retain(|reason| (reason.type_id, &reason.key) != (type_id, key));

@@ -17,8 +17,8 @@ pub const SHUTDOWN_BLOCKERS_MAX: usize = 64;
 pub enum Scope {
     /// The whole node: all resources of all types.
     Everything,
-    /// One resource. Once it is no longer used, it is evicted like any other resource, and its name
-    /// can be used again.
+    /// One resource. After its last use, it is evicted like any other resource, and its name can be
+    /// used again.
     Resource(TypeId, ResourceKey),
     /// All resources of one type.
     Type(TypeId),
@@ -32,14 +32,14 @@ pub struct ShutdownReport {
     /// Whether the shutdown finished, meaning that nothing in its scope is still held, lent or
     /// borrowed.
     pub is_complete: bool,
-    /// The blockers that remained when the timeout expired. At most [`SHUTDOWN_BLOCKERS_MAX`] are
-    /// listed.
+    /// The holds and loans that still blocked the shutdown when the timeout expired. At most
+    /// [`SHUTDOWN_BLOCKERS_MAX`] are listed.
     pub in_the_way: Vec<ShutdownBlocker>,
     /// The number of additional blockers that are not listed.
     pub omitted: u64,
 }
 
-/// A blocker that prevented a graceful shutdown from completing.
+/// A hold or loan that prevented a graceful shutdown from completing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShutdownBlocker {
@@ -95,7 +95,8 @@ impl fmt::Display for ShutdownBlocker {
         if !self.node.is_empty() {
             write!(f, " {with} {}", self.node)?;
         }
-        // A loan's credit is in the type's internal notation, which is meaningless to an operator.
+        // Omit the mode of a loan. It is an amount of credit in the resource type's internal
+        // notation, which is meaningless to an operator.
         if !self.mode.is_empty() && self.what != ShutdownBlockerKind::Lent {
             write!(f, " ({})", self.mode)?;
         }
@@ -119,14 +120,14 @@ impl ShutdownReport {
     }
 }
 
-/// The resource types for which a graceful shutdown has started, each with the shutdown's position
-/// in the global request order.
+/// The resource types whose graceful shutdown has started. Each entry records where the shutdown
+/// falls in the global order of requests.
 #[derive(Default)]
 pub(in crate::runtime) struct ShutDownTypes(Mutex<BTreeMap<TypeId, Order>>);
 
 impl ShutDownTypes {
-    /// Returns the position of the type's graceful shutdown in the global request order, if the
-    /// shutdown has started.
+    /// Returns where the type's graceful shutdown falls in the global order of requests, or `None`
+    /// if no shutdown has started.
     pub(in crate::runtime) fn of(&self, type_id: TypeId) -> Option<Order> {
         self.0.lock().get(&type_id).copied()
     }
@@ -149,8 +150,8 @@ pub(in crate::runtime) trait Draining: Send + Sync {
     fn stop(&self);
 }
 
-/// A domain's graceful shutdowns in progress. A shutdown is removed from the list once it has
-/// notified all its resources and has ended.
+/// A domain's graceful shutdowns in progress. A shutdown stays in the list until it has ended and
+/// has notified all its resources.
 #[derive(Default)]
 pub(in crate::runtime) struct Drains(Mutex<Vec<Arc<dyn Draining>>>);
 

@@ -35,8 +35,8 @@ impl Jobs {
 
 /// The deadlines of all resources in a domain, with at most one entry per resource.
 ///
-/// A timer entry can fire even though its request has been granted in the meantime. The resource
-/// then does nothing.
+/// A timer may still fire after the request that set it has been granted. The resource then ignores
+/// it.
 #[derive(Default)]
 pub(in crate::runtime) struct Timers {
     entries: Mutex<Entries>,

@@ -1,7 +1,7 @@
 //! Lock transactions, which group requests and guards for deadlock detection.
 //!
-//! Each request refers to its transaction, and the hold inherits that reference when the request is
-//! granted. Deadlock probes query the transaction's [state](super::transaction_state).
+//! Each request refers to its lock transaction, and the resulting hold inherits that reference.
+//! Deadlock probes query the transaction's [state](super::transaction_state).
 
 use core::fmt;
 use core::time::Duration;

@@ -1,10 +1,11 @@
-//! The node-local state of a lock transaction: its waiting requests and its release count.
+//! The node-local state of a lock transaction: its waiting requests, and how many times it has
+//! released a lock.
 //!
-//! A waiting request stores its [`DeadlockSearch`] in its slot and drops it when the request
-//! completes. The transaction therefore needs no notification when a wait ends. A wait that ends
-//! before the first probe costs only one entry in the node's timer queue.
+//! A waiting request owns its [`DeadlockSearch`] and drops it when the request completes. The
+//! transaction therefore needs no notification when a wait ends. A wait that ends before the first
+//! deadlock probe costs only one entry in the node's timer queue.
 //!
-//! **Locking.** The state's mutex is held briefly and comes last in the lock order.
+//! **Locking.** A transaction's mutex is held briefly and comes last in the lock order.
 
 use core::fmt;
 use std::sync::{Arc, Weak};
@@ -19,7 +20,7 @@ use crate::time::Time;
 
 /// The state that all handles, requests and holds of a transaction share.
 pub(in crate::runtime) struct TransactionState {
-    /// The position in the global request order at which the transaction was created. It serves as
+    /// The transaction's creation time, as a position in the global request order. It serves as
     /// both ID and age, and a smaller value is older.
     pub(in crate::runtime) born: Order,
     timers: Arc<Timers>,
@@ -47,15 +48,15 @@ impl TransactionState {
         })
     }
 
-    /// Returns the transaction's release count and its waiting requests.
+    /// Returns how many times the transaction has released a lock, and its waiting requests.
     pub(in crate::runtime) fn present(&self) -> (u64, Vec<Arc<DeadlockSearch>>) {
         let present = self.present.lock();
         let waits = present.waits.iter().filter_map(Weak::upgrade);
         (present.given_back, waits.collect())
     }
 
-    /// Records a release. This invalidates what earlier deadlock probes observed about this
-    /// transaction.
+    /// Records that the transaction has released a lock. This invalidates anything that earlier
+    /// deadlock probes observed about the transaction.
     pub(in crate::runtime) fn on_given_back(&self) {
         self.present.lock().given_back += 1;
     }
@@ -72,7 +73,7 @@ pub(in crate::runtime) struct DeadlockSearch {
     rhythm: Mutex<ProbeTimer>,
 }
 
-/// The probe count and probe timer of one request.
+/// The number of deadlock probes that one request has sent, and the timer for the next one.
 #[derive(Default)]
 struct ProbeTimer {
     probes: u32,
@@ -138,12 +139,13 @@ impl Drop for DeadlockSearch {
     }
 }
 
-/// A reference to the transaction of a request or hold, stored in its slot.
+/// A link from a request or hold to the lock transaction that it belongs to.
 pub(in crate::runtime) struct TransactionRef {
     pub(in crate::runtime) transaction: Arc<TransactionState>,
     /// The deadlock detection state, while the request is waiting.
     pub(in crate::runtime) search: Option<Arc<DeadlockSearch>>,
-    /// Whether the slot holds credit. If so, dropping this reference counts as a release.
+    /// Whether the request has been granted. If so, dropping this reference counts as a release by
+    /// the transaction.
     pub(in crate::runtime) holds: bool,
 }
 
@@ -174,7 +176,7 @@ impl fmt::Debug for TransactionRef {
     }
 }
 
-/// The queue of requests that are due for a deadlock probe that the domain has not sent yet.
+/// The queue of requests whose deadlock probe is due but has not been sent yet.
 #[derive(Default)]
 pub(in crate::runtime) struct DueProbes(Mutex<Vec<Weak<DeadlockSearch>>>);
 

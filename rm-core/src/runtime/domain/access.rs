@@ -79,8 +79,8 @@ impl<T: ResourceType> Table<T> {
         item: &Item,
     ) -> Result<Result<Access, Forbidden>, PeerMisbehaved> {
         if !matches!(item.message, Message::Want(_) | Message::Claim(_)) {
-            // Returns and withdrawals are always allowed, and the rules do not apply to a
-            // creditor's messages.
+            // A debtor may always return credit or withdraw a request. Access rules do not apply to
+            // a creditor's messages.
             return Ok(Ok(Access::Exclusive));
         }
         let host = &self.context.host;
@@ -107,8 +107,8 @@ impl<T: ResourceType> Table<T> {
         })
     }
 
-    /// Calls `f` for every allocated resource in a shard, and for every compacted (idle) resource
-    /// with a loan that the access rules forbid. The shard's lock is not held during the calls.
+    /// Calls `f` for every resource in a shard, but skips idle (compacted) resources unless they
+    /// have a loan that the access rules forbid. The shard's lock is not held during the calls.
     /// Returns the number of calls.
     fn each_that_may_lend_too_much(&self, shard: usize, f: impl FnMut(&Arc<Resource<T>>)) -> usize {
         let shard = &self.shards[shard];
@@ -152,7 +152,7 @@ impl<T: ResourceType> Table<T> {
 /// The job that applies new access rules to all resources.
 struct Enforcing(Mutex<NotEnforced>);
 
-/// The shards and resources to which the new rules have not yet been applied.
+/// The shards and resources to which the new access rules have not yet been applied.
 #[derive(Default)]
 struct NotEnforced {
     /// Shards that have not been processed yet.
@@ -196,8 +196,8 @@ impl Domain {
     /// Applies changed access rules ([`Host::allowance`](crate::runtime::Host::allowance)) to every
     /// resource, in batches.
     ///
-    /// Waiting requests that are now forbidden are denied. Loans that exceed the rules are revoked
-    /// cooperatively, as by [`release`](Self::release).
+    /// Waiting requests that the new rules forbid are denied. Debtors are asked to give up loans
+    /// that exceed the rules, as with [`release`](Self::release).
     ///
     /// A debtor that does not respond keeps its loan. Call [`beyond_rules`](Self::beyond_rules)
     /// later to find such debtors.

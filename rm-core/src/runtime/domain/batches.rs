@@ -5,8 +5,8 @@
 //! [`BatchJob`]. A job processes about [`batch`](crate::runtime::DomainSettings::batch) resources
 //! at a time. The domain's timer starts the next batch after a [`PAUSE`].
 //!
-//! **Invariant.** A resource is in a consistent state even before a batch job reaches it. The
-//! resource has merely not been notified of the job's change yet.
+//! **Invariant.** A resource that a batch job has not reached yet is still in a consistent state.
+//! It just has not been notified of the change.
 
 use core::time::Duration;
 use std::sync::{Arc, Weak};

@@ -1,16 +1,16 @@
-//! Validation that a debtor and its creditor agree on the resource types, and on each type's
-//! capital (the total credit of a resource).
+//! Checks that a debtor and its creditor agree on the resource types and their capitals. A
+//! resource's *capital* is the total amount of its credit.
 //!
-//! A resource must have the same capital on every node. A node that assumes a smaller capital would
-//! mistake a part of it for exclusive access. A node that assumes a larger capital would wait for
-//! credit that does not exist. A debtor therefore announces its capitals in its hello message. If
-//! this node has a different capital for a type, or does not know the type, it lends the debtor no
-//! credit of that type. Requests for that type fail immediately with a description of the mismatch.
-//! Other types are unaffected.
+//! A resource must have the same capital (total credit) on every node. A node that assumes a
+//! smaller capital would mistake a part of it for exclusive access. A node that assumes a larger
+//! capital would wait for credit that does not exist. A debtor therefore announces its capitals in
+//! its hello message. If this node has a different capital for a type, or does not know the type,
+//! it lends the debtor no credit of that type. Requests for that type fail immediately with a
+//! description of the mismatch. Other types are unaffected.
 //!
-//! The hello message gives one capital per type, because most types use the same capital for all
-//! resources. If a resource has a different capital, the debtor includes it in its requests for
-//! that resource. A mismatch then affects only that resource.
+//! A debtor's hello message gives one capital (total credit) per type, because most types use the
+//! same capital for all resources. If a resource has a different capital, the debtor includes it in
+//! its requests for that resource. A mismatch then affects only that resource.
 
 use super::Domain;
 use crate::id::PeerId;
@@ -20,8 +20,8 @@ use crate::runtime::table::erased::AnyTable;
 use crate::session::packet::{CAPITAL_BYTES_MAX, CAPITALS_MAX, Capital, Item};
 
 impl Domain {
-    /// Returns the capital (total credit) of each of this node's resource types, to be announced to
-    /// a creditor.
+    /// Returns the total credit per resource for each of this node's resource types, to be
+    /// announced to a creditor.
     #[must_use]
     pub fn capitals(&self) -> Vec<Capital> {
         let key = any_resource();
@@ -35,8 +35,8 @@ impl Domain {
             .collect()
     }
 
-    /// Compares the capitals (total credit per resource type) that a debtor announced with this
-    /// node's, and records any mismatch. Call this before delivering the debtor's first message.
+    /// Checks that a debtor defines the same total credit for each resource type as this node does,
+    /// and records any mismatch. Call this before delivering the debtor's first message.
     pub fn compare_capitals(&self, debtor: PeerId, capitals: &[Capital]) {
         if capitals.is_empty() {
             return;
@@ -52,7 +52,7 @@ impl Domain {
     }
 
     /// Returns `true` if `item` is a request or claim from a debtor that disagrees with this node
-    /// about the resource's capital (total credit).
+    /// about the resource's total credit.
     pub(super) fn has_capital_mismatch(
         &self,
         from: PeerId,
@@ -65,8 +65,8 @@ impl Domain {
         let told = &self.context().announced_capitals;
         let differs = match &item.capital {
             Some(said) => **said != table.capital_of(&item.key),
-            // The message does not include a capital (total credit). If the debtor announced its
-            // capitals, it must be assuming the type's default.
+            // The message does not state the resource's total credit. If the debtor announced a
+            // default amount for each type, it must be assuming that default.
             None => table.has_own_capital(&item.key) && told.has(from),
         };
         differs || told.has_other(from, item.type_id)

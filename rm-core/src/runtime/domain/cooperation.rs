@@ -5,8 +5,9 @@
 //! starve all other tasks on its thread, including the timer of any enclosing timeout. To prevent
 //! this, requests periodically ask the host, which knows the async runtime, whether to yield.
 //!
-//! **Cost.** One in [sixteen](crate::runtime::fast_path::STRETCH) fast-path requests calls the
-//! host, as does every request that takes the resource's mutex.
+//! **Cost.** The host is asked whether to yield for one in
+//! [sixteen](crate::runtime::fast_path::STRETCH) fast-path requests, and for every request that
+//! takes the resource's mutex.
 
 use core::task::{Context, Poll};
 
@@ -18,7 +19,7 @@ use crate::sync::IS_MODELLED;
 
 #[track_caller]
 fn assert_may_block(context: &DomainContext) {
-    // In a forked child, a request fails without blocking, so the check does not apply.
+    // Skip the assertion in a forked child, where a request fails without blocking.
     assert!(
         context.is_inherited() || context.host.may_block(),
         "`blocking` would stall every other task on this thread; await the request, or call \

@@ -67,8 +67,8 @@ impl Domain {
         let context = self.context();
         let now = context.host.now();
         let creditors = context.routes().peers();
-        // Do not rate-limit probes from a creditor, which has already counted them against each
-        // original sender's limit. Dropping some here would penalize all of those senders
+        // Do not rate-limit probes from a creditor, which has already applied a limit to each
+        // original sender. Dropping probes here would penalize all of those senders
         // indiscriminately.
         let is_charged = from.is_some_and(|peer| creditors.contains(&peer));
         if !is_charged && !context.schedule.lock().may_examine(now, from) {

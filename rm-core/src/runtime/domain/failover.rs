@@ -29,14 +29,15 @@ impl Domain {
         self.context().batch
     }
 
-    /// Stores the view history, which determines the resources that this node is the root of. It
-    /// applies to resources created from now on.
+    /// Stores the view history, which determines the resources for which this node is the root. The
+    /// history applies to resources created from now on.
     pub(crate) fn set_term(&self, term: &History) {
         self.store_term(Arc::new(term.clone()));
     }
 
-    /// Forbids lending at or after `until`. If `until` is later than `now`, suspended resources
-    /// resume in batches. A resource that is used before its batch runs resumes at that point.
+    /// Allows lending only before `until`. If `until` is later than `now`, resources that had
+    /// stopped lending resume in batches. A resource that is used before its batch runs resumes at
+    /// that point.
     pub(crate) fn set_good_until(&self, now: Time, until: Time) {
         self.set_good_until_to(until);
         let has_waited = || self.context().has_suspended.swap(false, Ordering::AcqRel);
@@ -72,9 +73,9 @@ impl Domain {
         ledgers
     }
 
-    /// Activates one resource from its previous root's ledger, assigning the loans to the
-    /// placeholder debtor IDs in `peers`. If the ledger is unreadable, records all of the
-    /// resource's credit as lent to `unknown` and returns `false`.
+    /// Restores one resource from its previous root's ledger, and assigns the loans to the
+    /// placeholder debtors in `peers`. If the ledger is unreadable, records all of the resource's
+    /// credit as lent to `unknown` and returns `false`.
     pub(crate) fn open(
         &self,
         (type_id, key): (TypeId, &ResourceKey),
@@ -86,8 +87,7 @@ impl Domain {
         table.is_none_or(|table| table.open(key, ledger, peers, unknown))
     }
 
-    /// Returns the resource types that have had a resource evicted while its value was possibly
-    /// stale.
+    /// Returns the types of the resources that were evicted while their value was possibly stale.
     pub(crate) fn doubted_types(&self) -> impl Iterator<Item = TypeId> {
         let has_doubts = |&type_id: &TypeId| self.table(type_id).is_some_and(|it| it.has_doubts());
         self.type_ids().filter(has_doubts)
@@ -104,9 +104,8 @@ impl Domain {
         self.table(type_id).is_some()
     }
 
-    /// Activates the resources of one shard that are still waiting for their previous root's
-    /// ledger. No ledger arrived for them, so the view history `term` determines their initial
-    /// state. Returns the number of resources examined.
+    /// Resumes lending for the resources in one shard whose previous root sent no ledger. The view
+    /// history `term` determines their initial state. Returns the number of resources examined.
     pub(crate) fn open_recovering(
         &self,
         now: Time,
@@ -134,9 +133,9 @@ impl<T: ResourceType> LenderTable for Table<T> {
                     Some(resource)
                 });
                 let gone = gone.collect();
-                // Restore the shard's flag for possibly stale values. Each exported ledger records
-                // whether its own value may be stale, and that must not affect the resources that
-                // stay in the shard.
+                // Removing a resource with a possibly stale value sets the shard's staleness flag,
+                // so restore it. Each exported ledger has its own flag, and the resources that stay
+                // in the shard must not be affected.
                 shard.numbers.is_doubtful = is_doubtful;
                 gone
             };
@@ -223,14 +222,15 @@ impl<T: ResourceType> Table<T> {
 }
 
 impl<T: ResourceType> Resource<T> {
-    /// Shuts down the resource's state machine so that it makes no further decisions. Unless the
-    /// resource was still recovering, returns its ledger and whether the ledger's loans were merged
-    /// into one.
+    /// Shuts down the resource's state machine and returns its ledger, with a flag that is set if
+    /// the loans were merged into one. Returns `None` if the resource was still recovering its
+    /// loans after a change of root.
     fn close_loan(&self, holder: &LoanHolders<'_>) -> Option<(Ledger<Opaque>, bool)> {
         let mut ledger = None;
         self.lend(|owner, _, fx| {
             if self.context().is_shut() {
-                // A standalone server has holds of its own, which a ledger cannot describe.
+                // A standalone server may hold the lock itself. A ledger cannot describe such
+                // holds, so end them first.
                 owner.shut_down(fx);
             }
             if !owner.is_recovering() {
@@ -261,8 +261,8 @@ impl<T: ResourceType> Resource<T> {
     }
 
     fn resume(&self) {
-        // A no-op is enough, because every call to `lend` makes the owner check whether it may lend
-        // again.
+        // An empty closure is enough, because every call to `lend` checks whether the resource may
+        // resume lending.
         self.lend(|_, _, _| {});
     }
 }

@@ -1,11 +1,11 @@
 //! Forced release: an operator revokes a resource's loans, and the holders learn who revoked them
 //! and why.
 //!
-//! At the root, [`Domain::release`] either asks the debtors to return their loans or closes the
-//! loans. The caller can use [`Domain::lent`] to check which loans remain. Guards in the root's own
-//! process are not revoked. To release those, drop them or stop that process.
+//! At the root, [`Domain::release`] either asks the debtors to return their loans or cancels the
+//! loans immediately. The caller can use [`Domain::lent`] to check which loans remain. Guards in
+//! the root's own process are not revoked. To release those, drop them or stop that process.
 //!
-//! On the holder's node, the hold is lost with
+//! On the holder's node, a revoked hold is lost with
 //! [`LostReason::Revoked`](crate::error::LostReason::Revoked), and [`Domain::release_reason`]
 //! returns the operator's reason. The node retains the last
 //! [`REASONS_MAX`](crate::runtime::REASONS_MAX) reasons.
@@ -46,8 +46,8 @@ impl Domain {
     ///   the debtors can have issued. Reachable debtors are notified, but there is no guarantee
     ///   that their holders have stopped.
     ///
-    /// This frees the resource only when called at its root. A relay revokes only the credit that
-    /// it has lent itself.
+    /// This frees the resource only when called at its root. On a node that relays borrowed credit,
+    /// it revokes only the loans that this node made.
     pub fn release(
         &self,
         type_id: TypeId,

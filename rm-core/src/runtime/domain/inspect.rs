@@ -24,8 +24,8 @@ use crate::time::Time;
 use crate::wait_histogram::Waits;
 
 impl Domain {
-    /// Returns the state of a hold as known to this node, and the debtors that must also be queried
-    /// about it.
+    /// Returns what this node knows about whether a hold is still live, and the debtors that must
+    /// also be asked.
     #[doc(hidden)]
     #[must_use]
     pub fn check_hold(&self, query: &HoldQuery) -> (HoldState, Vec<PeerId>) {
@@ -221,8 +221,8 @@ impl<T: ResourceType> AnyInspect for Table<T> {
 
     fn check_hold(&self, key: &ResourceKey, token: u64) -> (HoldState, Vec<PeerId>) {
         let Some(resource) = self.find(key) else {
-            // Do not compare the token with the highest fencing token of evicted resources, because
-            // the token may come from another service.
+            // The resource is not in memory. Do not compare the token with the highest fencing
+            // token of evicted resources, because the token may come from another service.
             return (HoldState::NotHeld, Vec::new());
         };
         resource.expire_holds();
@@ -309,8 +309,8 @@ impl<T: ResourceType> Table<T> {
 
 /// Returns a summary of a resource, or `None` if it is idle.
 fn summary<T: ResourceType>(place: &ShardEntry<T>) -> Option<Summary> {
-    // Only a resource in full form needs the idle check. A compacted one is never empty, because an
-    // empty one would have been evicted.
+    // Only an uncompacted resource can be idle here. A resource without any state is evicted
+    // instead of being compacted.
     if let ShardEntry::Live(resource, _) = place
         && resource.is_awake()
         && resource.with_owner(Owner::is_idle)
@@ -354,8 +354,8 @@ fn view<T: ResourceType>(
             ..Entry::new(EntryKind::Holds, here.0.clone(), here.1, mode(&hold.credit))
         });
     }
-    // Divide the remaining space between debtors and waiters, so that neither group crowds out the
-    // other.
+    // Divide the remaining entries in the answer between debtors and waiters, so that neither group
+    // crowds out the other.
     let room = ENTRIES_MAX - entries.len();
     let waiting_room = owner.waiting().len().min(room / 2);
     for (peer, loan) in owner.loans().take(room - waiting_room) {
@@ -383,8 +383,8 @@ fn view<T: ResourceType>(
     }
 }
 
-/// Builds the entry for a waiting request. A debtor may have forwarded the request for a downstream
-/// node, in which case the request's description names that node.
+/// Builds the diagnostic entry for a waiting request. If a debtor forwarded the request on behalf
+/// of another node, the request's description names that node.
 fn waiting_entry<T: ResourceType>(
     resource: &Resource<T>,
     waiting: &WaitingView<'_, T::Level>,

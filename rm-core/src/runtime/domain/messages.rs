@@ -37,7 +37,8 @@ impl Domain {
         from: PeerId,
         item: Item,
     ) -> Result<(), PeerMisbehaved> {
-        // A cluster member may have lost its right to lend since the packet arrived.
+        // On a cluster member, ignore the arrival time. The membership that allows this node to
+        // lend may have expired since the packet arrived.
         let now = now.filter(|_| self.context().lends_forever());
         if let Message::Revoke { reason, .. } = &item.message {
             let (type_id, key) = (item.type_id, &item.key);

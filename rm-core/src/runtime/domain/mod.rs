@@ -86,7 +86,8 @@ enum Reference {
     Task(Arc<Tables>),
 }
 
-/// The value shared by all users of a domain. It is dropped with the last user.
+/// The state that all references keeping a domain in use share. It is dropped with the last such
+/// reference.
 struct User {
     types: Arc<Tables>,
 }
@@ -113,8 +114,8 @@ impl Drop for User {
     fn drop(&mut self) {
         let types = &self.types;
         if types.context.is_inherited() {
-            // In a forked child, leak the tables. They own the resources and the host, so this
-            // prevents those from being dropped.
+            // In a forked child, leak the resource tables, so that the resources and the host that
+            // they own are never dropped.
             core::mem::forget(Arc::clone(types));
             return;
         }
@@ -139,7 +140,7 @@ impl WeakDomain {
     }
 
     /// Returns the domain if it is still in use. Unlike the result of [`upgrade`](Self::upgrade),
-    /// this reference keeps the domain in use, even after all other users are dropped.
+    /// the returned `Domain` keeps the domain in use even after all other references are dropped.
     #[must_use]
     pub fn upgrade_as_user(&self) -> Option<Domain> {
         let user = self.user.upgrade()?;
@@ -329,9 +330,8 @@ impl Domain {
         self.on_debtor_down(UNKNOWN);
     }
 
-    /// Marks all values as possibly stale until they are written again, because the root's previous
-    /// process incarnation may have had values that are now lost. Call this before using the
-    /// domain.
+    /// Marks the value of every resource as possibly stale until it is written again, because
+    /// values may have been lost when the root restarted. Call this before using the domain.
     #[doc(hidden)]
     pub fn doubt_values(&self) {
         self.each(|table| table.doubt_values());
@@ -370,8 +370,8 @@ impl Domain {
         if self.is_inherited() {
             return;
         }
-        // Release pairs with the acquire in `is_shut`, so a resource created after this store
-        // starts out shut down.
+        // Release pairs with the acquire in `is_shut`, so any resource created after this store is
+        // shut down from the start.
         self.context().is_shut.store(true, Ordering::Release);
         self.tell(NodeEvent::ShutDown);
         self.drains().stop_all();

@@ -1,24 +1,24 @@
 //! Reconnection of resources after a new session with a creditor is established.
 //!
-//! When a resource is connected, it claims the credit that it borrowed from a previous root and
-//! requests the credit that its waiters need. That takes at least one message for each of possibly
-//! very many resources. Resources are therefore connected in [batches](super::batches), starting
-//! with those in use.
+//! Connecting a resource to a session means claiming the credit that it borrowed from a previous
+//! root, and requesting the credit that its waiters need. That takes at least one message per
+//! resource, and there may be very many. Resources are therefore connected in
+//! [batches](super::batches), starting with those in use.
 //!
 //! **Ordering.** A resource that has not been connected to the new session has no creditor and
 //! sends no messages. A request for such a resource connects it first. As a result, a request never
 //! overtakes its resource's claim and never waits for all other resources to be connected.
 //!
-//! **Completion.** Once all claims have been answered, the creditor is notified
+//! **Completion.** Once all claims have been answered, this node notifies the creditor
 //! ([`Host::on_claims_said`](crate::runtime::Host::on_claims_said)). The creditor may then lend out
-//! credit that it had assumed to be on loan, so the notification must not be sent early. The queue
-//! of resources to connect therefore counts the scans that are still adding to it: one when the
-//! session starts, and one for each view that is being adopted. The notification also waits for the
-//! answers, because a claim must be repeated if the creditor has a newer view.
+//! credit that it had assumed to be on loan, so the notification must not be sent early. It
+//! therefore waits for all table scans that may still find resources to connect. One scan runs when
+//! the session starts, and one for each new view. The notification also waits for the answers,
+//! because a claim must be repeated if the creditor has a newer view.
 //!
-//! **Backpressure.** Connecting pauses while the session's send queue is nearly full or too many
-//! claims are unanswered. The second limit bounds how much a root must send once it starts
-//! answering, because it answers only the claims it has received.
+//! **Backpressure.** This node stops sending claims while the session's send queue is nearly full
+//! or too many claims are unanswered. A root answers only the claims it has received, so the second
+//! limit bounds how much the root must send once it starts answering.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ use crate::runtime::routing::routes::CreditorLink;
 use crate::time::Time;
 use crate::view::{RootId, View};
 
-/// The job that connects the resources queued for one session.
+/// The batch job that sends the claims and requests of the resources queued for one session.
 struct ConnectAll(Arc<CreditorLink>);
 
 impl BatchJob for ConnectAll {
@@ -82,8 +82,8 @@ impl Domain {
             let mut routes = self.context().routes();
             routes.add(root, peer, lease, &self.context().ended)
         };
-        // Rearm the timer for the new lease. This also covers this session's loans if their root
-        // changes later, because they cannot expire before the lease does.
+        // Rearm the timer for the new lease. The same timer suffices if this session's loans later
+        // move to another root, because they cannot expire before the lease does.
         self.context().host.rearm();
         self.tell(NodeEvent::CreditorUp(&link));
         self.connect_all(&link);
@@ -105,8 +105,8 @@ impl Domain {
         }
     }
 
-    /// Adopts a cluster view, so that each resource is borrowed from its root in that view. A loan
-    /// from any other root is orphaned, and this node asks the new root to take it over.
+    /// Adopts a cluster view, so that each resource is borrowed from its root in that view. If an
+    /// existing loan came from a different root, this node asks the new root to take it over.
     ///
     /// Returns `None` and changes nothing unless the view is newer than the current one. Otherwise
     /// returns the sessions with peers that are no longer members. No credit depends on those
@@ -140,8 +140,8 @@ impl Domain {
     /// [`begin_listing`](crate::runtime::routing::connect_queue::ConnectQueue::begin_listing) and
     /// then queued all resources.
     pub(super) fn connect_all(&self, link: &Arc<CreditorLink>) {
-        // If this node switches to a new view after this point, it starts another scan to queue
-        // resources before any resource uses that view.
+        // It is safe to report this epoch. If a newer view arrives after this point, another table
+        // scan starts before any resource uses that view.
         let epoch = self.context().routes().epoch();
         link.connects.end_listing(epoch);
         if link.connects.begin() {

@@ -66,8 +66,8 @@ impl Domain {
     /// Returns `None` at a root, whose credit never expires, and zero if there is no session with
     /// the creditor.
     ///
-    /// A relay must not grant its debtors a lease longer than this duration minus the clock drift,
-    /// because their credit comes from its own loans.
+    /// A node that relays borrowed credit must not grant its debtors a lease longer than the
+    /// returned duration minus the clock drift, because their credit depends on its own lease.
     #[doc(hidden)]
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {
@@ -94,8 +94,8 @@ impl Domain {
 
     /// Reports that the session with the creditor has ended. All credit borrowed over it is lost.
     ///
-    /// Loans to debtors came from the lost credit, so they are removed from the ledgers too. The
-    /// debtors do not know this yet, and their sessions must also be ended
+    /// Any loans that this node made from the lost credit are removed from its ledgers too. Its
+    /// debtors do not know this yet, so their sessions must also be ended
     /// ([`on_debtor_down`](Self::on_debtor_down)). Until then, the node must neither send the
     /// creditor a disconnect message nor open a new session with it. Either would let the creditor
     /// immediately lend out credit that one of these debtors still considers valid. The debtors'
@@ -105,8 +105,8 @@ impl Domain {
     pub fn on_creditor_down(&self, peer: PeerId, why: LostReason) {
         let former = self.context().routes().remove(peer);
         if let Some(link) = former {
-            // Check for lease expiry first, so that expiry is recorded as the reason for the loss.
-            // Expired or not, the lease is now invalid for every resource.
+            // Check the lease first, so that if it has expired, expiry is recorded as the reason
+            // for losing the credit. Either way, the lease is now invalid for every resource.
             link.lease.is_good(self.context().host.now());
             link.lease.end();
         }

@@ -6,8 +6,8 @@
 //! could not hold all the returns. Resources are not polled afterwards. Each one reports when it
 //! has finished. A resource created during the shutdown starts out shut down.
 //!
-//! **Cancellation.** A shutdown runs independently of its future, and dropping the future loses
-//! only the report. The shutdown continues after its deadline and cannot be undone.
+//! **Cancellation.** A graceful shutdown runs independently of its future, and dropping the future
+//! loses only the report. The shutdown continues after its deadline and cannot be undone.
 //!
 //! **Locking.** A shutdown's mutex is a leaf lock. It may be taken while a resource's mutex is
 //! held, and no other lock is taken under it. Its waker is woken with no lock held.
@@ -97,11 +97,11 @@ pub(super) struct DrainProgress {
 
 #[derive(Default)]
 struct DrainState {
-    /// Shards whose resources have not been notified yet.
+    /// The shards whose resources have not been told to shut down yet.
     shards: VecDeque<(TypeId, usize)>,
     /// The number of notified resources that have not finished shutting down.
     pending: u64,
-    /// Whether all resources have been notified.
+    /// Whether all resources have been told to shut down.
     is_told: bool,
     end: Option<DrainEnd>,
     waker: Option<Waker>,
@@ -332,8 +332,8 @@ impl Domain {
         self.shut_down_gracefully(scope, within)
     }
 
-    /// Closes a resource type. New resources of the type start out shut down, and existing ones are
-    /// queued for notification.
+    /// Shuts down a resource type. New resources of the type are shut down from the start, and
+    /// existing ones are queued to be notified.
     fn close_type(&self, type_id: TypeId, drain: &DrainProgress) {
         let Some(table) = self.table(type_id) else {
             return;

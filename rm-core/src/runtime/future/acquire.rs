@@ -232,7 +232,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
         transaction.is_some_and(Transaction::is_inherited)
     }
 
-    /// Submits the request to the owner. Returns `None` if it has to wait.
+    /// Submits the request to the resource. Returns `None` if the request has to wait.
     fn start(&mut self, cx: &Context<'_>) -> Option<Resolution> {
         let resource = self
             .resource
@@ -245,7 +245,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
         self.on_started(started, watched)
     }
 
-    /// Handles the owner's initial response. Returns `None` if the request has to wait.
+    /// Handles the result of submitting the request. Returns `None` if it has to wait.
     fn on_started(
         &mut self,
         started: Started,
@@ -358,8 +358,8 @@ impl<T: ResourceType, R: ResourceRef<T>> fmt::Debug for Acquire<T, R> {
 
 /// A hold: the right to use the requested credit until this value is dropped or the hold is lost.
 ///
-/// Dropping it is synchronous, cannot fail and needs no async runtime. The credit stays cached on
-/// this node.
+/// Dropping a hold is synchronous, cannot fail and needs no async runtime. The credit stays cached
+/// on this node.
 ///
 /// In a forked child, the hold is lost with [`LostReason::Inherited`], and dropping it has no
 /// effect.
@@ -442,7 +442,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// No credit is transferred, so this never waits. The guards have the same fencing token and
     /// are lost together.
     ///
-    /// While a hold is shared, it cannot be converted, split, merged or kept.
+    /// A shared hold cannot be converted, split, merged or handed over to the node.
     ///
     /// # Panics
     ///

@@ -40,7 +40,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         self.resource.credit_of(self.claim)
     }
 
-    /// Returns the level (requested amount) of this hold, including its [compatibility
+    /// Returns the amount of credit that was requested for this hold, including its [compatibility
     /// class](ResourceType::coloured) if it has one.
     #[must_use]
     pub fn level(&self) -> T::Level {
@@ -48,9 +48,9 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         self.resource.with_owner(|owner| owner.level_held(&credit))
     }
 
-    /// Converts the hold to the amount `to`. The new amount may be larger than, smaller than or
-    /// incomparable with the current one. The hold keeps its current credit until the additional
-    /// credit arrives. Nothing happens until the first poll.
+    /// Converts the hold to the amount `to`. The new amount may be larger or smaller than the
+    /// current one, or neither may contain the other. The hold keeps its current credit until the
+    /// additional credit arrives. Nothing happens until the first poll.
     ///
     /// # Cancel safety
     ///
@@ -113,7 +113,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         }
     }
 
-    /// Splits off the intersection with `part` into a new hold with the same fencing token. This
+    /// Splits the credit that overlaps `part` off into a new hold with the same fencing token. This
     /// hold keeps the rest.
     ///
     /// If this hold is lost, both parts are lost.
@@ -127,8 +127,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     {
         if self.resource.is_inherited() {
             let mut part = Self::new(self.resource.clone(), self.claim, self.fence);
-            // Mark the new part as transferred, so that only one of the two guards releases the
-            // fast-path hold when dropped.
+            // In a forked child both guards refer to the same hold. Mark the new one as
+            // transferred, so that only one of them releases the hold when dropped.
             part.is_transferred = true;
             return part;
         }
@@ -139,8 +139,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
 
     /// Merges another hold of the same resource into this one.
     ///
-    /// The result has the larger of the two fencing tokens. It gets a new token instead if the
-    /// merged hold is exclusive and the hold with the larger token was not.
+    /// The merged hold keeps the larger of the two fencing tokens. However, it gets a new token if
+    /// it is exclusive and the larger token came from a non-exclusive hold.
     ///
     /// # Errors
     ///
@@ -168,7 +168,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         }
     }
 
-    /// Hands the hold over to the node, which keeps it until
+    /// Transfers the hold to the node, so that it no longer needs a guard. The node keeps it until
     /// [`Resource::give_back`](crate::runtime::Resource::give_back) is called or the lease is lost.
     /// Repeated calls for the same resource add to the kept credit.
     ///
@@ -189,8 +189,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         Ok(())
     }
 
-    /// Returns the token of the slot that tracks this guard's hold, or `None` if the hold is
-    /// shared. An exclusive fast-path hold has no slot yet and is given one.
+    /// Returns the token under which the resource tracks this hold, or `None` if several guards
+    /// share the hold. An exclusive fast-path hold has no token yet and is given one.
     fn own(&mut self) -> Option<Token> {
         let token = self.resource.own(self.claim)?;
         self.claim = HoldKey::Slot(token);
@@ -330,7 +330,8 @@ enum ConvertState<C> {
     /// The conversion was added to a transaction that was inherited through `fork`.
     Inherited,
     New,
-    /// The slot token, the hold's original credit, and the time at which the wait began.
+    /// The conversion is waiting. Contains the hold's token, its original credit, and the time at
+    /// which the wait began.
     Waiting(Token, C, Time),
 }
 

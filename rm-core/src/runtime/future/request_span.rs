@@ -17,7 +17,8 @@ use crate::trace::TraceContext;
 
 /// The tracing and metrics state of an in-flight request that is not served from the cache.
 ///
-/// This state exists only if a tracing subscriber or a metrics observer is interested.
+/// Telemetry is created only if a tracing subscriber or a metrics observer is interested in the
+/// request.
 pub(super) struct RequestTelemetry {
     span: Span,
     mode: &'static str,

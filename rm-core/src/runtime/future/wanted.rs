@@ -1,8 +1,8 @@
 //! Notification futures. A holder can wait for a conflicting request or for the loss of its hold,
 //! and a node can wait for credit to leave its cache.
 //!
-//! Notifications are edge-triggered and follow the order of the owner's decisions. Wakers run after
-//! the lock is released.
+//! Notifications are edge-triggered and arrive in the order in which the resource made its
+//! decisions. Wakers run after the resource's mutex is released.
 //!
 //! **Cancellation.** Dropping a notification future has no effect. The next future reports any
 //! event that the dropped one did not.
@@ -28,9 +28,9 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// requests have started waiting since the last call, only the latest is reported. If none is
     /// still waiting, nothing is reported. The future fails if the hold is lost.
     ///
-    /// A holder can use this to release early and then queue again behind the waiters. Each guard
-    /// of a shared hold is notified separately. Several tasks that wait on the same guard share its
-    /// notifications.
+    /// A holder can use this notification to release the lock early and queue again behind the
+    /// waiters. Each guard of a shared hold is notified separately. Several tasks that wait on the
+    /// same guard share its notifications.
     ///
     /// # Cancel safety
     ///

@@ -17,7 +17,8 @@ pub struct Ask<L> {
     pub patience: WaitMode,
     /// Rarely used options.
     pub options: Option<Box<Options>>,
-    /// The fast path that may grant the request. With `None`, the request gets its own hold.
+    /// The fast path that may grant the request. With `None`, the request takes the resource's
+    /// mutex and is tracked individually.
     pub door: Option<FastPath>,
 }
 
@@ -27,8 +28,8 @@ pub struct Ask<L> {
 pub struct Options {
     /// A human-readable label for the request.
     pub label: Option<String>,
-    /// How far the request is backdated, up to the domain's limit. The request overtakes requests
-    /// that were made up to this long before it. No other option affects the queue order.
+    /// How far the request is backdated, up to the domain's limit. The request overtakes those that
+    /// were made at most this much earlier. No other option affects the queue order.
     pub priority: Duration,
     /// The request's group. Members of a group on the same node share one hold and do not wait for
     /// each other.
@@ -52,8 +53,8 @@ impl<L> Ask<L> {
         }
     }
 
-    /// Returns a request with the same wait mode and options, but for the amount `level` and
-    /// without a fast path.
+    /// Returns a request with the same wait mode and options, but for the amount of credit `level`
+    /// and without a fast path.
     pub fn of<M>(self, level: M) -> Ask<M> {
         Ask {
             level,
@@ -140,8 +141,8 @@ pub enum WaitMode {
 }
 
 impl WaitMode {
-    /// Returns the deadline of a request made at `now`. Returns `None` for a `try` request too,
-    /// because the owner applies its own time limit to those.
+    /// Returns the deadline of a request made at `now`. A `try` request also yields `None`, because
+    /// the resource applies its own time limit to `try` requests.
     pub(in crate::runtime) const fn deadline(self, now: Time) -> Option<Time> {
         match self {
             Self::AtMost(duration) => Some(now.after(duration)),

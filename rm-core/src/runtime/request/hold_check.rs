@@ -1,8 +1,8 @@
 //! Queries that check whether the hold with a given fencing token is still live.
 //!
-//! The root's ledger cannot tell whether a hold is live, because successive holders in one process
-//! share one loan. The query therefore follows the chain of loans from the root to the node that
-//! issued the fencing token.
+//! The root alone cannot tell whether a hold is live, because successive holders in one process
+//! share one loan. A query about a hold therefore follows the chain of loans from the root to the
+//! node that issued the fencing token.
 
 use std::sync::Arc;
 
@@ -46,8 +46,8 @@ pub struct HoldQuery {
 pub enum HoldState {
     /// No hold has the token, and no later hold is known.
     NotHeld,
-    /// No hold has the token, but a later token or fencing clock value exists. Contains that later
-    /// value.
+    /// No hold has the queried token, and the node's fencing tokens have already advanced past it.
+    /// Contains the later token or counter value.
     Superseded(u64),
     /// A node that may have the hold did not answer.
     Unknown,
@@ -56,11 +56,11 @@ pub enum HoldState {
 }
 
 impl HoldState {
-    /// Returns the state of `token` at a node, given the node's fencing `clock` and the tokens of
-    /// its current holds.
+    /// Returns the state of the fencing token `token` at a node, given the node's token counter
+    /// `clock` and the tokens of its current holds.
     pub fn of(token: u64, clock: u64, held: impl IntoIterator<Item = u64>) -> Self {
-        // An exclusive hold advances the fencing clock past its own token, so only a still higher
-        // clock value implies a later hold.
+        // An exclusive hold advances the fencing counter past its own token, so only a still higher
+        // counter value implies a later hold.
         let by_clock = if clock > token.saturating_add(token % 2) {
             Self::Superseded(clock)
         } else {

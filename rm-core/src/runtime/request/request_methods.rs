@@ -103,21 +103,20 @@ macro_rules! option_methods {
         }
 
         /// Sets the request's distributed trace context. By default, the context comes from the
-        /// process-wide [source](rm_core::runtime::trace::set_source). Requests that wait for the
-        /// resulting guard receive this context, and the guard receives their contexts through
+        /// process-wide [source](rm_core::runtime::trace::set_source). Requests that later wait for
+        /// this request's guard receive the context, and the guard receives theirs through
         /// `wanted`.
         ///
-        /// A request with a trace context gets its own hold instead of using the fast path, so this
-        /// has the same cost as a [`label`](Self::label).
+        /// A request with a trace context cannot use the fast path, so this has the same cost as a
+        /// [`label`](Self::label).
         pub fn trace(self, trace: $crate::trace::TraceContext) -> Self {
             self.with_options(|options| options.trace = Some(trace))
         }
 
-        /// Gives this request priority over requests that were made up to the duration `priority`
-        /// before it.
+        /// Lets this request overtake requests that were made at most `priority` earlier.
         ///
-        /// The node caps the priority, at 1 s by default. No other option affects the queue order,
-        /// so a later request can overtake this one only if it is made within that cap.
+        /// The node caps `priority`, at 1 s by default. No other option affects the queue order, so
+        /// a request that is made more than that much later can never overtake this one.
         pub fn priority(self, priority: ::core::time::Duration) -> Self {
             self.with_options(|options| options.priority = priority)
         }
@@ -125,8 +124,9 @@ macro_rules! option_methods {
         /// Promises to release the guard within this time after another request starts waiting for
         /// it.
         ///
-        /// Use the guard's `wanted` method to learn of the waiter. If the guard is not released in
-        /// time, it is lost. This has no effect on credit that is consumed permanently.
+        /// Use the guard's `wanted` method to find out when another request is waiting. If the
+        /// guard is not released in time, it is lost. This option has no effect on credit that is
+        /// consumed permanently.
         pub fn yields_within(self, within: ::core::time::Duration) -> Self {
             self.with_options(|options| options.gives_way = Some(within))
         }

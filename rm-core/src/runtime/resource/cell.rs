@@ -1,14 +1,12 @@
-//! A resource's cell, which stores its ledger behind a mutex in either full (awake) or compact
-//! form.
+//! The mutex-protected state of a resource, which is stored in either full or compact form.
 //!
 //! A resource cannot be freed while handles point to it. An idle resource instead keeps only its
 //! name and fast path. The rest of its state, which takes most of the memory, is replaced with a
 //! [compact ledger](crate::runtime::resource::compact).
 //!
-//! A lock is also compacted if a single caller has fetched it from the creditor and still holds it.
-//! This happens as soon as the caller gets its guard. Releasing that hold does not expand the
-//! ledger. Nor is the ledger expanded when the reclaimer (the periodic sweep) frees a resource that
-//! has no handles.
+//! A lock's state is also compacted as soon as a single caller has fetched the lock from the
+//! creditor and received its guard. The state stays compact when that guard is released, and when
+//! the eviction sweep frees a resource that has no handles.
 //!
 //! **Invariants.** A compacted resource has no callers except at most one holder. It has no
 //! deadline and no graceful shutdown, and its fast path is closed. Compaction therefore loses only
@@ -16,8 +14,8 @@
 //! the eviction sweep operate directly on the compact form. Locking the resource for any other
 //! purpose expands the ledger.
 //!
-//! **Cost.** Expanding a compact ledger rebuilds the resource's state machine, once after each idle
-//! period.
+//! **Cost.** The first use of a compacted resource after each idle period rebuilds its state
+//! machine.
 
 use core::mem;
 use core::ops::{Deref, DerefMut};
@@ -43,19 +41,20 @@ pub(super) enum ResourceCell<T: ResourceType> {
     Compact(CompactCell<T>),
 }
 
-/// A compact ledger, with the state needed by the resource's handles and its single holder.
+/// The compact state of a resource that is still allocated. It includes the few fields that the
+/// resource's handles and its single holder need.
 pub(super) struct CompactCell<T: ResourceType> {
     ledger: CompactLedger<T>,
     policy: Policy,
     link: Option<Arc<CreditorLink>>,
     seen: u32,
-    /// The slot generation of the holder, or of the next caller if there is no holder. Keeping it
-    /// ensures that no slot token is issued twice.
+    /// The generation number in the holder's token, or in the next caller's if there is no holder.
+    /// Keeping it ensures that no token is issued twice.
     generation: u32,
     hold: Option<Box<CompactHold<T::Credit>>>,
 }
 
-/// A locked ledger in full form.
+/// A mutex guard for a resource whose state is in full (uncompacted) form.
 pub(in crate::runtime) struct LockedLedger<'a, T: ResourceType>(MutexGuard<'a, ResourceCell<T>>);
 
 impl<T: ResourceType> Deref for LockedLedger<'_, T> {
@@ -81,14 +80,14 @@ impl<T: ResourceType> DerefMut for LockedLedger<'_, T> {
 }
 
 impl<T: ResourceType> CompactCell<T> {
-    /// Returns `true` if the cell has a hold on credit borrowed from `peer`.
+    /// Returns `true` if the resource has a hold on credit borrowed from `peer`.
     pub(super) fn is_held_over(&self, peer: PeerId) -> bool {
         self.hold.is_some() && self.ledger.owner.creditor() == Some(peer)
     }
 }
 
 impl<T: ResourceType> Resource<T> {
-    /// Locks the resource and expands its ledger, without closing the fast path.
+    /// Locks the resource and expands its state if it is compact, without closing the fast path.
     #[inline]
     pub(super) fn wake(&self) -> LockedLedger<'_, T> {
         visits::count(1);
@@ -131,9 +130,9 @@ impl<T: ResourceType> Resource<T> {
         self.replace(inner, compact)
     }
 
-    /// Unlocks the resource after a caller has received its guard. If this is the resource's only
-    /// caller so far, the ledger is compacted to save memory, because the caller may be holding a
-    /// large number of locks.
+    /// Unlocks the resource after a caller has received its guard. If the resource has had no other
+    /// caller, its state is compacted to save memory, because the caller may be holding a large
+    /// number of locks.
     pub(super) fn unlock_granted(&self, inner: LockedLedger<'_, T>) {
         let is_first = (inner.asked_acquires, inner.cached_acquires) == (1, 0);
         let compact = is_first.then(|| inner.compacted()).flatten();
@@ -160,7 +159,7 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Calls `read` on the cell if the ledger is compact, without expanding it.
+    /// Calls `read` on the resource's state if that state is compact, without expanding it.
     pub(super) fn read_compact<R>(&self, read: impl FnOnce(&CompactCell<T>) -> R) -> Option<R> {
         visits::count(1);
         match &*self.inner.lock() {
@@ -169,13 +168,13 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Returns `true` if the ledger is in full form.
+    /// Returns `true` if the resource's state is in full (uncompacted) form.
     pub(in crate::runtime) fn is_awake(&self) -> bool {
         self.read_compact(|_| ()).is_none()
     }
 
-    /// Returns the eviction decision for a compact ledger without expanding it, or `None` if the
-    /// ledger is in full form. `is_free` means that no handle remains.
+    /// Returns the eviction decision for a compacted resource without expanding it, or `None` if
+    /// the resource is not compacted. `is_free` is `true` if no handle to the resource remains.
     pub(in crate::runtime) fn compact_verdict(
         &self,
         round: &mut Round,
@@ -208,8 +207,8 @@ impl<T: ResourceType> Resource<T> {
         })
     }
 
-    /// Locks the resource for a release and closes its fast path. If the ledger is compact, its
-    /// single hold has no waiters, so this releases the hold directly and returns `None`.
+    /// Locks the resource for a release and closes its fast path. A compacted resource has one hold
+    /// and no waiters, so in that case this releases the hold directly and returns `None`.
     pub(super) fn lock_or_release(
         &self,
         token: Token,
@@ -236,8 +235,8 @@ impl<T: ResourceType> Resource<T> {
         None
     }
 
-    /// Returns `true` if the debtor has the relation `concern` to the resource (it uses the
-    /// resource, or it is waiting for it). This neither expands the ledger nor counts as a use.
+    /// Returns `true` if the debtor uses the resource or is waiting for it, as selected by
+    /// `concern`. This neither expands a compacted resource nor counts as a use.
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         visits::count(1);
         match (&*self.inner.lock(), concern) {
@@ -250,7 +249,7 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Returns the resource's totals if its ledger is compact.
+    /// Returns the resource's statistics if it is compacted.
     pub(super) fn compact_totals(&self) -> Option<Totals> {
         let (totals, held_since) = self.read_compact(|compact| {
             (
@@ -287,8 +286,8 @@ impl<T: ResourceType> ResourceState<T> {
             age,
             drains,
             kept,
-            // The request counters are not kept in the compact form, because they are added to the
-            // totals for all resources.
+            // The compact form omits the request counters, because they are added to the totals for
+            // all resources.
             cached_acquires: _,
             visited_at: _,
             asked_acquires,

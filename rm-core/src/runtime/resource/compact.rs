@@ -1,9 +1,9 @@
 //! The compact form of a ledger, which reduces an inactive resource to a few numbers.
 //!
 //! A compact ledger is stored in one of two places. While a handle exists, the resource stays
-//! allocated (*live*), and the ledger is in its [cell](super). Without handles, the resource is
-//! freed, and its [shard](crate::runtime::table::shard) stores the name and the ledger. This is
-//! called a *compact resource*.
+//! allocated (*live*) and keeps the ledger in its own [cell](super). Without handles, the resource
+//! is freed, and the table's [shard](crate::runtime::table::shard) stores only its name and ledger.
+//! Such an entry is called a *compact resource*.
 //!
 //! **Invariant.** A compact ledger has no waiters and no deadline, so the queries in this file need
 //! not expand it.
@@ -19,14 +19,14 @@ use crate::runtime::context::DomainContext;
 use crate::runtime::context::eviction::{Age, EvictionVerdict, Round};
 use crate::runtime::stats::totals::Totals;
 
-/// A compact ledger and its age.
+/// The compact state of an inactive resource, and how long the resource has been unused.
 pub(in crate::runtime) struct CompactLedger<T: ResourceType> {
     pub(in crate::runtime) owner: CompactOwner<T::Credit>,
     pub(in crate::runtime) age: Age,
-    /// Whether this ledger counts as one cache miss in the statistics. The miss is the request
-    /// whose hold existed when the ledger was compacted. The flag stays `true` after that hold is
-    /// released. It is always `false` once the resource is freed, because the count then moves to
-    /// the shard's totals.
+    /// Whether the statistics must include one cache miss for this resource, namely the request
+    /// that held it when it was compacted. The flag stays `true` after that hold is released. It is
+    /// always `false` once the resource is freed, because the count then moves to the shard's
+    /// totals.
     pub(super) has_asked: bool,
 }
 
@@ -40,7 +40,7 @@ impl<T: ResourceType> CompactLedger<T> {
         }
     }
 
-    /// Rebuilds the owner from the compact form.
+    /// Rebuilds the resource's state machine from the compact form.
     pub(in crate::runtime) fn restore(
         &self,
         context: &DomainContext,
@@ -51,8 +51,8 @@ impl<T: ResourceType> CompactLedger<T> {
         Owner::restore(settings, capital, context.epoch(), &self.owner).with_policy(policy)
     }
 
-    /// Returns `true` if the debtor has the relation `concern` to the resource (it uses the
-    /// resource, or it is waiting for it).
+    /// Returns `true` if the debtor uses the resource or is waiting for it, as selected by
+    /// `concern`.
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         match concern {
             Concern::Known => self.owner.lends_to(debtor),

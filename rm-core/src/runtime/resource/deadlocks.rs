@@ -16,8 +16,8 @@ use crate::runtime::context::transaction_state::{DeadlockSearch, TransactionStat
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
-    /// Returns the definite blockers of the request that a deadlock probe has reached. `from` is
-    /// the peer that sent the probe, or `None` for a local probe.
+    /// Returns the holders and waiters that definitely block the request that a deadlock probe is
+    /// examining. `from` is the peer that sent the probe, or `None` for a local probe.
     pub(in crate::runtime) fn find_blockers(
         &self,
         from: Option<PeerId>,
@@ -57,8 +57,8 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Looks up the older request identified by `request`, if it blocks the request that the
-    /// deadlock probe has reached.
+    /// Returns the older request `request` if it blocks the request that a deadlock probe is
+    /// examining.
     pub(in crate::runtime) fn older(
         &self,
         probe: &Probe,

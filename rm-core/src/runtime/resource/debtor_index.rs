@@ -1,10 +1,10 @@
-//! A per-shard index from debtors to resources. It makes the cost of a session event proportional
-//! to that session's resources instead of all resources.
+//! A per-shard index from debtors to resources. With this index, handling a session event takes
+//! time proportional to that session's resources, not to all resources.
 //!
-//! The index records two relations. A debtor is *known* to a resource if it has borrowed or
+//! The debtor index records two relations. A debtor is *known* to a resource if it has borrowed or
 //! requested credit there, and it *waits* if it has a pending request there. The end of a session
-//! affects all resources to which the debtor is known. An unresponsive session affects only those
-//! for which the debtor waits.
+//! affects all resources that know the debtor. An unresponsive session affects only the resources
+//! that the debtor is waiting for.
 //!
 //! **Invariants.** Entries are added under the shard's lock. A debtor is recorded as known before
 //! the resource receives the debtor's message, and as waiting before the next event of its session
@@ -14,9 +14,9 @@
 //! valid. Each entry thus costs at most a few resource accesses, and a list's capacity never
 //! exceeds a small multiple of the shard's peak resource count.
 //!
-//! **Cost.** Checking an index entry against its resource is a CPU cache miss. A debtor's long list
-//! of entries is therefore not checked in full if a sample of the entries is valid and the list is
-//! no longer than the shard's resource count.
+//! **Cost.** Checking an index entry against its resource costs a CPU cache miss. For a debtor with
+//! a long list of entries, a sample is therefore checked first. The full check is skipped if the
+//! sample is valid and the list is no longer than the shard's resource count.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,8 @@ use smallvec::SmallVec;
 
 use crate::id::PeerId;
 
-/// The number of entries that are sampled to estimate whether a debtor's list is still valid.
+/// The number of index entries that are sampled to estimate whether a debtor's list of resources is
+/// still up to date.
 const SAMPLE: usize = 8;
 
 /// The relation of a debtor to a resource.
@@ -52,8 +53,8 @@ pub(in crate::runtime) struct DebtorIndex {
 struct DebtorResources(SmallVec<[NameHash; 5]>);
 
 impl DebtorIndex {
-    /// Records that a debtor is related to a resource. `resources` is the number of resources in
-    /// the shard, and `is_true` checks whether an earlier entry is still valid.
+    /// Records that a debtor uses or is waiting for a resource. `resources` is the number of
+    /// resources in the shard, and `is_true` checks whether an existing index entry is still valid.
     pub(in crate::runtime) fn note(
         &mut self,
         debtor: PeerId,
@@ -150,7 +151,7 @@ mod tests {
         let mut debtors = DebtorIndex::default();
         let mut checks = 0;
         for name in 0..10_000 {
-            // The debtor keeps one resource in ten.
+            // The debtor keeps its loan on only one resource in ten.
             let is_true = |earlier: NameHash| earlier.0.is_multiple_of(10);
             debtors.note(DEBTOR, Concern::Known, NameHash(name), 10_000, |earlier| {
                 checks += 1;
@@ -164,8 +165,8 @@ mod tests {
         assert_eq!(known.len(), 1_000);
     }
 
-    /// Returns the number of checks needed to add 10,000 valid entries in a shard with `resources`
-    /// resources.
+    /// Returns how many validity checks the debtor index makes while 10,000 valid entries are added
+    /// to a shard with `resources` resources.
     fn checks_among(resources: usize) -> usize {
         let mut debtors = DebtorIndex::default();
         let mut checks = 0;

@@ -1,9 +1,9 @@
 //! The part of the fast path that runs under the mutex and records fast-path holders in the ledger.
 //!
 //! **Invariant.** After [`Resource::lock`], the fast path is closed and the ledger is exact. All
-//! fast-path holders share one hold in the ledger, and the owner accounts for the fencing tokens
-//! that they were given. A fast-path guard can therefore look up its hold in the ledger until it
-//! leaves.
+//! fast-path holders share one hold in the ledger, which also accounts for the fencing tokens that
+//! they were given. A fast-path guard can therefore look up its hold in the ledger until the guard
+//! is released.
 //!
 //! **Opening.** The fast path opens only if the resource's state machine has no pending decisions,
 //! and in two cases. First, a request that finds the fast path closed opens it and enters
@@ -45,7 +45,7 @@ pub(super) struct FastPathHolders {
     was_open: bool,
     /// The last time that a request opened the fast path.
     opened_at: Time,
-    /// The ledger's hold for the fast-path holders, if there is one.
+    /// The single hold that represents all fast-path holders in the ledger, if there is one.
     recorded: Option<Recorded>,
     /// Whether the holder count had reached its limit when the fast path was closed.
     is_full: bool,
@@ -131,13 +131,15 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Returns `true` if `claim` is a fast-path hold that is definitely still valid. Takes no lock.
+    /// Returns `true` if `claim` identifies a fast-path hold that is definitely still valid. Takes
+    /// no lock.
     #[inline]
     pub(in crate::runtime) fn is_valid_fast_path_hold(&self, claim: HoldKey) -> bool {
         matches!(claim, HoldKey::FastPath(_)) && self.fast_path.is_good(&*self.context)
     }
 
-    /// Releases the ledger's hold after the last holder has left a closed fast path.
+    /// Releases the ledger entry that represents the fast-path holders, after the last of them has
+    /// left a closed fast path.
     #[cold]
     fn settle(&self) {
         if self.is_inherited() {
@@ -266,8 +268,8 @@ impl<T: ResourceType> ResourceState<T> {
         self.passing.recorded = Some(Recorded { token, path });
     }
 
-    /// Opens the fast path if the owner has no pending decisions. If `entrant` is given, the fast
-    /// path is opened only if a holder of that kind can enter.
+    /// Opens the fast path if the resource has no pending decisions. If `entrant` is given, the
+    /// fast path is opened only if a holder of that kind can enter.
     fn reopen(&mut self, resource: &Resource<T>, entrant: Option<FastPath>) -> Option<(Pass, u64)> {
         let sole = self.may_open(resource)?;
         if entrant == Some(FastPath::Sole) && !sole {
@@ -307,7 +309,8 @@ impl<T: ResourceType> ResourceState<T> {
                 // shared mode therefore has neither.
                 passes(FastPath::Shared).then(|| passes(FastPath::Sole))
             }
-            // More holders may join the hold, unless it was lost or the counter is full.
+            // More fast-path holders may join the existing hold, unless it was lost or the holder
+            // count has reached its limit.
             Some(Recorded { token, path }) => {
                 let is_held = matches!(self.slots.state(token), Some(SlotState::Held(_)));
                 let has_room = path == FastPath::Shared && !self.passing.is_full;
@@ -348,8 +351,8 @@ impl<T: ResourceType> ResourceState<T> {
     /// Counts the guards that share a hold.
     fn guards(&self, token: Token, fast_path: &FastPathState) -> u32 {
         match self.passing.recorded {
-            // While there is an exclusive holder, the shared count includes only callers that are
-            // about to back out.
+            // While there is an exclusive holder, any callers counted as shared holders are about
+            // to undo their increment and fall back to the mutex.
             Some(recorded) if recorded.token == token && recorded.path == FastPath::Shared => {
                 fast_path.count().max(1)
             }
@@ -375,7 +378,7 @@ impl<T: ResourceType> ResourceState<T> {
     }
 }
 
-/// Returns the level (amount of credit) that a resource type grants on the given fast path.
+/// Returns the amount of credit that a resource type grants on the given fast path.
 pub(super) fn level_of<T: ResourceType>(path: FastPath, capital: &T::Credit) -> Option<T::Level> {
     match path {
         FastPath::Shared => T::shared(capital),
@@ -383,11 +386,11 @@ pub(super) fn level_of<T: ResourceType>(path: FastPath, capital: &T::Credit) -> 
     }
 }
 
-/// Read-only access to the owner.
+/// Read-only access to the resource's state machine.
 impl<T: ResourceType> Resource<T> {
-    /// Calls `f` with the owner's current state, for diagnostics and tests.
+    /// Calls `f` with the resource's state machine, for diagnostics and tests.
     ///
-    /// In a forked child, `f` sees an owner without credit, holders or waiters.
+    /// In a forked child, `f` sees a resource without credit, holders or waiters.
     pub fn with_owner<R>(&self, f: impl FnOnce(&Owner<T>) -> R) -> R {
         self.with_holders(|owner, _| f(owner))
     }

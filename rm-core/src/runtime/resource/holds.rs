@@ -4,9 +4,9 @@
 //! **Lost holds.** Like every input, these operations first check whether the lease has expired. A
 //! lost hold stays lost and is never modified.
 //!
-//! **Kept credit.** Credit that was handed over to the node has no caller. It stays held until it
-//! is given back or the lease is lost. Kept holds are merged whenever merging requires no new
-//! fencing token, so their number stays small regardless of how much is kept.
+//! **Kept credit.** A caller can transfer its hold to the node, which then keeps the credit without
+//! a guard until it is given back or the lease is lost. Such holds are merged whenever merging
+//! requires no new fencing token, so their number stays small regardless of how much is kept.
 
 use core::task::{Poll, Waker};
 use core::time::Duration;
@@ -33,8 +33,8 @@ impl<T: ResourceType> Resource<T> {
         held.map_or_else(|_| T::Credit::empty(), |(credit, _)| credit)
     }
 
-    /// Gives a hold its own slot (per-caller state) if it has none yet, and returns the slot's
-    /// token. Returns `None` if the hold is shared.
+    /// Starts tracking a fast-path hold individually if necessary, and returns the hold's token.
+    /// Returns `None` if several guards share the hold.
     pub(in crate::runtime) fn own(&self, claim: HoldKey) -> Option<Token> {
         if self.is_inherited() {
             return None;
@@ -142,8 +142,8 @@ impl<T: ResourceType> Resource<T> {
         fence.ok()
     }
 
-    /// Splits off a hold's intersection with `part` into a new hold. If the hold was lost, both
-    /// parts are lost.
+    /// Splits the credit that overlaps `part` off into a new hold. If the original hold was lost,
+    /// both holds are lost.
     pub(in crate::runtime) fn split(&self, token: Token, part: &T::Credit) -> Token {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
@@ -301,8 +301,8 @@ impl<T: ResourceType> ResourceState<T> {
         })
     }
 
-    /// Releases `part` of the credit that the node holds without a guard. That credit must cover
-    /// `part`.
+    /// Releases `part` of the credit that the node holds without a guard. The node must hold at
+    /// least `part`.
     fn give_back(&mut self, now: Time, part: &T::Credit) {
         let mut left = part.clone();
         for token in core::mem::take(&mut self.kept) {

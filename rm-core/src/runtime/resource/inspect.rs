@@ -1,5 +1,5 @@
-//! Read-only access to a resource for the simulator. These methods do not go through input
-//! processing, so they never cause a lease to expire.
+//! Read-only access to a resource for the simulator. Unlike other operations, these methods do not
+//! check the lease, so they never cause it to expire.
 
 use super::{HoldKey, Resource};
 use crate::resource::ResourceType;

@@ -1,8 +1,9 @@
-//! One resource at one node: its owner, behind a mutex, and the callers that use it.
+//! One resource on one node: its state machine, protected by a mutex, and the callers that use it.
 //!
-//! This file defines [`Resource`]. The owner is stored in a [`cell`], in full or in [`compact`]
-//! form, and [`slots`] tracks the callers. Inputs run as a [`transition`]. Most other files handle
-//! one kind of input, such as local [`requests`], changes to [`holds`], or [`peer_inputs`].
+//! This file defines [`Resource`]. Its state machine is stored in a [`cell`], in full or in
+//! [`compact`] form, and [`slots`] tracks the callers. Each input is processed as a [`transition`].
+//! Most other files handle one kind of input, such as local [`requests`], changes to [`holds`], or
+//! [`peer_inputs`].
 
 mod cell;
 pub(super) mod compact;
@@ -92,9 +93,8 @@ pub struct Resource<T: ResourceType> {
     inner: Mutex<ResourceCell<T>>,
     /// Whether the resource has been used since the eviction sweep last examined it.
     used: AtomicBool,
-    /// Whether the capital (total credit) differs from the type's default, which is the capital of
-    /// the resource named `any`. If so, the capital is included in requests and claims sent to the
-    /// creditor.
+    /// Whether this resource's total credit differs from the type's default, which is that of the
+    /// resource named `any`. If so, requests and claims sent to the creditor state the amount.
     has_own_capital: bool,
     own: Weak<Self>,
 }
@@ -103,11 +103,11 @@ pub(super) struct ResourceState<T: ResourceType> {
     owner: Owner<T>,
     slots: Slots,
     passing: FastPathHolders,
-    /// The session over which the owner borrowed its credit. Its lease limits the use of that
-    /// credit. `None` at a root.
+    /// The session over which the resource's credit was borrowed. The credit may be used only while
+    /// that session's lease is valid. `None` at a root.
     link: Option<Arc<CreditorLink>>,
-    /// The session over which a loan from a previous root was claimed from the new root. It
-    /// replaces `link` once the claim is confirmed.
+    /// After a change of root, the session with the new root, over which the existing loan was
+    /// claimed. It replaces `link` once the claim is confirmed.
     next_link: Option<Arc<CreditorLink>>,
     /// The unanswered claim on the session `next_link`, if any.
     open_claim: Option<Box<OpenClaim>>,
@@ -115,9 +115,10 @@ pub(super) struct ResourceState<T: ResourceType> {
     seen: u32,
     /// The deadline registered with the node's timer.
     armed: Option<TimerKey>,
-    /// The owner's pending effects. Empty between inputs.
+    /// The actions that the state machine has requested but that have not been carried out yet.
+    /// Empty between inputs.
     fx: Effects<T>,
-    /// The resource's age, which determines when it is evicted.
+    /// How long the resource has been unused, which determines when it is evicted.
     age: Age,
     /// The graceful shutdowns that are waiting for this resource.
     drains: Vec<Arc<dyn Draining>>,
@@ -387,7 +388,7 @@ impl<T: ResourceType> ResourceState<T> {
         // nodes.
         let asked = self.owner.waiting().map(|waiting| waiting.since).min();
         let host = &resource.context.host;
-        // Read the clock only if there is something to measure.
+        // Read the clock only if the hold's duration is being measured.
         let held = since.map(|since| host.now().since(since));
         let waited = asked.map(|since| host.now().since(since));
         Totals {

@@ -46,8 +46,8 @@ impl<T: ResourceType> Resource<T> {
         let origin = Origin {
             peer: from,
             party: self.context.host.party(from).unwrap_or_default(),
-            // A grant belongs to the epoch in which its loan was opened, regardless of when it was
-            // sent.
+            // Use the epoch in which the grant's loan was first made, regardless of when this grant
+            // was sent.
             epoch: match &decoded {
                 Message::Grant(grant) => grant.loan.epoch,
                 _ => u32::MAX,
@@ -58,8 +58,8 @@ impl<T: ResourceType> Resource<T> {
             Message::Want(want) => Some(want.order),
             _ => None,
         };
-        // Do not use the packet's arrival time for a `try` request. The time that debtors have to
-        // answer it must start when the recall is sent.
+        // Do not use the packet's arrival time for a `try` request. Such a request gives debtors a
+        // limited time to answer a recall, and that time must start when the recall is sent.
         let is_try = matches!(&decoded, Message::Want(want) if want.try_only);
         let arrival = arrival.filter(|_| !is_try);
         let is_unresponsive = asked.is_some() && self.context.unresponsive.has(from);
@@ -77,7 +77,7 @@ impl<T: ResourceType> Resource<T> {
         }
         let result = inner.owner.on_message(now, origin, decoded, &mut inner.fx);
         if is_unresponsive {
-            // Mark the debtor as unresponsive again, because the owner may not have known the
+            // Mark the debtor as unresponsive again, because the resource may not have known the
             // debtor before this message.
             inner.set_unresponsive(now, from, is_unresponsive);
         }
@@ -137,7 +137,7 @@ impl<T: ResourceType> ResourceState<T> {
     }
 }
 
-/// Returns `true` if the effects grant or deny the debtor's request that `asked` identifies.
+/// Returns `true` if `fx` contains a grant or denial for the debtor's request `asked`.
 fn is_answered<T: ResourceType>(fx: &Effects<T>, asked: Order) -> bool {
     fx.as_slice().iter().any(|effect| match effect {
         Effect::Send { message, .. } => match message {

@@ -1,4 +1,4 @@
-//! The per-resource operations of the reclaimer (the periodic eviction sweep).
+//! The per-resource operations of the periodic eviction sweep.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use crate::runtime::routing::routes::CreditorLink;
 use crate::sync::Ordering;
 
 impl<T: ResourceType> Resource<T> {
-    /// Restores the state of a resource that was compact. Its borrowed credit stays valid until the
-    /// lease of `link` ends.
+    /// Restores the state of a resource that is being expanded from its compact form. Its borrowed
+    /// credit stays valid until the lease of the session `link` ends.
     pub(in crate::runtime) fn go_on(&self, link: Option<Arc<CreditorLink>>, age: Age, seen: u32) {
         let mut inner = self.wake();
         inner.link = link;
@@ -53,8 +53,8 @@ impl<T: ResourceType> Resource<T> {
         )
     }
 
-    /// Queues the messages that return unused credit to the creditor. The caller flushes once for
-    /// many resources.
+    /// Queues the messages that return unused credit to the creditor. The caller flushes the send
+    /// queue once for many resources.
     pub(in crate::runtime) fn return_unused(&self) {
         let mut transition = self.enter(ClockPrecision::Exact);
         let (inner, now) = (&mut *transition.inner, transition.now);

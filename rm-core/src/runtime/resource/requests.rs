@@ -52,8 +52,8 @@ impl<T: ResourceType> Resource<T> {
         taken
     }
 
-    /// Acquires cached credit, or else starts a request, while locking the mutex only once. This is
-    /// for requests that have no per-hold options and no tracing span.
+    /// Acquires cached credit, or else starts a request, while locking the mutex only once. Only
+    /// for requests that have no options and no tracing span.
     pub(in crate::runtime) fn take_or_start(&self, ask: &Ask<T::Level>, waker: &Waker) -> Started {
         let (mut inner, now) = self.lock_with_valid_lease();
         let taken = now.and_then(|now| inner.take(self, now, &ask.level, ask.door, None));
@@ -64,7 +64,7 @@ impl<T: ResourceType> Resource<T> {
         self.start_in(transition, ask, (None, None), waker)
     }
 
-    /// Submits a request to the owner.
+    /// Submits a request to the resource's state machine.
     pub(in crate::runtime) fn start(
         &self,
         ask: &Ask<T::Level>,
@@ -149,8 +149,9 @@ impl<T: ResourceType> Resource<T> {
         taken
     }
 
-    /// Locks the resource for an operation that affects no other request. The returned time is
-    /// `None` if the lease has expired, because handling the expiry does affect other requests.
+    /// Locks the resource for an operation that affects no other request, and returns the current
+    /// time. The time is `None` if the lease has expired, because handling the expiry does affect
+    /// other requests.
     ///
     /// The fast path stays closed until the next request that can use it reopens it.
     pub(super) fn lock_with_valid_lease(&self) -> (LockedLedger<'_, T>, Option<Time>) {
@@ -224,8 +225,8 @@ impl<T: ResourceType> ResourceState<T> {
         Some((HoldKey::Slot(token), fence))
     }
 
-    /// Returns the outcome of a request, if it has been decided. A denial frees the slot. If the
-    /// hold was lost before the caller saw the grant, that is reported as a denial.
+    /// Returns the outcome of a request, if it has been decided. A denied request's slot is freed.
+    /// If the hold was lost before the caller saw the grant, the request is reported as denied.
     fn outcome(&mut self, token: Token) -> Option<Decided> {
         let outcome = match self.slots.state(token)? {
             SlotState::Waiting | SlotState::Converting(_) | SlotState::Unconverted(..) => None,

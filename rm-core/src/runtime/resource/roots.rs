@@ -22,7 +22,7 @@ use crate::sync::Ordering;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
-    /// Initializes a new resource from the current routes.
+    /// Connects a new resource to its root, according to the current view and sessions.
     pub(in crate::runtime) fn on_new(&self) {
         let (link, seen) = {
             let routes = self.context.routes();
@@ -36,7 +36,8 @@ impl<T: ResourceType> Resource<T> {
         });
     }
 
-    /// If the resource is not connected, queues it to be connected over a new creditor session.
+    /// Queues the resource to be connected over a new creditor session, unless it is already
+    /// connected.
     pub(super) fn enqueue(&self, link: &CreditorLink) {
         // A compacted resource is already connected to a session.
         if !self.is_awake() {
@@ -51,12 +52,14 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Ends the holds and wakes their watchers if the resource's lease has ended.
+    /// If the resource's lease has ended, marks its holds as lost and wakes the tasks that are
+    /// watching them.
     pub(super) fn check_lease(&self) {
         // A compacted resource has no watchers to wake, and detects the end of its lease when it is
         // next used.
         if self.is_awake() {
-            // An empty input is enough, because every input checks the lease first.
+            // An empty closure is enough, because processing any input starts by checking the
+            // lease.
             self.input_unused(|_, _| {});
         }
     }
@@ -91,8 +94,8 @@ impl<T: ResourceType> Resource<T> {
             inner.seen = view.epoch();
             let former = inner.next_link.as_ref().or(inner.link.as_ref());
             let former = former.map(|link| link.root);
-            // A loan whose root changed, and that has not been claimed yet, still refers to its
-            // previous root. That member may have become the root again.
+            // After a change of root, a loan refers to its previous root until it is claimed. That
+            // member may have become the root again in this view.
             let is_its = former.is_some() && former == root && !inner.is_cut_off();
             if adoption.is_next && is_its {
                 inner.owner.on_view(view.epoch());
@@ -112,8 +115,8 @@ impl<T: ResourceType> Resource<T> {
         });
     }
 
-    /// Calls `f` with the resource's owner and applies the resulting effects. This is used by a
-    /// root, which lends credit.
+    /// Calls `f` with the resource's state machine and carries out the actions that it requests.
+    /// Used on a node that lends the resource as its root.
     pub(in crate::runtime) fn lend(&self, f: impl FnOnce(&mut Owner<T>, Time, &mut Effects<T>)) {
         self.input(|inner, now| f(&mut inner.owner, now, &mut inner.fx));
     }
@@ -176,8 +179,8 @@ impl<T: ResourceType> ResourceState<T> {
         }
     }
 
-    /// Connects the resource to its root, claiming any orphaned loan and requesting credit for its
-    /// waiters.
+    /// Connects the resource to its root. Claims any loan from a previous root, and requests credit
+    /// for the resource's waiters.
     fn connect(&mut self, now: Time, link: Arc<CreditorLink>) {
         let since = self.seen;
         self.owner
@@ -193,8 +196,8 @@ impl<T: ResourceType> ResourceState<T> {
         }
     }
 
-    /// Switches to the session over which the loan was claimed, once the loan is no longer waiting
-    /// for its new root's confirmation.
+    /// Switches to the session with the new root, once the resource is no longer waiting for that
+    /// root to confirm its claimed loan.
     pub(super) fn settle_link(&mut self) {
         if self.next_link.is_some() && !self.owner.is_orphan() {
             self.link = self.next_link.take();
@@ -209,7 +212,8 @@ impl<T: ResourceType> ResourceState<T> {
         if !self.owner.is_orphan() {
             return self.lose_creditor(now, why);
         }
-        // The new root will still answer any claim that is in flight for this loan.
+        // Keep the session with the new root, which will still answer any claim that is in flight
+        // for this loan.
         self.owner.on_orphan_lost(now, why, &mut self.fx);
         self.link = None;
         self.fx.push(Effect::Leaving);

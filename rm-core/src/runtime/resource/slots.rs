@@ -1,4 +1,5 @@
-//! The callers of one resource: its waiters, its holders, and the watchers of each hold.
+//! The callers of one resource: its waiters, its holders, and the tasks that are watching each
+//! hold.
 //!
 //! A slab assigns each caller a free slot. The caller's token consists of the slot's index and a
 //! generation. A slot is allocated when the request reaches the owner and freed when the caller is
@@ -31,7 +32,7 @@ struct Slot {
     audience: Option<Box<SlotExtras>>,
 }
 
-/// The watchers of a hold and the notifications for them.
+/// The tasks that are watching a hold, and the notifications for them.
 #[derive(Debug, Default)]
 struct SlotExtras {
     /// The watchers to wake at the next state change.
@@ -77,14 +78,14 @@ impl Slot {
     }
 }
 
-/// The number of times that credit has left the node, and the watchers of that event.
+/// The number of times that credit has left the node, and the tasks waiting for that to happen.
 #[derive(Debug, Default)]
 struct Departures {
     count: u64,
     watchers: Vec<(WatcherId, Waker)>,
 }
 
-/// An ID that distinguishes one watcher from the others.
+/// An ID that distinguishes the tasks that are watching the same hold or resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::runtime) struct WatcherId(u64);
 
@@ -120,8 +121,8 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    /// Creates an empty set of caller slots whose tokens start at `generation`. The resource's
-    /// previous slots used the earlier generations.
+    /// Creates an empty set of caller slots whose tokens start at `generation`. The resource has
+    /// already issued tokens with lower generations.
     pub(in crate::runtime) fn after(generation: u32) -> Self {
         Self {
             generation,
@@ -129,9 +130,9 @@ impl Slots {
         }
     }
 
-    /// Returns the token of the resource's only caller, provided that it is the most recent caller
-    /// and its hold was never watched or shared. To recreate slots that issue the same token, pass
-    /// the token's generation to [`after`](Self::after).
+    /// Returns the token of the resource's only caller. Returns `None` unless that caller is also
+    /// the most recent one, and its hold was never watched or shared. To recreate slots that issue
+    /// the same token, pass the token's generation to [`after`](Self::after).
     pub(super) fn sole_holder(&self) -> Option<Token> {
         let token = Token {
             index: 0,
@@ -226,8 +227,8 @@ impl Slots {
     }
 
     /// Returns the sequence number, contents and arrival time of the latest notification about a
-    /// waiter. Returns `None` if the sequence number equals `told`, the last one that the guard
-    /// reported.
+    /// waiter. Returns `None` if the guard has already reported that notification, meaning that its
+    /// sequence number equals `told`.
     pub(super) fn notice(&self, token: Token, told: u32) -> Option<(u32, &Conflict, Time)> {
         let audience = self.slot(token)?.audience.as_deref()?;
         let news = audience.notice.as_ref();

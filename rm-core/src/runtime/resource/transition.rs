@@ -1,8 +1,8 @@
 //! The processing of one input to a resource, from locking it to waking the callers.
 //!
-//! This file carries out the effects (requested actions) of the resource's state machine. Under the
-//! lock, it appends messages to the sessions' send queues and stores outcomes in the callers'
-//! slots. After unlocking, it wakes callers, flushes the queues and emits tracing events.
+//! This file carries out the actions (*effects*) that the resource's state machine requests. Under
+//! the lock, it appends messages to the sessions' send queues and stores each caller's outcome.
+//! After unlocking, it wakes callers, flushes the queues and emits tracing events.
 
 use core::convert::Infallible;
 use core::task::Waker;
@@ -28,7 +28,7 @@ use crate::session::packet::{CAPITAL_BYTES_MAX, Item};
 use crate::sync::Ordering;
 use crate::time::Time;
 
-/// How precise the current time must be for processing an input.
+/// The precision with which the clock must be read to process an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClockPrecision {
     /// The exact current time. Needed if the time is used to measure a duration.
@@ -45,7 +45,7 @@ pub(super) struct Transition<'a, T: ResourceType> {
     pub(super) inner: LockedLedger<'a, T>,
     pub(super) now: Time,
     pub(super) after: Deferred,
-    /// The holder whose release frees the credit that this transition transfers. Set only if that
+    /// The holder that released the credit being transferred in this transition. Set only if that
     /// holder belongs to a distributed trace.
     pub(super) released_by: Option<Arc<Note>>,
     /// Whether a caller that had to wait receives its grant in this transition.
@@ -128,8 +128,8 @@ impl<T: ResourceType> Resource<T> {
         {
             let why = link.lease.why_over().unwrap_or(LostReason::LeaseExpired);
             inner.lose_lease(transition.now, why);
-            // Apply the effects now, because the input that follows reads the slots and must see
-            // which holds were lost.
+            // Apply the effects of any lease expiry now, so that the input that follows sees which
+            // holds were lost.
             self.apply(&mut transition);
         }
         transition
@@ -164,8 +164,8 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Applies the owner's effects under the lock, and collects the work that must run after
-    /// unlocking.
+    /// Carries out the state machine's requested actions under the lock, and collects the work that
+    /// must run after unlocking.
     pub(super) fn apply(&self, transition: &mut Transition<'_, T>) {
         let Transition {
             inner,
@@ -203,7 +203,7 @@ impl<T: ResourceType> Resource<T> {
                     after.on_lost(why);
                     let wake = slots.set(token, SlotState::Lost(why));
                     if let Some(index) = kept.iter().position(|&one| one == token) {
-                        // A hold that was handed over to the node has no caller to free its slot.
+                        // The node kept this hold without a guard, so no caller will free its slot.
                         kept.swap_remove(index);
                         slots.remove(token);
                     }
@@ -212,7 +212,7 @@ impl<T: ResourceType> Resource<T> {
                 Effect::Send { to, message } => {
                     after.on_sending(to, &message);
                     if matches!(message, Message::Grant(_)) {
-                        // Lent credit also counts as leaving the node.
+                        // Lending credit to a debtor also counts as the credit leaving this node.
                         after.wake.extend(slots.depart());
                     }
                     let item = self.item_of(message, released_by.as_ref());
@@ -238,7 +238,8 @@ impl<T: ResourceType> Resource<T> {
         self.set_timer(inner, after);
     }
 
-    /// Sets the timer if the owner's next deadline is earlier than the one already registered.
+    /// Sets the timer if the state machine's next deadline is earlier than the one already
+    /// registered.
     fn set_timer(&self, inner: &mut ResourceState<T>, after: &mut Deferred) {
         if let Some(at) = inner.owner.next_deadline()
             && inner.armed.is_none_or(|armed| at < armed.at)
@@ -250,7 +251,7 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Encodes one of the owner's messages for sending over a session.
+    /// Encodes a message from the resource's state machine for sending over a session.
     fn item_of(
         &self,
         message: Message<T::Credit, T::Level>,
@@ -269,8 +270,8 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Returns the capital (total credit) to include in a request or claim sent to the creditor.
-    /// Returns `None` if it is the type's default, which the creditor already knows.
+    /// Returns the resource's total credit, to be included in a request or claim sent to the
+    /// creditor. Returns `None` if it is the type's default, which the creditor already knows.
     fn capital_to_announce(&self, message: &Message<Opaque>) -> Option<Box<Opaque>> {
         let asks = matches!(message, Message::Want(_) | Message::Claim(_));
         let capital = (self.has_own_capital && asks).then(|| Opaque::of(&self.capital));

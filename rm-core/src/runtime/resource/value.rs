@@ -82,9 +82,9 @@ impl<T: ResourceType> Resource<T> {
         written
     }
 
-    /// Returns the size in bytes of a value that has yet to be sent back to the creditor. Such a
-    /// value becomes possibly stale if this node leaves first. Returns `None` if there is no such
-    /// value or it cannot be sent back.
+    /// Returns the size in bytes of the resource's value if it has yet to be sent back to the
+    /// creditor. Returns `None` otherwise, or if it cannot be sent back. An unsent value becomes
+    /// possibly stale if this node disconnects.
     pub(in crate::runtime) fn unreturned_bytes(&self) -> Option<usize> {
         self.with_owner(Owner::unreturned_bytes)
     }

@@ -1,4 +1,5 @@
-//! The queue of resources waiting to be connected over one creditor session.
+//! The queue of resources that have yet to send their claims and requests over a new creditor
+//! session.
 
 use std::collections::VecDeque;
 
@@ -7,7 +8,7 @@ use crate::sync::{AtomicU64, Mutex, Ordering};
 /// Maximum total size of the unanswered claims on one session. The answers have about the same
 /// size.
 const CLAIMS_BYTES_MAX: u64 = 16 << 20;
-/// The resources waiting to be connected over one session.
+/// The resources that have yet to send their claims and requests over one session.
 pub(in crate::runtime) struct ConnectQueue<R> {
     list: Mutex<ConnectList<R>>,
     /// The total size of the unanswered claims, in bytes.
@@ -20,7 +21,7 @@ struct ConnectList<R> {
     /// Resources that only have cached credit.
     unused: VecDeque<R>,
     is_in_flight: bool,
-    /// The number of scans of the resource tables that are still adding resources to this queue.
+    /// The number of table scans that are still adding resources to this queue.
     listings: usize,
     /// The epoch of the view for which all resources have been queued. Cleared when the creditor is
     /// told that all claims are complete.
@@ -68,8 +69,8 @@ impl<R> ConnectQueue<R> {
         }
     }
 
-    /// Returns `true` if the caller must start the connection job, because there is work and no job
-    /// is running.
+    /// Returns `true` if the caller must start the job that connects the queued resources, because
+    /// there is work and no job is running.
     pub(in crate::runtime) fn begin(&self) -> bool {
         let mut list = self.list.lock();
         let is_needed = list.listed.is_some() || !list.used.is_empty() || !list.unused.is_empty();
@@ -82,8 +83,8 @@ impl<R> ConnectQueue<R> {
         list.used.pop_front().or_else(|| list.unused.pop_front())
     }
 
-    /// Ends the job if all resources are connected and either all claims are answered or the
-    /// session has ended (`is_over`).
+    /// Ends the job that connects the queued resources, if it is done. It is done when the queue is
+    /// empty and either all claims are answered or the session has ended (`is_over`).
     ///
     /// Returns `None` if work remains. Otherwise returns `Some(Some(epoch))` if the claims for the
     /// view `epoch` are complete and the creditor has not been told yet, or `Some(None)` if there

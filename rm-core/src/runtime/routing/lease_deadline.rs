@@ -11,8 +11,8 @@ const RAN_OUT: u64 = 0;
 /// Sentinel stored in place of the deadline when the session ended before the lease expired.
 const ENDED: u64 = 1;
 
-/// The debtor's view of one lease. Each acknowledgment extends the deadline, until the lease ends
-/// permanently.
+/// One lease, as the debtor sees it. Each acknowledged renewal extends the deadline, until the
+/// lease ends permanently.
 ///
 /// The session's driver extends the deadline, and every use of the borrowed credit checks it. A
 /// single atomic word holds either the deadline in nanoseconds or the reason that the lease ended.
@@ -22,8 +22,8 @@ pub struct LeaseDeadline {
     dependents: Mutex<Dependents>,
 }
 
-/// The state that depends on a lease. It is rarely needed, so it is kept separate from the
-/// deadline.
+/// The objects to update when a lease changes or ends. They are rarely needed, so they are stored
+/// separately from the deadline.
 #[derive(Debug, Default)]
 struct Dependents {
     /// The set of ended sessions to update when the lease ends, and the number of the lease's
@@ -32,8 +32,8 @@ struct Dependents {
     /// Other leases that end together with this one, because their loans were claimed over this
     /// lease's session.
     along: Vec<Weak<LeaseDeadline>>,
-    /// The latest deadline from a lease extension that has been deferred. Extensions are deferred
-    /// while some of the lease's loans are being moved to another root.
+    /// The latest lease deadline that has been received but not yet applied. Extensions are
+    /// deferred while some of the lease's loans are being moved to another root.
     held: Option<Time>,
 }
 
@@ -48,7 +48,7 @@ struct Dependents {
 #[derive(Debug)]
 pub(in crate::runtime) struct EndedSessions([AtomicU64; LANES]);
 
-/// The number of atomic words (lanes) in `EndedSessions`. It exceeds the usual number of concurrent
+/// The number of atomic words in `EndedSessions`. It exceeds the usual number of concurrent
 /// creditor sessions.
 const LANES: usize = if crate::sync::IS_MODELLED { 2 } else { 128 };
 
@@ -117,9 +117,9 @@ impl LeaseDeadline {
         }
     }
 
-    /// Arranges for the end of this lease to be recorded in `ended` under the number `session`. If
-    /// the lease has already ended, no fast path can open on it, because opening checks the lease
-    /// first.
+    /// Arranges for the end of this lease to be recorded in `ended` under the number `session`.
+    /// Nothing is recorded if the lease has already ended. That is safe, because a fast path checks
+    /// the lease before it opens.
     pub(in crate::runtime) fn tell(&self, ended: Arc<EndedSessions>, session: u64) {
         self.dependents.lock().told = Some((ended, session));
     }
@@ -182,11 +182,11 @@ impl LeaseDeadline {
 
     /// Ends the lease because its session has ended.
     pub fn end(&self) {
-        // Hold the lock throughout, so that a concurrent registration finds the lease already
-        // ended.
+        // Hold the lock throughout, so that a thread that concurrently adds a dependent finds the
+        // lease already ended.
         let dependents = self.dependents.lock();
-        // Record the end of the session first, so that a thread that sees the lease as ended cannot
-        // find a fast path that still treats the lease as valid.
+        // Record the end of the session first. Otherwise a thread could see that the lease has
+        // ended while a fast path still treats it as valid.
         if let Some((ended, session)) = &dependents.told {
             ended.end(*session);
         }
@@ -282,8 +282,8 @@ mod tests {
             assert!(ended.has_ended(number));
         }
         assert!(living.iter().all(|(_, number)| !ended.has_ended(*number)));
-        // With one more session than `EndedSessions` has words, the last session shares a word, and
-        // its end is still detected.
+        // There is one more session than `EndedSessions` has atomic words, so the last session
+        // shares a word. Its end must still be detected.
         let (_last, _) = begin();
         let (lease, number) = begin();
         assert!(!ended.has_ended(number));

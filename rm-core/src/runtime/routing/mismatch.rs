@@ -10,8 +10,8 @@ use crate::message::{Blocker, BlockerKind, Blockers};
 use crate::resource::ResourceType;
 use crate::sync::{AtomicU64, Mutex, Ordering};
 
-/// The debtors that have announced their capitals (the total credit per resource type). Each is
-/// mapped to the types for which its capital differs from this node's.
+/// The debtors that have announced the total credit of their resource types. Each debtor is mapped
+/// to the types for which its amount differs from this node's.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct AnnouncedCapitals {
     others: Mutex<BTreeMap<PeerId, Vec<TypeId>>>,
@@ -20,15 +20,15 @@ pub(in crate::runtime) struct AnnouncedCapitals {
 }
 
 impl AnnouncedCapitals {
-    /// Returns `true` if the debtor has announced its capitals (the total credit per resource
-    /// type).
+    /// Returns `true` if the debtor has announced the total credit of its resource types.
     pub(in crate::runtime) fn has(&self, debtor: PeerId) -> bool {
         self.others.lock().contains_key(&debtor)
     }
 
-    /// Returns `true` if the debtor uses a different capital (total credit) for the type.
+    /// Returns `true` if the debtor defines a different total credit for the type than this node
+    /// does.
     pub(in crate::runtime) fn has_other(&self, debtor: PeerId, type_id: TypeId) -> bool {
-        // Relaxed: a debtor's capitals are compared before its first message is read.
+        // Relaxed: any mismatch for a debtor is recorded before its first message is read.
         self.count.load(Ordering::Relaxed) > 0
             && self
                 .others
@@ -37,8 +37,7 @@ impl AnnouncedCapitals {
                 .is_some_and(|types| types.contains(&type_id))
     }
 
-    /// Records the types for which a debtor announced a capital (total credit) that differs from
-    /// this node's.
+    /// Records the types for which a debtor announced a total credit that differs from this node's.
     pub(in crate::runtime) fn add(&self, debtor: PeerId, types: impl Iterator<Item = TypeId>) {
         let types: Vec<_> = types.collect();
         let mut others = self.others.lock();
@@ -58,24 +57,23 @@ impl AnnouncedCapitals {
     }
 }
 
-/// Returns the sample resource key used to compute a type's default capital (total credit) for the
-/// hello message.
+/// Returns the name of the sample resource whose total credit is announced as the type's default in
+/// the hello message.
 pub(in crate::runtime) fn any_resource() -> ResourceKey {
     ResourceKey::new(b"any").expect("a three-byte name is valid")
 }
 
-/// Tags that tell the requester whether the type's capital (total credit) differs or the type is
-/// unknown.
+/// Tags that tell the requester whether the type's total credit differs or the type is unknown.
 const CAPITAL: &str = "capital";
 const TYPE: &str = "type";
 
-/// Returns the blocker for a request whose type is not registered on this node.
+/// Returns the reason to report when denying a request whose type is not registered on this node.
 pub(in crate::runtime) fn unknown_type() -> Blockers {
     blocker(TYPE, "")
 }
 
-/// Returns the blocker to report to a debtor that uses a different capital (total credit). `here`
-/// describes this node's capital.
+/// Returns the reason to report when denying a debtor that defines a different total credit for the
+/// resource. `here` describes this node's amount.
 pub(in crate::runtime) fn other_capital(here: &str) -> Blockers {
     blocker(CAPITAL, here)
 }
@@ -89,8 +87,8 @@ fn blocker(what: &str, here: &str) -> Blockers {
     }]
 }
 
-/// Describes a resource type mismatch that a creditor reported. The text includes this node's own
-/// capital (total credit).
+/// Describes a resource type mismatch that a creditor reported. The text includes the total credit
+/// as this node defines it.
 pub(in crate::runtime) fn describe<T: ResourceType>(
     blockers: &Blockers,
     (key, capital): (&ResourceKey, &T::Credit),

@@ -7,7 +7,8 @@ use super::routes::{Adoption, CreditorLink};
 use crate::error::LostReason;
 use crate::id::PeerId;
 
-/// A node-wide event. Each table finds the affected resources, and each resource informs its owner.
+/// A node-wide event. Each resource table finds the affected resources and passes the event to
+/// their state machines.
 #[derive(Clone, Copy)]
 pub(in crate::runtime) enum NodeEvent<'a> {
     /// A view was adopted.
@@ -24,7 +25,7 @@ pub(in crate::runtime) enum NodeEvent<'a> {
     DebtorSilent(PeerId),
     /// The root has entered the given epoch.
     Epoch(u32),
-    /// The lease of a session or of an orphaned loan has ended.
+    /// A lease has ended. It belonged either to a session or to a loan whose root has changed.
     LeaseEnded,
     /// The node is shutting down.
     ShutDown,

@@ -8,7 +8,7 @@
 //!
 //! When a resource's root changes, its loan becomes an *orphan* and is claimed from the new root.
 //! An orphan stays valid until its existing deadline, which is never extended. To ensure this,
-//! lease extensions on all sessions are deferred while the resources are visited
+//! lease extensions on all sessions are deferred while the resources are notified of the new view
 //! ([`LeaseDeadline::hold`]), and the orphan gets a separate `LeaseDeadline` with the same time.
 //!
 //! A claim ends with the session that it was sent over. All loans that move from one session to the
@@ -17,9 +17,9 @@
 //!
 //! # Expiry
 //!
-//! The domain's timer watches every lease deadline. This is necessary because an orphaned loan (one
-//! whose root has changed) has no session that could report its expiry. In addition, a session's
-//! task may be blocked on the network when the lease expires.
+//! The domain's timer watches every lease deadline, for two reasons. A loan whose root has changed
+//! has no session that could report its expiry. And a session's task may be blocked on the network
+//! when the lease expires.
 
 use std::sync::{Arc, Weak};
 
@@ -45,8 +45,8 @@ pub(in crate::runtime) trait Connect: Send + Sync {
     fn holds_over(&self, peer: PeerId) -> u64;
 }
 
-/// A session with a creditor, as seen by resources. An orphaned loan (one whose root has changed)
-/// also gets a `CreditorLink`, which carries its lease.
+/// A session with a creditor, as seen by resources. A loan whose root has changed gets a separate
+/// `CreditorLink` that carries its lease.
 #[derive(Debug)]
 pub(in crate::runtime) struct CreditorLink {
     pub(in crate::runtime) peer: PeerId,
@@ -115,7 +115,7 @@ pub(in crate::runtime) struct Routes {
     view: Option<Arc<View>>,
     links: SmallVec<[Arc<CreditorLink>; 1]>,
     /// Sessions with roots that have left the view. They are kept until all resources have been
-    /// notified.
+    /// notified of the new view.
     leaving: Vec<Arc<CreditorLink>>,
     /// The `CreditorLink`s of loans whose root has changed, keyed by the loans' previous session
     /// and new root.
@@ -174,8 +174,8 @@ impl Routes {
         self.links.clone()
     }
 
-    /// Returns `true` if an orphaned loan must still be claimed from a root that this node has no
-    /// session with yet.
+    /// Returns `true` if a loan must still be claimed from a new root that this node has no session
+    /// with yet.
     pub(in crate::runtime) fn lacks_root(&self) -> bool {
         let mut orphans = self.orphans.iter();
         orphans.any(|(_, to, orphan)| {
@@ -224,7 +224,8 @@ impl Routes {
         has_expired
     }
 
-    /// Removes the entries of `orphans` (loans whose root has changed) that no resource refers to.
+    /// Removes the unused entries from `orphans`, the list of links for loans whose root has
+    /// changed.
     fn remove_unused_orphans(&mut self) {
         self.orphans
             .retain(|(_, _, link)| Arc::strong_count(link) > 1);
@@ -305,8 +306,8 @@ impl Routes {
         self.is_adopting = true;
         let is_next = former != 0 && view.epoch() == former + 1;
         self.view = Some(Arc::clone(view));
-        // Remove only the unused entries of `orphans`. Loans that were orphaned by an earlier view
-        // may still be in use if their root has not changed again.
+        // Remove only the unused entries of `orphans`. A loan that moved to a new root in an
+        // earlier view may still need its entry, if its root has not changed again.
         self.remove_unused_orphans();
         let links = core::mem::take(&mut self.links);
         let (links, leaving): (Vec<_>, Vec<_>) =

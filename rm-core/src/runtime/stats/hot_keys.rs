@@ -1,5 +1,5 @@
-//! Diagnostic tracking of the resources with the most credit transfers, using one fixed-size
-//! Space-Saving sketch per domain.
+//! Diagnostic tracking of the resources with the most credit transfers. Each domain keeps
+//! approximate counts in a fixed amount of memory.
 //!
 //! A counter in each resource would waste memory on idle resources, so this uses the *Space-Saving*
 //! algorithm (Metwally, Agrawal and El Abbadi, "Efficient computation of frequent and top-k
@@ -7,15 +7,15 @@
 //! takes over the smallest one and inherits its count as uncertainty. Every resource with more than
 //! `1 / SLOTS` of the counted transfers is therefore in the sketch.
 //!
-//! A resource's `grants` and `recalls` start at zero when it gets its slot. Its true count is at
-//! least their sum, and exceeds that sum by at most `uncertain`. Both bounds ignore transfers that
-//! were not counted (see *Threads*). A resource whose transfers are interleaved with those of many
-//! others can lose its slot, and then starts over.
+//! A resource's `grants` and `recalls` start at zero when it is assigned a counter. Its true number
+//! of transfers is at least their sum, and exceeds that sum by at most `uncertain`. Both bounds
+//! ignore transfers that were not counted (see *Threads*). A resource whose transfers are
+//! interleaved with those of many others can lose its counter, and then starts over.
 //!
-//! **Cost.** Cache hits send no message, are not counted and cost nothing. A transfer costs one
-//! hash table lookup. A new resource also costs a few steps of a clock hand that searches for the
-//! smallest counter. The smallest count grows with each revolution of the hand, and never exceeds
-//! `1 / SLOTS` of all transfers.
+//! **Cost.** Cache hits send no message, are not counted and cost nothing. A credit transfer costs
+//! one hash table lookup. A new resource also advances a cursor that cycles through the counters in
+//! search of the smallest. That takes only a few steps, because the smallest count grows with each
+//! full cycle and never exceeds `1 / SLOTS` of all transfers.
 //!
 //! **Threads.** If another thread has locked the counters, the credit transfer is not counted. A
 //! diagnostic counter does not justify waiting while a resource's lock is held.
@@ -54,21 +54,21 @@ struct Sketch {
     /// earlier.
     weights: Vec<u64>,
     resources: Vec<CountedResource>,
-    /// A lower bound on the total count (weight) of every slot.
+    /// A lower bound on the total count of every slot.
     floor: u64,
-    /// The position of the search for the slot with the smallest total count. All earlier slots
-    /// have a count above `floor`.
+    /// The cursor that searches for the slot with the smallest total count. All earlier slots have
+    /// a count above `floor`.
     hand: usize,
 }
 
-/// The resource in a slot.
+/// A resource whose credit transfers are currently being counted.
 #[derive(Debug)]
 struct CountedResource {
     hash: u64,
     type_id: TypeId,
     type_name: &'static str,
     key: ResourceKey,
-    /// The transfers since the resource got this slot.
+    /// The credit transfers counted since tracking of this resource began.
     moved: Moved,
 }
 

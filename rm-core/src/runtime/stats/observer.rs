@@ -14,7 +14,8 @@ use crate::runtime::error::AcquireError;
 
 /// An observer that is notified of completed requests and released holds.
 ///
-/// Its methods may do any work, but they run on the caller's thread and so delay the caller.
+/// An observer's methods may do any work, but they run on the caller's thread and so delay the
+/// caller.
 pub trait Observer: Send + Sync + 'static {
     /// Called on completion of a request or conversion that was not served from the cache. `waited`
     /// is the time since its first poll.

@@ -124,8 +124,8 @@ pub(in crate::runtime) struct DomainCounters {
 }
 
 impl DomainCounters {
-    /// Counts the effects of one input and returns the credit transfers among them. Removes the
-    /// pending counts from `fx` but leaves the effects.
+    /// Updates the counters from the actions in `fx`, and returns the number of credit transfers
+    /// among them. Removes the pending statistics from `fx` but leaves the actions.
     pub(in crate::runtime) fn count<T: ResourceType>(&self, fx: &mut Effects<T>) -> Moved {
         let mut moved = Moved::default();
         if let Some(counts) = fx.take_counts() {
@@ -162,8 +162,8 @@ impl DomainCounters {
         moved
     }
 
-    /// Counts a debtor's request that was granted on arrival. `has_extra` indicates whether the
-    /// policy added extra credit.
+    /// Counts a debtor's request that was granted on arrival. `has_extra` is `true` if the lending
+    /// policy granted more credit than was requested.
     pub(in crate::runtime) fn count_grant(&self, has_extra: bool) {
         add(&self.grants, 1);
         add(
@@ -210,7 +210,7 @@ impl DomainCounters {
         add(&self.recalls_received, 1);
     }
 
-    /// Returns a `Totals` in which only these counters are filled in.
+    /// Returns a `Totals` with the values of these domain-wide counters. All other fields are zero.
     pub(in crate::runtime) fn totals(&self) -> Totals {
         let mut decisions = Decisions::default();
         for decision in Decision::ALL {

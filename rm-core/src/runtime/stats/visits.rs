@@ -1,4 +1,4 @@
-//! Test support that counts how many resources the current thread has visited, in order to check
+//! Test support that counts how many resources the current thread has accessed, in order to check
 //! complexity bounds.
 //!
 //! An input for one session or one resource must not touch all resources. To check this, all code
@@ -22,7 +22,7 @@ pub(in crate::runtime) fn count(more: usize) {
 #[cfg(not(feature = "testing"))]
 pub(in crate::runtime) const fn count(_: usize) {}
 
-/// Returns the number of resources that `f` visits.
+/// Runs `f` and returns the number of resources that it accessed.
 #[cfg(feature = "testing")]
 pub(crate) fn during(f: impl FnOnce()) -> usize {
     let before = VISITS.get();

@@ -49,13 +49,13 @@ pub(in crate::runtime) trait AnyTable:
     fn sweep(&self) -> bool;
     fn totals(&self) -> Totals;
     fn type_name(&self) -> &'static str;
-    /// Returns the capital (total credit) that this node defines for a resource.
+    /// Returns a resource's total credit, as this node defines it.
     fn capital_of(&self, key: &ResourceKey) -> Opaque;
-    /// Returns `true` if a resource's capital (total credit) differs from the type's default, which
-    /// is the capital of the resource named `any`. A debtor with the same configuration then
-    /// includes the capital in its requests.
+    /// Returns `true` if a resource's total credit differs from the type's default, which is that
+    /// of the resource named `any`. A debtor with the same configuration then states the amount in
+    /// its requests.
     fn has_own_capital(&self, key: &ResourceKey) -> bool;
-    /// Returns a resource's capital (total credit) in human-readable form.
+    /// Returns a resource's total credit in human-readable form.
     fn describe_capital(&self, key: &ResourceKey) -> String;
     fn shards(&self) -> usize;
     /// Starts the graceful shutdown of the resources in one shard. Returns the number that produced
@@ -187,7 +187,7 @@ pub(crate) type IsMine<'a> = dyn Fn(TypeId, &ResourceKey) -> bool + 'a;
 /// The type-erased table operations that a cluster member uses for failover.
 pub(in crate::runtime) trait LenderTable {
     fn give_up(&self, is_mine: &IsMine<'_>, holder: &LoanHolders<'_>, ledgers: &mut Vec<GivenUp>);
-    /// Activates a resource from its previous root's ledger. If the ledger is unreadable, records
+    /// Restores a resource from its previous root's ledger. If the ledger is unreadable, records
     /// all of the resource's credit as lent to `unknown` and returns `false`.
     fn open(
         &self,
@@ -196,8 +196,8 @@ pub(in crate::runtime) trait LenderTable {
         peers: &[PeerId],
         unknown: PeerId,
     ) -> bool;
-    /// Activates the resources of one shard that are still waiting for their previous root's
-    /// ledger. Returns the number of resources examined.
+    /// Resumes lending for the resources in one shard whose previous root sent no ledger. Returns
+    /// the number of resources examined.
     fn open_recovering(&self, now: Time, term: &History, shard: usize) -> usize;
     /// Resumes lending for the resources of one shard. Returns the number of resources visited.
     fn resume(&self, shard: usize) -> usize;

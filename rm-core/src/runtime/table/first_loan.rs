@@ -106,8 +106,8 @@ impl<T: ResourceType> Table<T> {
         owner.first_loan(from, may_have, &want)
     }
 
-    /// Counts a new resource if both the table's limit and the debtor's quota allow it. Returns
-    /// `true` on success.
+    /// Adds one resource to the table's count and the debtor's quota, if both limits allow it.
+    /// Returns `true` on success.
     fn take_room(&self, debtor: PeerId) -> bool {
         let own = self.context.debtor_resources_max as u64;
         // Relaxed: slightly exceeding the limit is harmless.

@@ -39,8 +39,8 @@ impl<T: ResourceType> AnyTable for Table<T> {
                 return Ok(());
             }
         };
-        // A message that was checked against the old access rules may arrive after `enforce` has
-        // applied the new rules to the resource.
+        // The access rules may change after this message was checked, and `enforce` may then
+        // process the resource before the message reaches it.
         let has_new_rules =
             || generation.is_some_and(|was| was != self.context.host.rules_generation());
         if self.lend_first(now, from, may_have, &item) {
@@ -81,8 +81,8 @@ impl<T: ResourceType> AnyTable for Table<T> {
         for shard in &self.shards {
             let mut shard = shard.lock();
             let mut lost = Vec::new();
-            // Only a new view or a lost creditor affects compacted resources immediately. They
-            // catch up on other events when they are expanded.
+            // Compacted resources must be updated immediately only for a new view or a lost
+            // creditor. They catch up on other events when they are expanded.
             if let NodeEvent::Adopted(adoption) = event {
                 self.wake_moved(&mut shard, adoption);
             } else if let NodeEvent::CreditorDown(peer, _) = event {
@@ -96,7 +96,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
 
     fn holds_over(&self, peer: PeerId) -> u64 {
         let mut holds = 0;
-        // Only a resource that is still allocated (live) can be held, although its ledger may be
+        // Only a resource that is still allocated can have holds, although its state may be
         // compact.
         self.each_live(|resource| holds += resource.holds_over(peer));
         holds
@@ -170,7 +170,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
 
     fn return_values(&self) {
         let mut room = RETURNED_VALUE_BYTES_MAX;
-        // A debtor's resource that has a value is never compacted.
+        // On a debtor, a resource that has a value is never compacted.
         self.each_awake(|resource| {
             let weight = resource
                 .unreturned_bytes()
@@ -184,7 +184,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
 
     fn needs_epoch(&self) -> bool {
         let mut needs = false;
-        // A compact resource never needs a new epoch.
+        // Skip compacted resources, which never need a new epoch for more fencing tokens.
         self.each_awake(|resource| needs |= resource.with_owner(Owner::needs_epoch));
         needs
     }
@@ -248,7 +248,8 @@ impl<T: ResourceType> Table<T> {
     /// Removes a shard's compact resources whose credit was borrowed over the ended session with
     /// `peer`. The caller must drop them after unlocking the shard.
     fn take_borrowed(&self, shard: &mut Shard<T>, peer: PeerId) -> Vec<ShardEntry<T>> {
-        // Compacted resources in the shard have no holders to notify of the loss.
+        // A resource that is stored compactly in the shard has no holders to notify that its credit
+        // is lost.
         let lost = shard.take_compact(|compact| compact.ledger.owner.creditor() == Some(peer));
         let lost: Vec<_> = lost.into_iter().map(ShardEntry::of_compact).collect();
         for place in &lost {

@@ -8,15 +8,15 @@
 //! it is unused and none of its credit is outstanding. A root's fencing counter and the loan IDs
 //! must survive eviction, so each shard keeps the highest values of all its evicted resources.
 //!
-//! A resource that has been idle for a while is compacted ([`shard`]). A resource is compacted
-//! immediately if its first request comes from a debtor and is granted. Any lookup or message
-//! expands it first.
+//! A resource that has been idle for a while is compacted ([`shard`]). It is compacted immediately
+//! if its first request comes from a debtor and is granted. Any later lookup or message expands the
+//! resource again.
 //!
-//! Node-wide events, such as the end of a session or a new epoch, reach live resources as inputs. A
-//! compact resource is expanded for the event only if one of its loans is affected. Otherwise it
-//! catches up when it is next expanded, by comparing the session that it borrowed over with the
-//! current one. A resource with a handle is live even if its [ledger](super::resource::compact) is
-//! compact.
+//! Node-wide events, such as the end of a session or a new epoch, are delivered to every live
+//! (allocated) resource. A compact resource is expanded for an event only if one of its loans is
+//! affected. Otherwise it catches up when it is next expanded, by checking whether it borrowed over
+//! the current session. A resource with a handle is live even if its
+//! [ledger](super::resource::compact) is compact.
 
 pub(super) mod erased;
 mod first_loan;
@@ -67,7 +67,7 @@ const WOKEN_MAX: usize = 256;
 
 pub(super) struct Table<T: ResourceType> {
     resource_type: T,
-    /// The type's default capital (total credit), which debtors and creditors compare when they
+    /// The type's default total credit per resource, which debtors and creditors compare when they
     /// connect.
     usual_capital: T::Credit,
     pub(super) context: Arc<DomainContext>,
@@ -172,7 +172,7 @@ impl<T: ResourceType> Table<T> {
         Ok(resource)
     }
 
-    /// Creates a resource from the highest fencing token and loan ID that the shard has kept for
+    /// Creates a resource whose fencing tokens and loan IDs continue above those of the shard's
     /// evicted resources. If all of its credit is assumed to be lent to unknown holders, also
     /// returns the placeholder debtor that represents them. The caller must hold the shard's lock.
     fn fresh(
@@ -218,8 +218,8 @@ impl<T: ResourceType> Table<T> {
             is_doubtful,
         } = numbers;
         let Role::Root { epoch, grace } = self.context.role() else {
-            // Start the fencing counter at 0. A debtor sends its counter back with its last credit
-            // and receives it again with the next grant.
+            // A debtor can start the fencing counter at 0. It passes the counter to the creditor
+            // when it returns its last credit, and gets it back with the next grant.
             let mut owner = Owner::debtor(settings, capital, 0, LoanId::default());
             owner.lend_above(loan);
             if !is_doubtful {
@@ -240,8 +240,8 @@ impl<T: ResourceType> Table<T> {
         };
         let now = now();
         match term.root_status(now, T::ID, key) {
-            // Nothing to do. A new root owner already has all credit free, which is the state that
-            // recovery would produce.
+            // Nothing is lent, so no recovery is needed. A newly created resource at a root already
+            // has all its credit free.
             RootStatus::Active(MissingLedger::Free) if loan.epoch <= epoch => {}
             RootStatus::Active(absent) => {
                 owner.gather(epoch);
@@ -303,7 +303,7 @@ impl<T: ResourceType> Table<T> {
         shard.find(key).map(|place| self.wake(place, seen))
     }
 
-    /// Calls `f` for every live resource, without holding a shard's lock.
+    /// Calls `f` for every live (allocated) resource, without holding a shard's lock.
     pub(super) fn each_live(&self, mut f: impl FnMut(&Arc<Resource<T>>)) {
         for shard in &self.shards {
             let live = shard.lock().live();
@@ -399,8 +399,9 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// Returns the resource that a message refers to. Some messages create a missing resource,
-    /// subject to the table's limit and the debtor's quota. `is_made` is set in that case.
+    /// Returns the resource that a message refers to. Some messages create the resource if it is
+    /// missing, subject to the table's limit and the debtor's quota. Sets `is_made` if the resource
+    /// was created.
     fn find_or_create(
         &self,
         from: PeerId,

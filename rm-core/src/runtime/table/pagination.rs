@@ -24,11 +24,11 @@ const CURSORS_MAX: usize = 4;
 /// How long the result of a scan is reused.
 const GOOD_FOR: Duration = Duration::from_secs(10);
 
-/// The cursors of one table's listings in progress.
+/// The cursors of the paginated listings that are in progress on one table.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct ListCursors(Mutex<Vec<ListCursor>>);
 
-/// The upcoming names of a listing.
+/// The cached resource names for the next pages of a listing.
 #[derive(Debug)]
 pub(in crate::runtime) struct ListCursor {
     prefix: Vec<u8>,

@@ -12,7 +12,8 @@ use crate::time::Time;
 /// The minimum interval between two recounts for a debtor at its limit.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// An approximate count of one debtor's usage of one kind of capacity.
+/// An approximate count of how much one debtor uses of one limited quantity, such as the number of
+/// resources.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Quota {
     /// An upper bound on the debtor's usage.
@@ -30,8 +31,8 @@ impl Quota {
         has_room
     }
 
-    /// Takes one unit of the quota regardless of the limit, for a request that is being refused.
-    /// Sending the refusal releases the unit again, as any other reply does.
+    /// Takes one unit of the quota even if that exceeds the limit. Use this for a request that is
+    /// being refused, because sending any reply, including a refusal, gives one unit back.
     pub const fn take_to_refuse(&mut self) {
         self.count += 1;
     }
@@ -87,7 +88,7 @@ mod tests {
         for _ in 0..4 {
             assert!(!quota.take(2));
             quota.take_to_refuse();
-            // The denial gives the unit back.
+            // Refusing the request gives its unit of quota back.
             quota.give_back();
         }
     }

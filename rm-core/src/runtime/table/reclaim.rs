@@ -1,5 +1,5 @@
-//! The reclaimer, which evicts or compacts idle resources and returns their credit. It uses sampled
-//! LRU with a CLOCK hand.
+//! The reclaimer, which evicts or compacts idle resources and returns their credit. It approximates
+//! LRU by sampling resources with a rotating cursor, as in the CLOCK algorithm.
 //!
 //! A cursor (the *clock hand*) cycles through the resources of each shard. At each resource, it
 //! applies these rules:
@@ -15,10 +15,10 @@
 //!
 //! A resource with a holder, waiter or watcher is in use and keeps its credit.
 //!
-//! **Eviction order.** Among the entries that the clock hand (the eviction cursor) passes in one
-//! call, the least recently used are evicted first. These entries are a random sample because they
-//! are placed by hash, and the oldest of a dozen is close to the oldest overall. The hand detects a
-//! use only when it next reaches the entry, so ages are accurate to one revolution.
+//! **Eviction order.** Among the entries that the eviction cursor passes in one call, the least
+//! recently used are evicted first. These entries are a random sample because they are placed by
+//! hash, and the oldest of a dozen is close to the oldest overall. A use is detected only when the
+//! cursor next reaches the entry, so ages are accurate to one full pass over the shard.
 //!
 //! Each time the eviction sweep finds that a resource has had a cache hit, the resource's effective
 //! age is halved, up to `eviction::REUSES_MAX` times. Resources that were used only once, as in a
@@ -27,10 +27,10 @@
 //! every use, and a scan would flush the working set out of it. Here, a use only sets a flag that
 //! it would set anyway.
 //!
-//! **Cost.** The hand visits [`VISITS_AT_INSERT`] entries when a resource is inserted, or
-//! [`VISITS_OVER_BUDGET`] if the cache is over its limit. It also visits [`VISITS_AT_SWEEP`]
-//! entries per shard about once per second. The work is therefore bounded, and a flood of new names
-//! cannot outrun the hand. One revolution over `n` resources takes at most `n / VISITS_AT_INSERT`
+//! **Cost.** The eviction cursor examines [`VISITS_AT_INSERT`] entries when a resource is inserted,
+//! or [`VISITS_OVER_BUDGET`] if the cache is over its limit. It also examines [`VISITS_AT_SWEEP`]
+//! entries per shard about once per second. The work is therefore bounded, and eviction keeps up
+//! with a flood of new names. A full pass over `n` resources takes at most `n / VISITS_AT_INSERT`
 //! insertions.
 
 use std::sync::Arc;
@@ -123,9 +123,8 @@ impl<T: ResourceType> Table<T> {
         self.reclaim(shard, visits, &mut round);
     }
 
-    /// Runs a short eviction pass after a compact resource was inserted into `shard`. At a root
-    /// only live (uncompacted) resources can be evicted, so this does nothing while there are few
-    /// of them.
+    /// Runs a short eviction pass after a compact resource was inserted into `shard`. A root can
+    /// evict only uncompacted resources, so this does nothing while there are few of them.
     pub(super) fn on_insert_compact(&self, shard: &Mutex<Shard<T>>) {
         // Relaxed: exact counts are not needed.
         if self.live.load(Ordering::Relaxed) > self.count.load(Ordering::Relaxed) / LIVE_FEW {
@@ -176,8 +175,8 @@ impl<T: ResourceType> Table<T> {
         creditors.iter().all(|&peer| host.has_room(peer))
     }
 
-    /// Advances the eviction cursor over `visits` resources of a shard, and evicts, compacts or
-    /// returns the credit of each as needed.
+    /// Advances the eviction cursor over `visits` resources of a shard. Each one is evicted,
+    /// compacted or made to return its credit, as needed.
     fn reclaim(&self, shard: &Mutex<Shard<T>>, visits: usize, round: &mut Round) {
         let mut returning = Vec::new();
         // Removed resources and replaced ledgers are collected here and dropped after the lock is
@@ -186,8 +185,8 @@ impl<T: ResourceType> Table<T> {
         let creditors;
         {
             let mut shard = shard.lock();
-            // Read the sessions under the shard's lock. The credit of every compact resource was
-            // then borrowed either over one of these sessions or over one that has ended.
+            // Read the list of sessions under the shard's lock. If a compact resource borrowed over
+            // a session that is not in the list, that session has definitely ended.
             creditors = self.context.routes().peers();
             let seen = shard.seen;
             let mut crowd: SmallVec<[(u32, usize); VISITS_OVER_BUDGET]> = SmallVec::new();
@@ -234,9 +233,9 @@ impl<T: ResourceType> Table<T> {
         self.return_unused(returning, shard);
     }
 
-    /// Queues the messages that return credit. No request is waiting for them, so they do not get
-    /// their own packet. They are sent with the next packet, which is usually the request for the
-    /// newly inserted resource, or by the next sweep. A return that carries a written value is sent
+    /// Queues the messages that return unused credit. No request is waiting for them, so they are
+    /// not flushed. They go out with the next packet, usually the request for the newly inserted
+    /// resource, or at the next eviction sweep. A message that carries a written value is sent
     /// immediately.
     fn return_unused(&self, returning: Vec<Arc<Resource<T>>>, shard: &Mutex<Shard<T>>) {
         if returning.is_empty() {
@@ -268,8 +267,8 @@ impl<T: ResourceType> Table<T> {
     ) -> EvictionVerdict<T::Credit> {
         let resource = match place {
             ShardEntry::Live(resource, _) => resource,
-            // At a root, a compact resource has a debtor and no creditor, so it always stays.
-            // Inspecting it would only cost a CPU cache miss.
+            // At a root, a compact resource always has an outstanding loan and nothing to return,
+            // so it stays. Inspecting it would only cost a CPU cache miss.
             ShardEntry::Compact(..) if round.is_root => return EvictionVerdict::Stay,
             ShardEntry::Compact(compact, _) => {
                 let former = compact.ledger.owner.creditor();
@@ -315,7 +314,8 @@ impl<T: ResourceType> Table<T> {
         })
     }
 
-    /// Updates the counters and high-water marks after a resource was removed from its shard.
+    /// Updates the shard's statistics, and its record of the highest fencing token and loan ID,
+    /// after a resource was removed.
     pub(in crate::runtime) fn on_gone(&self, shard: &mut Shard<T>, place: &ShardEntry<T>) {
         self.count.fetch_sub(1, Ordering::Relaxed);
         shard.totals.add(&counted(place));
@@ -385,7 +385,7 @@ impl<T: ResourceType> Table<T> {
     }
 }
 
-/// Compacts the ledger of a resource that stays live. Returns its previous state.
+/// Compacts the state of a resource that must stay allocated. Returns its previous state.
 fn compact_in_cell<T: ResourceType>(place: &ShardEntry<T>) -> Option<Box<ResourceState<T>>> {
     match place {
         ShardEntry::Live(resource, _) => resource.compact_in_cell(),

@@ -5,9 +5,9 @@
 //! ledger](crate::runtime::resource::compact) and takes a fifth of the memory. The table expands it
 //! before any use.
 //!
-//! The eviction cursor (clock hand) cycles through the entries. When the hash table grows, its
-//! entries move, so the cursor may reach some of them one revolution early or late. This affects
-//! only the eviction heuristics.
+//! The eviction cursor cycles through a shard's entries. When the hash table grows, its entries
+//! move, so the cursor may reach some of them one pass early or late. This affects only the
+//! eviction heuristics.
 //!
 //! **Determinism.** The hash is a fixed function of the name, so inserting the same names in the
 //! same sequence always gives the same entry order.
@@ -31,7 +31,7 @@ use crate::runtime::stats::visits;
 /// A shard shrinks when its capacity is at least this multiple of its length.
 const ROOMY: usize = 16;
 
-/// The minimum number of entries that a shard keeps capacity for when it shrinks.
+/// The minimum capacity, in entries, to which a shard shrinks.
 const ROOM_MIN: usize = 64;
 
 /// One resource and its name hash. The hash fits in the padding next to the enum tag, and lets the
@@ -77,8 +77,8 @@ impl<T: ResourceType> ShardEntry<T> {
         }
     }
 
-    /// Returns `true` if the debtor has the relation `concern` to the resource (it uses the
-    /// resource, or it is waiting for it). This neither expands the ledger nor counts as a use.
+    /// Returns `true` if the debtor uses the resource or is waiting for it, as selected by
+    /// `concern`. This neither expands a compacted resource nor counts as a use.
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         match self {
             Self::Live(resource, _) => resource.concerns(debtor, concern),
@@ -94,17 +94,18 @@ impl<T: ResourceType> ShardEntry<T> {
     }
 }
 
-/// The highest counter values of all evicted resources, which must survive their eviction.
+/// The highest fencing token and loan ID of a shard's evicted resources. These values must survive
+/// eviction.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::runtime) struct HighWaterMarks {
-    /// The fencing clock. A debtor does not keep this value, because it sends the clock back with
-    /// its last credit and receives it again with the next grant.
+    /// The fencing token counter. A debtor does not keep it, because it passes the counter to the
+    /// creditor when it returns its last credit, and gets it back with the next grant.
     pub(in crate::runtime) fence: u64,
     /// The ID of the last loan that was opened.
     pub(in crate::runtime) loan: LoanId,
-    /// At a root, whether a written value may have been lost, either by a debtor of an evicted
-    /// resource or by a previous process incarnation. The shard does not record which resource was
-    /// affected, so the values of all its new resources are possibly stale.
+    /// At a root, whether a resource's written value may have been lost, either by a debtor of an
+    /// evicted resource or in a restart. The shard does not record which resource was affected, so
+    /// the values of all its new resources are possibly stale.
     ///
     /// At a debtor, whether an evicted resource had a *receipt*, which is a record of the value
     /// last sent back to the creditor. New resources then start without a receipt.
@@ -121,7 +122,8 @@ impl HighWaterMarks {
         }
     }
 
-    /// Returns the high-water marks of a debtor's compact resource whose session has ended.
+    /// Returns the counter values that must be preserved when a debtor drops a compact resource
+    /// because its session has ended.
     pub(super) fn of_compact<C: Credit>(owner: &CompactOwner<C>) -> Self {
         Self {
             loan: owner.last_loan(),
@@ -144,7 +146,7 @@ pub(in crate::runtime) struct Shard<T: ResourceType> {
     hand: usize,
     /// The epoch of the view that the compact resources use.
     pub(in crate::runtime) seen: u32,
-    /// The high-water marks of evicted resources.
+    /// The highest fencing token and loan ID of the shard's evicted resources.
     pub(in crate::runtime) numbers: HighWaterMarks,
     /// The accumulated counters of evicted and compacted resources, and the counts of credit
     /// returns.
@@ -193,8 +195,8 @@ impl<T: ResourceType> Shard<T> {
         }
     }
 
-    /// Records a debtor's relation to a resource. `Known` must be recorded before the resource
-    /// receives the debtor's message, and `Waits` afterwards.
+    /// Records in the debtor index that a debtor uses or is waiting for a resource. `Known` must be
+    /// recorded before the resource receives the debtor's message, and `Waits` afterwards.
     pub(in crate::runtime) fn note(&mut self, debtor: PeerId, concern: Concern, key: &ResourceKey) {
         let name = short_name(key);
         let places = &self.places;

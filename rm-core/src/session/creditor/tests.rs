@@ -198,7 +198,8 @@ fn relay_grants_and_waits_for_no_more_than_its_own_lease() {
     );
     let length = Duration::from_millis(4_900);
     assert_eq!(answer(5), Some(Body::RenewAck { sent: 77, length }));
-    // The expected time is 100 ms plus 1.02 times the lease duration plus the guard interval.
+    // The loans are reclaimed at 100 ms, when the renewal arrived, plus 1.02 times the lease
+    // duration and a safety margin.
     assert_eq!(bench.session.take_back_at(), Some(ms(100 + 4_998 + 20)));
     bench.packet(
         200,
@@ -331,8 +332,8 @@ fn lending_on_new_connection_requires_new_proof_of_receipt() {
     bench.sent();
     assert!(!bench.session.may_lend(ms(201)));
     bench.fx = SessionEffects::new();
-    // This renewal confirms no newer answer than before, but it shows that the debtor received the
-    // `Welcome` on the new connection.
+    // This renewal confirms no new response from the creditor, but it shows that the debtor
+    // received the `Welcome` on the new connection.
     let renewal = Body::Renew {
         sent: 78,
         heard: 77,

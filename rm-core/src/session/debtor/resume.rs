@@ -105,8 +105,8 @@ impl DebtorSession {
                 fx.push(SessionEffect::Resumed);
                 self.link.on_heard(now, fx);
             }
-            // The missing items cannot be recovered. Send `Bye` so that the creditor need not wait
-            // for the lease.
+            // The missing messages cannot be recovered. Send `Bye` so that the creditor need not
+            // wait for the lease to expire.
             Err(why) => self.terminate_with_bye(TerminationReason::Gap(why), fx),
         }
     }

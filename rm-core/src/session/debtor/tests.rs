@@ -126,8 +126,8 @@ fn welcome_back(next_expected: u64) -> Body {
     })
 }
 
-/// Returns a renewal packet with send time `at`. The packet confirms that the debtor received the
-/// answer to its earlier renewal, sent at time `heard`.
+/// Returns a lease renewal packet with send time `at`. It confirms that the debtor received the
+/// response to the renewal sent at time `heard`.
 fn renew_after(at: u64, heard: Option<u64>) -> Body {
     Body::Renew {
         sent: ms(at).as_nanos(),

@@ -8,7 +8,7 @@ const ALL: Window = Window {
     bytes: usize::MAX,
 };
 
-/// Queues `items`, merges them, and returns the remaining items.
+/// Queues `items`, drops the superseded ones, and returns the rest.
 fn merged(items: impl IntoIterator<Item = Item>) -> Vec<Item> {
     let mut outgoing = Outgoing::new(ALL);
     for item in items {
@@ -285,7 +285,7 @@ fn repeated_register_updates_never_fill_window() {
     // Only the latest version of each want remains.
     outgoing.merge();
     assert_eq!(outgoing.kept.len(), 1_000);
-    // Items that cannot be merged eventually fill the window.
+    // Messages that cannot be superseded eventually fill the send window.
     let full = (0..5_000).find_map(|n| outgoing.push(grant(n)).err());
     assert_eq!(full.map(|full| full.items), Some(4_096));
 }
