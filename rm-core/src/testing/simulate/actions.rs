@@ -178,7 +178,7 @@ impl<T: ResourceType> World<'_, T> {
         let state = &self.clients[client];
         let (node, order, ask) = (state.node as usize, state.order, state.asked.clone());
         if takes_first {
-            // First try to take cached credit without queueing, as the async API does.
+            // First try to take cached credit without queuing, as the async API does.
             let taken = self.input(node, cause, |owner, now, _| {
                 owner.take(now, token, &ask, None)
             })?;
@@ -355,7 +355,7 @@ impl<T: ResourceType> World<'_, T> {
         self.rest(client);
         let puts_back = self.choices.one_in(2);
         self.input(node, cause, |owner, now, fx| {
-            // First try to take cached credit without queueing, as the async API does.
+            // First try to take cached credit without queuing, as the async API does.
             if !(puts_back && owner.put_back(token)) {
                 owner.release(now, token, fx);
             }
