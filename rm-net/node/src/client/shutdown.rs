@@ -1,0 +1,68 @@
+//! The graceful shutdown and the disconnect of a client.
+
+use std::time::{Duration, Instant};
+
+use rm_core::inspect::Query;
+use rm_core::runtime::{Scope, ShutdownReport};
+
+use super::Client;
+
+/// How long to wait for a disconnect to complete. The wait is extended only while the server is
+/// still receiving the messages that precede the final `Bye` packet.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Client {
+    /// Gracefully shuts down all of the client's resources. Call this before the client is
+    /// [closed](Self::close) or dropped.
+    ///
+    /// The client rejects new requests, waits for local holders to release their locks, and returns
+    /// all credit. The future completes when the server has received all credit, or when `within`
+    /// elapses, in which case the report lists the blockers. After a complete shutdown, the server
+    /// does not have to wait for the lease to expire, even if the client crashes.
+    ///
+    /// The shutdown cannot be undone. This method is cancel safe: the shutdown continues if the
+    /// future is dropped.
+    pub async fn shut_down_gracefully(&self, within: Duration) -> ShutdownReport {
+        let started = Instant::now();
+        let report = self
+            .domain
+            .shut_down_gracefully(Scope::Everything, within)
+            .await;
+        if report.is_complete {
+            // The query is sent after the returned credit, so its response confirms that all of the
+            // credit has arrived. Without a connection, only lease expiry can reclaim the credit.
+            let left = within.saturating_sub(started.elapsed());
+            let answered = self.inspect(Query::Status);
+            drop(self.context.executor.within(left, answered).await);
+        }
+        report
+    }
+
+    #[doc(hidden)]
+    pub async fn wind_up(&self, within: Duration) -> ShutdownReport {
+        self.shut_down_gracefully(within).await
+    }
+
+    /// Disconnects and waits for the server to acknowledge the disconnect.
+    ///
+    /// All credit is returned immediately, together with any values that this client wrote.
+    /// Remaining guards are lost. This method is cancel safe: the client disconnects even if the
+    /// future is dropped.
+    ///
+    /// Closing takes at most one second unless credit or values remain to be returned. In that case
+    /// it continues while the server makes progress, for up to one minute. If the connection is
+    /// broken, the client waits up to half the lease (7.5 s by default) to reconnect or for another
+    /// cluster member to take over.
+    pub async fn close(&self) {
+        let closed = async {
+            // The guard stops the client even if this future is dropped.
+            let stop = self.context.stopping.clone().drop_guard();
+            #[cfg(feature = "txn")]
+            self.pending_begins.settle(self).await;
+            self.cluster.settle().await;
+            drop(stop);
+            self.context.wait_for_disconnect(CLOSE_TIMEOUT).await;
+        };
+        self.context.executor.process().confine(closed).await;
+    }
+}
