@@ -7,6 +7,8 @@ mod documented;
 pub(crate) mod layers;
 #[cfg(test)]
 mod links;
+#[cfg(test)]
+mod log_targets;
 pub(crate) mod names;
 #[cfg(test)]
 mod promises;
