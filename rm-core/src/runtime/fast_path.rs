@@ -83,8 +83,8 @@ const SHARERS_MAX: u64 = FULL + FULL / 2;
 /// The amount that each acquisition adds to the entry count, which records how often the fast path
 /// was entered since it was opened.
 const ENTRY: u64 = 1 << 32;
-/// The number of fast-path entries after which contention is re-evaluated. Once it is reached,
-/// callers fall back to the mutex, so the count never grows much further.
+/// The number of fast-path acquisitions after which contention is re-evaluated. Callers then use
+/// the mutex until the count is reset, so the count never grows much further.
 const DUE: u64 = if IS_MODELLED { ENTRY << 2 } else { ENTRY << 16 };
 /// Mask for the number of fast-path entries, including entries beyond the `DUE` threshold.
 const ENTRIES: u64 = !(ENTRY - 1);
@@ -534,7 +534,7 @@ fn open_word(word: &AtomicU64, plus: u64) {
 /// worthwhile.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Contention {
-    /// The last time that the number of fast-path acquisitions was found to have reached the `DUE`
+    /// The last time at which a thread saw the number of fast-path acquisitions reach the `DUE`
     /// threshold.
     due_at: Time,
     /// The thread that last saw the number of fast-path acquisitions reach the `DUE` threshold.

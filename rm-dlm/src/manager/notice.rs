@@ -48,8 +48,8 @@ pub struct Completion {
     pub status: Status,
     /// Additional information about a grant.
     pub flags: GrantFlags,
-    /// The lock's value block, if the call read it, which depends on the old and new modes. The
-    /// value is empty if it was never written.
+    /// The lock's value block, if the call read it. The old and new modes determine whether a call
+    /// reads the value block. The value is empty if it was never written.
     pub value: Option<Arc<Value>>,
     /// The callback data from the call.
     pub callback: Callback,

@@ -93,7 +93,7 @@ pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Waits until all other threads sleep.
+/// Waits until all other threads are asleep.
 ///
 /// Call this before forking. The standard library holds a mutex while a thread starts or ends, and
 /// a child that is forked at that moment cannot start threads.

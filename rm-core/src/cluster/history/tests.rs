@@ -1,4 +1,4 @@
-//! Tests of how a member's history tracks resources without a ledger across views.
+//! Tests of a member's view history, for resources that have no ledger.
 
 use super::*;
 use crate::view::Member;

@@ -229,9 +229,9 @@ impl<T: ResourceType> Clients<T> {
         self
     }
 
-    /// Makes a client that holds all of the resource's credit write the resource's value before
-    /// releasing, in `percent` percent of the cases. Every holder must read the most recently
-    /// written value.
+    /// Sets the probability, in percent, that an exclusive holder writes the resource's value
+    /// before it releases the resource. Every holder must read the most recently written
+    /// value.
     #[must_use]
     pub const fn writing(mut self, percent: u32) -> Self {
         self.write = percent;
