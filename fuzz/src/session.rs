@@ -116,6 +116,7 @@ fn body(bytes: &mut Unstructured<'_>, next: u64, downward: bool) -> Result<Body>
     Ok(match bytes.int_in_range(0..=10)? {
         0 => Body::Bye {
             reason: String::new(),
+            is_final: false,
         },
         1 => Body::Gone {
             reason: String::new(),
@@ -165,6 +166,7 @@ fn hello(bytes: &mut Unstructured<'_>) -> Result<Hello> {
         reg: bytes.int_in_range(0..=2)?,
         next_expected: hostile::number(bytes)?,
         capitals: Vec::new(),
+        options: Default::default(),
     })
 }
 

@@ -87,6 +87,8 @@ pub struct Counts {
     decided: [u64; Decision::ALL.len()],
     waits: Waits,
     borrowers: Vec<Borrower>,
+    /// The debtors of a relay that has lost the credit that it lent to them.
+    stranded: Vec<PeerId>,
 }
 
 /// A debtor whose loan blocked a denied request. The owner knows only the debtor's session, so the
@@ -176,6 +178,16 @@ impl<T: ResourceType> Effects<T> {
     pub(crate) fn take_borrowers(&mut self) -> Vec<Borrower> {
         let counts = self.counts.as_mut();
         counts.map_or_else(Vec::new, |counts| core::mem::take(&mut counts.borrowers))
+    }
+
+    /// Records that this relay has lost credit that `debtor` still considers valid.
+    pub(crate) fn strand(&mut self, debtor: PeerId) {
+        self.counts.get_or_insert_default().stranded.push(debtor);
+    }
+
+    /// Returns the debtors passed to [`strand`](Self::strand).
+    pub(crate) fn stranded(&self) -> &[PeerId] {
+        self.counts.as_ref().map_or(&[], |counts| &counts.stranded)
     }
 
     /// Returns the blockers listed in the effect at index `denial`, if that effect is a denial with

@@ -116,5 +116,7 @@ fn builder(endpoints: &[String]) -> Result<ClientBuilder, Failure> {
     Ok(endpoints
         .into_iter()
         .fold(Client::builder(), ClientBuilder::endpoint)
+        // A command under a lock may outlive this process.
+        .reclaim_on_exit(false)
         .transport(transport().clone()))
 }

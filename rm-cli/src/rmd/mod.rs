@@ -23,7 +23,7 @@
 use std::env;
 use std::ffi::OsString;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rm_node::error::StartError;
 use rm_node::internal::{NodeBuilderExt as _, NodeExt as _, TypeList};
@@ -151,9 +151,9 @@ pub(crate) async fn run(
         types,
         status,
     };
-    let within = tokio::select! {
-        _ = signals.next() => drain_timeout,
-        within = node.drain_ordered() => within,
+    let (mut within, signal) = tokio::select! {
+        signal = signals.next() => (drain_timeout, Some(signal)),
+        within = node.drain_ordered() => (within, None),
         never = reload.reload_on_signals(&mut hangups, &mut settings) => match never {},
     };
     node.announce_end(within);
@@ -166,6 +166,15 @@ pub(crate) async fn run(
     if let Some(programs) = &programs {
         notify::stopping(within + dlm::DlmServer::END_MAX + SHUTDOWN_MARGIN);
         programs.shut_down_gracefully();
+    }
+    // A service manager sends SIGTERM for both a stop and a restart.
+    if signal == Some(Signal::TERM) && stop::may_have_successor(&node, &settings.args) {
+        let started = Instant::now();
+        if let Some(stopped) = stop::leave_to_successor(&node, within, &mut signals).await {
+            output.print(&stopped, || stopped.describe())?;
+            return Ok(Exit::OK);
+        }
+        within = within.saturating_sub(started.elapsed());
     }
     let is_member = !matches!(plan.coordinator, Coordinator::Standalone);
     let blocking = if is_member {

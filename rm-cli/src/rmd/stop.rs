@@ -1,5 +1,6 @@
-//! Graceful shutdown of `rmd`. A cluster member hands its resources over to the other members, and
-//! any other server recalls all credit. A second signal ends the wait early.
+//! Graceful shutdown of `rmd`. A cluster member hands its resources over to the other members. An
+//! agent leaves held locks to its successor, and any other server recalls all credit. A second
+//! signal ends the wait early.
 
 use std::time::Duration;
 
@@ -7,9 +8,13 @@ use rm_node::Node;
 use rm_node::internal::NodeExt as _;
 
 use super::event::ServeEvent;
+use crate::args::Rmd;
 use crate::io::signals::Signals;
 
 const LOG_TARGET: &str = "rm_net::cli::serve::stop";
+
+/// Minimum time that an agent's clients get to return cached credit.
+const RECALL_MIN: Duration = Duration::from_millis(500);
 
 /// Hands this member's resources over to the members that will serve them next. Gives up after
 /// `within`, or when another signal arrives.
@@ -28,6 +33,43 @@ pub(super) async fn hand_over(node: &Node, within: Duration, signals: &mut Signa
              unavailable until their leases expire"
         );
     }
+}
+
+/// Returns `true` if the node is an agent whose sessions the next agent can continue.
+pub(super) fn may_have_successor(node: &Node, args: &Rmd) -> bool {
+    // The locks of `libdlm` programs are held by this process itself.
+    #[cfg(target_os = "linux")]
+    if args.serving.dlm {
+        return false;
+    }
+    args.agent && node.can_hand_over()
+}
+
+/// Waits up to `within` for the agent's clients to release their locks. If any lock is still held,
+/// stops the agent, saves its sessions and returns the event to print.
+pub(super) async fn leave_to_successor(
+    node: &Node,
+    within: Duration,
+    signals: &mut Signals,
+) -> Option<ServeEvent> {
+    tokio::select! {
+        _ = tokio::time::timeout(within.max(RECALL_MIN), node.recall_idle_loans()) => {}
+        _ = signals.next() => {}
+    }
+    let loans = node.totals().loans;
+    if loans == 0 {
+        return None;
+    }
+    match node.hand_over().await {
+        Ok(()) => {
+            tracing::warn!(target: LOG_TARGET, loans, "locks are still held: their holders keep them if the agent restarts before their leases expire")
+        }
+        Err(error) => {
+            tracing::error!(target: LOG_TARGET, %error, loans, "cannot save the sessions for the next agent: the holders lose their locks when their leases expire")
+        }
+    }
+    let clean = false;
+    Some(ServeEvent::Stopped { clean, loans })
 }
 
 /// Recalls all credit before the server stops. Gives up after `within`, or when another signal

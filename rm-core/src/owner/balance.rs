@@ -59,7 +59,7 @@ impl<T: ResourceType> Owner<T> {
             return;
         }
         let spare = self.spare(spare);
-        if !self.is_settled() || spare == Spare::Return {
+        if !self.is_settled() || spare == Spare::Return || self.is_withholding {
             // The queue must be scanned again only after a conversion is granted or a request group
             // obtains its first hold. Each happens at most once per request, which bounds the loop.
             for _ in 0..=2 * self.waiting.len() {
@@ -153,6 +153,7 @@ impl<T: ResourceType> Owner<T> {
             self.visit_step(&mut walk, step);
         }
         self.visit_shutdown(&mut walk, &steps);
+        self.recall_idle_loans(&mut walk, &steps);
         self.recall = steps;
         walk
     }
@@ -239,7 +240,7 @@ impl<T: ResourceType> Owner<T> {
         fx: &mut Effects<T>,
     ) -> Option<Box<Waiting<T::Level>>> {
         let debtor = item.asker.debtor();
-        let is_unreachable = |peer| self.debtors[peer].cannot_accept_grants() || self.is_orphan();
+        let is_unreachable = |peer| self.debtors[peer].cannot_accept_grants() || !self.may_lend();
         if debtor.is_some_and(is_unreachable) || self.is_barred(item.order) {
             return Some(item);
         }

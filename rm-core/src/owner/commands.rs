@@ -67,7 +67,11 @@ impl<T: ResourceType> Owner<T> {
     /// want or recall is pending, and that no message needs to be sent.
     #[must_use]
     pub fn is_quiet(&self) -> bool {
-        self.is_settled() && !self.is_closing() && !self.is_inactive() && !self.fence.should_ask()
+        self.is_settled()
+            && !self.is_closing()
+            && !self.is_inactive()
+            && !self.fence.should_ask()
+            && self.caches()
     }
 
     /// Ends a hold if no decision is needed, that is, if no request, want or recall is pending.

@@ -210,7 +210,7 @@ impl<T: ResourceType> Owner<T> {
     pub(crate) fn compact_held(&self, token: Token) -> Option<WithHold<T::Credit>> {
         let hold = self.holds.get(token)?;
         let is_plain = hold.ties().is_none() && hold.fence == self.last_token(&hold.credit);
-        if !is_plain || self.holds.len_max() > 1 || self.is_root() {
+        if !is_plain || self.holds.len_max() > 1 || self.is_root() || !self.caches() {
             return None;
         }
         let ledger = self.compact_but_holds()?;
@@ -272,6 +272,8 @@ impl<T: ResourceType> Owner<T> {
             is_shut,
             // If set, a debtor still has revoked credit, and its loan will end soon.
             is_revoked,
+            // The runtime sets this flag again before the next input.
+            is_withholding: _,
             orphan: _,
             succession: _,
             shutting_down,

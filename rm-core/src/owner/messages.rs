@@ -142,7 +142,7 @@ impl<T: ResourceType> Owner<T> {
         Ok(())
     }
 
-    fn on_want(
+    pub(super) fn on_want(
         &mut self,
         now: Time,
         (from, may_have): (PeerId, Access),

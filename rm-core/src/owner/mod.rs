@@ -46,10 +46,12 @@ mod denial;
 mod fast_path;
 mod first_loan;
 mod group;
+mod handover;
 mod hold;
 mod messages;
 mod notice;
 mod queue;
+mod relay;
 mod request;
 mod revoke;
 mod sessions;
@@ -148,6 +150,8 @@ pub struct Owner<T: ResourceType> {
     is_shut: bool,
     /// Whether the creditor has revoked the loan while debtors still have part of it. See `revoke`.
     is_revoked: bool,
+    /// Whether this relay lends nothing and recalls idle loans. See `relay`.
+    is_withholding: bool,
     /// At a debtor, the loan that the current root has not yet confirmed.
     orphan: Option<Box<Orphan<T::Credit>>>,
     /// At a new root, the claims that it has not answered yet, and the queue positions that it
@@ -364,6 +368,7 @@ impl<T: ResourceType> Owner<T> {
             class: None,
             is_shut: false,
             is_revoked: false,
+            is_withholding: false,
             orphan: None,
             succession: None,
             shutting_down: None,

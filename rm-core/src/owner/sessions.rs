@@ -68,6 +68,7 @@ impl<T: ResourceType> Owner<T> {
             self.waiting.take_conversion(token);
             fx.push(Effect::Lost { token, why });
         }
+        self.strand_debtors(why, fx);
         self.borrowed = T::Credit::empty();
         self.cached = T::Credit::empty();
         self.lent = T::Credit::empty();

@@ -36,6 +36,9 @@ pub struct Settings {
     /// fencing limit. Defaults to 4,096, and 0 is treated as 1. Simulations use a small value to
     /// reach the limits quickly.
     pub fence_room: u64,
+    /// Whether a debtor keeps credit that no request uses. Defaults to `true`. Consumable credit is
+    /// always kept, because it cannot be returned.
+    pub caches: bool,
 }
 
 impl Default for Settings {
@@ -49,6 +52,7 @@ impl Default for Settings {
             wants_per_debtor_max: 4096,
             value_bytes_max: 1024,
             fence_room: ROOM_MIN,
+            caches: true,
         }
     }
 }

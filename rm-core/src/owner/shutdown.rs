@@ -28,7 +28,7 @@ use crate::credit::{Credit as _, Level as _};
 use crate::effect::Effects;
 use crate::id::{Order, Stamp};
 use crate::message::Refusal;
-use crate::resource::ResourceType;
+use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
 impl<T: ResourceType> Owner<T> {
@@ -72,11 +72,16 @@ impl<T: ResourceType> Owner<T> {
     pub(super) fn spare(&self, asked: Spare) -> Spare {
         if self.is_orphan() {
             Spare::Keep
-        } else if self.is_shutting_down() {
+        } else if self.is_shutting_down() || !self.caches() {
             Spare::Return
         } else {
             asked
         }
+    }
+
+    /// Returns `true` if this owner may keep unused credit.
+    pub(super) fn caches(&self) -> bool {
+        self.settings.caches || self.is_root() || T::LENDING == Lending::UsedUp
     }
 
     /// Processes the graceful shutdown as the last item in a pass over the queue. Recalls all

@@ -159,6 +159,7 @@ impl<T: ResourceType> Owner<T> {
             class,
             is_shut,
             is_revoked,
+            is_withholding,
             orphan,
             succession,
             shutting_down,
@@ -168,6 +169,7 @@ impl<T: ResourceType> Owner<T> {
             borrowed,
             is_shut,
             is_revoked,
+            is_withholding,
             shutting_down.map(|order| order.seq),
         )
             .hash(state);

@@ -1,6 +1,7 @@
 //! The interface between a domain and the node that hosts it.
 
 use core::task::{Context, Poll};
+use core::time::Duration;
 use std::sync::Arc;
 
 use super::stats::observer::Observer;
@@ -52,6 +53,26 @@ pub trait Host: Send + Sync + 'static {
     /// leases to expire.
     fn on_claims_said(&self, creditor: PeerId, epoch: u32) {
         let _ = (creditor, epoch);
+    }
+
+    /// Called when this relay has lost credit that it had lent to `debtor`. The host must never
+    /// renew that debtor's lease again. Called under a resource's lock.
+    fn on_debtor_stranded(&self, debtor: PeerId) {
+        let _ = debtor;
+    }
+
+    /// Returns how long `creditor` has sent nothing, or `Duration::MAX` if there is no connection
+    /// to it. Called under a resource's lock.
+    fn silence_of(&self, creditor: PeerId) -> Duration {
+        let _ = creditor;
+        Duration::ZERO
+    }
+
+    /// Called when the domain's holds may protect work that outlives this process. Creditors must
+    /// then wait for the lease to expire, even after the process has exited. Returns `true` if
+    /// the host had offered creditors any proof of its exit.
+    fn withdraw_exit_proofs(&self) -> bool {
+        false
     }
 
     /// Sends a deadlock probe to a peer, outside the session's ordered message sequence. The probe

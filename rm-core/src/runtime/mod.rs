@@ -81,6 +81,8 @@ pub use self::context::shutdown_report::{
     SHUTDOWN_BLOCKERS_MAX, Scope, ShutdownBlocker, ShutdownBlockerKind, ShutdownReport,
 };
 pub use self::context::transaction::Transaction;
+#[doc(hidden)]
+pub use self::domain::relay::SavedDomain;
 pub use self::domain::shutdown::GracefulShutdown;
 pub use self::domain::{Domain, Handle, WeakDomain};
 pub use self::error::{AcquireError, Holder};

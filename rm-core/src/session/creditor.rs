@@ -20,6 +20,8 @@
 //!   lease that covers it.
 //! * Nothing is lent over a new connection until the debtor has proved that it receives packets. A
 //!   `Hello` does not prove that.
+//! * No credit message is sent while the debtor may have an idle lease. The answer to an ordinary
+//!   renewal must precede it on the same connection.
 
 use core::time::Duration;
 
@@ -29,9 +31,10 @@ use crate::message::Message;
 use crate::time::Time;
 
 use super::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects, TerminationReason};
-use super::lease::{CreditorLease, LeaseTerms};
+use super::lease::{BadLease, CreditorLease, LeaseTerms};
 use super::link::{Data, SessionLink, SessionSide, earliest, link_accessors};
 use super::packet::{Body, Hello, Item, RefuseCode, WIRE_VERSION, Welcome};
+use super::saved::SavedSession;
 use super::sequence::{CannotResume, Window, WindowFull};
 
 /// A creditor's session settings, which are the same for all its sessions.
@@ -90,8 +93,8 @@ impl Membership {
 pub struct CreditorSession {
     /// The debtor.
     party: Incarnation,
-    /// The number that the debtor assigned to this session.
-    number: u64,
+    /// The packet that opened the session.
+    hello: Box<Hello>,
     terms: LeaseTerms,
     /// The longest lease duration that a loan may have when the debtor claims it.
     claimed: Duration,
@@ -109,6 +112,20 @@ pub struct CreditorSession {
     proof: Option<Time>,
     link: SessionLink,
     termination: Option<TerminationReason>,
+    idle: IdleGrant,
+}
+
+/// The creditor's record of idle leases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct IdleGrant {
+    /// Whether the newest renewal asked for an idle lease.
+    is_requested: bool,
+    /// The end of the current idle lease.
+    until: Option<Time>,
+    /// Whether the session has ever had an idle lease.
+    was_granted: bool,
+    /// Whether credit messages wait for the answer to an ordinary renewal.
+    holds_messages: bool,
 }
 
 impl CreditorSession {
@@ -116,22 +133,24 @@ impl CreditorSession {
     /// has admitted. The first packet to transmit is the `Welcome`.
     #[must_use]
     pub fn accept(now: Time, config: &CreditorConfig, hello: &Hello) -> Self {
+        let wanted = hello.options.lease.unwrap_or(Duration::MAX);
+        let terms = config.terms.at_most(wanted);
         Self {
             party: Incarnation {
                 node: NodeId::of_name(&hello.name),
                 boot: hello.boot,
             },
-            number: hello.session,
-            terms: config.terms,
+            hello: Box::new(hello.clone()),
+            terms,
             claimed: config.claimed.max(config.terms.length()),
-            lease: CreditorLease::new(now, config.terms),
+            lease: CreditorLease::new(now, terms),
             welcome: Welcome {
                 version: WIRE_VERSION,
                 name: config.name.clone(),
                 boot: config.boot,
                 reg: config.reg,
                 next_expected: 1,
-                lease: config.terms.length(),
+                lease: terms.length(),
             },
             welcome_due: true,
             answer: None,
@@ -139,7 +158,48 @@ impl CreditorSession {
             proof: None,
             link: SessionLink::new(now, SessionSide::Creditor, config.window),
             termination: None,
+            idle: IdleGrant::default(),
         }
+    }
+
+    /// Returns the state with which another process can continue the session, or `None` if the
+    /// session cannot be resumed.
+    #[must_use]
+    pub fn save(&self, now: Time) -> Option<SavedSession> {
+        let mut lease = self.lease;
+        if self.idle.until.is_some() {
+            lease.on_renew(now);
+        }
+        self.can_resume().then(|| SavedSession {
+            hello: (*self.hello).clone(),
+            welcome: self.welcome.clone(),
+            deadline: lease.take_back_at(),
+            sequences: self.link.save(),
+        })
+    }
+
+    /// Continues a saved session. The session keeps its lease duration, whatever `config` states.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the saved lease duration is invalid.
+    pub fn restore(
+        now: Time,
+        config: &CreditorConfig,
+        saved: SavedSession,
+    ) -> Result<Self, BadLease> {
+        let terms = LeaseTerms::new(saved.welcome.lease)?;
+        Ok(Self {
+            terms,
+            lease: CreditorLease::restore(now, terms, saved.deadline),
+            welcome: saved.welcome,
+            link: SessionLink::restore(SessionSide::Creditor, config.window, saved.sequences),
+            idle: IdleGrant {
+                was_granted: true,
+                ..IdleGrant::default()
+            },
+            ..Self::accept(now, config, &saved.hello)
+        })
     }
 
     /// Handles a received packet. `now` must be read after the packet was received.
@@ -150,8 +210,8 @@ impl CreditorSession {
             return;
         }
         let outcome = match body {
-            Body::Bye { reason } => {
-                self.terminate(TerminationReason::Bye { reason }, None, fx);
+            Body::Bye { reason, is_final } => {
+                self.terminate(TerminationReason::Bye { reason, is_final }, None, fx);
                 Ok(())
             }
             Body::ClaimsSaid { epoch } => {
@@ -186,7 +246,9 @@ impl CreditorSession {
                 packet: "ReportAck",
             }),
             Body::Refuse { .. } => Err(Misbehaviour::Unexpected { packet: "Refuse" }),
-            Body::Renew { sent, heard } => {
+            Body::Renew { sent, heard } | Body::RenewIdle { sent, heard } => {
+                self.idle.is_requested = matches!(body, Body::RenewIdle { .. });
+                self.idle.until = None;
                 self.lease.on_renew(now);
                 self.answer = Some(sent);
                 // The first lease renewal proves that the debtor received the `Welcome` packet.
@@ -230,6 +292,8 @@ impl CreditorSession {
         self.link.on_connection(now);
         self.welcome.next_expected = self.link.next_expected();
         self.welcome_due = true;
+        // The answer that ended an idle lease may have been lost with the previous connection.
+        self.idle.holds_messages = self.idle.was_granted;
         Ok(())
     }
 
@@ -258,12 +322,18 @@ impl CreditorSession {
         if self.termination.is_some() {
             return;
         }
-        if now >= self.lease.take_back_at() {
+        if self.is_idle_and_disconnected() {
+            // An idle lease covers no credit, so it may end early. A debtor that is alive gets one
+            // ordinary lease to reconnect.
+            self.idle.until = None;
+            self.lease.on_renew(now);
+        }
+        if now >= self.deadline() {
             let why = TerminationReason::TakenBack;
             let reason = why.to_string();
             self.terminate(why, Some(Body::Gone { reason }), fx);
         } else {
-            self.link.on_tick(now, self.terms.silence(), fx);
+            self.link.on_tick(now, self.silence(), fx);
         }
     }
 
@@ -289,11 +359,18 @@ impl CreditorSession {
         self.terminate(why, Some(Body::Gone { reason }), fx);
     }
 
+    /// Terminates the session and reclaims its loans immediately. Call this only with proof that
+    /// the debtor's process has exited. A closed connection is no proof.
+    pub fn on_exited(&mut self, fx: &mut SessionEffects) {
+        self.terminate(TerminationReason::Exited, None, fx);
+    }
+
     /// Closes this side of the session and notifies the debtor. The session still waits for the
     /// lease to expire, after which any queued but unsent messages no longer matter.
     pub fn bye(&mut self, reason: &str, fx: &mut SessionEffects) {
         let reason = reason.to_owned();
-        self.end(EndReason::Closed, Some(Body::Bye { reason }), fx);
+        let is_final = false;
+        self.end(EndReason::Closed, Some(Body::Bye { reason, is_final }), fx);
     }
 
     /// Returns the next packet to send, or `None` if there is none. Call this when the connection
@@ -314,8 +391,18 @@ impl CreditorSession {
             && let Some(length) = membership.offer(self.terms)
         {
             self.answer = None;
+            self.idle.holds_messages = self.idle.is_requested && self.link.is_drained();
+            if self.idle.holds_messages {
+                self.idle.was_granted = true;
+                self.idle.until = Some(self.lease.idle_until());
+                let length = self.terms.idle_length();
+                return Some(Body::RenewAck { sent, length });
+            }
             self.lease.on_answer(length);
             return Some(Body::RenewAck { sent, length });
+        }
+        if self.idle.holds_messages {
+            return None;
         }
         self.link.next_data(batch)
     }
@@ -324,7 +411,10 @@ impl CreditorSession {
     /// pending.
     #[must_use]
     pub fn next_tick(&self) -> Option<Time> {
-        let link = self.link.next_tick(self.terms.silence());
+        if self.termination.is_none() && self.is_idle_and_disconnected() {
+            return Some(Time::ZERO);
+        }
+        let link = self.link.next_tick(self.silence());
         earliest([self.take_back_at(), link])
     }
 
@@ -332,9 +422,24 @@ impl CreditorSession {
     /// they have already been reclaimed.
     #[must_use]
     pub fn take_back_at(&self) -> Option<Time> {
-        self.termination
-            .is_none()
-            .then(|| self.lease.take_back_at())
+        self.termination.is_none().then(|| self.deadline())
+    }
+
+    fn deadline(&self) -> Time {
+        let idle = self.idle.until.unwrap_or(Time::ZERO);
+        self.lease.take_back_at().max(idle)
+    }
+
+    const fn is_idle_and_disconnected(&self) -> bool {
+        self.idle.until.is_some() && !self.link.is_open()
+    }
+
+    /// Returns how long the debtor may send nothing before it counts as unresponsive.
+    fn silence(&self) -> Duration {
+        match self.idle.until {
+            Some(_) => self.terms.idle_length() / 2,
+            None => self.terms.silence(),
+        }
     }
 
     /// Returns `true` if credit may be lent now. The connection must be open, and the debtor must
@@ -346,8 +451,14 @@ impl CreditorSession {
     /// check its own cluster membership separately.
     #[must_use]
     pub fn may_lend(&self, now: Time) -> bool {
-        let silence: Duration = self.terms.silence();
+        let silence: Duration = self.silence();
         self.link.is_open() && self.proof.is_some_and(|at| now < at.after(silence))
+    }
+
+    /// Returns the terms of this session's lease.
+    #[must_use]
+    pub const fn terms(&self) -> LeaseTerms {
+        self.terms
     }
 
     /// Returns the debtor's process incarnation.
@@ -359,7 +470,7 @@ impl CreditorSession {
     /// Returns the number that the debtor assigned to this session.
     #[must_use]
     pub const fn number(&self) -> u64 {
-        self.number
+        self.hello.session
     }
 
     /// Returns the reason why the session was terminated, or `None` if it has not been terminated.

@@ -31,13 +31,14 @@ use core::time::Duration;
 use crate::id::Boot;
 use crate::time::Time;
 
+use self::renewal::IdleRequest;
 use self::resume::Resuming;
 use super::effect::{
     EndReason, Misbehaviour, Refusal, SessionEffect, SessionEffects, TerminationReason,
 };
-use super::lease::{DebtorLease, LeaseTerms, Renewed};
+use super::lease::{DebtorLease, LeaseTerms};
 use super::link::{Data, SessionLink, earliest, has_grant, link_accessors, unexpected};
-use super::packet::{Body, Capital, Hello, Item};
+use super::packet::{Body, Capital, Hello, Item, Welcome};
 use super::sequence::{Outgoing, Window, WindowFull};
 use super::ticket::Ticket;
 
@@ -72,6 +73,10 @@ pub struct DebtorConfig {
 pub struct DebtorSession {
     state: DebtorState,
     link: SessionLink,
+    /// Whether this node lends the borrowed credit to debtors of its own.
+    is_relay: bool,
+    /// The time at which the last packet arrived.
+    received_at: Time,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,8 +104,8 @@ enum DebtorState {
 struct Live {
     /// The `Hello` packet for later connections. Only `next_expected` changes between connections.
     hello: Hello,
-    /// The creditor's incarnation.
-    creditor: Boot,
+    /// The packet that accepted the session.
+    welcome: Welcome,
     /// The state of a new connection on which the `Welcome` has not arrived yet.
     resuming: Option<Resuming>,
     timeout: Duration,
@@ -115,6 +120,9 @@ struct Live {
     /// The pending announcement that all claims are complete. Set once all claims for a view have
     /// been queued.
     claims: Option<Claims>,
+    /// The epoch of the newest claim that was queued.
+    claim_epoch: Option<u32>,
+    idle: IdleRequest,
 }
 
 /// A notification that the debtor has claimed all its loans from this creditor.
@@ -150,12 +158,13 @@ impl DebtorSession {
         if self.expire(now, fx) || !self.link.is_open() {
             return;
         }
+        self.received_at = now;
         if self.resuming().is_some() {
             return self.on_answer(now, body, fx);
         }
         self.link.on_heard(now, fx);
         match body {
-            Body::Bye { reason } => self.end(EndReason::Bye { reason }, fx),
+            Body::Bye { reason, .. } => self.end(EndReason::Bye { reason }, fx),
             Body::Data { ack, first, items } => self.on_data(now, Data { ack, first, items }, fx),
             Body::Gone { reason } => self.terminate(TerminationReason::Gone { reason }, None, fx),
             Body::Hello(_) => self.end(unexpected("Hello"), fx),
@@ -174,7 +183,7 @@ impl DebtorSession {
             Body::Refuse { code, text } => {
                 self.end(EndReason::Refused(Refusal { code, text }), fx);
             }
-            Body::Renew { .. } => self.end(unexpected("Renew"), fx),
+            Body::Renew { .. } | Body::RenewIdle { .. } => self.end(unexpected("Renew"), fx),
             Body::RenewAck { sent, length } => self.on_renew_ack(now, sent, length, fx),
             Body::Welcome(welcome) => self.on_welcome(now, welcome, fx),
         }
@@ -197,6 +206,9 @@ impl DebtorSession {
     ///
     /// Panics if the message is one that only a creditor may send.
     pub fn push(&mut self, item: Item) -> Result<(), WindowFull> {
+        if let DebtorState::Live(live) = &mut self.state {
+            live.before_sending(&item);
+        }
         self.link.push(item)
     }
 
@@ -227,7 +239,7 @@ impl DebtorSession {
                 live.in_jeopardy = true;
                 fx.push(SessionEffect::JeopardyStarted { deadline });
             }
-            self.link.on_tick(now, live.terms.silence(), fx);
+            self.link.on_tick(now, live.silence(), fx);
             if self
                 .resuming()
                 .is_some_and(|resuming| now >= resuming.until)
@@ -262,11 +274,21 @@ impl DebtorSession {
     /// Keep the connection open while [`is_connected`](Self::is_connected) returns `true`, so that
     /// the creditor can read them. Without a connection, the queued messages are lost.
     pub fn bye(&mut self, now: Time, reason: &str, fx: &mut SessionEffects) {
+        let (reason, is_final) = (reason.to_owned(), false);
+        self.leave(now, Body::Bye { reason, is_final }, fx);
+    }
+
+    /// Like [`bye`](Self::bye), but sends the final close. The caller must have invalidated its
+    /// holds at every creditor, and must never use borrowed credit again.
+    pub fn close(&mut self, now: Time, reason: &str, fx: &mut SessionEffects) {
+        let (reason, is_final) = (reason.to_owned(), true);
+        self.leave(now, Body::Bye { reason, is_final }, fx);
+    }
+
+    fn leave(&mut self, now: Time, words: Body, fx: &mut SessionEffects) {
         if self.expire(now, fx) {
             return;
         }
-        let reason = reason.to_owned();
-        let words = Body::Bye { reason };
         // Flush the queue only if the lease is valid and the session is not resuming. Before the
         // first renewal is answered, nothing has been borrowed. While resuming, it is unknown which
         // messages the creditor has received.
@@ -318,12 +340,10 @@ impl DebtorSession {
                     });
                 }
                 if live.renew_due {
-                    live.renew_due = false;
-                    live.lease.on_renew_sent(now);
-                    return Some(Body::Renew {
-                        sent: now.as_nanos(),
-                        heard: live.heard,
-                    });
+                    if live.lease.expects_nothing() {
+                        self.link.expect_answer(now);
+                    }
+                    return Some(live.next_renewal(now));
                 }
                 let data = self.link.next_data(batch);
                 data.or_else(|| live.next_claims(self.link.outgoing()))
@@ -339,7 +359,7 @@ impl DebtorSession {
         match &self.state {
             DebtorState::Connecting { until, .. } => Some(*until),
             DebtorState::Live(live) => {
-                let silence = live.terms.silence();
+                let silence = live.silence();
                 let renews = self.renews() && !live.renew_due;
                 earliest([
                     Some(live.lease.over_at()),
@@ -406,29 +426,26 @@ impl DebtorSession {
 
     link_accessors!();
 
-    fn on_renew_ack(&mut self, now: Time, sent: u64, length: Duration, fx: &mut SessionEffects) {
-        let DebtorState::Live(live) = &mut self.state else {
-            return self.end(unexpected("RenewAck"), fx);
-        };
-        let renewed = live.lease.on_renew_ack(now, Time::from_nanos(sent), length);
-        if renewed == Renewed::Unchanged {
-            return;
-        }
-        live.heard = live.heard.max(sent);
-        if let Some(deadline) = live.lease.deadline() {
-            fx.push(SessionEffect::Extended { deadline });
-        }
-        if live.in_jeopardy && live.lease.jeopardy_at().is_some_and(|at| now < at) {
-            live.in_jeopardy = false;
-            fx.push(SessionEffect::JeopardyCleared);
+    /// Returns how long the creditor has sent nothing, or `Duration::MAX` if the session has no
+    /// established connection.
+    #[must_use]
+    pub fn silent_for(&self, now: Time) -> Duration {
+        if self.renews() {
+            now.since(self.received_at)
+        } else {
+            Duration::MAX
         }
     }
 
     fn on_data(&mut self, now: Time, data: Data, fx: &mut SessionEffects) {
-        let DebtorState::Live(live) = &self.state else {
+        let DebtorState::Live(live) = &mut self.state else {
             return self.end(unexpected("Data"), fx);
         };
-        let outcome = if live.lease.deadline().is_none() && has_grant(&data.items) {
+        if !data.items.is_empty() {
+            live.on_activity();
+        }
+        let is_uncovered = live.lease.deadline().is_none() || live.lease.is_idle();
+        let outcome = if is_uncovered && has_grant(&data.items) {
             Err(Misbehaviour::GrantBeforeAck)
         } else {
             self.link.on_data(now, data, fx)
@@ -448,6 +465,7 @@ impl DebtorSession {
             return self.end(why, fx);
         }
         if let DebtorState::Live(live) = &mut self.state {
+            live.on_activity();
             live.resuming = None;
             live.renew_due = false;
         }
@@ -503,8 +521,8 @@ impl DebtorSession {
     /// Terminates the session and sends the reason to the creditor, so that the creditor need not
     /// wait for the lease to expire.
     fn terminate_with_bye(&mut self, why: TerminationReason, fx: &mut SessionEffects) {
-        let reason = why.to_string();
-        self.terminate(why, Some(Body::Bye { reason }), fx);
+        let (reason, is_final) = (why.to_string(), false);
+        self.terminate(why, Some(Body::Bye { reason, is_final }), fx);
     }
 
     fn terminate(
@@ -546,6 +564,7 @@ impl DebtorSession {
 }
 
 mod handshake;
+mod renewal;
 mod resume;
 #[cfg(test)]
 mod tests;

@@ -34,7 +34,8 @@ pub enum SessionEffect {
     Ended(EndReason),
     /// Debtor only: the creditor accepted the session.
     Established(Welcome),
-    /// Debtor only: the lease was extended.
+    /// Debtor only: the lease was renewed. The deadline moves later, except when an ordinary lease
+    /// replaces an idle lease.
     Extended {
         /// The new deadline, which is exclusive.
         deadline: Time,
@@ -158,7 +159,12 @@ pub enum TerminationReason {
     Bye {
         /// The reason that the debtor gave.
         reason: String,
+        /// Whether the debtor has invalidated its holds at every creditor.
+        is_final: bool,
     },
+    /// Creditor only: the debtor's process is proved to have exited.
+    #[error("the debtor's process has exited")]
+    Exited,
     /// Debtor only: this side ended the session.
     #[error("this side ended the session")]
     Closed,

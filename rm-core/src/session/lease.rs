@@ -55,8 +55,8 @@ pub const GUARD: Duration = Duration::from_millis(20);
 /// dropped.
 pub const UNANSWERED_MAX: usize = 8;
 
-/// The lease duration `L` and the timeouts derived from it. All nodes of a cluster use the same
-/// terms.
+/// The lease duration `L` and the timeouts derived from it. All members of a cluster use the same
+/// terms, and a client may ask for a shorter lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseTerms {
     length: Duration,
@@ -100,6 +100,22 @@ impl LeaseTerms {
     #[must_use]
     pub const fn length(self) -> Duration {
         self.length
+    }
+
+    /// Returns these terms with a lease of at most `length`, but at least [`LEASE_MIN`].
+    #[must_use]
+    pub fn at_most(self, length: Duration) -> Self {
+        Self {
+            length: length.clamp(LEASE_MIN, self.length),
+        }
+    }
+
+    /// Returns the duration of an *idle lease*, which keeps a session open but covers no credit.
+    /// With the default lease, an idle session is renewed every 30 s, which is below the idle
+    /// timeout of common load balancers.
+    #[must_use]
+    pub fn idle_length(self) -> Duration {
+        self.length * 8
     }
 
     /// Returns the membership lease `M`: how long a cluster membership stays valid after its last
@@ -206,6 +222,8 @@ pub struct DebtorLease {
     trust: Option<LeaseValidity>,
     /// Whether the lease has expired or was not granted in time. Never reset.
     over: bool,
+    /// Whether the current validity period comes from an idle lease.
+    is_idle: bool,
 }
 
 /// The time at which a lease is considered at risk of expiring, and the time at which it expires.
@@ -229,6 +247,17 @@ impl DebtorLease {
             unanswered: SmallVec::new(),
             trust: None,
             over: false,
+            is_idle: false,
+        }
+    }
+
+    /// Creates the lease of a restored session, which is valid until `deadline`.
+    pub(super) fn restore(terms: LeaseTerms, deadline: Time) -> Self {
+        let warning = saturating_nanos(LeaseTerms::jeopardy(terms.length));
+        let jeopardy = Time::from_nanos(deadline.as_nanos().saturating_sub(warning));
+        Self {
+            trust: Some(LeaseValidity { jeopardy, deadline }),
+            ..Self::new(Time::ZERO, terms)
         }
     }
 
@@ -256,7 +285,33 @@ impl DebtorLease {
     ///
     /// `length` is capped at the full lease duration. The creditor's answer has no effect if it
     /// matches no outstanding renewal or arrives after the lease has expired.
+    ///
+    /// If the current lease is an idle lease, the answer either replaces it or ends the lease.
     pub fn on_renew_ack(&mut self, now: Time, sent: Time, length: Duration) -> Renewed {
+        let renewed = self.renew(now, sent, length.min(self.terms.length));
+        self.over |= self.is_idle && renewed == Renewed::Unchanged;
+        self.is_idle = false;
+        renewed
+    }
+
+    /// Handles an answer that grants an idle lease.
+    pub(super) fn on_idle_ack(&mut self, now: Time, sent: Time, length: Duration) -> Renewed {
+        let renewed = self.renew(now, sent, length.min(self.terms.idle_length()));
+        self.is_idle |= renewed == Renewed::Extended;
+        renewed
+    }
+
+    /// Returns `true` if the current lease is an idle lease.
+    pub(super) const fn is_idle(&self) -> bool {
+        self.is_idle
+    }
+
+    /// Returns `true` if the creditor has no reason to send anything.
+    pub(super) fn expects_nothing(&self) -> bool {
+        self.is_idle && self.unanswered.is_empty()
+    }
+
+    fn renew(&mut self, now: Time, sent: Time, length: Duration) -> Renewed {
         if self.is_over(now) {
             return Renewed::Unchanged;
         }
@@ -265,7 +320,6 @@ impl DebtorLease {
         };
         // Answers to older renewals could only give earlier deadlines.
         self.unanswered.drain(..=found);
-        let length = length.min(self.terms.length);
         if self.unanswered.is_empty() {
             self.every = LeaseTerms::renew_every(length);
             self.renew_at = sent.after(self.every);
@@ -277,7 +331,7 @@ impl DebtorLease {
         };
         let longer = self
             .trust
-            .is_none_or(|trust| fresh.deadline > trust.deadline);
+            .is_none_or(|trust| self.is_idle || fresh.deadline > trust.deadline);
         // The response may arrive after the lease that it grants has already expired. Such a lease
         // must not become valid, even for an instant.
         if !longer || now >= fresh.deadline {
@@ -375,6 +429,21 @@ impl CreditorLease {
             claimed: Time::ZERO,
             take_back_at: now.after(LeaseTerms::wait(terms.length)),
         }
+    }
+
+    /// Creates the lease of a restored session, whose loans may be valid until `promised`.
+    pub(super) fn restore(now: Time, terms: LeaseTerms, promised: Time) -> Self {
+        Self {
+            promised: Some(promised),
+            take_back_at: promised,
+            ..Self::new(now, terms)
+        }
+    }
+
+    /// Returns the end of an idle lease that answers the newest renewal.
+    pub(super) fn idle_until(&self) -> Time {
+        self.received
+            .after(LeaseTerms::wait(self.terms.idle_length()))
     }
 
     /// Records a renewal. `now` must be read after the renewal is received and before it is

@@ -21,6 +21,7 @@ use crate::time::Time;
 
 use super::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects};
 use super::packet::{Body, Item};
+use super::saved::SavedSequences;
 use super::sequence::{CannotResume, IN_FLIGHT, Incoming, Outgoing, Window, WindowFull};
 
 /// The number of received messages that triggers an immediate acknowledgment.
@@ -101,6 +102,28 @@ impl SessionLink {
             heard_at: now,
             silent: false,
         }
+    }
+
+    /// Creates a disconnected link that continues the saved sequences.
+    pub(super) fn restore(side: SessionSide, window: Window, saved: SavedSequences) -> Self {
+        let mut link = Self::new(Time::ZERO, side, window);
+        (link.incoming, link.outgoing) = saved.restore(window);
+        link.on_disconnect();
+        link
+    }
+
+    pub(super) fn save(&self) -> SavedSequences {
+        SavedSequences::of(&self.incoming, &self.outgoing)
+    }
+
+    /// Returns `true` if the peer has acknowledged every queued message.
+    pub(super) fn is_drained(&self) -> bool {
+        !self.outgoing.has_unsent() && self.outgoing.in_flight() == 0
+    }
+
+    /// Measures the peer's silence from `now`, because no packet was expected until now.
+    pub(super) const fn expect_answer(&mut self, now: Time) {
+        self.heard_at = now;
     }
 
     pub(super) const fn is_open(&self) -> bool {
@@ -360,6 +383,15 @@ macro_rules! link_accessors {
         #[must_use]
         pub const fn in_flight(&self) -> usize {
             self.link.outgoing().in_flight()
+        }
+
+        /// Returns the number of items that the peer has acknowledged, and the number queued since
+        /// the session began.
+        #[must_use]
+        pub fn progress(&self) -> (u64, u64) {
+            let outgoing = self.link.outgoing();
+            let acknowledged = outgoing.last_sent() - outgoing.in_flight() as u64;
+            (acknowledged, outgoing.last_kept())
         }
 
         /// Returns `true` if a queued item has not been sent over the current connection.

@@ -20,9 +20,9 @@
 //! after it received that renewal. In addition, the debtor shortens the lease and the creditor
 //! lengthens it, each by the maximum clock drift. The debtor has therefore stopped using the credit
 //! by the time the creditor reclaims it, whichever packets were lost. The creditor reclaims credit
-//! early in only two cases, both initiated by the debtor. One is a `Bye` packet. The other is a
-//! later session of the same incarnation, which the debtor opens only after it has dropped the
-//! earlier one.
+//! early in only three cases. The first is a `Bye` packet. The second is a later session of the
+//! same incarnation, which the debtor opens only after it has dropped the earlier one. The third is
+//! proof that the debtor's process has exited.
 //!
 //! The loss of a lease is permanent. A late renewal response never revives it, and a process that
 //! was paused checks its clock before it does anything else. A broken connection has no effect on
@@ -123,6 +123,7 @@ mod effect;
 mod either;
 mod link;
 mod registry;
+mod saved;
 #[cfg(test)]
 mod testing;
 mod ticket;
@@ -140,5 +141,6 @@ pub use either::Session;
 pub use lease::{BadLease, ClockCheck, CreditorLease, DebtorLease, JumpWatch, LeaseTerms, Renewed};
 pub use link::{ACK_DELAY, ACK_EVERY};
 pub use registry::{Admission, CreditorSessions, check_stamp, check_version};
+pub use saved::{SavedSequences, SavedSession};
 pub use sequence::{CannotResume, Incoming, Outgoing, Window, WindowFull};
 pub use ticket::{TICKET_BYTES, Ticket, check_ticket};

@@ -13,7 +13,7 @@ use crate::cluster::Report;
 use crate::command::{Command, Outcome};
 use crate::credit::Opaque;
 use crate::deadlock::Probe;
-use crate::id::{Boot, Note, ResourceKey, Stamp, TypeId};
+use crate::id::{Boot, Incarnation, NodeId, Note, ResourceKey, Stamp, TypeId};
 use crate::inspect::{Answer, Query};
 use crate::message::Message;
 use crate::view::View;
@@ -53,6 +53,9 @@ pub enum Body {
     Bye {
         /// Human-readable reason for the disconnect.
         reason: String,
+        /// Whether this is a debtor's *final close*. The debtor has then invalidated its holds at
+        /// every creditor, and its incarnation never borrows again.
+        is_final: bool,
     },
     /// Sends an operator command to the peer, which answers with `Commanded`. Unlike a query, a
     /// command affects other users.
@@ -138,6 +141,14 @@ pub enum Body {
         /// none yet. This proves that the debtor receives packets.
         heard: u64,
     },
+    /// From a debtor without credit or requests: like `Renew`, but asks for the longer
+    /// [idle lease](super::LeaseTerms::idle_length). Older versions treat it as a plain `Renew`.
+    RenewIdle {
+        /// The debtor's clock reading just before sending.
+        sent: u64,
+        /// The `sent` value of the newest `RenewAck` that the debtor has received.
+        heard: u64,
+    },
     /// Member to member: confirms that a view was adopted, and hands over the resources for which
     /// the receiver is now the root. The sender uses a session in which it is the creditor. The
     /// receiver opened that session by connecting to the address in the view, so it knows the
@@ -200,6 +211,48 @@ pub struct Hello {
     /// The total credit per resource for each of the debtor's resource types. Empty if the debtor
     /// does not report these amounts.
     pub capitals: Vec<Capital>,
+    /// Requests that older versions ignore.
+    pub options: HelloOptions,
+}
+
+/// The optional requests in a [`Hello`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
+pub struct HelloOptions {
+    /// The longest lease that the debtor wants.
+    pub lease: Option<Duration>,
+    /// Up to [`PREDECESSORS_MAX`] incarnations that the debtor has proved to have ended.
+    pub predecessors: Vec<Predecessor>,
+}
+
+/// Maximum number of predecessors in a [`Hello`].
+pub const PREDECESSORS_MAX: usize = 16;
+
+/// An earlier incarnation of a debtor. Its ticket authorizes the successor to end its sessions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
+pub struct Predecessor {
+    /// The hash of the incarnation's name.
+    pub node: NodeId,
+    /// The incarnation's secret.
+    pub ticket: Ticket,
+}
+
+impl Predecessor {
+    /// Returns the incarnation that the ticket belongs to.
+    #[must_use]
+    pub fn incarnation(&self) -> Incarnation {
+        Incarnation {
+            node: self.node,
+            boot: self.ticket.boot(),
+        }
+    }
 }
 
 /// The total credit per resource of one resource type, as one node defines it.
@@ -239,7 +292,7 @@ pub struct Welcome {
     pub reg: u64,
     /// The sequence number of the next item that the creditor expects from the debtor.
     pub next_expected: u64,
-    /// The cluster's lease duration `L`, in real time.
+    /// The session's lease duration `L`, in real time.
     pub lease: Duration,
 }
 

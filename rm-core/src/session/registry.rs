@@ -165,6 +165,13 @@ impl CreditorSessions {
         (is_same && known.identity == *identity).then_some(known.peer)
     }
 
+    /// Returns the newest session of `incarnation`, and the identity that opened it.
+    #[must_use]
+    pub fn find(&self, incarnation: Incarnation) -> Option<(PeerId, &Identity)> {
+        let known = self.open.get(&incarnation)?;
+        Some((known.peer, &known.identity))
+    }
+
     /// Returns `true` if `peer` is the newest session of `incarnation`. Any other session of
     /// `incarnation` has been superseded.
     #[must_use]
@@ -306,6 +313,7 @@ mod tests {
             reg: 0,
             next_expected: 1,
             capitals: Vec::new(),
+            options: Default::default(),
         }
     }
 

@@ -583,5 +583,6 @@ fn note_weight(note: Option<&Note>) -> usize {
     })
 }
 
+mod saved;
 #[cfg(test)]
 mod tests;

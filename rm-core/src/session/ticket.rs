@@ -82,6 +82,7 @@ mod tests {
             reg: 0,
             next_expected: 1,
             capitals: Vec::new(),
+            options: Default::default(),
         }
     }
 

@@ -116,6 +116,8 @@ impl Manager {
     /// Creates a manager for `domain`, which must have [`DlmType`](crate::DlmType) registered. The
     /// manager calls `spawn` to run one task per lock and one per lockspace.
     pub fn new(domain: Domain, spawn: impl Fn(Task) + Send + Sync + 'static) -> Self {
+        // Persistent locks protect work that continues after their owner has exited.
+        domain.outlive_process();
         Self {
             node: Arc::new(ManagerHost {
                 domain,

@@ -67,6 +67,13 @@ pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7600";
 /// Call [`close`](Self::close), or drop the last clone and the last lock handle. The client then
 /// disconnects, and the server reclaims its credit immediately.
 ///
+/// # Crashes
+///
+/// If the process ends without disconnecting, a server on a Unix socket reclaims the client's credit
+/// immediately. Other servers wait for the lease to expire, even for locks that were only cached.
+/// [`lease`](ClientBuilder::lease), [`cache_for`](ClientBuilder::cache_for) and
+/// [`state_file`](ClientBuilder::state_file) limit that wait.
+///
 /// # Forking
 ///
 /// A client belongs to the process that connected it, so a forked child must connect its own. In

@@ -6,8 +6,10 @@
 //! has been processed.
 
 pub(crate) mod access_rules;
+pub(crate) mod client_options;
 pub(crate) mod domain;
 pub(crate) mod hold_checks;
+mod idle_credit;
 pub(crate) mod locks;
 pub(crate) mod maintenance;
 #[cfg(feature = "objects")]
@@ -18,10 +20,8 @@ pub(crate) mod queries;
 pub(crate) mod types;
 
 use std::cell::{Cell, RefCell};
-#[cfg(feature = "objects")]
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -41,6 +41,7 @@ use tokio_util::sync::CancellationToken;
 #[cfg(feature = "objects")]
 pub(crate) use self::object_service::{BoxFuture, ObjectService};
 use crate::context::access_rules::AccessRules;
+use crate::context::client_options::ClientOptions;
 use crate::context::operator_state::OperatorState;
 use crate::context::peer_table::PeerTable;
 use crate::context::queries::PendingQueries;
@@ -86,6 +87,12 @@ pub(crate) struct NodeContext {
     pub(crate) ticket: Ticket,
     pub(crate) node_state: Arc<SharedNodeState>,
     pub(crate) peers: PeerTable,
+    /// The number of the last session that this node has opened with any creditor.
+    pub(crate) last_session: AtomicU64,
+    /// The options of a client. Relays and cluster members have none.
+    pub(crate) client: OnceLock<ClientOptions>,
+    /// Notified when a relay should review its leases.
+    pub(crate) lease_review: Notify,
     /// Notified when the earliest deadline moves closer or the domain is dropped.
     pub(crate) timer: Notify,
     /// Whether another server will replace this one. If so, client requests are left for the
@@ -119,7 +126,12 @@ pub(crate) struct NodeContext {
 impl NodeContext {
     /// Creates the context of the node `name` for this process incarnation.
     pub(crate) fn new(name: &str, executor: Executor) -> Arc<Self> {
-        Self::build(name, executor).shared()
+        Self::with_ticket(name, executor, fresh_ticket())
+    }
+
+    /// Creates the context of the incarnation that `ticket` identifies.
+    pub(crate) fn with_ticket(name: &str, executor: Executor, ticket: Ticket) -> Arc<Self> {
+        Self::build(name, executor, ticket).shared()
     }
 
     /// Creates a context for another part of the same node. The contexts share their access rules
@@ -132,7 +144,7 @@ impl NodeContext {
             self_connections: Arc::clone(&other.self_connections),
             #[cfg(feature = "objects")]
             objects: Arc::clone(&other.objects),
-            ..Self::build(&other.name, other.executor.clone())
+            ..Self::build(&other.name, other.executor.clone(), fresh_ticket())
         };
         context.shared()
     }
@@ -151,8 +163,7 @@ impl NodeContext {
         self.has_successor.store(true, Ordering::Relaxed);
     }
 
-    fn build(name: &str, executor: Executor) -> Self {
-        let ticket = fresh_ticket();
+    fn build(name: &str, executor: Executor, ticket: Ticket) -> Self {
         let node = NodeId::of_name(name.as_bytes());
         read_lease_clock();
         Self {
@@ -165,6 +176,9 @@ impl NodeContext {
             ticket,
             node_state: Arc::default(),
             peers: PeerTable::default(),
+            last_session: AtomicU64::new(0),
+            client: OnceLock::new(),
+            lease_review: Notify::new(),
             timer: Notify::new(),
             has_successor: AtomicBool::new(false),
             stopping: CancellationToken::new(),
@@ -237,7 +251,13 @@ impl NodeContext {
     }
 
     fn write_to(&self, to: PeerId) {
-        if let Some(peer) = self.peers.get(to) {
+        let Some(peer) = self.peers.get(to) else {
+            return;
+        };
+        // A client without a cache may exit as soon as a release completes.
+        if self.client.get().is_some_and(|client| !client.caches) {
+            peer.write_last();
+        } else {
             peer.flush();
         }
     }
@@ -251,6 +271,9 @@ impl NodeContext {
             .all()
             .into_iter()
             .partition(|peer| peer.is_creditor());
+        if debtors.is_empty() {
+            self.node_state.end_leases();
+        }
         for creditor in creditors {
             if debtors.is_empty() && creditor.is_open() {
                 creditor.bye("the client is done", |_| {});
@@ -382,6 +405,23 @@ impl Host for NodeContext {
         if let Some(peer) = self.peers.get(creditor) {
             peer.say_claims(epoch);
         }
+    }
+
+    fn on_debtor_stranded(&self, debtor: PeerId) {
+        if let Some(peer) = self.peers.get(debtor) {
+            peer.dismiss();
+        }
+    }
+
+    fn silence_of(&self, creditor: PeerId) -> Duration {
+        let peer = self.peers.get(creditor);
+        let silence = peer.and_then(|peer| peer.as_debtor(|it| it.silent_for(self.now())));
+        silence.unwrap_or(Duration::MAX)
+    }
+
+    fn withdraw_exit_proofs(&self) -> bool {
+        let client = self.client.get();
+        client.is_some_and(|client| client.withdraw_exit_proofs(&self.peers))
     }
 
     fn has_room(&self, to: PeerId) -> bool {

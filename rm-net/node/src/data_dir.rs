@@ -18,9 +18,11 @@
 
 mod borrowers;
 mod directory;
+pub(crate) mod handover;
 mod ledgers;
 mod membership;
 mod monitor;
+pub(crate) mod state_file;
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -216,6 +216,24 @@ pub enum ConnectError {
         /// An endpoint of a different cluster.
         other: String,
     },
+    /// The requested lease duration is outside the allowed range.
+    #[error("a lease of {given:?} cannot be used: choose one between {least:?} and {most:?}")]
+    BadLease {
+        /// The requested lease duration.
+        given: Duration,
+        /// The minimum lease duration.
+        least: Duration,
+        /// The maximum lease duration.
+        most: Duration,
+    },
+    /// The client's state file cannot be used.
+    #[error("cannot use the state file {path}: {why}", path = path.display())]
+    StateFile {
+        /// The path of the file.
+        path: PathBuf,
+        /// The cause and the remedy.
+        why: String,
+    },
     /// No thread is available to run the client's sessions.
     #[error("no thread is available for the client's sessions: {why}")]
     NoThread {
@@ -238,6 +256,8 @@ impl ConnectError {
             Self::Refused { code, .. } => matches!(code, RefuseCode::Stopping),
             Self::BadName(_)
             | Self::BadEndpoint(_)
+            | Self::BadLease { .. }
+            | Self::StateFile { .. }
             | Self::Insecure { .. }
             | Self::Tls { .. }
             | Self::NetworkDenied { .. }

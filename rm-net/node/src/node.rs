@@ -19,9 +19,11 @@ use crate::node::member::ClusterMember;
 use crate::server::Server;
 use crate::sys::executor::{Executor, Threads};
 use crate::transport::Address;
+use crate::upstream::cluster_sessions::ClusterSessions;
 use crate::upstream::supervisor::ClientPhase;
 
 mod builder;
+mod handover;
 mod management;
 #[cfg(feature = "etcd")]
 pub(crate) mod member;
@@ -73,6 +75,8 @@ pub struct Node {
     addresses: Vec<Address>,
     /// The state of the sessions with the node's creditors, if it has any.
     phase: Option<watch::Receiver<ClientPhase>>,
+    /// A relay's sessions with its creditors.
+    relay: Option<Arc<ClusterSessions>>,
     /// The node's cluster membership, if any. A member has separate domains for borrowing and
     /// lending, and the `domain` field holds the borrowing one.
     #[cfg(feature = "etcd")]
@@ -147,6 +151,7 @@ impl Node {
             address: None,
             addresses: Vec::new(),
             phase: None,
+            relay: None,
             #[cfg(feature = "etcd")]
             member: None,
         }

@@ -39,7 +39,7 @@ use rm_core::access::Identity;
 use rm_core::id::{Incarnation, PeerId};
 use rm_core::runtime::{LeaseDeadline, Quota};
 use rm_core::session::packet::{Body, Item, Packet};
-use rm_core::session::{Session, SessionEffect, SessionEffects, Window, WindowFull};
+use rm_core::session::{DebtorSession, Session, SessionEffect, SessionEffects, Window, WindowFull};
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 use rm_wire::frame::PacketCodec;
@@ -54,6 +54,7 @@ use crate::sys::clock::read_lease_clock;
 
 pub(crate) mod connection;
 pub(crate) mod connection_limiter;
+mod ending;
 pub(crate) mod node_state;
 pub(crate) mod role;
 pub(crate) mod self_connections;
@@ -123,6 +124,10 @@ pub(crate) struct Peer {
     overrun: OnceLock<WindowFull>,
     is_superseded: AtomicBool,
     is_dismissed: AtomicBool,
+    /// Set when the debtor's process is proved to have exited.
+    has_exited: AtomicBool,
+    /// Set when the session's task has stopped for a handover.
+    is_parked: AtomicBool,
     /// Canceled when the session has ended and its loans have been reclaimed.
     pub(crate) over: CancellationToken,
     /// On the creditor's side, the count of this peer's waiting wants (requests for credit).
@@ -165,6 +170,8 @@ impl Peer {
             overrun: OnceLock::new(),
             is_superseded: AtomicBool::new(false),
             is_dismissed: AtomicBool::new(false),
+            has_exited: AtomicBool::new(false),
+            is_parked: AtomicBool::new(false),
             over: CancellationToken::new(),
             wants: Mutex::default(),
             commands: Arc::new(Semaphore::new(1)),
@@ -184,35 +191,22 @@ impl Peer {
 
     /// Appends a credit message to the send queue.
     pub(crate) fn queue(&self, item: Item) {
-        if let Err(full) = self.state().session.push(item) {
+        let session = &mut self.state().session;
+        if let Err(full) = session.push(item) {
             let _ = self.overrun.set(full);
+            self.changed.notify_one();
+        } else if matches!(session, Session::Debtor(session) if session.is_idle()) {
+            // The session's task is sleeping until the next renewal of the idle lease.
             self.changed.notify_one();
         }
     }
 
-    /// Requests the end of this session because the same debtor process has opened a newer one. The
-    /// session's own task ends the session. If another task did so, the termination could overtake
-    /// messages that were received but not yet delivered.
-    pub(crate) fn supersede(&self) {
-        // Release pairs with the acquire in `is_superseded`.
-        self.is_superseded.store(true, Ordering::Release);
-        self.changed.notify_one();
-    }
-
-    fn is_superseded(&self) -> bool {
-        self.is_superseded.load(Ordering::Acquire)
-    }
-
-    /// Requests the end of this session with a debtor. The session's task sends a `Bye` packet,
-    /// then waits for the debtor to respond or for the debtor's lease to expire.
-    pub(crate) fn dismiss(&self) {
-        // Release pairs with the acquire in `is_dismissed`.
-        self.is_dismissed.store(true, Ordering::Release);
-        self.changed.notify_one();
-    }
-
-    fn is_dismissed(&self) -> bool {
-        self.is_dismissed.load(Ordering::Acquire)
+    /// Calls `f` with the session if this node is its debtor. `f` must not produce effects.
+    pub(crate) fn as_debtor<R>(&self, f: impl FnOnce(&mut DebtorSession) -> R) -> Option<R> {
+        match &mut self.state().session {
+            Session::Debtor(session) => Some(f(session)),
+            Session::Creditor(_) => None,
+        }
     }
 
     /// Records that this node has queued all of its claims (reports of the credit that it already
@@ -326,27 +320,6 @@ impl Peer {
         self.act(tell(handler), Session::on_disconnect);
     }
 
-    pub(crate) fn bye(&self, reason: &str, f: impl FnMut(SessionEffect)) {
-        {
-            let mut state = self.state();
-            state.is_bye_early |= state.session.has_unacknowledged();
-        }
-        self.act(
-            |_, fx| fx.drain().for_each(f),
-            |session, now, fx| session.bye(now, reason, fx),
-        );
-        // Wake the session's task, which may be waiting for a connection that is no longer needed.
-        self.changed.notify_one();
-    }
-
-    fn on_superseded(&self, handler: &mut dyn Handler) {
-        self.act(tell(handler), |session, _, fx| {
-            if let Session::Creditor(session) = session {
-                session.on_superseded(fx);
-            }
-        });
-    }
-
     /// Feeds a locally generated input to the session, handles its effects, and flushes the output.
     fn act(
         &self,
@@ -382,6 +355,8 @@ impl Peer {
     /// all credit borrowed over this session.
     pub(crate) fn extend_lease(&self, deadline: Time) -> Extended {
         if let Some(lease) = self.lease.get() {
+            // The deadline moves back when an ordinary lease replaces an idle lease.
+            lease.shorten(deadline);
             return if lease.extend(deadline) {
                 Extended::Further
             } else {
@@ -394,7 +369,6 @@ impl Peer {
         Extended::First(Arc::clone(lease))
     }
 
-    #[cfg(test)]
     pub(crate) fn lease(&self) -> Option<&Arc<LeaseDeadline>> {
         self.lease.get()
     }

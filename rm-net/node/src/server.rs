@@ -21,6 +21,7 @@ use self::events::ServerHandler;
 use self::idle_time::Quiet;
 pub(crate) use self::refusals::RefusalLog;
 use crate::context::NodeContext;
+use crate::data_dir::handover::SavedPeer;
 use crate::data_dir::{LoanNotes, Store};
 use crate::peer::Peer;
 use crate::peer::connection::PendingConnection;
@@ -32,6 +33,7 @@ mod admission;
 pub(crate) mod clock_skew;
 pub(crate) mod commands;
 mod events;
+mod exits;
 pub(crate) mod fd_budget;
 mod hold_checks;
 mod idle_time;
@@ -285,12 +287,47 @@ impl Server {
         if !self.sessions().is_newest(incarnation, id) {
             peer.supersede();
         }
+        self.drive(&peer, Some(pending)).await;
+    }
+
+    /// Registers a session that this relay's predecessor has saved. Run it with `drive`.
+    pub(crate) fn restore(&self, saved: SavedPeer) -> Option<Arc<Peer>> {
+        let (id, domain) = (saved.id, self.context.domain()?);
+        let hello = &saved.session.hello;
+        self.sessions().admit(hello, &saved.identity, id);
+        domain.compare_capitals(id, &hello.capitals);
+        domain.on_debtor_unresponsive(id);
+        let session =
+            CreditorSession::restore(self.context.now(), &self.config, saved.session).ok()?;
+        let (state, known) = (&self.context.node_state, (saved.name, saved.identity));
+        let peer = Peer::new(
+            state,
+            id,
+            session.party(),
+            known,
+            Session::Creditor(session),
+        );
+        self.context.peers.reserve(id);
+        self.context.peers.add(&peer);
+        if !self.sessions().is_newest(peer.incarnation, id) {
+            peer.supersede();
+        }
+        Some(peer)
+    }
+
+    /// Runs a registered session until it is terminated.
+    pub(crate) async fn drive(
+        self: &Arc<Self>,
+        peer: &Arc<Peer>,
+        first: Option<PendingConnection>,
+    ) {
         let mut events = ServerHandler {
-            server: &self,
-            peer: &peer,
+            server: self,
+            peer,
+            exit_watch: None,
         };
-        peer.run(pending, &mut events).await;
-        self.context.peers.remove(id);
+        peer.run(first, &mut events).await;
+        self.context.peers.remove(peer.id);
         peer.over.cancel();
     }
 }

@@ -359,7 +359,12 @@ mod hostile {
             })
             .await;
         let reason = "done".into();
-        later.say(Body::Bye { reason }).await;
+        later
+            .say(Body::Bye {
+                reason,
+                is_final: false,
+            })
+            .await;
         cluster.assert_nothing_is_left().await;
     }
 }

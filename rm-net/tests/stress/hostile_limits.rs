@@ -147,7 +147,12 @@ mod limits {
                 tokio::join!(former.bytes(&bytes), later.bytes(&hello));
                 assert!(matches!(later.hear().await, Some(Body::Welcome(_))));
                 let reason = "done".into();
-                later.say(Body::Bye { reason }).await;
+                later
+                    .say(Body::Bye {
+                        reason,
+                        is_final: false,
+                    })
+                    .await;
             }
         })
         .await;

@@ -20,7 +20,9 @@ use rm_core::message::{
     Blocker, BlockerKind, Blockers, Claim, Claimed, Grant, Message, Refusal, Step, Steps,
     Unclaimed, Want,
 };
-use rm_core::session::packet::{Body, Capital, Hello, Item, Packet, RefuseCode, Welcome};
+use rm_core::session::packet::{
+    Body, Capital, Hello, HelloOptions, Item, Packet, Predecessor, RefuseCode, Welcome,
+};
 use rm_core::session::{TICKET_BYTES, Ticket};
 use rm_core::trace::TraceContext;
 use rm_core::value::{Value, ValueState};
@@ -51,7 +53,7 @@ pub(crate) fn packet() -> impl Strategy<Value = Packet> {
 fn body() -> impl Strategy<Value = Body> {
     let data = (any::<u64>(), 0..=u64::MAX / 2, vec(item(), 0..5));
     prop_oneof![
-        text().prop_map(|reason| Body::Bye { reason }),
+        (text(), any::<bool>()).prop_map(|(reason, is_final)| Body::Bye { reason, is_final }),
         (any::<[u64; 2]>(), any::<u32>(), key()).prop_map(|([id, token], type_id, key)| {
             let type_id = TypeId(type_id);
             let query = rm_core::runtime::HoldQuery {
@@ -71,6 +73,7 @@ fn body() -> impl Strategy<Value = Body> {
         probe().prop_map(|probe| Body::Look(Box::new(probe))),
         (refuse_code(), text()).prop_map(|(code, text)| Body::Refuse { code, text }),
         any::<(u64, u64)>().prop_map(|(sent, heard)| Body::Renew { sent, heard }),
+        any::<(u64, u64)>().prop_map(|(sent, heard)| Body::RenewIdle { sent, heard }),
         any::<u32>().prop_map(|epoch| Body::ClaimsSaid { epoch }),
         (any::<u64>(), duration(LEASE_MAX))
             .prop_map(|(sent, length)| Body::RenewAck { sent, length }),
@@ -256,9 +259,13 @@ fn hello() -> impl Strategy<Value = Hello> {
         type_id: TypeId(type_id),
         amount,
     });
-    let rest = (any::<[u8; TICKET_BYTES]>(), vec(capital, 0..3));
+    let rest = (
+        any::<[u8; TICKET_BYTES]>(),
+        vec(capital, 0..3),
+        hello_options(),
+    );
     (name(), numbers, rest).prop_map(
-        |(name, (version, boot, session, reg, next_expected), (ticket, capitals))| Hello {
+        |(name, (version, boot, session, reg, next_expected), (ticket, capitals, options))| Hello {
             version,
             name,
             boot: Boot(boot),
@@ -267,8 +274,20 @@ fn hello() -> impl Strategy<Value = Hello> {
             reg,
             next_expected,
             capitals,
+            options,
         },
     )
+}
+
+fn hello_options() -> impl Strategy<Value = HelloOptions> {
+    let predecessor = any::<(u64, [u8; TICKET_BYTES])>().prop_map(|(node, ticket)| Predecessor {
+        node: NodeId(node),
+        ticket: Ticket(ticket),
+    });
+    (0..100_u64, vec(predecessor, 0..3)).prop_map(|(seconds, predecessors)| HelloOptions {
+        lease: (seconds > 0).then(|| Duration::from_secs(seconds)),
+        predecessors,
+    })
 }
 
 fn welcome() -> impl Strategy<Value = Welcome> {

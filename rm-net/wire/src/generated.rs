@@ -86,6 +86,22 @@ pub struct Hello {
     /// The capitals of the debtor's resource types, at most 256. Empty if they are not reported.
     #[prost(message, repeated, tag = "8")]
     pub capitals: ::prost::alloc::vec::Vec<Capital>,
+    /// The longest lease that the debtor wants, or 0 for the creditor's lease.
+    #[prost(uint64, tag = "9")]
+    pub lease_nanos: u64,
+    /// Earlier incarnations that the debtor has proved to have ended, at most 16.
+    #[prost(message, repeated, tag = "10")]
+    pub predecessors: ::prost::alloc::vec::Vec<Predecessor>,
+}
+/// An incarnation that has ended. The creditor reclaims its credit immediately.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Predecessor {
+    /// The xxh3_64 hash of the incarnation's name.
+    #[prost(fixed64, tag = "1")]
+    pub node: u64,
+    /// The incarnation's 16-byte ticket.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub ticket: ::prost::bytes::Bytes,
 }
 /// The capital (total credit) of a type's resource named "any". If the creditor's capital differs,
 /// the creditor lends the debtor nothing of that type.
@@ -114,7 +130,7 @@ pub struct Welcome {
     /// The sequence number of the next item expected from the debtor.
     #[prost(uint64, tag = "5")]
     pub next_expected: u64,
-    /// The cluster's lease duration.
+    /// The session's lease duration.
     #[prost(uint64, tag = "6")]
     pub lease_nanos: u64,
 }
@@ -350,6 +366,9 @@ pub struct Bye {
     /// Human-readable reason for the disconnect.
     #[prost(string, tag = "1")]
     pub reason: ::prost::alloc::string::String,
+    /// Whether the debtor has invalidated its holds at every creditor and never borrows again.
+    #[prost(bool, tag = "2")]
+    pub is_final: bool,
 }
 /// Creditor to debtor: refuses the session. This is the last packet of a connection.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -371,6 +390,10 @@ pub struct Renew {
     /// This proves that the debtor receives packets.
     #[prost(uint64, tag = "2")]
     pub heard: u64,
+    /// Whether the debtor has no credit and no requests. The creditor may then grant an idle lease,
+    /// which is longer than the session's lease and covers no credit.
+    #[prost(bool, tag = "3")]
+    pub is_idle: bool,
 }
 /// Debtor to creditor: the debtor has now claimed, over this session, all its loans of the resources
 /// that belong to the creditor in the given view.

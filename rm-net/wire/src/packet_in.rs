@@ -5,8 +5,10 @@
 use core::time::Duration;
 
 use rm_core::credit::Opaque;
-use rm_core::id::{Boot, Stamp, TypeId};
-use rm_core::session::packet::{Body, Capital, Hello, Packet, RefuseCode, WIRE_VERSION, Welcome};
+use rm_core::id::{Boot, NodeId, Stamp, TypeId};
+use rm_core::session::packet::{
+    Body, Capital, Hello, HelloOptions, Packet, Predecessor, RefuseCode, WIRE_VERSION, Welcome,
+};
 use rm_core::session::{TICKET_BYTES, Ticket};
 
 use super::limits::{self, LEASE_MAX};
@@ -43,6 +45,10 @@ fn body(body: pb::packet::Body) -> Result<Body, WireError> {
                 items: data.items.into_iter().map(item).collect::<Result<_, _>>()?,
             }
         }
+        In::Renew(renew) if renew.is_idle => Body::RenewIdle {
+            sent: renew.sent,
+            heard: renew.heard,
+        },
         In::Renew(renew) => Body::Renew {
             sent: renew.sent,
             heard: renew.heard,
@@ -63,6 +69,7 @@ fn body(body: pb::packet::Body) -> Result<Body, WireError> {
         },
         In::Bye(bye) => Body::Bye {
             reason: text("Bye.reason", bye.reason)?,
+            is_final: bye.is_final,
         },
         In::Refuse(refuse) => Body::Refuse {
             code: refuse_code(refuse.code)?,
@@ -109,6 +116,20 @@ fn hello(hello: &pb::Hello) -> Result<Hello, WireError> {
             .iter()
             .map(capital)
             .collect::<Result<_, _>>()?,
+        options: options(hello)?,
+    })
+}
+
+fn options(hello: &pb::Hello) -> Result<HelloOptions, WireError> {
+    let predecessors = hello.predecessors.iter().map(|it| {
+        Ok(Predecessor {
+            node: NodeId(it.node),
+            ticket: exact_ticket("Predecessor.ticket", &it.ticket)?,
+        })
+    });
+    Ok(HelloOptions {
+        lease: (hello.lease_nanos > 0).then(|| Duration::from_nanos(hello.lease_nanos)),
+        predecessors: predecessors.collect::<Result<_, WireError>>()?,
     })
 }
 
@@ -128,7 +149,11 @@ fn ticket(hello: &pb::Hello) -> Result<Ticket, WireError> {
     if hello.version != WIRE_VERSION && bytes.len() != TICKET_BYTES {
         return Ok(Ticket::default());
     }
-    limits::length("Hello.ticket", bytes.len(), TICKET_BYTES, TICKET_BYTES)?;
+    exact_ticket("Hello.ticket", bytes)
+}
+
+fn exact_ticket(field: &'static str, bytes: &[u8]) -> Result<Ticket, WireError> {
+    limits::length(field, bytes.len(), TICKET_BYTES, TICKET_BYTES)?;
     let mut ticket = Ticket::default();
     ticket.0.copy_from_slice(bytes);
     Ok(ticket)

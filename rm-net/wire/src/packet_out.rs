@@ -21,7 +21,8 @@ pub(super) fn packet(packet: &Packet) -> Result<pb::Packet, WireError> {
 fn body(body: &Body) -> Result<pb::packet::Body, WireError> {
     use pb::packet::Body as Out;
     Ok(match body {
-        Body::Bye { reason } => Out::Bye(pb::Bye {
+        Body::Bye { reason, is_final } => Out::Bye(pb::Bye {
+            is_final: *is_final,
             reason: text(reason),
         }),
         Body::ClaimsSaid { epoch } => Out::ClaimsSaid(pb::ClaimsSaid { epoch: *epoch }),
@@ -47,9 +48,10 @@ fn body(body: &Body) -> Result<pb::packet::Body, WireError> {
             code: refuse_code(*code).into(),
             text: text(why),
         }),
-        Body::Renew { sent, heard } => Out::Renew(pb::Renew {
+        Body::Renew { sent, heard } | Body::RenewIdle { sent, heard } => Out::Renew(pb::Renew {
             sent: *sent,
             heard: *heard,
+            is_idle: matches!(body, Body::RenewIdle { .. }),
         }),
         Body::RenewAck { sent, length } => {
             limits::duration("RenewAck.length", *length, Duration::ZERO, LEASE_MAX)?;
@@ -79,6 +81,10 @@ fn body(body: &Body) -> Result<pb::packet::Body, WireError> {
 
 fn hello(hello: &Hello) -> Result<pb::Hello, WireError> {
     limits::name("Hello.name", &hello.name)?;
+    let predecessors = hello.options.predecessors.iter().map(|it| pb::Predecessor {
+        node: it.node.0,
+        ticket: bytes(&it.ticket.0),
+    });
     Ok(pb::Hello {
         version: hello.version,
         name: bytes(&hello.name),
@@ -87,6 +93,8 @@ fn hello(hello: &Hello) -> Result<pb::Hello, WireError> {
         session: hello.session,
         reg: hello.reg,
         next_expected: hello.next_expected,
+        lease_nanos: hello.options.lease.map_or(0, nanos),
+        predecessors: predecessors.collect(),
         capitals: hello
             .capitals
             .iter()

@@ -4,7 +4,7 @@
 use rm_core::command::RELEASED_MAX;
 use rm_core::deadlock::PATH_MAX;
 use rm_core::inspect::WARNINGS_MAX;
-use rm_core::session::packet::CAPITALS_MAX;
+use rm_core::session::packet::{CAPITALS_MAX, PREDECESSORS_MAX};
 
 use super::WireError;
 use super::limits::{
@@ -26,7 +26,10 @@ const PACKET: &[Field] = &[
     Field::new("Packet.look", 35, 1, PROBE),
 ];
 const PROBE: &[Field] = &[Field::new("Look.path", 2, PATH_MAX, &[])];
-const HELLO: &[Field] = &[Field::new("Hello.capitals", 8, CAPITALS_MAX, &[])];
+const HELLO: &[Field] = &[
+    Field::new("Hello.capitals", 8, CAPITALS_MAX, &[]),
+    Field::new("Hello.predecessors", 10, PREDECESSORS_MAX, &[]),
+];
 const MEMBERS: &[Field] = &[Field::new("View.members", 4, MEMBERS_MAX, &[])];
 const REPORT: &[Field] = &[
     Field::new("Report.past", 5, PAST_MAX, PAST),

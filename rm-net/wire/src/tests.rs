@@ -200,10 +200,11 @@ fn a_note_over_the_limit_is_refused() {
 #[test]
 fn overlong_text_is_truncated_on_encode_and_rejected_on_decode() {
     let long = packet(Body::Bye {
+        is_final: false,
         reason: "€".repeat(TEXT_BYTES_MAX),
     });
     let Ok(Packet {
-        body: Body::Bye { reason },
+        body: Body::Bye { reason, .. },
         ..
     }) = decode(encoded(&long))
     else {
@@ -502,6 +503,7 @@ fn hello(name: &[u8]) -> Hello {
         reg: 5,
         next_expected: 6,
         capitals: Vec::new(),
+        options: Default::default(),
     }
 }
 

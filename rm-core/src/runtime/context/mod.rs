@@ -273,6 +273,13 @@ impl DomainContext {
         }
     }
 
+    /// Tells the host which debtors have credit that this relay has lost.
+    pub(super) fn report_stranded<T: ResourceType>(&self, fx: &Effects<T>) {
+        for &debtor in fx.stranded() {
+            self.host.on_debtor_stranded(debtor);
+        }
+    }
+
     /// Updates the counters with the policy decisions, lost holds and credit transfers of one
     /// resource.
     pub(super) fn count<T: ResourceType>(&self, key: &ResourceKey, fx: &mut Effects<T>) {

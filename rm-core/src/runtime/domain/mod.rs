@@ -15,6 +15,7 @@ mod forced_release;
 mod inspect;
 mod messages;
 mod reconnect;
+pub(super) mod relay;
 mod sessions;
 pub(super) mod shutdown;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Domain;
 use crate::error::LostReason;
-use crate::id::PeerId;
+use crate::id::{PeerId, ResourceKey};
 use crate::runtime::routing::node_event::NodeEvent;
 use crate::runtime::routing::routes::CreditorLink;
 use crate::runtime::settings::Role;
@@ -62,12 +62,50 @@ impl Domain {
         is_held
     }
 
+    /// Returns `true` if this node has no credit, requests or claims at `creditor`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_idle_at(&self, creditor: PeerId) -> bool {
+        !self.tables().values().any(|table| table.needs(creditor))
+    }
+
+    /// Queues the return of all credit that no request uses. Returns `false` if some of that credit
+    /// cannot be returned yet, in which case the caller should try again later.
+    #[doc(hidden)]
+    pub fn return_idle(&self) -> bool {
+        let mut is_done = true;
+        self.each(|table| is_done &= table.return_idle());
+        is_done
+    }
+
+    /// Invalidates all borrowed credit permanently, at every creditor. This must precede a final
+    /// close.
+    #[doc(hidden)]
+    pub fn end_leases(&self) {
+        self.context().routes().close();
+        self.context().host.rearm();
+    }
+
+    /// Declares that holds acquired from now on may protect work that outlives this process.
+    /// Creditors then reclaim the credit of this process only when its lease has expired.
+    #[doc(hidden)]
+    pub fn outlive_process(&self) {
+        if !self.is_inherited() && self.context().host.withdraw_exit_proofs() {
+            // A creditor may not know of the withdrawal until it grants credit again.
+            self.return_idle();
+        }
+    }
+
+    /// Calls `f` with the name of each resource that is lent to `debtor`, and with the number of
+    /// other nodes' requests that wait for it. `f` must not use the domain.
+    #[doc(hidden)]
+    pub fn each_lent_to(&self, debtor: PeerId, mut f: impl FnMut(&ResourceKey, usize)) {
+        self.each(|table| table.each_lent_to(debtor, &mut f));
+    }
+
     /// Returns how long this node's credit remains valid by its own clock if no lease is renewed.
     /// Returns `None` at a root, whose credit never expires, and zero if there is no session with
     /// the creditor.
-    ///
-    /// A node that relays borrowed credit must not grant its debtors a lease longer than the
-    /// returned duration minus the clock drift, because their credit depends on its own lease.
     #[doc(hidden)]
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {
@@ -78,8 +116,8 @@ impl Domain {
         // Use the earliest lease deadline, because this code does not know which creditor lent
         // which credit.
         let deadline = routes
-            .lease_deadlines()
-            .filter_map(|lease| lease.deadline())
+            .leases()
+            .filter_map(|link| link.lease.deadline())
             .min();
         drop(routes);
         let now = self.context().host.now();
@@ -95,15 +133,22 @@ impl Domain {
     /// Reports that the session with the creditor has ended. All credit borrowed over it is lost.
     ///
     /// Any loans that this node made from the lost credit are removed from its ledgers too. Its
-    /// debtors do not know this yet, so their sessions must also be ended
+    /// debtors do not know this yet, so the host is asked to end the sessions of those debtors
     /// ([`on_debtor_down`](Self::on_debtor_down)). Until then, the node must neither send the
     /// creditor a disconnect message nor open a new session with it. Either would let the creditor
     /// immediately lend out credit that one of these debtors still considers valid. The debtors'
-    /// leases end no later than this node's ([`valid_for`](Self::valid_for)), so if this node's
+    /// leases end no later than this node's ([`lease_for`](Self::lease_for)), so if this node's
     /// lease has expired, so have theirs.
     #[doc(hidden)]
     pub fn on_creditor_down(&self, peer: PeerId, why: LostReason) {
-        let former = self.context().routes().remove(peer);
+        let mut routes = self.context().routes();
+        if routes.promised.is_some() {
+            drop(routes);
+            self.strand_debtors(peer);
+            routes = self.context().routes();
+        }
+        let former = routes.remove(peer);
+        drop(routes);
         if let Some(link) = former {
             // Check the lease first, so that if it has expired, expiry is recorded as the reason
             // for losing the credit. Either way, the lease is now invalid for every resource.

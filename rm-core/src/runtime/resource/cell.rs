@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use super::{EndingHold, Resource, ResourceState};
 use crate::id::{PeerId, Token};
-use crate::owner::{CompactHold, level_in};
+use crate::owner::{CompactHold, CompactOwner, level_in};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::runtime::context::eviction::{EvictionVerdict, Round};
@@ -80,6 +80,11 @@ impl<T: ResourceType> DerefMut for LockedLedger<'_, T> {
 }
 
 impl<T: ResourceType> CompactCell<T> {
+    /// Returns the compact form of the resource's state machine.
+    pub(super) const fn owner(&self) -> &CompactOwner<T::Credit> {
+        &self.ledger.owner
+    }
+
     /// Returns `true` if the resource has a hold on credit borrowed from `peer`.
     pub(super) fn is_held_over(&self, peer: PeerId) -> bool {
         self.hold.is_some() && self.ledger.owner.creditor() == Some(peer)

@@ -12,6 +12,7 @@ pub(super) mod debtor_index;
 mod explain;
 mod fast_path;
 mod forced_release;
+mod handover;
 mod holds;
 #[cfg(feature = "testing")]
 mod inspect;

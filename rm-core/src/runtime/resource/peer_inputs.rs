@@ -96,7 +96,7 @@ impl<T: ResourceType> Resource<T> {
             NodeEvent::Adopted(adoption) => self.adopt(adoption),
             NodeEvent::CreditorDown(peer, why) => self.input(|inner, now| {
                 if inner.owner.creditor() == Some(peer) {
-                    inner.lose_creditor(now, why);
+                    inner.on_session_over(now, why);
                 }
             }),
             NodeEvent::CreditorReplaced => self.input(|inner, _| {
@@ -115,14 +115,6 @@ impl<T: ResourceType> Resource<T> {
             NodeEvent::LeaseEnded => self.check_lease(),
             NodeEvent::ShutDown => self.shut_down(),
         }
-    }
-
-    /// Returns `true` if the resource needs a creditor but has no session with one.
-    pub(in crate::runtime) fn is_cut_off(&self) -> bool {
-        let inner = self.lock();
-        let is_cut_off = inner.is_cut_off();
-        self.unlock(inner);
-        is_cut_off
     }
 }
 

@@ -198,9 +198,11 @@ impl<T: ResourceType> ResourceState<T> {
 
     /// Switches to the session with the new root, once the resource is no longer waiting for that
     /// root to confirm its claimed loan.
-    pub(super) fn settle_link(&mut self) {
-        if self.next_link.is_some() && !self.owner.is_orphan() {
-            self.link = self.next_link.take();
+    pub(super) fn settle_link(&mut self, now: Time) {
+        if let Some(next) = self.next_link.take_if(|_| !self.owner.is_orphan()) {
+            next.onward.forget_debtors();
+            self.link = Some(next);
+            self.check_withheld(now);
         }
         if self.open_claim.is_some() && (self.is_cut_off() || !self.owner.has_claim()) {
             self.open_claim = None;
@@ -219,8 +221,20 @@ impl<T: ResourceType> ResourceState<T> {
         self.fx.push(Effect::Leaving);
     }
 
-    /// Handles the end of the creditor session. Credit borrowed or claimed over it is lost, and no
-    /// message is sent.
+    /// Handles the end of the creditor session. If the session's lease has expired, an orphaned
+    /// loan stays valid until its own deadline, on which its holders rely.
+    pub(super) fn on_session_over(&mut self, now: Time, why: LostReason) {
+        let has_expired =
+            |link: &mut Arc<CreditorLink>| link.lease.why_over() == Some(LostReason::LeaseExpired);
+        if self.next_link.take_if(has_expired).is_some() {
+            self.owner.on_root_moved(now, &mut self.fx);
+        } else {
+            self.lose_creditor(now, why);
+        }
+    }
+
+    /// Gives up the credit that was borrowed or claimed over the creditor session. No message is
+    /// sent.
     pub(super) fn lose_creditor(&mut self, now: Time, why: LostReason) {
         let had_credit = !self.owner.borrowed().is_empty();
         self.owner.on_creditor_down(now, why, &mut self.fx);
@@ -232,10 +246,10 @@ impl<T: ResourceType> ResourceState<T> {
     }
 
     /// Suspends or resumes lending at a root, depending on whether its cluster membership is known
-    /// to be valid.
+    /// to be valid. At a relay, lending depends on the relay's lease instead.
     pub(super) fn check_may_lend(&mut self, context: &DomainContext, now: Time) {
         if !self.owner.is_root() {
-            return;
+            return self.check_withheld(now);
         }
         let may_lend = !context.is_suspended(now);
         if may_lend && self.owner.is_suspended() {

@@ -127,6 +127,9 @@ impl<T: ResourceType> Resource<T> {
             && !link.lease.is_good(transition.now)
         {
             let why = link.lease.why_over().unwrap_or(LostReason::LeaseExpired);
+            // Keep the link alive until a relay's debtors are reported as stranded. Until then,
+            // only the link prevents the renewal of their leases.
+            let _link = Arc::clone(link);
             inner.lose_lease(transition.now, why);
             // Apply the effects of any lease expiry now, so that the input that follows sees which
             // holds were lost.
@@ -171,10 +174,12 @@ impl<T: ResourceType> Resource<T> {
             inner,
             after,
             released_by,
+            now,
             ..
         } = transition;
         let inner = &mut **inner;
-        inner.settle_link();
+        self.context.report_stranded(&inner.fx);
+        inner.settle_link(*now);
         self.context.report_borrowers(&mut inner.fx);
         self.context.count(&self.key, &mut inner.fx);
         if inner.fx.is_empty() && inner.owner.next_deadline().is_none() {
@@ -209,7 +214,8 @@ impl<T: ResourceType> Resource<T> {
                     }
                     wake
                 }
-                Effect::Send { to, message } => {
+                Effect::Send { to, mut message } => {
+                    self.note_outage(owner, &mut message);
                     after.on_sending(to, &message);
                     if matches!(message, Message::Grant(_)) {
                         // Lending credit to a debtor also counts as the credit leaving this node.
@@ -223,13 +229,7 @@ impl<T: ResourceType> Resource<T> {
                     continue;
                 }
                 Effect::Wanted { token, by } => {
-                    if trace::may_listen(Level::DEBUG) {
-                        let hold = owner.hold(token);
-                        after.happened.push(DeferredEvent::Barrier {
-                            waiter: by.note.clone(),
-                            holder: hold.and_then(|hold| hold.note.clone()),
-                        });
-                    }
+                    after.on_wanted(by.note.as_ref(), || owner.hold(token)?.note.clone());
                     slots.notify(token, by, self.context.host.now())
                 }
             };
@@ -252,7 +252,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Encodes a message from the resource's state machine for sending over a session.
-    fn item_of(
+    pub(super) fn item_of(
         &self,
         message: Message<T::Credit, T::Level>,
         released_by: Option<&Arc<Note>>,
@@ -291,6 +291,19 @@ impl Deferred {
         match self.happened.last_mut() {
             Some(DeferredEvent::Lost(same, holds)) if *same == why => *holds += 1,
             _ => self.happened.push(DeferredEvent::Lost(why, 1)),
+        }
+    }
+
+    fn on_wanted(
+        &mut self,
+        waiter: Option<&Arc<Note>>,
+        holder: impl FnOnce() -> Option<Arc<Note>>,
+    ) {
+        if trace::may_listen(Level::DEBUG) {
+            self.happened.push(DeferredEvent::Barrier {
+                waiter: waiter.cloned(),
+                holder: holder(),
+            });
         }
     }
 

@@ -1,10 +1,16 @@
-//! Reports how long the lease that covers a resource remains valid.
+//! The relation between a resource and the lease that covers it: how long the lease remains valid,
+//! and what depends on the lease.
 
 use core::time::Duration;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use super::Resource;
 use super::transition::ClockPrecision;
+use super::{Resource, ResourceState};
+use crate::id::PeerId;
+use crate::owner::Owner;
 use crate::resource::ResourceType;
+use crate::runtime::routing::routes::CreditorLink;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
@@ -22,5 +28,41 @@ impl<T: ResourceType> Resource<T> {
         let valid_for = deadline.map(|deadline| deadline.since(transition.now));
         self.leave(transition);
         valid_for
+    }
+
+    /// Returns `true` if the resource has credit, a request or a claim at `creditor`.
+    pub(in crate::runtime) fn needs(&self, creditor: PeerId) -> bool {
+        let needs = |owner: &Owner<T>| owner.creditor() == Some(creditor) && !owner.is_idle();
+        self.read_compact(|compact| compact.owner().creditor() == Some(creditor))
+            .unwrap_or_else(|| self.with_owner(needs))
+    }
+
+    /// Applies any change in the state of the resource's lease. Then adds the debtors whose credit
+    /// was borrowed or claimed over `link` to `debtors`.
+    pub(in crate::runtime) fn review_loans(
+        &self,
+        link: &Arc<CreditorLink>,
+        debtors: &mut BTreeSet<PeerId>,
+    ) {
+        if self.read_compact(|compact| compact.owner().debtors()) == Some(0) {
+            return;
+        }
+        self.input_unused(|inner, _| {
+            if inner.links().any(|own| Arc::ptr_eq(own, link)) {
+                debtors.extend(inner.owner.loans().map(|(debtor, _)| debtor));
+            }
+        });
+    }
+}
+
+impl<T: ResourceType> ResourceState<T> {
+    fn links(&self) -> impl Iterator<Item = &Arc<CreditorLink>> {
+        self.link.iter().chain(&self.next_link)
+    }
+
+    /// Makes a relay withhold the resource's credit for as long as its lease requires it.
+    pub(super) fn check_withheld(&mut self, now: Time) {
+        let is_withheld = self.links().any(|link| link.onward.is_withheld());
+        self.owner.withhold(now, is_withheld, &mut self.fx);
     }
 }

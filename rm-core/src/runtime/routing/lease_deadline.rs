@@ -35,6 +35,8 @@ struct Dependents {
     /// The latest lease deadline that has been received but not yet applied. Extensions are
     /// deferred while some of the lease's loans are being moved to another root.
     held: Option<Time>,
+    /// The latest deadline of the leases that were added to `along`.
+    claimed_until: Option<Time>,
 }
 
 /// A record of which creditor sessions have ended, for callers that cannot access the session's
@@ -125,14 +127,36 @@ impl LeaseDeadline {
     }
 
     /// Makes the lease `other` end when this one does, because the loans under `other` were claimed
-    /// over this lease's session.
+    /// over this lease's session. If this lease expires instead, `other` keeps its own deadline.
     pub(super) fn take_along(&self, other: &Arc<Self>) {
         let mut dependents = self.dependents.lock();
-        if self.why_over().is_some() {
+        dependents.claimed_until = dependents.claimed_until.max(other.deadline());
+        if self.why_over() == Some(LostReason::SessionEnded) {
             other.end();
         }
         dependents.along.retain(|other| other.strong_count() > 0);
         dependents.along.push(Arc::downgrade(other));
+    }
+
+    /// Returns the time until which loans that were claimed over this lease's session may outlast
+    /// the lease. The next session with the same creditor must not open earlier, because the
+    /// creditor would then reclaim those loans.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn claims_valid_until(&self) -> Time {
+        let has_expired = self.why_over() == Some(LostReason::LeaseExpired);
+        let until = self.dependents.lock().claimed_until;
+        until.filter(|_| has_expired).unwrap_or(Time::ZERO)
+    }
+
+    /// Moves the deadline back to `deadline` if it is later. Call this only when an ordinary lease
+    /// replaces an idle lease, on which no credit depends.
+    #[doc(hidden)]
+    pub fn shorten(&self, deadline: Time) {
+        let mut dependents = self.dependents.lock();
+        dependents.held = dependents.held.map(|held| held.min(deadline));
+        let wanted = deadline.as_nanos();
+        self.update(|word| (is_deadline(word) && word > wanted).then_some(wanted));
     }
 
     /// Returns a new lease with this lease's current deadline, which is never extended.
@@ -190,8 +214,10 @@ impl LeaseDeadline {
         if let Some((ended, session)) = &dependents.told {
             ended.end(*session);
         }
-        let along = dependents.along.iter().filter_map(Weak::upgrade);
-        along.for_each(|other| other.end());
+        if self.why_over() != Some(LostReason::LeaseExpired) {
+            let along = dependents.along.iter().filter_map(Weak::upgrade);
+            along.for_each(|other| other.end());
+        }
         self.update(|word| is_deadline(word).then_some(ENDED));
     }
 

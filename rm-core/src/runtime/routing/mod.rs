@@ -8,4 +8,5 @@ mod connect_queue;
 pub(super) mod lease_deadline;
 pub(super) mod mismatch;
 pub(super) mod node_event;
+pub(super) mod onward;
 pub(super) mod routes;

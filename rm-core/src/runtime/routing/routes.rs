@@ -13,7 +13,8 @@
 //!
 //! A claim ends with the session that it was sent over. All loans that move from one session to the
 //! same new root therefore share one `LeaseDeadline`, which ends when the new root's session does
-//! ([`LeaseDeadline::take_along`]).
+//! ([`LeaseDeadline::take_along`]). If that session's lease expires, the orphans keep their own
+//! deadline, and the next session waits for it ([`LeaseDeadline::claims_valid_until`]).
 //!
 //! # Expiry
 //!
@@ -27,6 +28,7 @@ use smallvec::SmallVec;
 
 use super::connect_queue::ConnectQueue;
 use super::lease_deadline::{EndedSessions, LeaseDeadline, SessionNumbers};
+use super::onward::OnwardLending;
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::sync::{Mutex, Ordering};
 use crate::time::Time;
@@ -59,6 +61,8 @@ pub(in crate::runtime) struct CreditorLink {
     pub(in crate::runtime) connects: ConnectQueue<Weak<dyn Connect>>,
     /// The resource that was most recently found to hold credit from this session.
     pub(in crate::runtime) held: HeldResource,
+    /// At a relay, the debtors that depend on this lease.
+    pub(in crate::runtime) onward: OnwardLending,
 }
 
 /// An unanswered claim.
@@ -126,6 +130,10 @@ pub(in crate::runtime) struct Routes {
     numbers: SessionNumbers,
     /// Whether resources are currently being notified of a new view.
     is_adopting: bool,
+    /// At a relay, the latest time until which any debtor's lease may be valid.
+    pub(in crate::runtime) promised: Option<Time>,
+    /// Whether the node has given up all borrowed credit permanently.
+    is_closed: bool,
 }
 
 /// The information that a resource needs about an adopted view.
@@ -192,15 +200,21 @@ impl Routes {
         all.map(|link| link.peer).collect()
     }
 
-    /// Returns all leases that borrowed credit may depend on.
-    pub(in crate::runtime) fn lease_deadlines(
+    /// Ends all current and future leases.
+    pub(in crate::runtime) fn close(&mut self) {
+        self.is_closed = true;
+        self.leases().for_each(|link| link.lease.end());
+    }
+
+    /// Returns the links of all leases that borrowed credit may depend on.
+    pub(in crate::runtime) fn leases(
         &mut self,
-    ) -> impl Iterator<Item = &Arc<LeaseDeadline>> {
+    ) -> impl Iterator<Item = &Arc<CreditorLink>> + Clone {
         self.remove_unused_orphans();
         let orphans = self.orphans.iter().map(|(_, _, link)| link);
         // A resource keeps using its old session until it is notified of the new view.
         let all = self.links.iter().chain(&self.leaving);
-        all.chain(orphans).map(|link| &link.lease)
+        all.chain(orphans)
     }
 
     /// Returns the earliest time at which a lease ends, unless the lease is extended first.
@@ -241,6 +255,8 @@ impl Routes {
         ended: &Arc<EndedSessions>,
     ) -> Arc<CreditorLink> {
         let link = self.link(root, peer, lease, ended);
+        let is_short = link.lease.deadline() < self.promised;
+        link.onward.set_withheld(is_short);
         link.connects.begin_listing();
         if self.is_adopting {
             // Resources that have not seen the view yet are queued when they are notified of it.
@@ -268,6 +284,9 @@ impl Routes {
     ) -> Arc<CreditorLink> {
         let session = self.numbers.next(&lease);
         lease.tell(Arc::clone(ended), session);
+        if self.is_closed {
+            lease.end();
+        }
         let link = Arc::new(CreditorLink {
             peer,
             root,
@@ -275,6 +294,7 @@ impl Routes {
             session,
             connects: ConnectQueue::default(),
             held: HeldResource::default(),
+            onward: OnwardLending::default(),
         });
         self.watched.retain(|link| link.strong_count() > 0);
         self.watched.push(Arc::downgrade(&link));
@@ -332,6 +352,7 @@ impl Routes {
             .iter()
             .find(|(session, to, _)| (*session, *to) == key);
         if let Some((_, _, link)) = known {
+            link.onward.forget_debtors();
             return link.clone();
         }
         let lease = Arc::new(former.lease.frozen());

@@ -12,7 +12,7 @@ use crate::credit::Opaque;
 use crate::deadlock::follow::{Older, ProbeBlockers, Wait};
 use crate::deadlock::{Cycle, Probe};
 use crate::error::PeerMisbehaved;
-use crate::id::{NodeId, Order, PeerId, ResourceKey, Token, TypeId};
+use crate::id::{LoanId, NodeId, Order, PeerId, ResourceKey, Token, TypeId};
 use crate::inspect::{LongWait, ResourceView, Summary};
 use crate::ledger::{Ledger, LoanHolder};
 use crate::runtime::context::shutdown_report::{Draining, ShutdownReport};
@@ -20,7 +20,7 @@ use crate::runtime::context::transaction_state::TransactionState;
 use crate::runtime::request::hold_check::HoldState;
 use crate::runtime::resource::loans::Lent;
 use crate::runtime::routing::node_event::NodeEvent;
-use crate::runtime::routing::routes::Connect;
+use crate::runtime::routing::routes::{Connect, CreditorLink};
 use crate::runtime::stats::totals::Totals;
 use crate::session::packet::Item;
 use crate::time::Time;
@@ -28,7 +28,7 @@ use crate::time::Time;
 /// A table of any resource type. Message handling uses this interface because it does not know the
 /// credit type.
 pub(in crate::runtime) trait AnyTable:
-    AnyInspect + AnyPermit + AnyRelease + AnyWaits + LenderTable + Send + Sync
+    AnyInspect + AnyLeases + AnyPermit + AnyRelease + AnyWaits + LenderTable + Send + Sync
 {
     fn as_any(&self) -> &dyn Any;
     fn deliver(&self, now: Option<Time>, from: PeerId, item: Item) -> Result<(), PeerMisbehaved>;
@@ -145,6 +145,27 @@ pub(in crate::runtime) trait AnyPermit {
     /// Returns `true` if it must be postponed again.
     fn enforce_one(&self, key: &ResourceKey) -> bool;
     fn note_beyond_rules(&self, found: &mut BTreeSet<PeerId>);
+}
+
+/// The type-erased table operations on the resources that depend on one session.
+pub(in crate::runtime) trait AnyLeases {
+    /// Returns `true` if any resource has credit, a request or a claim at `creditor`.
+    fn needs(&self, creditor: PeerId) -> bool;
+    /// Returns idle credit until a send queue is full. Returns `true` if no idle credit remains.
+    fn return_idle(&self) -> bool;
+    /// Applies the state of `link` to a relay's resources, and collects the debtors that depend on
+    /// that link.
+    fn review_loans(&self, link: &Arc<CreditorLink>, debtors: &mut BTreeSet<PeerId>);
+    /// Calls `f` with each resource that is lent to `debtor`, and with the number of other nodes'
+    /// requests that wait for it.
+    fn each_lent_to(&self, debtor: PeerId, f: &mut dyn FnMut(&ResourceKey, usize));
+    /// Shuts a relay's resources down and appends their state to `saved`. Returns the highest loan
+    /// ID issued, or `None` if a resource cannot be saved.
+    fn save(&self, saved: &mut Vec<(PeerId, Item)>) -> Option<LoanId>;
+    /// Makes resources that are created from now on issue loan IDs above `last`.
+    fn lend_above(&self, last: LoanId);
+    /// Creates the resource `key` from its saved state. Returns `false` if the state is invalid.
+    fn load(&self, key: &ResourceKey, saved: &[(PeerId, Item)]) -> bool;
 }
 
 /// The type-erased table operations for forced release.

@@ -21,6 +21,7 @@
 pub(super) mod erased;
 mod first_loan;
 mod inputs;
+mod leases;
 pub(super) mod pagination;
 pub(super) mod quota;
 mod reclaim;

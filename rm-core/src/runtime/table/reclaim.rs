@@ -164,7 +164,7 @@ impl<T: ResourceType> Table<T> {
     }
 
     /// Flushes any queued returns. Returns `true` if more can be queued immediately.
-    fn flush_returns(&self) -> bool {
+    pub(super) fn flush_returns(&self) -> bool {
         // Acquire pairs with the release in `return_unused`.
         if !self.has_unflushed.swap(false, Ordering::Acquire) {
             return true;
@@ -237,7 +237,7 @@ impl<T: ResourceType> Table<T> {
     /// not flushed. They go out with the next packet, usually the request for the newly inserted
     /// resource, or at the next eviction sweep. A message that carries a written value is sent
     /// immediately.
-    fn return_unused(&self, returning: Vec<Arc<Resource<T>>>, shard: &Mutex<Shard<T>>) {
+    pub(super) fn return_unused(&self, returning: Vec<Arc<Resource<T>>>, shard: &Mutex<Shard<T>>) {
         if returning.is_empty() {
             return;
         }

@@ -243,6 +243,15 @@ impl<T: ResourceType> Shard<T> {
         awaited
     }
 
+    /// Calls `f` for each entry that may refer to `debtor`.
+    pub(super) fn each_known_to(&mut self, debtor: PeerId, mut f: impl FnMut(&ShardEntry<T>)) {
+        let places = &self.places;
+        self.debtors.list(debtor, Concern::Known, |name| {
+            named(places, name).for_each(&mut f);
+            true
+        });
+    }
+
     /// Returns the number of resources for which a debtor has borrowed or requested credit.
     pub(super) fn count_of(&mut self, debtor: PeerId) -> usize {
         let places = &self.places;

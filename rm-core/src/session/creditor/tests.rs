@@ -35,6 +35,7 @@ impl Bench {
             reg: 0,
             next_expected: 1,
             capitals: Vec::new(),
+            options: Default::default(),
         };
         let mut bench = Self {
             session: CreditorSession::accept(ms(0), &config, &hello),
@@ -97,6 +98,7 @@ fn again(next_expected: u64) -> Hello {
         reg: 9,
         next_expected,
         capitals: Vec::new(),
+        options: Default::default(),
     }
 }
 
@@ -268,8 +270,20 @@ fn session_survives_broken_connection_until_lease_expires() {
 fn bye_or_later_session_terminates_session_immediately() {
     let mut bench = Bench::renewed();
     let reason = || "done".to_owned();
-    let bye = bench.packet(200, Body::Bye { reason: reason() });
-    assert_eq!(bye, [Void(TerminationReason::Bye { reason: reason() })]);
+    let bye = bench.packet(
+        200,
+        Body::Bye {
+            reason: reason(),
+            is_final: false,
+        },
+    );
+    assert_eq!(
+        bye,
+        [Void(TerminationReason::Bye {
+            reason: reason(),
+            is_final: false
+        })]
+    );
     assert_eq!(bench.session.take_back_at(), None);
     assert_eq!(bench.sent(), []);
 
@@ -296,7 +310,13 @@ fn stopping_creditor_sends_bye_and_still_waits_for_lease() {
         [Ended(EndReason::Closed)]
     );
     let reason = "restart".to_owned();
-    assert_eq!(bench.sent(), [Body::Bye { reason }]);
+    assert_eq!(
+        bench.sent(),
+        [Body::Bye {
+            reason,
+            is_final: false
+        }]
+    );
     assert_eq!(bench.session.take_back_at(), Some(ms(150 + WAIT)));
 }
 

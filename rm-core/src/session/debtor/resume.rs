@@ -47,7 +47,7 @@ impl DebtorSession {
     /// Handles the answer to a hello that resumes the session.
     pub(super) fn on_answer(&mut self, now: Time, body: Body, fx: &mut SessionEffects) {
         match body {
-            Body::Bye { reason } => self.end(EndReason::Bye { reason }, fx),
+            Body::Bye { reason, .. } => self.end(EndReason::Bye { reason }, fx),
             Body::Data { .. } => self.end(unexpected("Data"), fx),
             Body::Gone { reason } => self.end(EndReason::Gone { reason }, fx),
             Body::Hello(_) => self.end(unexpected("Hello"), fx),
@@ -75,7 +75,7 @@ impl DebtorSession {
                     }
                 }
             }
-            Body::Renew { .. } => self.end(unexpected("Renew"), fx),
+            Body::Renew { .. } | Body::RenewIdle { .. } => self.end(unexpected("Renew"), fx),
             Body::RenewAck { .. } => self.end(unexpected("RenewAck"), fx),
             Body::Welcome(welcome) => self.on_welcome_back(now, &welcome, fx),
         }
@@ -89,7 +89,7 @@ impl DebtorSession {
             == (
                 WIRE_VERSION,
                 live.hello.reg,
-                live.creditor,
+                live.welcome.boot,
                 live.terms.length(),
             );
         if !is_same || live.resuming.is_none_or(|resuming| !resuming.said) {
@@ -105,6 +105,8 @@ impl DebtorSession {
                 fx.push(SessionEffect::Resumed);
                 self.link.on_heard(now, fx);
             }
+            // A relay sends no `Bye`, because its debtors may still be using the credit.
+            Err(why) if self.is_relay => self.terminate(TerminationReason::Gap(why), None, fx),
             // The missing messages cannot be recovered. Send `Bye` so that the creditor need not
             // wait for the lease to expire.
             Err(why) => self.terminate_with_bye(TerminationReason::Gap(why), fx),

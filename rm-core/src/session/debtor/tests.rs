@@ -116,6 +116,7 @@ fn again(next_expected: u64) -> Body {
         reg: 9,
         next_expected,
         capitals: Vec::new(),
+        options: Default::default(),
     })
 }
 
@@ -162,6 +163,7 @@ fn data(ack: u64, first: u64, items: &[Item]) -> Body {
 fn bye(why: &TerminationReason) -> Body {
     Body::Bye {
         reason: why.to_string(),
+        is_final: false,
     }
 }
 
@@ -177,6 +179,7 @@ fn debtor_sends_one_hello_and_renews_right_after_welcome() {
         reg: 0,
         next_expected: 1,
         capitals: Vec::new(),
+        options: Default::default(),
     };
     assert_eq!(bench.sent(0), [Body::Hello(hello)]);
     assert_eq!(bench.sent(1), []);
@@ -346,7 +349,13 @@ fn bye_is_last_packet_and_follows_queued_items() {
     assert!(bench.session.is_connected());
     assert_eq!(
         bench.sent(300),
-        [data(0, 1, &[want(1)]), Body::Bye { reason }]
+        [
+            data(0, 1, &[want(1)]),
+            Body::Bye {
+                reason,
+                is_final: false
+            }
+        ]
     );
     assert!(!bench.session.is_connected() && !bench.session.has_unsent());
 }
@@ -388,7 +397,13 @@ fn broken_connection_aborts_pending_bye() {
 fn bye_from_creditor_keeps_lease_and_gone_ends_it() {
     let reason = || "restart".to_owned();
     let mut bench = Bench::live();
-    let stopped = bench.packet(200, Body::Bye { reason: reason() });
+    let stopped = bench.packet(
+        200,
+        Body::Bye {
+            reason: reason(),
+            is_final: false,
+        },
+    );
     assert_eq!(stopped, [Ended(EndReason::Bye { reason: reason() })]);
     assert!(bench.session.is_valid(ms(201)));
 

@@ -1,16 +1,22 @@
 //! The builder that configures and connects a client.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use rm_core::id::BadName;
 use rm_core::resource::ResourceType;
-use rm_core::runtime::Role;
+use rm_core::runtime::{Domain, Role};
+use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
+use rm_core::session::packet::{HelloOptions, Predecessor};
 
 use super::{Client, DEFAULT_ENDPOINT};
+use crate::context::client_options::ClientOptions;
 use crate::context::domain::{DomainLimits, start};
 use crate::context::types::TypeList;
 use crate::context::{NodeContext, maintenance};
+use crate::data_dir::state_file::StateFile;
 use crate::error::ConnectError;
 #[cfg(feature = "txn")]
 use crate::objects::ObjectClient;
@@ -20,12 +26,16 @@ use crate::sys::executor::{Executor, Threads};
 use crate::sys::process_identity::host_name;
 #[cfg(feature = "tls")]
 use crate::transport::TlsConfig;
+use crate::transport::agent::find_agent;
+use crate::transport::exit_proof::ExitProof;
 use crate::transport::{Address, Transport};
 use crate::upstream::cluster_sessions::ClusterSessions;
 use crate::upstream::supervisor::ClientPhase;
 
 /// Default timeout for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often to try again to lock a state file that is in use.
+const STATE_FILE_RETRY: Duration = Duration::from_millis(20);
 
 /// A builder that configures and connects a [`Client`].
 ///
@@ -55,6 +65,10 @@ pub struct ClientBuilder {
     types: TypeList,
     value_bytes_max: Option<usize>,
     threads: Threads,
+    lease: Option<Duration>,
+    cache_for: Option<Duration>,
+    exit_proof: Option<ExitProof>,
+    state_file: Option<PathBuf>,
 }
 
 impl ClientBuilder {
@@ -67,6 +81,10 @@ impl ClientBuilder {
             types: TypeList::default(),
             value_bytes_max: None,
             threads: Threads::Own,
+            lease: None,
+            cache_for: None,
+            exit_proof: Some(ExitProof::OwnProcess),
+            state_file: None,
         }
     }
 
@@ -92,6 +110,83 @@ impl ClientBuilder {
     #[must_use]
     pub fn endpoint(mut self, endpoint: impl Into<String>) -> Self {
         self.endpoints.push(endpoint.into());
+        self
+    }
+
+    /// Finds the server as `rmctl` does, and replaces the endpoints added so far if it finds one.
+    ///
+    /// The client uses the comma-separated addresses in `RM_ENDPOINTS`. Without that variable, it
+    /// uses the current user's agent or else the host's agent. A socket that another user could
+    /// have created is ignored.
+    #[must_use]
+    pub fn discover(mut self) -> Self {
+        let listed = std::env::var_os("RM_ENDPOINTS").unwrap_or_default();
+        let listed = listed.to_string_lossy();
+        let listed = listed.split(',').map(str::trim).filter(|it| !it.is_empty());
+        let listed: Vec<_> = listed.map(str::to_owned).collect();
+        if !listed.is_empty() {
+            self.endpoints = listed;
+        } else if let Some(agent) = find_agent() {
+            self.endpoints = vec![agent];
+        }
+        self
+    }
+
+    /// Asks for a lease that is shorter than the server's, so that a crash of this client blocks
+    /// its locks for less time. The minimum is one second.
+    ///
+    /// The client loses its locks whenever it is paused or disconnected for about three quarters of
+    /// the lease. In particular, its locks do not survive a failover that takes longer than that.
+    ///
+    /// A server never grants more than its own lease. A server that predates this option grants its
+    /// own lease, and the client logs a warning. [`Client::lease`] returns the granted duration.
+    #[must_use]
+    pub const fn lease(mut self, lease: Duration) -> Self {
+        self.lease = Some(lease);
+        self
+    }
+
+    /// Sets how long unused credit stays cached. The default is 10 minutes. Credit is returned by a
+    /// periodic sweep, so it may stay somewhat longer.
+    ///
+    /// With [`Duration::ZERO`], nothing is cached and every acquisition needs a round trip. A
+    /// release then writes the credit to the socket before it completes, so the process can exit
+    /// immediately afterward. If the connection is broken or congested, the credit is sent later.
+    #[must_use]
+    pub const fn cache_for(mut self, duration: Duration) -> Self {
+        self.cache_for = Some(duration);
+        self
+    }
+
+    /// Sets whether a server on a Unix socket reclaims this client's locks as soon as this process
+    /// has exited. The default is `true`. This needs Linux 5.3 or later.
+    ///
+    /// Pass `false` if work under a lock can outlive this process and relies on
+    /// [`valid_for`](rm_rwlock::Guard::valid_for), as a child process may. The server then waits
+    /// for the lease to expire.
+    #[must_use]
+    pub fn reclaim_on_exit(mut self, is_enabled: bool) -> Self {
+        self.exit_proof = is_enabled.then_some(ExitProof::OwnProcess);
+        self
+    }
+
+    pub(crate) fn reclaim_on_signal(mut self, event: Arc<OwnedFd>) -> Self {
+        self.exit_proof = Some(ExitProof::Signaled(event));
+        self
+    }
+
+    /// Sets a file that lets a restarted service reclaim the locks of its previous process without
+    /// waiting for their lease to expire.
+    ///
+    /// The client creates the file and locks it until it is closed. Obtaining that lock proves that
+    /// the previous client has ended. The proof counts only on Linux, for the same file on a local
+    /// file system, and until the next reboot. Give each client its own file.
+    ///
+    /// If the file is locked, [`connect`](Self::connect) waits for up to the connection timeout. A
+    /// forked child of a crashed process keeps the lock until the child exits or calls `exec`.
+    #[must_use]
+    pub fn state_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.state_file = Some(path.into());
         self
     }
 
@@ -167,11 +262,11 @@ impl ClientBuilder {
     ///
     /// # Errors
     ///
-    /// Fails if the name or an endpoint is invalid, the background thread cannot be started, no
-    /// server responds in time, or the server refuses the connection.
+    /// Fails if a setting is invalid, the state file cannot be used, the background thread cannot be
+    /// started, no server responds in time, or the server refuses the connection.
     pub async fn connect(mut self) -> Result<Client, ConnectError> {
         let default_name = || format!("{}/{}", host_name(), std::process::id());
-        let name = self.name.unwrap_or_else(default_name);
+        let name = self.name.take().unwrap_or_else(default_name);
         BadName::check(name.as_bytes())?;
         if self.endpoints.is_empty() {
             self.endpoints.push(DEFAULT_ENDPOINT.into());
@@ -185,14 +280,10 @@ impl ClientBuilder {
             ConnectError::NoThread { why }
         })?;
         let context = NodeContext::new(&name, executor);
+        let _ = context.client.set(self.options(&context).await?);
         self.transport
             .spawn_reloader(&context.executor, &context.ended);
-        let limits = DomainLimits {
-            value_bytes_max: self.value_bytes_max,
-            ..DomainLimits::default()
-        };
-        let settings = limits.settings(&context);
-        let domain = start(&context, settings, Role::Debtor, &self.types);
+        let domain = self.start_domain(&context);
         let endpoints = self.endpoints.join(",");
         #[cfg(feature = "txn")]
         let objects = ObjectClient::new(
@@ -203,7 +294,6 @@ impl ClientBuilder {
         let (cluster, mut phase) =
             ClusterSessions::new(Arc::clone(&context), self.transport, self.endpoints, None);
         context.executor.spawn(Arc::clone(&cluster).run());
-        maintenance::run_for_client(&context);
         let client = Client {
             domain,
             context,
@@ -237,5 +327,73 @@ impl ClientBuilder {
             }
             ClientPhase::Closed => Err(ConnectError::Closed),
         }
+    }
+
+    async fn options(&self, context: &NodeContext) -> Result<ClientOptions, ConnectError> {
+        let (least, most) = (LEASE_MIN, LEASE_MAX);
+        if let Some(given) = self.lease.filter(|lease| !(least..=most).contains(lease)) {
+            return Err(ConnectError::BadLease { given, least, most });
+        }
+        let state_file = match &self.state_file {
+            Some(path) => Some(self.take_state_file(path, context).await?),
+            None => None,
+        };
+        let predecessors = state_file.as_ref().map(|file| file.predecessors.clone());
+        Ok(ClientOptions {
+            hello: HelloOptions {
+                lease: self.lease,
+                predecessors: predecessors.unwrap_or_default(),
+            },
+            caches: self.caches(),
+            exit_proof: Arc::new(Mutex::new(self.exit_proof.clone())),
+            state_file: Mutex::new(state_file),
+        })
+    }
+
+    async fn take_state_file(
+        &self,
+        path: &Path,
+        context: &NodeContext,
+    ) -> Result<StateFile, ConnectError> {
+        let own = Predecessor {
+            node: context.incarnation.node,
+            ticket: context.ticket,
+        };
+        let started = Instant::now();
+        let why = loop {
+            match StateFile::try_take(path, own) {
+                Ok(Some(file)) => return Ok(file),
+                Ok(None) if started.elapsed() < self.connect_timeout => {
+                    context.executor.pause(STATE_FILE_RETRY).await;
+                }
+                Ok(None) => break "another client or its forked child has locked it; stop that process, or give \
+                           each client its own file".into(),
+                Err(error) => break format!("{error}; choose a new file in a writable directory"),
+            }
+        };
+        let path = path.into();
+        Err(ConnectError::StateFile { path, why })
+    }
+
+    fn caches(&self) -> bool {
+        self.cache_for != Some(Duration::ZERO)
+    }
+
+    /// Creates the client's domain and starts its timer task.
+    fn start_domain(&self, context: &Arc<NodeContext>) -> Domain {
+        let limits = DomainLimits {
+            value_bytes_max: self.value_bytes_max,
+            ..DomainLimits::default()
+        };
+        let mut settings = limits.settings(context);
+        settings.owner.caches = self.caches();
+        let idle_time = self.cache_for.filter(|_| self.caches());
+        settings.idle_time = idle_time.or(settings.idle_time);
+        let domain = start(context, settings, Role::Debtor, &self.types);
+        match idle_time {
+            Some(idle_time) => maintenance::run_for_cache(context, idle_time),
+            None => maintenance::run_for_client(context),
+        }
+        domain
     }
 }

@@ -1,4 +1,4 @@
-//! The graceful shutdown and the disconnect of a client.
+//! The return of a client's credit: on request, in a graceful shutdown, or when it disconnects.
 
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,19 @@ use super::Client;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Client {
+    /// Returns all cached credit that no guard or request is using. The client stays connected.
+    ///
+    /// Call this before a long pause or a risky step, so that a crash blocks only the locks that
+    /// are held. The result is `true` if the servers have received the credit within `within`.
+    ///
+    /// This method visits every cached resource. It is cancel safe, although some credit may then
+    /// stay cached.
+    pub async fn return_idle_credit(&self, within: Duration) -> bool {
+        let returned = self.context.return_idle_credit(within);
+        let returned = self.context.executor.process().confine(returned).await;
+        returned.unwrap_or(false)
+    }
+
     /// Gracefully shuts down all of the client's resources. Call this before the client is
     /// [closed](Self::close) or dropped.
     ///

@@ -18,6 +18,8 @@ use crate::context::NodeContext;
 const SWEEP: Duration = Duration::from_secs(1);
 /// Maximum interval between a client's sweeps. The interval doubles while the client is idle.
 const SWEEP_MAX: Duration = Duration::from_secs(16);
+/// Minimum interval between a client's sweeps.
+const SWEEP_MIN: Duration = Duration::from_millis(50);
 /// If a deadline is at most this far away, the task waits for it with a single sleep.
 const FINAL_SLEEP_MAX: Duration = Duration::from_millis(250);
 
@@ -30,6 +32,11 @@ pub(crate) fn run(context: &Arc<NodeContext>, periodic_maintenance: impl FnMut()
 /// Like [`run`], but for a client, which sweeps less often while it is idle.
 pub(crate) fn run_for_client(context: &Arc<NodeContext>) {
     start(context, SWEEP_MAX, || {});
+}
+
+/// Like [`run_for_client`], but sweeps often enough to return credit soon after `idle_time`.
+pub(crate) fn run_for_cache(context: &Arc<NodeContext>, idle_time: Duration) {
+    start(context, (idle_time / 4).clamp(SWEEP_MIN, SWEEP_MAX), || {});
 }
 
 fn start(
@@ -65,7 +72,7 @@ struct Service(Arc<NodeContext>);
 impl Service {
     async fn run(self, pause_max: Duration, mut periodic_maintenance: impl FnMut() + Send) {
         let context = &self.0;
-        let mut pause = SWEEP;
+        let mut pause = SWEEP.min(pause_max);
         let mut sweep_at = context.now().after(pause);
         loop {
             // Do not keep a strong reference to the domain while sleeping, so that the domain is
@@ -78,11 +85,7 @@ impl Service {
             if now >= sweep_at {
                 let is_busy = domain.sweep_once();
                 periodic_maintenance();
-                pause = if is_busy {
-                    SWEEP
-                } else {
-                    (2 * pause).min(pause_max)
-                };
+                pause = if is_busy { SWEEP } else { 2 * pause }.min(pause_max);
                 sweep_at = now.after(pause);
             }
             let deadline = domain.next_deadline().unwrap_or(Time::MAX);

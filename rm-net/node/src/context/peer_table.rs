@@ -26,6 +26,12 @@ impl PeerTable {
         PeerId(self.last.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
+    /// Prevents `id`, which a restored session keeps, from being assigned again.
+    pub(crate) fn reserve(&self, id: PeerId) {
+        // Relaxed: see `fresh_id`.
+        self.last.fetch_max(id.0, Ordering::Relaxed);
+    }
+
     pub(crate) fn add(&self, peer: &Arc<Peer>) {
         let mut peers = self.peers.write().unpoisoned();
         peers.insert(peer.id, Arc::clone(peer));

@@ -34,6 +34,14 @@ pub(super) struct LockIdentity {
 }
 
 impl LockIdentity {
+    pub(super) fn of(file: &fs::Metadata) -> Self {
+        Self {
+            boot_id: boot_id(),
+            device: file.dev(),
+            inode: file.ino(),
+        }
+    }
+
     /// Returns `true` if `earlier` is known to identify the same lock file during the same boot.
     pub(super) fn is_same_lock(&self, earlier: &Self) -> bool {
         self.boot_id.is_some() && self == earlier
@@ -78,12 +86,7 @@ impl LockedDir {
         };
         // Any user who can open the file can lock it, and so keep the server from starting.
         make_private(&dir.join(Self::LOCK));
-        let file = lock.metadata().map_err(unusable)?;
-        let identity = LockIdentity {
-            boot_id: boot_id(),
-            device: file.dev(),
-            inode: file.ino(),
-        };
+        let identity = LockIdentity::of(&lock.metadata().map_err(unusable)?);
         Ok(Self {
             path,
             identity,

@@ -3,6 +3,9 @@
 //! If these methods were public, they would become part of the API of `rm-net`, which re-exports
 //! these types.
 
+use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rm_core::inspect::{Answer, Query};
@@ -11,7 +14,9 @@ use rm_core::view::RootId;
 use rm_core::wait_histogram::Waits;
 
 use crate::context::types::TypeList;
-use crate::{ConnectError, InspectError, Node, NodeBuilder, Operator, StartError, Transport};
+use crate::{
+    ClientBuilder, ConnectError, InspectError, Node, NodeBuilder, Operator, StartError, Transport,
+};
 
 /// Internal methods of [`Node`].
 pub trait NodeExt {
@@ -23,6 +28,15 @@ pub trait NodeExt {
 
     /// Makes the node report that it will stop within the given time.
     fn announce_end(&self, within: Duration);
+
+    /// Returns `true` if the node is a relay whose successor can continue its sessions.
+    fn can_hand_over(&self) -> bool;
+
+    /// Makes a relay stop lending, and waits until its clients have returned all credit.
+    fn recall_idle_loans(&self) -> impl Future<Output = ()> + Send;
+
+    /// Stops a relay and saves its sessions for its successor. The process must then exit.
+    fn hand_over(&self) -> impl Future<Output = io::Result<()>> + Send;
 
     /// Returns `true` if access rules are configured.
     fn has_rules(&self) -> bool;
@@ -53,6 +67,18 @@ impl NodeExt for Node {
 
     fn announce_end(&self, within: Duration) {
         Self::announce_end(self, within)
+    }
+
+    fn can_hand_over(&self) -> bool {
+        Self::can_hand_over(self)
+    }
+
+    fn recall_idle_loans(&self) -> impl Future<Output = ()> + Send {
+        Self::recall_idle_loans(self)
+    }
+
+    fn hand_over(&self) -> impl Future<Output = io::Result<()>> + Send {
+        Self::hand_over(self)
     }
 
     fn has_rules(&self) -> bool {
@@ -107,6 +133,20 @@ impl NodeBuilderExt for NodeBuilder {
 
     fn check(&self) -> Result<LeaseTerms, StartError> {
         Self::check(self)
+    }
+}
+
+/// Internal methods of [`ClientBuilder`].
+pub trait ClientBuilderExt {
+    /// Makes a server on a Unix socket reclaim the client's locks when the eventfd `event` becomes
+    /// readable, instead of when this process exits.
+    #[must_use]
+    fn reclaim_on_signal(self, event: Arc<OwnedFd>) -> Self;
+}
+
+impl ClientBuilderExt for ClientBuilder {
+    fn reclaim_on_signal(self, event: Arc<OwnedFd>) -> Self {
+        Self::reclaim_on_signal(self, event)
     }
 }
 

@@ -12,7 +12,9 @@ mod methods;
 
 #[cfg(feature = "tls")]
 pub use self::methods::TlsConfigExt;
-pub use self::methods::{ConnectErrorExt, NodeBuilderExt, NodeExt, OperatorExt, TransportExt};
+pub use self::methods::{
+    ClientBuilderExt, ConnectErrorExt, NodeBuilderExt, NodeExt, OperatorExt, TransportExt,
+};
 
 // The resource types of a daemon, and their names in access rules.
 pub use crate::context::types::{OBJECT_TYPE_NAME, TypeList};
@@ -33,6 +35,7 @@ pub use crate::address::is_loopback;
 pub use crate::sys::durable::sync_dir;
 pub use crate::sys::executor::available;
 pub use crate::sys::process_identity::host_name;
+pub use crate::transport::agent::{default_agent_socket, find_agent};
 pub use crate::transport::unix::{SocketFile, check_directory, place};
 
 /// Returns the counters in a newly started server's status report. Tests check that each counter

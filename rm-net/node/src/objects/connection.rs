@@ -57,6 +57,7 @@ pub(crate) async fn dial(
         reg: 0,
         next_expected: 1,
         capitals: Vec::new(),
+        options: Default::default(),
     };
     let broken = |error: io::Error| unreachable(error.to_string());
     say(&stream, Body::Hello(hello)).await.map_err(broken)?;

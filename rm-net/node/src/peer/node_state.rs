@@ -3,12 +3,12 @@
 //!
 //! Sessions need nothing else from their node, so they hold no reference to the node itself.
 
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
 
-use rm_core::id::Stamp;
+use rm_core::id::{PeerId, Stamp};
 use rm_core::runtime::{Domain, WeakDomain};
-use rm_core::session::Membership;
+use rm_core::session::{LeaseTerms, Membership};
 use rm_core::time::Time;
 use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_core::view::View;
@@ -33,6 +33,10 @@ pub(crate) struct SharedNodeState {
     /// For a cluster member, the time in nanoseconds until which its membership is known to be
     /// valid.
     good_until: AtomicU64,
+    /// Whether the node has permanently invalidated all borrowed credit.
+    has_ended_leases: AtomicBool,
+    /// Whether all sessions must stop, so that another process can continue them.
+    is_handing_over: AtomicBool,
 }
 
 impl Default for SharedNodeState {
@@ -44,6 +48,8 @@ impl Default for SharedNodeState {
             view: RwLock::default(),
             withheld: AtomicUsize::new(0),
             good_until: AtomicU64::new(u64::MAX),
+            has_ended_leases: AtomicBool::new(false),
+            is_handing_over: AtomicBool::new(false),
         }
     }
 }
@@ -108,18 +114,45 @@ impl SharedNodeState {
         }
     }
 
-    /// Returns the current membership state, which determines whether and for how long this node
-    /// may renew its debtors' leases.
-    pub(crate) fn membership(&self) -> Membership {
-        // Acquire pairs with the release in `RenewalHold::withhold`.
-        if self.withheld.load(Ordering::Acquire) > 0 {
+    /// Invalidates all borrowed credit. Each later `Bye` to a creditor is a final close.
+    pub(crate) fn end_leases(&self) {
+        // Without a domain, no guard exists.
+        if let Some(domain) = self.domain() {
+            domain.end_leases();
+        }
+        // Release pairs with the acquire in `has_ended_leases`.
+        self.has_ended_leases.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn has_ended_leases(&self) -> bool {
+        self.has_ended_leases.load(Ordering::Acquire)
+    }
+
+    /// Makes each session stop when its task next runs.
+    pub(crate) fn begin_handover(&self) {
+        // Relaxed: the caller then reads the peer table, whose lock orders this store before the
+        // start of any later session.
+        self.is_handing_over.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_handing_over(&self) -> bool {
+        self.is_handing_over.load(Ordering::Relaxed)
+    }
+
+    /// Returns `true` if this node must not renew any debtor's lease.
+    pub(crate) fn is_suspended(&self) -> bool {
+        // Acquire pairs with the releases in `RenewalHold::withhold` and `set_good_until`.
+        self.withheld.load(Ordering::Acquire) > 0
+            || read_lease_clock().as_nanos() >= self.good_until.load(Ordering::Acquire)
+    }
+
+    /// Decides whether and for how long this node may renew the lease of `debtor`.
+    pub(crate) fn membership(&self, debtor: PeerId, terms: LeaseTerms) -> Membership {
+        if self.is_suspended() {
             return Membership::Suspended;
         }
-        // Acquire pairs with the release in `set_good_until`.
-        if read_lease_clock().as_nanos() >= self.good_until.load(Ordering::Acquire) {
-            return Membership::Suspended;
-        }
-        match self.domain().map(|domain| domain.valid_for()) {
+        let most = LeaseTerms::wait(terms.length());
+        match self.domain().map(|domain| domain.lease_for(debtor, most)) {
             Some(None) => Membership::Good,
             Some(Some(duration)) => Membership::Within(duration),
             // The domain is no longer used, so the node is stopping.

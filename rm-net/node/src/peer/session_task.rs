@@ -101,10 +101,18 @@ impl Peer {
         }
     }
 
-    /// Runs the session across successive connections until it ends.
-    pub(crate) async fn run(self: &Arc<Self>, first: PendingConnection, handler: &mut dyn Handler) {
+    /// Runs the session across successive connections until it ends. A restored session has no
+    /// first connection.
+    pub(crate) async fn run(
+        self: &Arc<Self>,
+        first: Option<PendingConnection>,
+        handler: &mut dyn Handler,
+    ) {
         self.state().connection += 1;
-        let mut next = Some(self.install(first));
+        let mut next = match first {
+            Some(first) => Some(self.install(first)),
+            None => self.wait_for_connection(handler).await,
+        };
         while let Some(reading) = next.take() {
             next = match self.run_connection(reading, handler).await {
                 Some(later) => Some(later),
@@ -291,9 +299,9 @@ impl Peer {
         }
     }
 
-    /// Waits until the debtor opens a newer session. Cancel safe.
+    /// Waits until the debtor opens a newer session or exits. Cancel safe.
     async fn superseded(&self) {
-        while !self.is_superseded() {
+        while !self.is_superseded() && !self.has_exited() {
             self.changed.notified().await;
         }
     }
@@ -305,6 +313,13 @@ impl Peer {
         if self.is_superseded() {
             self.on_superseded(handler);
             return Some(Close::Over);
+        }
+        if self.node_state.is_handing_over() {
+            return Some(Close::Over);
+        }
+        if self.has_exited() {
+            // A forked child may keep the socket open. Data that has arrived remains readable.
+            self.hang_up();
         }
         if self.is_dismissed() && self.can_resume() {
             let why = "this node is closing the session: connect again";
@@ -327,6 +342,13 @@ impl Peer {
     /// is terminated first.
     async fn wait_for_connection(&self, handler: &mut dyn Handler) -> Option<Reading> {
         while !self.is_terminated() {
+            if self.has_exited() {
+                self.on_exited(handler);
+                break;
+            }
+            if self.node_state.is_handing_over() {
+                self.park().await;
+            }
             match self.check_requests(handler) {
                 Some(Close::Replaced(reading)) => return Some(reading),
                 // Check again, because one notification may cover several requests.

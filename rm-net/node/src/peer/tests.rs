@@ -92,6 +92,7 @@ async fn handler_can_send_on_first_and_later_connections() {
         reg: 0,
         next_expected: 1,
         capitals: Vec::new(),
+        options: Default::default(),
     };
     let config = CreditorConfig {
         name: b"server".to_vec(),
@@ -123,7 +124,7 @@ async fn handler_can_send_on_first_and_later_connections() {
         assert_eq!(greeting(&mut debtor).await, 2);
     };
     tokio::select! {
-        () = peer.run(first, &mut greeter) => panic!("the session is over"),
+        () = peer.run(Some(first), &mut greeter) => panic!("the session is over"),
         () = debtor => {}
     }
 }

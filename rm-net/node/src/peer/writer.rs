@@ -155,10 +155,17 @@ impl Peer {
         while output.bytes.len() < WRITE_BYTES {
             let mut state = self.state();
             let mut membership = Membership::Suspended;
-            if state.session.owes_answer() {
+            if let Session::Creditor(session) = &state.session
+                && state.session.owes_answer()
+            {
+                let terms = session.terms();
                 // Release the session lock first, because `membership` takes domain locks.
                 drop(state);
-                membership = self.node_state.membership();
+                membership = self.node_state.membership(self.id, terms);
+                // Check this last. A relay dismisses a debtor before it forgets the lost lease.
+                if self.is_dismissed() {
+                    membership = Membership::Suspended;
+                }
                 state = self.state();
             }
             if state.connection != connection {

@@ -10,7 +10,7 @@ use rm_core::runtime::Host as _;
 use rm_core::session::packet::{Body, Hello, Packet, RefuseCode};
 #[cfg(feature = "objects")]
 use rm_core::session::packet::{WIRE_VERSION, Welcome};
-use rm_core::session::{Admission, Membership, Refusal, check_stamp, check_ticket, check_version};
+use rm_core::session::{Admission, Refusal, check_stamp, check_ticket, check_version};
 use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_wire::frame::PacketCodec;
 use tokio::time::{Instant, timeout_at};
@@ -85,6 +85,7 @@ impl Server {
                 let open_files = pending.stream.open_files();
                 match self.admit(packet, &pending.identity, open_files).await {
                     Ok(Admitted::New(hello, id)) => {
+                        self.end_predecessors(&hello, &pending.identity).await;
                         pending.room = Some(permit.for_session());
                         return self.run(pending, hello, id).await;
                     }
@@ -239,6 +240,7 @@ impl Server {
             .context
             .domain()
             .filter(|_| !self.context.stopping.is_cancelled())
+            .filter(|_| !self.context.node_state.is_handing_over())
         else {
             return Err(stopping(
                 "the server is stopping: try another server, or try again later",
@@ -250,7 +252,7 @@ impl Server {
         check_ticket(&hello).map_err(refuse)?;
         self.check_access(&hello, identity).map_err(refuse)?;
         let is_another = hello.reg != 0 && hello.reg != self.config.reg;
-        if hello.session == 0 && self.context.node_state.membership() == Membership::Suspended {
+        if hello.session == 0 && self.context.node_state.is_suspended() {
             // Do not send the view. If this member was evicted, its view may have no member in
             // common with the current view, and the caller would conclude that its endpoints belong
             // to different clusters.
@@ -326,6 +328,8 @@ async fn first_packet(pending: &mut PendingConnection) -> Result<Packet, String>
         input,
         ..
     } = pending;
+    let received = stream.receive_exit_proof(input).await;
+    received.map_err(|error| error.to_string())?;
     loop {
         let is_tls = input.starts_with(TLS_HANDSHAKE);
         match codec.decode(input) {

@@ -13,6 +13,7 @@ use super::Server;
 use crate::peer::role::is_operator;
 use crate::peer::{Handler, Peer, ProtocolResult};
 use crate::sys::clock::stamp_now;
+use crate::sys::executor::AbortOnDrop;
 
 const LOG_TARGET: &str = "rm_net::server::events";
 
@@ -20,15 +21,18 @@ const LOG_TARGET: &str = "rm_net::server::events";
 pub(super) struct ServerHandler<'a> {
     pub(super) server: &'a Arc<Server>,
     pub(super) peer: &'a Arc<Peer>,
+    /// The task that waits for the exit of a local debtor. Each connection replaces it.
+    pub(super) exit_watch: Option<AbortOnDrop<()>>,
 }
 
 impl Handler for ServerHandler<'_> {
     fn on_connection(&mut self) {
+        self.exit_watch = self.peer.watch_exit();
         self.server.on_debtor_connected(self.peer);
     }
 
     fn on_head(&mut self, now: Time, packet: &Packet) {
-        let Self { server, peer } = *self;
+        let Self { server, peer, .. } = *self;
         server.context.node_state.observe(packet.stamp);
         if packet.wall_nanos != 0 {
             let walls = (Time::from_nanos(packet.wall_nanos), stamp_now());
@@ -40,7 +44,7 @@ impl Handler for ServerHandler<'_> {
     }
 
     fn on_out_of_band(&mut self, body: Body) -> ProtocolResult {
-        let Self { server, peer } = *self;
+        let Self { server, peer, .. } = *self;
         let Some(domain) = server.context.domain() else {
             return Ok(());
         };
@@ -58,7 +62,7 @@ impl Handler for ServerHandler<'_> {
     }
 
     fn on_effects(&mut self, now: Time, fx: &mut SessionEffects) -> ProtocolResult {
-        let Self { server, peer } = *self;
+        let Self { server, peer, .. } = *self;
         let _gathering = server.context.gather();
         let effects = fx.drain();
         let mut conduct = Ok(());
@@ -103,6 +107,7 @@ impl Server {
             }
             SessionEffect::Void(why) => {
                 tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, why = why.to_string(), "session ended");
+                super::exits::log_reclaim(domain, peer, &why);
                 let had = domain.take_back(peer.id);
                 if had > 0 && why == TerminationReason::TakenBack {
                     self.context.operators.count_lease_lost();
@@ -111,6 +116,11 @@ impl Server {
                 if !is_operator(peer.name.as_bytes()) {
                     let incarnation = peer.incarnation;
                     self.on_session_over(incarnation);
+                    if let TerminationReason::Bye { is_final: true, .. }
+                    | TerminationReason::Exited = why
+                    {
+                        self.on_final_close(incarnation);
+                    }
                     self.note(move |notes| notes.remove_borrower(incarnation));
                 }
                 peer.over.cancel();
@@ -123,6 +133,13 @@ impl Server {
             | SessionEffect::Resumed => {}
         }
         Ok(())
+    }
+
+    /// Records that an incarnation holds no credit from any creditor, and never borrows again.
+    pub(super) fn on_final_close(self: &Arc<Self>, incarnation: Incarnation) {
+        if let Some(view) = self.view() {
+            self.on_claims_said(incarnation, view.epoch());
+        }
     }
 
     /// Records that a debtor has finished reporting the credit that it already holds (its claims),

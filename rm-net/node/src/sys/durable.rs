@@ -33,12 +33,22 @@ impl ExclusiveFlock {
             .truncate(false)
             .write(true)
             .open(path)?;
+        Self::try_lock(file)
+    }
+
+    /// Locks an open file. Returns `None` if it is already locked.
+    pub(crate) fn try_lock(file: File) -> io::Result<Option<Self>> {
         let owner = Process::current();
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Some(Self { file, owner })),
             Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),
             Err(errno) => Err(errno.into()),
         }
+    }
+
+    /// Returns the locked file.
+    pub(crate) const fn file(&self) -> &File {
+        &self.file
     }
 
     /// Returns the metadata of the locked file, even if its path now names another file.

@@ -181,6 +181,11 @@ impl Executor {
         self.handle.id() == runtime.id()
     }
 
+    /// Waits for `duration` on this executor's clock.
+    pub(crate) async fn pause(&self, duration: Duration) {
+        self.within(duration, std::future::pending::<()>()).await;
+    }
+
     /// Awaits `future` with a timeout that runs on this executor's clock, so it works in any
     /// runtime. Returns `None` on timeout, if the executor's runtime has shut down, or in a forked
     /// child.

@@ -33,6 +33,8 @@ use tokio_util::sync::CancellationToken;
 use crate::error::{ConnectError, INHERITED};
 use crate::sys::executor::Executor;
 
+pub(crate) mod agent;
+pub(crate) mod exit_proof;
 mod listener;
 mod resolve;
 mod stream;

@@ -25,6 +25,7 @@ use rustix::net::{Shutdown, shutdown};
 use tokio::io::Interest;
 use tokio::net::{TcpStream, UnixStream};
 
+use super::exit_proof::{ExitWatch, OfferedProof, UnixConnection};
 #[cfg(feature = "tls")]
 use super::tls::TlsStream;
 use crate::error::INHERITED;
@@ -39,7 +40,7 @@ pub(crate) struct Stream(ProcessBound<StreamKind>);
 #[derive(Debug)]
 enum StreamKind {
     Tcp(TcpStream),
-    Unix(UnixStream),
+    Unix(Box<UnixConnection>),
     #[cfg(feature = "tls")]
     Tls(Box<TlsStream>),
 }
@@ -52,6 +53,7 @@ impl Stream {
     }
 
     pub(crate) fn unix(stream: UnixStream) -> Self {
+        let stream = Box::new(UnixConnection::new(stream));
         Self(ProcessBound::new(StreamKind::Unix(stream)))
     }
 
@@ -71,6 +73,38 @@ impl Stream {
             return Err(io::Error::other(INHERITED));
         }
         Ok(&self.0)
+    }
+
+    fn as_unix(&self) -> Option<&UnixConnection> {
+        match self.usable() {
+            Ok(StreamKind::Unix(stream)) => Some(stream),
+            _ => None,
+        }
+    }
+
+    /// Returns `true` if the stream can carry proof of a client's exit.
+    pub(crate) fn carries_exit_proof(&self) -> bool {
+        self.as_unix().is_some()
+    }
+
+    /// Attaches `proof` to the first write, if the stream can carry it.
+    pub(crate) fn offer_exit_proof(&self, proof: &OfferedProof) {
+        if let Some(stream) = self.as_unix() {
+            stream.offer(proof);
+        }
+    }
+
+    /// Receives the proof that the client may have offered. This must be the first read.
+    pub(crate) async fn receive_exit_proof(&self, input: &mut BytesMut) -> io::Result<()> {
+        match self.as_unix() {
+            Some(stream) => stream.read_first(input).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Takes the proof that [`receive_exit_proof`](Self::receive_exit_proof) has received.
+    pub(crate) fn take_exit_watch(&self) -> Option<ExitWatch> {
+        self.as_unix()?.take_watch()
     }
 
     /// Returns the local and remote addresses, or `None` if they are unavailable, as for a Unix

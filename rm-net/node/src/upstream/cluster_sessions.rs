@@ -36,7 +36,7 @@ use crate::error::ConnectError;
 use crate::server::Server;
 use crate::sys::backoff::Backoff;
 use crate::transport::Transport;
-use crate::upstream::supervisor::{ATTEMPT, ClientPhase, Supervisor};
+use crate::upstream::supervisor::{ATTEMPT, ClientPhase, RestoredSession, Supervisor};
 
 const LOG_TARGET: &str = "rm_net::cluster_sessions";
 
@@ -197,12 +197,26 @@ impl ClusterSessions {
 
     /// Maintains the sessions until the node is asked to stop.
     pub(crate) async fn run(self: Arc<Self>) {
+        self.resume(Vec::new()).await;
+    }
+
+    /// Like [`run`](Self::run), but starts with the sessions of this relay's predecessor.
+    pub(crate) async fn resume(self: Arc<Self>, restored: Vec<RestoredSession>) {
         let _end = EndOfSessions(&self);
         let mut tasks = JoinSet::new();
-        if !self.endpoints.is_empty() {
-            let endpoints = self.endpoints.clone();
-            let first = Supervisor::first(&self, endpoints, self.phase.clone());
-            tasks.spawn(first.run());
+        let first = || Supervisor::first(&self, self.endpoints.clone(), self.phase.clone());
+        if restored.is_empty() && !self.endpoints.is_empty() {
+            tasks.spawn(first().run(None));
+        }
+        for session in restored {
+            let supervisor = session.root.map_or_else(first, |root| {
+                let endpoints = vec![session.peer.name.clone()];
+                Supervisor::of_member(&self, root, endpoints, self.enlist(root))
+            });
+            tasks.spawn(supervisor.run(Some(session)));
+        }
+        if self.below.is_some() {
+            tasks.spawn(super::lease_review::run(Arc::clone(&self.context)));
         }
         self.follow(&mut tasks).await;
         // The supervisors disconnect on their own.
@@ -286,8 +300,7 @@ impl ClusterSessions {
         // any claim is queued on it.
         let mut looks = 0;
         while looks < 2 && started.elapsed() < within {
-            let pause = std::future::pending::<()>();
-            self.context.executor.within(SETTLED_EVERY, pause).await;
+            self.context.executor.pause(SETTLED_EVERY).await;
             looks = if self.is_settled() { looks + 1 } else { 0 };
         }
     }
@@ -362,7 +375,18 @@ impl ClusterSessions {
         }
     }
 
-    fn adopt(&self, view: &Arc<View>) {
+    /// Returns `true` if a view has arrived that is not fully adopted yet.
+    pub(crate) fn is_adopting(&self) -> bool {
+        let newest = self.newest.borrow().as_ref().map(|view| view.epoch());
+        newest.is_some_and(|epoch| self.context.node_state.has_to_adopt(epoch))
+    }
+
+    /// Returns the configured endpoints.
+    pub(crate) fn endpoints(&self) -> &[String] {
+        &self.endpoints
+    }
+
+    pub(crate) fn adopt(&self, view: &Arc<View>) {
         let Some(domain) = self.context.domain() else {
             return;
         };
@@ -398,7 +422,7 @@ impl ClusterSessions {
                     vec![member.address.clone()]
                 };
                 let supervisor = Supervisor::of_member(self, root, endpoints, left.clone());
-                tasks.spawn(supervisor.run());
+                tasks.spawn(supervisor.run(None));
                 left
             });
         }
@@ -430,6 +454,14 @@ struct EndOfSessions<'a>(&'a ClusterSessions);
 
 impl Drop for EndOfSessions<'_> {
     fn drop(&mut self) {
+        if let Some(client) = self.0.context.client.get() {
+            client.release_state_file(|| {
+                if let Some(domain) = self.0.context.domain() {
+                    domain.return_values();
+                }
+                self.0.context.node_state.end_leases();
+            });
+        }
         self.0.phase.send_replace(ClientPhase::Closed);
         self.0.context.ended.cancel();
     }
@@ -462,6 +494,7 @@ async fn ask_for_view(
         reg: 0,
         next_expected: 1,
         capitals: Vec::new(),
+        options: Default::default(),
     };
     let packet = Packet {
         epoch: 0,

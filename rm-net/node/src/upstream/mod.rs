@@ -4,5 +4,6 @@
 //! member of the view, and a [`supervisor`] keeps each session connected.
 
 pub(crate) mod cluster_sessions;
+mod lease_review;
 pub(crate) mod renewal_hold;
 pub(crate) mod supervisor;

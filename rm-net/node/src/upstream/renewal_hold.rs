@@ -26,7 +26,7 @@ impl RenewalHold {
     /// Stops answering the debtors' lease renewals.
     pub(crate) fn withhold(&self) {
         if !self.withholds.swap(true, Ordering::AcqRel) {
-            // Release pairs with the acquire in `membership`.
+            // Release pairs with the acquire in `is_suspended`.
             self.context
                 .node_state
                 .withheld
@@ -44,11 +44,24 @@ impl RenewalHold {
                 .fetch_sub(1, Ordering::AcqRel)
                 == 1;
         if was_last {
-            let debtors = self.context.peers.all();
-            for peer in debtors.iter().filter(|peer| peer.is_creditor()) {
-                peer.flush();
-            }
+            self.answer_pending();
         }
+    }
+
+    /// Answers the renewals that could not be granted earlier.
+    pub(crate) fn answer_pending(&self) {
+        let debtors = self.context.peers.all();
+        for peer in debtors.iter().filter(|peer| peer.is_creditor()) {
+            peer.flush();
+        }
+    }
+
+    /// Returns the debtors that are already dismissed, which include all debtors whose credit this
+    /// relay has lost.
+    pub(crate) fn dismissed_debtors(&self) -> DismissedDebtors {
+        let mut debtors = self.context.peers.all();
+        debtors.retain(|peer| peer.is_dismissed());
+        DismissedDebtors { debtors }
     }
 
     /// Suspends renewals and ends the sessions of all current debtors. Each session ends when its

@@ -10,20 +10,22 @@
 //! no lock is held or the lease has expired. It also abandons a session if the server stays
 //! unreachable for a while, provided that other endpoints exist and no lock is held.
 //!
-//! **Debtors.** A relay lends what it has borrowed. If its session cannot continue or it is asked
-//! to stop, it immediately asks its debtors to disconnect and grants no leases to new ones. While
-//! any of those debtors has a valid lease, the relay neither ends its session early nor opens the
-//! next one, because either would free credit that is still in use. A broken connection alone does
-//! not affect the debtors.
+//! **Debtors.** A relay lends what it has borrowed. While a debtor may be using credit from a
+//! session, the relay neither ends that session early nor opens the next one, because either would
+//! free the credit. If a session with a member cannot continue, the debtors keep their loans, which
+//! a new root may still confirm. If the relay stops or loses its only creditor, it asks all debtors
+//! to disconnect. A broken connection alone does not affect the debtors.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use rm_core::access::Identity;
-use rm_core::error::LostReason;
 use rm_core::id::{Boot, Incarnation, PeerId};
 use rm_core::runtime::Host as _;
-use rm_core::session::{DebtorConfig, DebtorSession, Session, SessionEffect};
+use rm_core::session::packet::Welcome;
+use rm_core::session::{DebtorConfig, DebtorSession, Session};
+use rm_core::time::Time;
 use rm_core::view::RootId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -38,9 +40,10 @@ use crate::server::Server;
 use crate::sys::backoff::Backoff;
 use crate::transport::Stream;
 use crate::upstream::cluster_sessions::ClusterSessions;
-use crate::upstream::renewal_hold::{DismissedDebtors, RenewalHold};
+use crate::upstream::renewal_hold::RenewalHold;
 
 mod connectivity;
+mod ending;
 mod events;
 
 const LOG_TARGET: &str = "rm_net::supervisor";
@@ -55,14 +58,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// that the previous one was dropped, so the server lends its credit again. The delay gives a
 /// holder time to finish reacting to the loss, for example by killing a process.
 const PAUSE_AFTER_EXPIRY: Duration = Duration::from_millis(250);
-/// How often to check whether locks are still held while a session cannot continue.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a server may be unreachable before it is abandoned, provided that other endpoints exist
-/// and no lock is held.
-const UNREACHABLE_MAX: Duration = Duration::from_secs(1);
-/// How long a stopping client with a broken connection waits to reconnect, if the server has not
-/// received all locally written values.
-const FINAL_RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The connection state of a client.
 #[derive(Clone, Debug)]
@@ -105,13 +100,21 @@ enum SessionOutcome {
     NeverEstablished,
 }
 
+/// A session with a creditor that this relay has taken over from its predecessor.
+pub(crate) struct RestoredSession {
+    pub(crate) peer: Arc<Peer>,
+    pub(crate) welcome: Welcome,
+    /// The member at the other end, if the relay has a view.
+    pub(crate) root: Option<RootId>,
+}
+
 /// A supervisor, which keeps one client connected.
 pub(crate) struct Supervisor {
     context: Arc<NodeContext>,
     endpoints: Vec<String>,
     phase: watch::Sender<ClientPhase>,
-    /// Number of sessions opened so far.
-    sessions: u64,
+    /// The time until which loans that were claimed over the last session may remain valid.
+    claims_valid_until: Time,
     /// The name and boot ID of the last session's creditor.
     creditor: Option<(Vec<u8>, Boot)>,
     /// For a relay, the server that lends the borrowed credit to the relay's clients and answers
@@ -145,7 +148,7 @@ impl Supervisor {
             context: Arc::clone(cluster.context()),
             endpoints,
             phase,
-            sessions: 0,
+            claims_valid_until: Time::ZERO,
             creditor: None,
             server: cluster.below(),
             renewals: RenewalHold::new(cluster.context()),
@@ -168,10 +171,16 @@ impl Supervisor {
         }
     }
 
-    /// Runs until the client is closed or dropped, or the member has left.
-    pub(crate) async fn run(mut self) {
+    /// Runs until the client is closed or dropped, or the member has left. Continues the `restored`
+    /// session before it opens one.
+    pub(crate) async fn run(mut self, restored: Option<RestoredSession>) {
         let stopping = self.context.stopping.clone();
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+        if let Some(RestoredSession { peer, welcome, .. }) = restored {
+            let events = ClientHandler::new(&mut self, &peer, &peer.name).restored(welcome);
+            let (outcome, _) = self.session(&peer, None, events, &mut backoff).await;
+            self.pause_after(outcome, &mut backoff).await;
+        }
         let mut turn = 0;
         // The most significant refusal in the current pass over the endpoints.
         let mut refused = None;
@@ -183,7 +192,13 @@ impl Supervisor {
                 () = stopping.cancelled() => break,
             };
             let (outcome, refusal) = match dialed {
-                Ok(stream) => self.session(stream, &endpoint, &mut backoff).await,
+                Ok(_) if self.context.node_state.is_handing_over() => break,
+                Ok(stream) => {
+                    let (peer, first) = (self.next_peer(&endpoint), self.pending(stream));
+                    let events = ClientHandler::new(&mut self, &peer, &endpoint);
+                    self.context.peers.add(&peer);
+                    self.session(&peer, Some(first), events, &mut backoff).await
+                }
                 Err((why, refusal)) => {
                     self.note(why);
                     (SessionOutcome::NeverEstablished, refusal)
@@ -204,20 +219,27 @@ impl Supervisor {
                     refused: Some(refused),
                 });
             }
-            let pause = match outcome {
-                SessionOutcome::Expired => {
-                    backoff.continue_after(PAUSE_AFTER_EXPIRY);
-                    PAUSE_AFTER_EXPIRY
-                }
-                SessionOutcome::Established | SessionOutcome::NeverEstablished => {
-                    backoff.next_pause()
-                }
-            };
-            tokio::select! {
-                () = tokio::time::sleep(pause) => {}
-                () = stopping.cancelled() => {}
-            }
+            self.pause_after(outcome, &mut backoff).await;
         }
+    }
+
+    /// Waits until the next session may be opened, or until the node is asked to stop.
+    async fn pause_after(&self, outcome: SessionOutcome, backoff: &mut Backoff) {
+        let pause = match outcome {
+            SessionOutcome::Expired => {
+                backoff.continue_after(PAUSE_AFTER_EXPIRY);
+                PAUSE_AFTER_EXPIRY
+            }
+            SessionOutcome::Established | SessionOutcome::NeverEstablished => backoff.next_pause(),
+        };
+        let paused = async {
+            // The runtime's clock may run faster than the lease clock.
+            while self.context.now() < self.claims_valid_until {
+                tokio::time::sleep(self.claims_valid_until.since(self.context.now())).await;
+            }
+            tokio::time::sleep(pause).await;
+        };
+        self.context.stopping.run_until_cancelled(paused).await;
     }
 
     /// Makes one connection attempt. The error contains a human-readable reason and the refusal, if
@@ -265,18 +287,21 @@ impl Supervisor {
     }
 
     fn pending(&self, stream: Stream) -> PendingConnection {
+        if let Some(client) = self.context.client.get() {
+            stream.offer_exit_proof(&client.exit_proof);
+        }
         PendingConnection::dialed(&self.context.self_connections, stream)
     }
 
     /// Creates the `Peer` for the next session, using the endpoint as its name.
-    fn next_peer(&mut self, endpoint: &str) -> Arc<Peer> {
-        self.sessions += 1;
+    fn next_peer(&self, endpoint: &str) -> Arc<Peer> {
         let context = &self.context;
         let config = DebtorConfig {
             name: context.name.clone().into_bytes(),
             boot: context.incarnation.boot,
             ticket: context.ticket,
-            session: self.sessions,
+            // Relaxed: the numbers only have to increase.
+            session: context.last_session.fetch_add(1, Ordering::Relaxed) + 1,
             reg: self.member.as_ref().map_or(0, |member| member.root.reg),
             capitals: context
                 .domain()
@@ -284,7 +309,12 @@ impl Supervisor {
             window: WINDOW,
             patience: ATTEMPT,
         };
-        let session = Session::Debtor(DebtorSession::connect(context.now(), config));
+        let session = DebtorSession::connect(context.now(), config);
+        let session = Session::Debtor(match context.client.get() {
+            Some(client) => session.with_options(client.hello.clone()),
+            None if self.server.is_some() => session.for_relay(),
+            None => session,
+        });
         let id = context.peers.fresh_id();
         let known = (endpoint.to_owned(), Identity::anonymous());
         Peer::new(
@@ -324,30 +354,35 @@ impl Supervisor {
     /// any.
     async fn session(
         &mut self,
-        stream: Stream,
-        endpoint: &str,
+        peer: &Arc<Peer>,
+        first: Option<PendingConnection>,
+        mut events: ClientHandler,
         backoff: &mut Backoff,
     ) -> (SessionOutcome, Option<ConnectError>) {
-        let peer = self.next_peer(endpoint);
-        let mut events = ClientHandler::new(self, &peer, endpoint);
         let (connectivity, left) = (events.connectivity.clone(), events.left.subscribe());
         let mut departure = None;
-        self.context.peers.add(&peer);
         tokio::select! {
             biased;
-            () = peer.run(self.pending(stream), &mut events) => {}
+            () = peer.run(first, &mut events) => {}
             () = has_left(left.clone()) => {}
-            () = self.redial(&peer, &connectivity, backoff) => {}
-            () = self.watch(&peer, connectivity.subscribe(), left, &mut departure) => {}
+            () = self.redial(peer, &connectivity, backoff) => {}
+            () = self.watch(peer, connectivity.subscribe(), left, &mut departure) => {}
         }
         self.context.peers.remove(peer.id);
+        self.claims_valid_until = peer
+            .lease()
+            .map_or(Time::ZERO, |it| it.claims_valid_until());
         self.become_member(&events);
         if self.has_left() {
             // The member has left the cluster, so there is no longer a reason to suspend the
             // debtors' lease renewals.
             self.renewals.allow();
         } else if events.outcome != SessionOutcome::NeverEstablished {
-            let departure = departure.unwrap_or_else(|| self.renewals.dismiss_debtors());
+            let departure = departure.unwrap_or_else(|| match self.member {
+                Some(_) => self.renewals.dismissed_debtors(),
+                None => self.renewals.dismiss_debtors(),
+            });
+            self.renewals.answer_pending();
             tokio::select! {
                 () = departure.over() => {
                     // No debtor holds credit from this member anymore, so resume renewals. Other
@@ -374,87 +409,6 @@ impl Supervisor {
             }
         }
     }
-
-    /// Ends the session when the node is asked to stop, or when the session cannot continue and no
-    /// lock is held. In both cases, it first asks the debtors to disconnect and records them in
-    /// `departure`. Never returns.
-    async fn watch(
-        &self,
-        peer: &Peer,
-        mut seen: watch::Receiver<Connectivity>,
-        left: watch::Receiver<Option<CancellationToken>>,
-        departure: &mut Option<DismissedDebtors>,
-    ) {
-        let mut told: Option<Instant> = None;
-        loop {
-            tokio::select! {
-                () = self.context.stopping.cancelled(), if told.is_none() => told = Some(Instant::now()),
-                () = recheck(&mut seen, told.is_some() || departure.is_some()) => {}
-            }
-            let (connectivity, is_member) = (*seen.borrow(), left.borrow().is_some());
-            if told.is_none() && !self.gives_up(connectivity, is_member) {
-                // The session continues after all, so debtors that were disconnected may reconnect.
-                if departure.take().is_some() {
-                    self.renewals.allow();
-                }
-                continue;
-            }
-            let departure = departure.get_or_insert_with(|| self.renewals.dismiss_debtors());
-            if !departure.is_over() {
-                continue;
-            }
-            let is_held = || {
-                let domain = self.context.domain();
-                domain.is_some_and(|domain| domain.is_held_over(peer.id))
-            };
-            if let Some(told) = told {
-                self.context.leaving.cancel();
-                if told.elapsed() < FINAL_RECONNECT_TIMEOUT
-                    && self.has_undelivered_values(peer, connectivity)
-                {
-                    continue;
-                }
-                self.end(peer, "the client is done");
-            } else if !is_held() {
-                self.end(peer, "the session cannot continue, and no lock was held");
-            }
-        }
-    }
-
-    /// Returns `true` if the session should be abandoned as soon as no lock is held.
-    fn gives_up(&self, connectivity: Connectivity, is_member: bool) -> bool {
-        // In a cluster with several members, the other endpoints lead to different members and are
-        // not alternatives.
-        let elsewhere = self.endpoints.len() > 1 && !(is_member && self.cluster.has_many());
-        connectivity == Connectivity::Over
-            || (elsewhere && connectivity.broken_for() >= Some(UNREACHABLE_MAX))
-    }
-
-    /// Returns `true` if the connection is broken and disconnecting now would lose locally written
-    /// values.
-    fn has_undelivered_values(&self, peer: &Peer, connectivity: Connectivity) -> bool {
-        connectivity.broken_for().is_some() && {
-            self.return_values();
-            peer.has_unacknowledged()
-        }
-    }
-
-    fn return_values(&self) {
-        if let Some(domain) = self.context.domain() {
-            domain.return_values();
-        }
-    }
-
-    fn end(&self, peer: &Peer, reason: &str) {
-        self.return_values();
-        peer.bye(reason, |effect| {
-            if let SessionEffect::Void(_) = effect
-                && let Some(domain) = self.context.domain()
-            {
-                domain.on_creditor_down(peer.id, LostReason::SessionEnded);
-            }
-        });
-    }
 }
 
 /// Returns the more significant of two refusals. A permanent refusal outranks a temporary one.
@@ -467,16 +421,6 @@ fn more_significant(
         Some(one) if one.may_pass() => other.filter(|other| !other.may_pass()).or(Some(one)),
         one => one.or(other),
     }
-}
-
-/// Waits until the session should be checked again. While the session is connected, it is checked
-/// only if `is_ending` is `true`.
-async fn recheck(seen: &mut watch::Receiver<Connectivity>, is_ending: bool) {
-    if !is_ending {
-        // This cannot fail, because the sender outlives the session.
-        let _ = seen.wait_for(|now| *now != Connectivity::Connected).await;
-    }
-    tokio::time::sleep(POLL_INTERVAL).await;
 }
 
 /// Publishes a session's new connection state and returns the previous one.

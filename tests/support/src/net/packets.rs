@@ -30,6 +30,7 @@ pub fn hello(name: &[u8]) -> Hello {
         reg: 0,
         next_expected: 1,
         capitals: Vec::new(),
+        options: Default::default(),
     }
 }
 

@@ -320,8 +320,10 @@ impl Borrower {
                 if upward.trust.is_some() {
                     self.domain.on_creditor_down(upward.peer, lost);
                 }
+                let claimed = upward.trust.as_ref().map(|it| it.claims_valid_until());
                 let pause = self.pause(root).max(PAUSE_AFTER_EXPIRY);
-                self.not_before.insert(root, now.after(pause));
+                let after = claimed.map_or(now, |until| until.max(now));
+                self.not_before.insert(root, after.after(pause));
             }
             SessionEffect::JeopardyStarted { .. } => out.counts.jeopardies += 1,
             SessionEffect::ClaimsSaid { .. } => {}

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rm_core::cluster::Lender;
 use rm_core::runtime::Role;
-use rm_core::session::{CreditorConfig, LeaseTerms, Window};
+use rm_core::session::{CreditorConfig, LeaseTerms, Ticket, Window};
 use rm_core::time::Time;
 use rm_core::view::{self, MemberState, RootId, View};
 
@@ -15,13 +15,14 @@ use crate::context::domain::start;
 use crate::context::{NodeContext, maintenance};
 #[cfg(feature = "etcd")]
 use crate::data_dir::MemberDir;
+use crate::data_dir::handover::Handover;
 use crate::data_dir::{DataDirMonitor, Store, record_name};
 use crate::error::StartError;
 #[cfg(feature = "etcd")]
 use crate::etcd::{EtcdConfig, EtcdCoordinator, NodeRecord, tell};
 #[cfg(feature = "etcd")]
 use crate::node::member::{ClusterMember, LenderPlan};
-use crate::node::{Node, TRY_LIMIT};
+use crate::node::{Node, TRY_LIMIT, handover};
 #[cfg(feature = "objects")]
 use crate::objects::server::ObjectServerHandle;
 use crate::peer::WINDOW;
@@ -29,7 +30,7 @@ use crate::server::{Server, TreePosition};
 #[cfg(feature = "etcd")]
 use crate::server::{ServerLimits, accept};
 use crate::sys::executor::Executor;
-use crate::sys::process_identity::host_name;
+use crate::sys::process_identity::{fresh_ticket, host_name};
 use crate::transport::{Address, Listeners, SOCKET_MODE_DEFAULT};
 use crate::upstream::cluster_sessions::ClusterSessions;
 
@@ -50,14 +51,16 @@ impl NodeBuilder {
         #[cfg(feature = "etcd")]
         if let Some(etcd) = self.etcd.take() {
             let listeners = self.bind().await?;
-            let context = self.context(&name, executor);
+            let context = self.context(&name, executor, fresh_ticket());
             return self.start_member(context, terms, listeners, etcd).await;
         }
         let is_root = self.creditors.is_empty();
         let data_dir = self.data_dir.clone().filter(|_| is_root);
         // Bind first, so that a failure to bind leaves the data directory unchanged.
         let listeners = self.bind().await?;
-        let context = self.context(&name, executor);
+        let (ticket, inherited) =
+            handover::find(listeners.addresses(), &name, &self.creditors).unzip();
+        let context = self.context(&name, executor, ticket.unwrap_or_else(fresh_ticket));
         let opened = match data_dir {
             Some(data_dir) => {
                 let opened = tokio::task::spawn_blocking(move || Store::open(data_dir, lease));
@@ -72,7 +75,7 @@ impl NodeBuilder {
         }
         match opened {
             Some((store, trusted)) => self.start_root(context, terms, listeners, store, trusted),
-            None => self.start_relay(context, terms, listeners),
+            None => self.start_relay(context, terms, listeners, inherited),
         }
     }
 
@@ -115,8 +118,8 @@ impl NodeBuilder {
         }
     }
 
-    fn context(&self, name: &str, executor: Executor) -> Arc<NodeContext> {
-        let context = NodeContext::new(name, executor);
+    fn context(&self, name: &str, executor: Executor, ticket: Ticket) -> Arc<NodeContext> {
+        let context = NodeContext::with_ticket(name, executor, ticket);
         context.rules.set(Arc::new(self.rules.clone()));
         context
             .rules
@@ -191,6 +194,7 @@ impl NodeBuilder {
             address,
             addresses,
             phase: None,
+            relay: None,
             #[cfg(feature = "etcd")]
             member: None,
         })
@@ -271,6 +275,7 @@ impl NodeBuilder {
             address,
             addresses,
             phase: Some(phase),
+            relay: None,
             member: Some(member),
         })
     }
@@ -281,6 +286,7 @@ impl NodeBuilder {
         context: Arc<NodeContext>,
         terms: LeaseTerms,
         listeners: Listeners,
+        inherited: Option<Handover>,
     ) -> Result<Node, StartError> {
         let addresses = listeners.addresses().to_vec();
         let address = listeners.tcp();
@@ -300,7 +306,11 @@ impl NodeBuilder {
         let below = Some(Arc::clone(&server));
         let (cluster, phase) =
             ClusterSessions::new(Arc::clone(&context), self.transport, self.creditors, below);
-        context.executor.spawn(cluster.run());
+        let restored = inherited.map(|it| handover::restore(it, &domain, &server, &cluster));
+        let restored = restored.transpose()?.unwrap_or_default();
+        context
+            .executor
+            .spawn(Arc::clone(&cluster).resume(restored));
         context
             .executor
             .spawn(Arc::clone(&server).listen(listeners));
@@ -312,6 +322,7 @@ impl NodeBuilder {
             address,
             addresses,
             phase: Some(phase),
+            relay: Some(cluster),
             #[cfg(feature = "etcd")]
             member: None,
         })

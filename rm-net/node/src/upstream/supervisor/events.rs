@@ -7,7 +7,9 @@ use rm_core::error::LostReason;
 use rm_core::id::{Boot, NodeId};
 use rm_core::runtime::Domain;
 use rm_core::session::packet::{Body, Packet, Welcome};
-use rm_core::session::{EndReason, Refusal, SessionEffect, SessionEffects, TerminationReason};
+use rm_core::session::{
+    DebtorSession, EndReason, Refusal, SessionEffect, SessionEffects, TerminationReason,
+};
 use rm_core::time::Time;
 use rm_core::view::{RootId, View};
 use tokio::sync::watch;
@@ -86,13 +88,46 @@ impl ClientHandler {
                     Some(member) => domain.on_root_up(member.root, self.peer.id, lease),
                 }
                 self.renewals.allow();
+                self.renewals.answer_pending();
+                if domain.withholds(self.peer.id) {
+                    // The lease ends before one that this relay has already granted.
+                    self.peer.as_debtor(DebtorSession::renew_now);
+                }
                 self.on_connected();
             }
-            Extended::Further => {}
+            Extended::Further if self.server.is_some() => self.context.lease_review.notify_one(),
+            Extended::Further => self.go_idle_if_unused(domain),
+            // The node has ended its leases itself, and the session still has to send its `Bye`.
+            Extended::TooLate if self.is_closing() => {}
             // The local resources have already observed the lease as expired. End this session, or
             // they would wait forever for a new one.
             Extended::TooLate => Arc::clone(&self.peer).lapse(self),
         }
+    }
+
+    fn is_closing(&self) -> bool {
+        let why_over = self.peer.lease().and_then(|lease| lease.why_over());
+        why_over == Some(LostReason::SessionEnded)
+    }
+
+    /// Lets a client renew less often while it has no credit and no requests at this creditor.
+    fn go_idle_if_unused(&self, domain: &Domain) {
+        if self.context.client.get().is_some()
+            && self.peer.as_debtor(|session| session.is_quiet()) == Some(true)
+            && domain.is_idle_at(self.peer.id)
+        {
+            self.peer.as_debtor(DebtorSession::go_idle);
+        }
+    }
+
+    /// Makes this the handler of a restored session, which is established but has no connection.
+    pub(super) fn restored(mut self, welcome: Welcome) -> Self {
+        let broken = Connectivity::Broken(tokio::time::Instant::now());
+        self.connectivity.send_replace(broken);
+        self.outcome = SessionOutcome::Established;
+        self.lease = welcome.lease;
+        self.creditor = Some((welcome.name, welcome.boot));
+        self
     }
 
     fn on_effect(&mut self, domain: &Domain, effect: SessionEffect) -> ProtocolResult {
@@ -174,8 +209,9 @@ impl ClientHandler {
     }
 
     /// Stops renewing the leases of a relay's clients if they may hold credit from this session.
+    /// With a view, the domain limits only the leases of the affected clients.
     fn withhold_renewals(&self) {
-        if self.outcome != SessionOutcome::NeverEstablished {
+        if self.outcome != SessionOutcome::NeverEstablished && self.member.is_none() {
             self.renewals.withhold();
         }
     }
@@ -185,6 +221,10 @@ impl ClientHandler {
         // its own lender.
         if welcome.boot == self.context.incarnation.boot && self.member.is_none() {
             return Err("it is this node itself, which cannot borrow from itself".into());
+        }
+        let wanted = self.context.client.get().and_then(|it| it.hello.lease);
+        if wanted.is_some_and(|wanted| wanted < welcome.lease) {
+            tracing::warn!(target: LOG_TARGET, endpoint = self.endpoint, lease = ?welcome.lease, "the server is too old to grant a shorter lease: upgrade it");
         }
         self.lease = welcome.lease;
         self.welcomed = Some((welcome.name.clone(), welcome.reg));

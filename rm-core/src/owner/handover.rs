@@ -1,0 +1,161 @@
+//! The transfer of a relay's owner to the process that replaces the relay.
+//!
+//! The state is saved as a list of messages, so that the wire format can encode it. Each message is
+//! paired with the peer that it describes:
+//!
+//! | Message | With the creditor | With a debtor |
+//! |---|---|---|
+//! | `Grant` | The borrowed credit and the creditor's recall | A loan and its recall |
+//! | `Want` | | A waiting request |
+//! | `AskLimit` | | A pending request for fencing tokens |
+//! | `Revoke` | The loan is revoked | |
+//!
+//! Wants to the creditor are withdrawn, and the successor sends them again with the same order.
+
+use std::sync::Arc;
+
+use super::{Asker, Debtor, Owner, RecallStep, Spare, Upstream, sum};
+use crate::access::Access;
+use crate::credit::Credit;
+use crate::effect::Effects;
+use crate::id::{LoanId, PeerId};
+use crate::message::{Grant, Message, Steps, Want};
+use crate::resource::{Lending, ResourceType};
+use crate::time::Time;
+
+/// One entry of a saved owner.
+type SavedEntry<T> = (
+    PeerId,
+    Message<<T as ResourceType>::Credit, <T as ResourceType>::Level>,
+);
+
+impl<T: ResourceType> Owner<T> {
+    /// Shuts the owner down and returns its state. Returns `None` if a claim is pending, because
+    /// the successor could not complete the claim.
+    pub(crate) fn save(&mut self, now: Time, fx: &mut Effects<T>) -> Option<Vec<SavedEntry<T>>> {
+        let is_claiming = self.is_orphan() || (self.has_claim() && self.creditor().is_some());
+        let mut saved = Vec::new();
+        if let (Some(creditor), Some(loan)) = (self.creditor(), self.present_loan()) {
+            for want in &self.wants {
+                fx.send(creditor, Message::Unwant { order: want.order });
+            }
+            if T::LENDING == Lending::Loaned {
+                self.save_loans(creditor, loan, &mut saved);
+            }
+        }
+        for waiting in self.waiting.iter() {
+            if let Asker::Debtor(debtor, version) = waiting.asker {
+                let want = Want {
+                    order: waiting.order,
+                    version,
+                    level: waiting.level.clone(),
+                    try_only: waiting.try_only,
+                    deadline: waiting.deadline.map(|at| at.since(now)),
+                    note: waiting.note.clone(),
+                };
+                saved.push((debtor, Message::Want(want)));
+            }
+        }
+        self.shut_down(fx);
+        (!is_claiming).then_some(saved)
+    }
+
+    fn save_loans(&self, creditor: PeerId, loan: LoanId, saved: &mut Vec<SavedEntry<T>>) {
+        let grant = |loan, delta: &T::Credit, steps: Steps<T::Credit>, limit| Grant {
+            loan,
+            order: self.last_order(),
+            version: self.version,
+            delta: delta.clone(),
+            steps,
+            fence: self.fence.now(),
+            limit,
+            value: None,
+            colour: self.class,
+        };
+        let steps = self.recall.iter().map(|recalled| recalled.step.clone());
+        let borrowed = Grant {
+            value: self.value().cloned(),
+            ..grant(loan, &self.borrowed, steps.collect(), self.fence.limit())
+        };
+        saved.push((creditor, Message::Grant(borrowed)));
+        if self.is_revoked {
+            let reason = Arc::from("revoked");
+            saved.push((creditor, Message::Revoke { loan, reason }));
+        }
+        for (peer, debtor) in self.debtors.loan_holders() {
+            let loan = debtor.id.unwrap_or_default();
+            let lent = grant(loan, &debtor.loan, debtor.sent.clone(), debtor.limit);
+            saved.push((peer, Message::Grant(lent)));
+        }
+        for peer in self.debtors.owed() {
+            let loan = self.loan_id(peer).unwrap_or_default();
+            saved.push((peer, Message::AskLimit { loan }));
+        }
+    }
+
+    /// Loads a saved state into a new owner. The debtors count as unresponsive until they
+    /// reconnect. Returns `false` if the state is inconsistent.
+    pub(crate) fn load(
+        &mut self,
+        now: Time,
+        saved: Vec<SavedEntry<T>>,
+        fx: &mut Effects<T>,
+    ) -> bool {
+        for (peer, message) in saved {
+            let is_creditor = self.creditor() == Some(peer);
+            match message {
+                Message::Want(want) => {
+                    self.on_want(now, (peer, Access::Exclusive), want, fx);
+                }
+                // The relay's lease has expired since the state was saved, and so have the loans.
+                _ if self.creditor().is_none() => {}
+                Message::Grant(grant) if is_creditor && self.capital.covers(&grant.delta) => {
+                    self.load_borrowed(grant);
+                }
+                Message::Grant(grant) if self.cached.covers(&grant.delta) => {
+                    self.load_loan(peer, grant);
+                }
+                Message::Revoke { .. } => self.is_revoked = true,
+                Message::AskLimit { .. } => self.debtors.owe_limit(peer),
+                _ => return false,
+            }
+        }
+        for (_, debtor) in self.debtors.iter_mut() {
+            debtor.unresponsive = true;
+        }
+        self.balance(now, Spare::Keep, fx);
+        true
+    }
+
+    fn load_borrowed(&mut self, grant: Grant<T::Credit>) {
+        if let Upstream::Debtor { loan, since, .. } = &mut self.upstream {
+            // The loan may be older than the view in which this process started.
+            (*loan, *since) = (grant.loan, 0);
+        }
+        self.version = grant.version;
+        self.borrowed = grant.delta.clone();
+        self.cached = grant.delta;
+        self.class = grant.colour;
+        self.recall = grant.steps.into_iter().map(RecallStep::new).collect();
+        self.fence.observe(grant.fence);
+        self.fence.raise_limit(grant.limit);
+        self.on_value_from_above(grant.value);
+        // The creditor may not have the value yet, and sending it twice is harmless.
+        self.known.is_news =
+            self.known.value.is_some() && Self::may_write(&self.borrowed, &self.capital);
+    }
+
+    fn load_loan(&mut self, peer: PeerId, grant: Grant<T::Credit>) {
+        self.cached = self.cached.less(&grant.delta);
+        self.lent = sum(&self.lent, &grant.delta);
+        self.recalling += u32::from(!grant.steps.is_empty());
+        let debtor = Debtor {
+            loan: grant.delta,
+            id: Some(grant.loan),
+            limit: grant.limit,
+            sent: grant.steps,
+            ..Debtor::new(self.settings.fence_room)
+        };
+        self.debtors.insert(peer, debtor);
+    }
+}

@@ -1,0 +1,71 @@
+//! The protection of a relay's debtors when the relay's own loan is at risk or lost.
+//!
+//! A debtor has one lease for all credit that it borrows from the relay. If one of the relay's
+//! leases is about to expire, the relay *withholds* the credit under that lease. It lends none of
+//! that credit, and recalls the loans that are idle. Only the debtors that use the credit then
+//! depend on that lease.
+
+use super::walk::{Asking, Walk};
+use super::{Owner, RecallStep, Spare};
+use crate::effect::Effects;
+use crate::error::LostReason;
+use crate::id::{Class, Order, Stamp};
+use crate::resource::ResourceType;
+use crate::time::Time;
+
+impl<T: ResourceType> Owner<T> {
+    /// Starts or stops withholding credit from debtors. Their requests keep waiting.
+    pub(crate) fn withhold(&mut self, now: Time, is_withholding: bool, fx: &mut Effects<T>) {
+        if self.is_withholding != is_withholding {
+            self.is_withholding = is_withholding;
+            self.balance(now, Spare::Keep, fx);
+        }
+    }
+
+    /// Returns `true` if the state of this owner's own loan allows it to lend.
+    pub(crate) fn may_lend(&self) -> bool {
+        !self.is_withholding && !self.is_orphan()
+    }
+
+    /// Returns a position in the request order that follows every real request.
+    pub(super) fn last_order(&self) -> Order {
+        Order {
+            class: Class::New,
+            stamp: Stamp(u64::MAX),
+            party: self.settings.party,
+            seq: 0,
+        }
+    }
+
+    /// Recalls all loans of withheld credit, as the last item in a pass over the queue. The recall
+    /// is that of a `try` request, so no holder is asked to yield.
+    pub(super) fn recall_idle_loans(
+        &self,
+        walk: &mut Walk<T::Credit, T::Level>,
+        steps: &[RecallStep<T::Credit>],
+    ) {
+        if !self.is_withholding {
+            return;
+        }
+        let order = self.last_order();
+        // The entries of a recall must be sorted, and the creditor may be a relay that withholds.
+        if steps.last().is_none_or(|last| last.step.order < order) {
+            let asking = Asking {
+                debtor: None,
+                order,
+                try_only: true,
+                whole: false,
+                note: None,
+            };
+            walk.ask(self, &asking, Clone::clone);
+        }
+    }
+
+    /// Reports the debtors whose loans are lost with this owner's loan. Their leases must not be
+    /// renewed. Debtors that were sent a revocation learn of the loss from that message instead.
+    pub(super) fn strand_debtors(&self, why: LostReason, fx: &mut Effects<T>) {
+        if !(self.is_revoked && why == LostReason::Revoked) {
+            self.loans().for_each(|(debtor, _)| fx.strand(debtor));
+        }
+    }
+}

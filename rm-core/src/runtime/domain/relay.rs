@@ -1,0 +1,175 @@
+//! The leases that a relay grants, and the handover of a relay's resources to its successor.
+//!
+//! A relay has one lease per creditor, but each of its debtors has a single lease.
+//!
+//! **Invariant.** A debtor's lease never outlasts a lease of the relay under which that debtor has
+//! credit. Two rules maintain this:
+//!
+//! * Every lease of the relay limits every renewal, unless its credit is withheld and a later scan
+//!   has shown that the debtor has none of that credit.
+//! * Credit is withheld while its lease ends before the latest deadline granted to any debtor.
+//!
+//! The relay starts to withhold credit when a lease *lags*, which means that the lease has less
+//! than half as much time left as the relay's longest lease.
+
+use core::time::Duration;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::Domain;
+use crate::id::{LoanId, PeerId};
+use crate::runtime::routing::routes::CreditorLink;
+use crate::runtime::settings::Role;
+use crate::session::packet::Item;
+use crate::time::Time;
+
+/// The resources of a relay, as plain data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "the host encodes every field")]
+pub struct SavedDomain {
+    /// Messages that describe each resource's loans and requests, with the peer that they concern.
+    /// The entries of one resource are adjacent.
+    pub entries: Vec<(PeerId, Item)>,
+    /// The highest loan ID that the relay has issued.
+    pub last_loan: LoanId,
+    /// The latest time until which any debtor's lease may be valid.
+    pub promised: Time,
+}
+
+#[doc(hidden)]
+impl Domain {
+    /// Returns the longest lease that this relay may grant to `debtor` now, on the local clock and
+    /// up to `most`. Returns `None` at a root, whose credit never expires.
+    ///
+    /// After this call, the host must check whether the debtor is
+    /// [stranded](crate::runtime::Host::on_debtor_stranded).
+    #[must_use]
+    pub fn lease_for(&self, debtor: PeerId, most: Duration) -> Option<Duration> {
+        if let Role::Root { .. } = self.context().role() {
+            return None;
+        }
+        let mut routes = self.context().routes();
+        let deadline = {
+            let leases = routes.leases();
+            let limits = leases.clone().filter(|link| link.onward.may_reach(debtor));
+            limits
+                .map(deadline)
+                .min()
+                .or_else(|| leases.map(deadline).max())
+        };
+        let now = self.context().host.now();
+        let deadline = deadline.unwrap_or(Time::ZERO).min(now.after(most));
+        routes.promised = routes.promised.max(Some(deadline));
+        Some(deadline.since(now))
+    }
+
+    /// Decides which credit this relay withholds, and finds the debtors that have any of it. Call
+    /// this from one task, several times per lease and after each renewal.
+    ///
+    /// Returns `true` if any credit is or was withheld. Only then does it visit the resources.
+    pub fn review_leases(&self) -> bool {
+        let mut affected = Vec::new();
+        let mut routes = self.context().routes();
+        let (now, promised) = (self.context().host.now(), routes.promised);
+        let longest = routes.leases().map(deadline).max().unwrap_or(Time::ZERO);
+        for link in routes.leases() {
+            let lags = deadline(link).since(now) < longest.since(now) / 2;
+            if lags || link.onward.is_stopped() {
+                link.onward.set_withheld(true);
+                affected.push((Arc::clone(link), true));
+            } else if link.onward.is_withheld() {
+                link.onward.forget_debtors();
+                link.onward.set_withheld(Some(deadline(link)) < promised);
+                affected.push((Arc::clone(link), false));
+            }
+        }
+        drop(routes);
+        for (link, is_at_risk) in &affected {
+            if *is_at_risk {
+                link.onward.learn_debtors(|| self.review_loans(link));
+            } else {
+                self.review_loans(link);
+            }
+        }
+        !affected.is_empty()
+    }
+
+    /// Returns `true` if this relay currently lends none of the credit from `creditor`.
+    #[must_use]
+    pub fn withholds(&self, creditor: PeerId) -> bool {
+        let routes = self.context().routes();
+        (routes.find_peer(creditor)).is_some_and(|link| link.onward.is_withheld())
+    }
+
+    /// Permanently withholds the credit from `creditor`, starting with the next review. Returns
+    /// `true` once a review has shown that no debtor has any of that credit.
+    pub fn stop_lending(&self, creditor: PeerId) -> bool {
+        let routes = self.context().routes();
+        routes.find_peer(creditor).is_none_or(|link| {
+            link.onward.stop();
+            !link.onward.may_be_lent()
+        })
+    }
+
+    /// Shuts this relay down and returns its resources. Returns `None` if a claim is pending.
+    ///
+    /// The sessions must have stopped receiving, and must be saved after this call.
+    #[must_use]
+    pub fn save(&self) -> Option<SavedDomain> {
+        let (mut entries, mut last_loan) = (Vec::new(), LoanId::default());
+        for table in self.tables().values() {
+            last_loan = last_loan.max(table.save(&mut entries)?);
+        }
+        Some(SavedDomain {
+            entries,
+            last_loan,
+            promised: self.context().routes().promised.unwrap_or(Time::ZERO),
+        })
+    }
+
+    /// Loads the resources of this relay's predecessor. Returns `false` if they are invalid, in
+    /// which case the domain must not be used.
+    ///
+    /// The saved view and the sessions with creditors must be in place, and every debtor must have
+    /// been reported as unresponsive.
+    #[must_use]
+    pub fn load(&self, saved: &SavedDomain) -> bool {
+        let mut routes = self.context().routes();
+        routes.promised = Some(saved.promised);
+        for link in routes.leases() {
+            link.onward.set_withheld(deadline(link) < saved.promised);
+        }
+        drop(routes);
+        // This process does not know which values its predecessor has returned.
+        self.doubt_values();
+        self.each(|table| table.lend_above(saved.last_loan));
+        let mut resources = (saved.entries)
+            .chunk_by(|(_, one), (_, next)| (one.type_id, &one.key) == (next.type_id, &next.key));
+        resources.all(|entries| {
+            let (_, first) = &entries[0];
+            let table = self.table(first.type_id);
+            table.is_some_and(|table| table.load(&first.key, entries))
+        })
+    }
+
+    /// Ends the lease from `creditor`, so that each resource reports its stranded debtors. The
+    /// ended lease blocks renewals until it is removed from the routes.
+    pub(super) fn strand_debtors(&self, creditor: PeerId) {
+        let link = self.context().routes().find_peer(creditor).cloned();
+        if let Some(link) = link {
+            link.lease.is_good(self.context().host.now());
+            link.lease.end();
+            self.review_loans(&link);
+        }
+    }
+
+    fn review_loans(&self, link: &Arc<CreditorLink>) -> BTreeSet<PeerId> {
+        let mut debtors = BTreeSet::new();
+        self.each(|table| table.review_loans(link, &mut debtors));
+        debtors
+    }
+}
+
+fn deadline(link: &Arc<CreditorLink>) -> Time {
+    link.lease.deadline().unwrap_or(Time::ZERO)
+}

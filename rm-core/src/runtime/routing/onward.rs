@@ -1,0 +1,83 @@
+//! A relay's record of which debtors depend on one of its leases.
+//!
+//! See `domain::relay` for the rules. The loom models have no relay leases, so this state uses the
+//! standard synchronization types and adds no steps to the models.
+
+use core::sync::atomic::{AtomicBool, Ordering};
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard};
+
+use rm_process::Unpoisoned as _;
+
+use crate::id::PeerId;
+
+/// The state of lending onward the credit that one lease covers.
+#[derive(Debug, Default)]
+pub(in crate::runtime) struct OnwardLending {
+    /// Whether the credit is withheld from debtors. Accesses are relaxed, because the thread that
+    /// sets the flag then locks each resource before it relies on the flag.
+    is_withheld: AtomicBool,
+    /// Whether the credit is to be withheld permanently.
+    is_stopped: AtomicBool,
+    dependents: Mutex<DependentDebtors>,
+}
+
+#[derive(Debug, Default)]
+struct DependentDebtors {
+    /// The debtors that may have some of the credit. `None` stands for all debtors.
+    known: Option<BTreeSet<PeerId>>,
+    /// Increases whenever a scan in progress may miss a debtor.
+    generation: u64,
+}
+
+impl OnwardLending {
+    pub(in crate::runtime) fn is_withheld(&self) -> bool {
+        self.is_withheld.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::runtime) fn set_withheld(&self, is_withheld: bool) {
+        self.is_withheld.store(is_withheld, Ordering::Relaxed);
+    }
+
+    pub(in crate::runtime) fn is_stopped(&self) -> bool {
+        self.is_stopped.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::runtime) fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns `true` if `debtor` may have some of the credit.
+    pub(in crate::runtime) fn may_reach(&self, debtor: PeerId) -> bool {
+        let dependents = self.dependents();
+        (dependents.known.as_ref()).is_none_or(|known| known.contains(&debtor))
+    }
+
+    /// Returns `true` if any debtor may have some of the credit.
+    pub(in crate::runtime) fn may_be_lent(&self) -> bool {
+        let dependents = self.dependents();
+        (dependents.known.as_ref()).is_none_or(|known| !known.is_empty())
+    }
+
+    /// Assumes that every debtor depends on the lease, until the next complete scan.
+    pub(in crate::runtime) fn forget_debtors(&self) {
+        let mut dependents = self.dependents();
+        dependents.known = None;
+        dependents.generation += 1;
+    }
+
+    /// Records the debtors that `scan` finds, unless loans moved to this lease during the scan.
+    /// The credit must be withheld.
+    pub(in crate::runtime) fn learn_debtors(&self, scan: impl FnOnce() -> BTreeSet<PeerId>) {
+        let generation = self.dependents().generation;
+        let found = scan();
+        let mut dependents = self.dependents();
+        if dependents.generation == generation {
+            dependents.known = Some(found);
+        }
+    }
+
+    fn dependents(&self) -> MutexGuard<'_, DependentDebtors> {
+        self.dependents.lock().unpoisoned()
+    }
+}

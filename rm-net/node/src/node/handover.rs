@@ -1,0 +1,224 @@
+//! The restart of a relay without loss of locks.
+//!
+//! The stopping relay disconnects all sessions, saves them with its resources, and exits. Its
+//! successor takes the same ticket and resumes the sessions, so creditors and debtors of any
+//! version see only a broken connection. Lease deadlines do not move during the handover.
+//!
+//! A handover that fails at any step has the same effect as a crash of the relay.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use rm_core::id::{Incarnation, NodeId};
+use rm_core::runtime::Domain;
+use rm_core::session::{DebtorSession, Session, Ticket};
+use rm_core::view::RootId;
+
+use super::Node;
+use crate::context::NodeContext;
+use crate::data_dir::handover::{Handover, SavedPeer, path_for};
+use crate::peer::{Extended, Peer, WINDOW};
+use crate::server::Server;
+use crate::sys::clock::read_lease_clock;
+use crate::transport::Address;
+use crate::upstream::cluster_sessions::ClusterSessions;
+use crate::upstream::supervisor::{ATTEMPT, RestoredSession};
+
+const LOG_TARGET: &str = "rm_net::node::handover";
+
+/// How often to check the progress of a handover.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Timeout for returning idle credit, and for stopping the sessions.
+const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Node {
+    /// Makes a relay stop lending, and waits until its clients have returned all credit. Requests
+    /// keep waiting, and holders are not notified. Cancel safe.
+    pub(crate) async fn recall_idle_loans(&self) {
+        let is_all_back = || {
+            let creditors = self.context.peers.all().into_iter();
+            let lent = creditors.filter(|peer| !self.domain.stop_lending(peer.id));
+            let is_all_back = lent.count() == 0;
+            self.context.lease_review.notify_one();
+            // Other hosts need not wait for the successor to get this credit.
+            self.domain.return_idle();
+            is_all_back && !self.domain.is_claiming()
+        };
+        let executor = &self.context.executor;
+        while !is_all_back() {
+            executor.pause(5 * POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns `true` if this node is a relay whose successor can find a handover.
+    pub(crate) fn can_hand_over(&self) -> bool {
+        self.relay.is_some() && socket(&self.addresses).is_some() && cfg!(target_os = "linux")
+    }
+
+    /// Stops a relay and saves its sessions for the next relay on the same Unix socket. The process
+    /// must exit afterward, even after an error.
+    pub(crate) async fn hand_over(&self) -> io::Result<()> {
+        let (Some(cluster), Some(socket)) = (&self.relay, socket(&self.addresses)) else {
+            return Err(io::Error::other(
+                "the node is not a relay with a Unix socket",
+            ));
+        };
+        let (context, executor) = (&self.context, &self.context.executor);
+        context.return_idle_credit(STEP_TIMEOUT).await;
+        context.node_state.begin_handover();
+        // A session that starts after this point never reads a packet.
+        let peers = context.peers.all();
+        peers.iter().for_each(|peer| peer.check_clock());
+        let has_stopped =
+            |peer: &Arc<Peer>| peer.is_parked() || context.peers.get(peer.id).is_none();
+        let stopped = async {
+            while !peers.iter().all(has_stopped) || cluster.is_adopting() {
+                executor.pause(POLL_INTERVAL).await;
+            }
+        };
+        let stopped = executor.within(STEP_TIMEOUT, stopped).await;
+        let written = match stopped.and_then(|()| save(&self.domain, cluster, &peers)) {
+            Some(handover) => handover.write(socket),
+            None => Err(io::Error::other(
+                "a failover is in progress, or a session is ending",
+            )),
+        };
+        // The listener releases the socket's lock only now, when the file is complete.
+        context.stopping.cancel();
+        context.ended.cancel();
+        self.close_objects().await;
+        written
+    }
+}
+
+/// Returns the state of a relay whose sessions have stopped, if the state can be continued.
+fn save(domain: &Domain, cluster: &ClusterSessions, peers: &[Arc<Peer>]) -> Option<Handover> {
+    let (context, resources) = (cluster.context(), domain.save()?);
+    let (mut creditors, mut debtors) = (Vec::new(), Vec::new());
+    for peer in peers.iter().filter(|it| context.peers.get(it.id).is_some()) {
+        let side = if peer.is_creditor() {
+            &mut debtors
+        } else {
+            &mut creditors
+        };
+        side.push(SavedPeer {
+            id: peer.id,
+            name: peer.name.clone(),
+            identity: peer.identity.clone(),
+            session: peer.save()?,
+        });
+    }
+    Some(Handover {
+        endpoints: cluster.endpoints().to_vec(),
+        view: domain.view(),
+        last_session: context.last_session.load(Ordering::Relaxed),
+        creditors,
+        debtors,
+        domain: resources,
+    })
+}
+
+/// Takes the handover that the previous relay on these addresses has left, and returns it with that
+/// relay's ticket. The caller must be listening on the addresses.
+pub(super) fn find(
+    addresses: &[Address],
+    name: &str,
+    endpoints: &[String],
+) -> Option<(Ticket, Handover)> {
+    let socket = socket(addresses).filter(|_| !endpoints.is_empty())?;
+    let checked = Handover::take(socket).transpose()?.and_then(|handover| {
+        let mut sessions = handover.creditors.iter().map(|peer| &peer.session);
+        let valid = sessions.find(|session| read_lease_clock() < session.deadline);
+        let valid = valid.ok_or_else(|| io::Error::other("its leases have expired"))?;
+        let is_same_cluster = handover.endpoints.iter().any(|it| endpoints.contains(it));
+        if valid.hello.name != name.as_bytes() || !is_same_cluster {
+            return Err(io::Error::other("it had another name or other creditors"));
+        }
+        Ok((valid.hello.ticket, handover))
+    });
+    let file = path_for(socket);
+    let warn = |error: &io::Error| tracing::warn!(target: LOG_TARGET, file = %file.display(), %error, "cannot continue the sessions of the previous agent");
+    checked.inspect_err(warn).ok()
+}
+
+/// Loads a handover into a new relay, and starts the sessions with its debtors. Returns the
+/// sessions with its creditors.
+pub(super) fn restore(
+    handover: Handover,
+    domain: &Domain,
+    server: &Arc<Server>,
+    cluster: &ClusterSessions,
+) -> io::Result<Vec<RestoredSession>> {
+    let unusable = || {
+        let text = "the previous agent had other resource types, so its sessions cannot continue: \
+                    start again to run without them";
+        io::Error::other(text)
+    };
+    let context = &server.context;
+    context
+        .last_session
+        .store(handover.last_session, Ordering::Relaxed);
+    if let Some(view) = handover.view {
+        cluster.adopt(&view);
+        cluster.on_view(view);
+    }
+    let creditors = handover.creditors.into_iter();
+    let creditors = creditors.map(|saved| restore_creditor(context, domain, saved));
+    let creditors = creditors.collect::<Option<Vec<_>>>().ok_or_else(unusable)?;
+    let debtors = handover.debtors.into_iter().map(|it| server.restore(it));
+    let debtors = debtors.collect::<Option<Vec<_>>>().ok_or_else(unusable)?;
+    if !domain.load(&handover.domain) {
+        return Err(unusable());
+    }
+    // This process may have other access rules than its predecessor.
+    server.enforce();
+    tracing::info!(target: LOG_TARGET, clients = debtors.len(), "continuing the sessions of the previous agent");
+    for peer in debtors {
+        let server = Arc::clone(server);
+        context.executor.spawn(async move {
+            let ended = &server.context.ended;
+            ended.run_until_cancelled(server.drive(&peer, None)).await;
+        });
+    }
+    Ok(creditors)
+}
+
+fn restore_creditor(
+    context: &NodeContext,
+    domain: &Domain,
+    saved: SavedPeer,
+) -> Option<RestoredSession> {
+    let capitals = domain.capitals();
+    if !(saved.session.hello.capitals.iter()).all(|capital| capitals.contains(capital)) {
+        return None;
+    }
+    let (welcome, deadline) = (saved.session.welcome.clone(), saved.session.deadline);
+    let session = Session::Debtor(DebtorSession::restore(saved.session, WINDOW, ATTEMPT).ok()?);
+    let (state, known) = (&context.node_state, (saved.name, saved.identity));
+    let peer = Peer::new(state, saved.id, Incarnation::default(), known, session);
+    context.peers.reserve(peer.id);
+    context.peers.add(&peer);
+    let root = domain.view().map(|_| RootId {
+        node: NodeId::of_name(&welcome.name),
+        reg: welcome.reg,
+    });
+    if let Extended::First(lease) = peer.extend_lease(deadline) {
+        domain.on_root_up(root.unwrap_or_default(), peer.id, lease);
+    }
+    Some(RestoredSession {
+        peer,
+        welcome,
+        root,
+    })
+}
+
+/// Returns the path of the first Unix socket among `addresses`.
+fn socket(addresses: &[Address]) -> Option<&Path> {
+    addresses.iter().find_map(|address| match address {
+        Address::Unix(path) => Some(path.as_path()),
+        Address::Tcp(_) | Address::Abstract(_) => None,
+    })
+}

@@ -1,0 +1,166 @@
+//! Proof from the kernel that a client on a Unix socket has exited.
+//!
+//! The client attaches a file descriptor to the first bytes of each connection. The descriptor
+//! becomes readable when nothing can use the client's locks anymore. Usually it is a pidfd of the
+//! client's process. A client that guards other processes passes an eventfd instead.
+//!
+//! A proxy that copies bytes does not forward the descriptor, and older servers discard it. The
+//! lease then applies as usual.
+
+use std::io::{self, IoSlice, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::ops::Deref;
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
+use std::sync::{Arc, Mutex};
+
+use bytes::BytesMut;
+use rm_process::{ProcessBound, Unpoisoned as _};
+use rustix::fs::{FileType, fstat};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+};
+use rustix::process::{Resource, getrlimit};
+use tokio::io::Interest;
+use tokio::net::UnixStream;
+use tokio::net::unix::pipe::Receiver;
+
+#[cfg(target_os = "linux")]
+const FLAGS: (SendFlags, RecvFlags) = (SendFlags::NOSIGNAL, RecvFlags::CMSG_CLOEXEC);
+#[cfg(not(target_os = "linux"))]
+const FLAGS: (SendFlags, RecvFlags) = (SendFlags::empty(), RecvFlags::empty());
+
+/// The descriptor that a client passes to its creditor.
+#[derive(Clone, Debug)]
+pub(crate) enum ExitProof {
+    /// A pidfd of this process, if the system provides one.
+    OwnProcess,
+    /// A descriptor that another process makes readable.
+    Signaled(Arc<OwnedFd>),
+}
+
+impl ExitProof {
+    fn open(&self) -> Option<Arc<OwnedFd>> {
+        match self {
+            #[cfg(target_os = "linux")]
+            Self::OwnProcess => {
+                use rustix::process::{PidfdFlags, getpid, pidfd_open};
+                pidfd_open(getpid(), PidfdFlags::empty()).ok().map(Arc::new)
+            }
+            #[cfg(not(target_os = "linux"))]
+            Self::OwnProcess => None,
+            Self::Signaled(descriptor) => Some(Arc::clone(descriptor)),
+        }
+    }
+}
+
+/// The proof that all connections of one client offer, until the client withdraws it.
+pub(crate) type OfferedProof = Arc<Mutex<Option<ExitProof>>>;
+
+/// A descriptor that a client has passed to this server.
+#[derive(Debug)]
+pub(crate) struct ExitWatch(ProcessBound<Receiver>);
+
+impl ExitWatch {
+    fn new(descriptor: OwnedFd) -> Option<Self> {
+        // Keep the upper half of the descriptors for connections. Descriptor numbers are assigned
+        // in ascending order.
+        let most = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let has_room = u64::try_from(descriptor.as_raw_fd()).is_ok_and(|open| open < most / 2);
+        // A pipe or socket also becomes readable when its other end is merely closed.
+        let kind = FileType::from_raw_mode(fstat(&descriptor).ok()?.st_mode);
+        if !has_room || !matches!(kind, FileType::Unknown | FileType::RegularFile) {
+            return None;
+        }
+        // The receiver is never read. It registers the descriptor without `unsafe` code, and the
+        // registration fails for a file on disk.
+        let watched = Receiver::from_owned_fd_unchecked(descriptor).ok()?;
+        Some(Self(ProcessBound::new(watched)))
+    }
+
+    /// Waits until the client has exited. Returns `false` if the descriptor cannot be watched.
+    pub(crate) async fn exited(&self) -> bool {
+        self.0.readable().await.is_ok()
+    }
+}
+
+/// A Unix stream whose first bytes can carry an [`ExitProof`].
+#[derive(Debug)]
+pub(super) struct UnixConnection {
+    stream: UnixStream,
+    /// The proof to send with the first write.
+    offered: Mutex<Option<OfferedProof>>,
+    received: Mutex<Option<ExitWatch>>,
+}
+
+impl UnixConnection {
+    pub(super) fn new(stream: UnixStream) -> Self {
+        Self {
+            stream,
+            offered: Mutex::default(),
+            received: Mutex::default(),
+        }
+    }
+
+    pub(super) fn offer(&self, proof: &OfferedProof) {
+        *self.offered.lock().unpoisoned() = Some(Arc::clone(proof));
+    }
+
+    pub(super) fn take_watch(&self) -> Option<ExitWatch> {
+        self.received.lock().unpoisoned().take()
+    }
+
+    /// Writes a prefix of `bytes`, with the offered proof if this is the first write.
+    pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+        let offered = self.offered.lock().unpoisoned().take();
+        let descriptor = offered.and_then(|proof| proof.lock().unpoisoned().as_ref()?.open());
+        if let Some(descriptor) = descriptor {
+            let descriptors = [descriptor.as_fd()];
+            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+            let mut control = SendAncillaryBuffer::new(&mut space);
+            control.push(SendAncillaryMessage::ScmRights(&descriptors));
+            // A new socket has buffer space. If the system forbids passing descriptors, continue
+            // without the proof.
+            if let Ok(count) = sendmsg(self, &[IoSlice::new(bytes)], &mut control, FLAGS.0) {
+                return Ok(count);
+            }
+        }
+        self.stream.try_write(bytes)
+    }
+
+    /// Reads the connection's first byte, and keeps any descriptor that it carries.
+    pub(super) async fn read_first(&self, input: &mut BytesMut) -> io::Result<()> {
+        let receive = || {
+            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+            let (mut control, mut byte) = (RecvAncillaryBuffer::new(&mut space), [0]);
+            let read = recvmsg(
+                self,
+                &mut [IoSliceMut::new(&mut byte)],
+                &mut control,
+                FLAGS.1,
+            )?;
+            input.extend_from_slice(&byte[..read.bytes]);
+            Ok(control.drain().find_map(|message| match message {
+                RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
+                _ => None,
+            }))
+        };
+        let descriptor = self.stream.async_io(Interest::READABLE, receive).await?;
+        *self.received.lock().unpoisoned() = descriptor.and_then(ExitWatch::new);
+        Ok(())
+    }
+}
+
+impl Deref for UnixConnection {
+    type Target = UnixStream;
+
+    fn deref(&self) -> &UnixStream {
+        &self.stream
+    }
+}
+
+impl AsFd for UnixConnection {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.stream.as_fd()
+    }
+}

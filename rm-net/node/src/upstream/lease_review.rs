@@ -1,0 +1,29 @@
+//! The task that keeps one failing creditor of a relay from affecting all of the relay's debtors.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rm_core::session::lease::LEASE_DEFAULT;
+
+use crate::context::NodeContext;
+
+/// Maximum interval between two reviews of a relay's leases.
+const INTERVAL_MAX: Duration = Duration::from_millis(500);
+
+/// Reviews the relay's leases periodically and on request, until the relay stops.
+pub(super) async fn run(context: Arc<NodeContext>) {
+    while let Some(domain) = context.domain() {
+        if domain.review_leases() {
+            // Answer the renewals that a failing lease has held back.
+            context.peers.all().iter().for_each(|peer| peer.flush());
+        }
+        let view = domain.view();
+        let lease = view.map_or(LEASE_DEFAULT, |view| view.lease().length());
+        drop(domain);
+        tokio::select! {
+            () = tokio::time::sleep((lease / 32).min(INTERVAL_MAX)) => {}
+            () = context.lease_review.notified() => {}
+            () = context.stopping.cancelled() => return,
+        }
+    }
+}

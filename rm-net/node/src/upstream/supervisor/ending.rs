@@ -1,0 +1,130 @@
+//! The supervisor's decision to end a session before its lease expires.
+
+use std::time::{Duration, Instant};
+
+use rm_core::error::LostReason;
+use rm_core::session::SessionEffect;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::Supervisor;
+use super::connectivity::Connectivity;
+use crate::peer::Peer;
+use crate::upstream::renewal_hold::DismissedDebtors;
+
+/// How often to check whether locks are still held while a session cannot continue.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a server may be unreachable before it is abandoned, provided that other endpoints exist
+/// and no lock is held.
+const UNREACHABLE_MAX: Duration = Duration::from_secs(1);
+/// How long a stopping client with a broken connection waits to reconnect, if the server has not
+/// received all locally written values.
+const FINAL_RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Supervisor {
+    /// Ends the session when the node is asked to stop, or when the session cannot continue and no
+    /// lock is held. Debtors that are asked to disconnect first are recorded in `departure`. Never
+    /// returns.
+    pub(super) async fn watch(
+        &self,
+        peer: &Peer,
+        mut seen: watch::Receiver<Connectivity>,
+        left: watch::Receiver<Option<CancellationToken>>,
+        departure: &mut Option<DismissedDebtors>,
+    ) {
+        let mut told: Option<Instant> = None;
+        loop {
+            tokio::select! {
+                () = self.context.stopping.cancelled(), if told.is_none() => told = Some(Instant::now()),
+                () = recheck(&mut seen, told.is_some() || departure.is_some()) => {}
+            }
+            let (connectivity, is_member) = (*seen.borrow(), left.borrow().is_some());
+            if told.is_none() && !self.gives_up(connectivity, is_member) {
+                // The session continues after all, so debtors that were disconnected may reconnect.
+                if departure.take().is_some() {
+                    self.renewals.allow();
+                }
+                continue;
+            }
+            let is_unlent = if told.is_none() && is_member && connectivity == Connectivity::Over {
+                self.stop_lending(peer)
+            } else {
+                let departure = departure.get_or_insert_with(|| self.renewals.dismiss_debtors());
+                departure.is_over()
+            };
+            if !is_unlent {
+                continue;
+            }
+            let is_held = || {
+                let domain = self.context.domain();
+                domain.is_some_and(|domain| domain.is_held_over(peer.id))
+            };
+            if let Some(told) = told {
+                self.context.leaving.cancel();
+                if told.elapsed() < FINAL_RECONNECT_TIMEOUT
+                    && self.has_undelivered_values(peer, connectivity)
+                {
+                    continue;
+                }
+                self.return_values();
+                self.context.node_state.end_leases();
+                self.end(peer, "the client is done");
+            } else if !is_held() {
+                self.return_values();
+                self.end(peer, "the session cannot continue, and no lock was held");
+            }
+        }
+    }
+
+    /// Stops lending the credit from `peer`. Returns `true` if no debtor has any of that credit.
+    fn stop_lending(&self, peer: &Peer) -> bool {
+        let relay = self.context.domain().filter(|_| self.server.is_some());
+        let is_unlent = relay.is_none_or(|domain| domain.stop_lending(peer.id));
+        self.context.lease_review.notify_one();
+        is_unlent && self.renewals.dismissed_debtors().is_over()
+    }
+
+    /// Returns `true` if the session should be abandoned as soon as no lock is held.
+    fn gives_up(&self, connectivity: Connectivity, is_member: bool) -> bool {
+        // In a cluster with several members, the other endpoints lead to different members and are
+        // not alternatives.
+        let elsewhere = self.endpoints.len() > 1 && !(is_member && self.cluster.has_many());
+        connectivity == Connectivity::Over
+            || (elsewhere && connectivity.broken_for() >= Some(UNREACHABLE_MAX))
+    }
+
+    /// Returns `true` if the connection is broken and disconnecting now would lose locally written
+    /// values.
+    fn has_undelivered_values(&self, peer: &Peer, connectivity: Connectivity) -> bool {
+        connectivity.broken_for().is_some() && {
+            self.return_values();
+            peer.has_unacknowledged()
+        }
+    }
+
+    fn return_values(&self) {
+        if let Some(domain) = self.context.domain() {
+            domain.return_values();
+        }
+    }
+
+    fn end(&self, peer: &Peer, reason: &str) {
+        peer.bye(reason, |effect| {
+            if let SessionEffect::Void(_) = effect
+                && let Some(domain) = self.context.domain()
+            {
+                domain.on_creditor_down(peer.id, LostReason::SessionEnded);
+            }
+        });
+    }
+}
+
+/// Waits until the session should be checked again. While the session is connected, it is checked
+/// only if `is_ending` is `true`.
+async fn recheck(seen: &mut watch::Receiver<Connectivity>, is_ending: bool) {
+    if !is_ending {
+        // This cannot fail, because the sender outlives the session.
+        let _ = seen.wait_for(|now| *now != Connectivity::Connected).await;
+    }
+    tokio::time::sleep(POLL_INTERVAL).await;
+}
