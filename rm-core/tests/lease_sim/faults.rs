@@ -68,7 +68,7 @@ impl World {
     /// order.
     ///
     /// Does nothing while the debtor has no valid lease, because there is no session to resume.
-    fn break_off(&mut self) {
+    pub(crate) fn break_off(&mut self) {
         let is_valid = self.trusted.is_some();
         let Some(connection) = self.connections.last_mut().filter(|_| is_valid) else {
             return;

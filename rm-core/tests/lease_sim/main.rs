@@ -13,6 +13,7 @@
 //!
 //! * The debtor never considers its lease valid after the creditor has reclaimed the session's
 //!   credit.
+//! * No item arrives under an idle lease, which the creditor may end early.
 //! * An expired lease never becomes valid again.
 //! * Items arrive in order and exactly once, across any number of connections.
 //!
@@ -29,8 +30,10 @@
     reason = "a test reads its seed from the environment"
 )]
 
+mod checks;
 mod faults;
 mod model;
+mod options;
 mod rules;
 mod scenarios;
 mod talk;
@@ -50,6 +53,7 @@ use rm_core::time::Time;
 
 use faults::Faults;
 use model::{Connection, MS, Process, SEEDS, seeds};
+use options::Options;
 use rules::Rules;
 
 const L: u64 = 15_000 * MS;
@@ -76,6 +80,9 @@ enum Event {
 struct World {
     rules: Rules,
     faults: Faults,
+    options: Options,
+    /// The number of renewals that resulted in an idle lease.
+    idle_renewals: u32,
     random: Random,
     now: u64,
     debtor_process: Process,
@@ -120,6 +127,8 @@ impl World {
         Self {
             rules,
             faults,
+            options: Options::default(),
+            idle_renewals: 0,
             now: 0,
             debtor_process: Process::new(&mut random),
             creditor_process: Process::new(&mut random),
@@ -205,6 +214,7 @@ impl World {
         match event {
             Event::ConnectDebtor => self.connect()?,
             Event::Down(n) => self.arrive_down(n)?,
+            Event::Fault if self.options.restarts && self.random.one_in(2) => self.restart(),
             Event::Fault => self.fault(),
             Event::Talk => self.talk(),
             Event::TickCreditor(n) => {
@@ -236,11 +246,11 @@ impl World {
         let resumes = self.debtor.as_ref().is_some_and(DebtorSession::can_resume);
         if let Some(debtor) = self.debtor.as_mut().filter(|_| resumes) {
             debtor.reconnect(local, &mut fx);
-            self.connections.push(Connection::default());
+            self.connections.push(self.new_connection());
             return self.debtor_did(&mut fx);
         }
         self.broken_validity = None;
-        self.connections.push(Connection::default());
+        self.connections.push(self.new_connection());
         self.sessions += 1;
         let config = DebtorConfig {
             name: b"debtor".to_vec(),
@@ -252,7 +262,8 @@ impl World {
             window: Window::default(),
             patience: Duration::from_secs(10),
         };
-        self.debtor = Some(DebtorSession::connect(local, config));
+        self.debtor =
+            Some(DebtorSession::connect(local, config).with_options(self.hello_options()));
         self.debtor_transmits();
         Ok(())
     }
@@ -346,15 +357,7 @@ impl World {
             Admission::Gone { .. } => return self.is_gone(connection),
             Admission::Refused(refusal) => return Err(refusal.to_string()),
         }
-        let config = CreditorConfig {
-            name: b"creditor".to_vec(),
-            boot: Boot(2),
-            reg: 1,
-            terms: LeaseTerms::default(),
-            claimed: LeaseTerms::default().length(),
-            window: Window::default(),
-        };
-        let session = CreditorSession::accept(local, &config, hello);
+        let session = CreditorSession::accept(local, &creditor_config(), hello);
         self.received.insert(n, local);
         self.creditors.insert(n, session);
         self.used.insert(n, connection);
@@ -375,6 +378,10 @@ impl World {
         let mut is_unresponsive = false;
         for effect in fx.drain() {
             match effect {
+                SessionEffect::Deliver(_) if self.is_idle() => {
+                    return Err("an item arrived under an idle lease".to_owned());
+                }
+                SessionEffect::Extended { .. } if self.options.idles => self.go_idle(),
                 SessionEffect::Deliver(item) => {
                     talk::hear(&mut self.heard.entry(n).or_default()[1], &item)?
                 }
@@ -479,6 +486,9 @@ impl World {
     /// Makes the debtor and the creditor each send one numbered message.
     fn talk(&mut self) {
         self.talk_at = self.now + self.random.below(1_500) * MS + MS;
+        if self.options.idles && self.now < FAULTS_UNTIL && self.random.one_in(4) {
+            self.talk_at += self.random.below(5 * L);
+        }
         let Some(n) = self.sessions.checked_sub(1) else {
             return;
         };
@@ -508,57 +518,15 @@ impl World {
     fn creditor_local(&self) -> Time {
         self.creditor_process.local(self.now)
     }
+}
 
-    fn check(&mut self) -> Verdict {
-        let Some(n) = self.sessions.checked_sub(1) else {
-            return Ok(());
-        };
-        let at = self.now / MS;
-        let is_valid = self.trusts();
-        if is_valid && self.taken_back.contains(&n) {
-            return Err(format!(
-                "at {at} ms: the lease of session {n} is valid after its credit was reclaimed"
-            ));
-        }
-        if is_valid && self.lost.contains(&n) {
-            return Err(format!(
-                "at {at} ms: the expired lease of session {n} became valid again"
-            ));
-        }
-        if let Some(before) = self.trusted
-            && (before != n || !is_valid)
-        {
-            self.lost.insert(before);
-        }
-        self.trusted = is_valid.then_some(n);
-        let is_live = self.creditors.get(&n).is_some_and(|_| is_valid);
-        if self.faults == Faults::None
-            && is_live
-            && !self.creditors[&n].may_lend(self.creditor_local())
-        {
-            return Err(format!("at {at} ms: nothing can be lent, without a fault"));
-        }
-        Ok(())
-    }
-
-    fn check_recovered(&self) -> Verdict {
-        if !self.trusts() {
-            return Err("the debtor has no valid lease after the faults stopped".to_owned());
-        }
-        if self.faults == Faults::None && (self.connections.len() > 1 || self.jeopardies > 0) {
-            return Err("jeopardy without a fault".to_owned());
-        }
-        if self.rules != Rules::AsTheyAre {
-            return Ok(());
-        }
-        let last = self.sessions - 1;
-        let (said, heard) = (self.said.get(&last), self.heard.get(&last));
-        let (said, heard) = (said.copied().unwrap_or_default(), heard.copied());
-        if heard.unwrap_or_default() != said {
-            return Err(format!(
-                "{said:?} items were sent, but {heard:?} were received"
-            ));
-        }
-        Ok(())
+fn creditor_config() -> CreditorConfig {
+    CreditorConfig {
+        name: b"creditor".to_vec(),
+        boot: Boot(2),
+        reg: 1,
+        terms: LeaseTerms::default(),
+        claimed: LeaseTerms::default().length(),
+        window: Window::default(),
     }
 }

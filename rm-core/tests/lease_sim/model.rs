@@ -105,6 +105,8 @@ fn scale(value: u64, numerator: u64, denominator: u64) -> u64 {
 pub(crate) struct Pipe {
     pub(crate) packets: VecDeque<(u64, Body)>,
     cut: bool,
+    /// Whether packets are never delayed by seconds.
+    pub(crate) is_prompt: bool,
     /// The time before which no packet is delivered.
     stalled_until: u64,
     /// The time at which the reader notices that the connection has ended.
@@ -116,7 +118,7 @@ impl Pipe {
         if self.cut {
             return;
         }
-        let delay = if random.one_in(20) {
+        let delay = if random.one_in(20) && !self.is_prompt {
             random.below(3_000) * MS
         } else {
             random.below(50) * MS

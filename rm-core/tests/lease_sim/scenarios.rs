@@ -5,16 +5,63 @@ use super::*;
 /// Runs all seeds. Returns the number of sessions and the number of times a session was resumed.
 fn run_all(faults: Faults) -> (usize, usize) {
     let (mut sessions, mut resumed) = (0, 0);
-    for seed in seeds() {
-        let mut world = World::new(seed, Rules::AsTheyAre, faults);
-        if let Err(what) = world.run() {
-            panic!("{what}; replay with RM_SEED={seed}");
-        }
+    for world in runs(faults, Options::default()) {
         sessions += world.sessions;
         resumed += world.resumed;
     }
     println!("{sessions} sessions, resumed {resumed} times");
     (sessions, resumed)
+}
+
+/// Returns the final state of each seed's run.
+fn runs(faults: Faults, options: Options) -> impl Iterator<Item = World> {
+    seeds().map(move |seed| {
+        let mut world = World {
+            options,
+            ..World::new(seed, Rules::AsTheyAre, faults)
+        };
+        if let Err(what) = world.run() {
+            panic!("{what}; replay with RM_SEED={seed}");
+        }
+        world
+    })
+}
+
+#[test]
+fn shorter_lease_ends_first_at_the_debtor() {
+    let lease = Some(Duration::from_secs(10));
+    let runs = runs(
+        Faults::All,
+        Options {
+            lease,
+            ..Options::default()
+        },
+    );
+    assert!(runs.filter(|world| !world.lost.is_empty()).count() > 0);
+}
+
+#[test]
+fn idle_lease_never_covers_a_message() {
+    for faults in [Faults::None, Faults::All] {
+        let runs = runs(
+            faults,
+            Options {
+                idles: true,
+                restarts: true,
+                lease: None,
+            },
+        );
+        assert!(runs.map(|world| world.idle_renewals).sum::<u32>() > 0);
+    }
+}
+
+#[test]
+fn saved_session_continues_without_losing_items() {
+    let options = Options {
+        restarts: true,
+        ..Options::default()
+    };
+    assert!(runs(Faults::Breaks, options).all(|world| world.sessions == 1));
 }
 
 #[test]

@@ -1,0 +1,65 @@
+//! The optional features of a session: shorter leases, idle leases, and saved sessions.
+
+use std::time::Duration;
+
+use rm_core::session::packet::HelloOptions;
+use rm_core::session::{CreditorSession, DebtorSession, Window};
+
+use super::{Connection, Faults, MS, World, creditor_config};
+
+/// The features that a run uses.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Options {
+    /// The lease that the debtor asks for.
+    pub(crate) lease: Option<Duration>,
+    /// Whether the messages pause for long enough that the session becomes idle.
+    pub(crate) idles: bool,
+    /// Whether either side may save its session and continue it in a new process.
+    pub(crate) restarts: bool,
+}
+
+impl World {
+    pub(crate) fn hello_options(&self) -> HelloOptions {
+        HelloOptions {
+            lease: self.options.lease,
+            ..HelloOptions::default()
+        }
+    }
+
+    pub(crate) fn new_connection(&self) -> Connection {
+        // Without other traffic, a renewal whose round trip takes seconds is a fault.
+        let is_prompt = self.options.idles && self.faults == Faults::None;
+        let mut connection = Connection::default();
+        (connection.up.is_prompt, connection.down.is_prompt) = (is_prompt, is_prompt);
+        connection
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.debtor.as_ref().is_some_and(DebtorSession::is_idle)
+    }
+
+    pub(crate) fn go_idle(&mut self) {
+        self.idle_renewals += u32::from(self.is_idle());
+        self.debtor.iter_mut().for_each(DebtorSession::go_idle);
+    }
+
+    /// Replaces one side of the current session with a restored copy, which breaks the connection.
+    pub(crate) fn restart(&mut self) {
+        let Some(session) = self.trusted else {
+            return;
+        };
+        self.break_off();
+        let local = self.creditor_local();
+        if self.random.one_in(2) {
+            if let Some(saved) = self.debtor.as_ref().and_then(DebtorSession::save) {
+                let timeout = Duration::from_secs(10);
+                self.debtor = DebtorSession::restore(saved, Window::default(), timeout).ok();
+                self.connect_at = Some(self.now + self.random.below(500) * MS);
+            }
+        } else if let Some(saved) = self.creditors[&session].save(local) {
+            let restored = CreditorSession::restore(local, &creditor_config(), saved);
+            self.creditors
+                .insert(session, restored.expect("valid terms"));
+        }
+    }
+}
