@@ -1,7 +1,8 @@
 //! The file in which a stopping relay leaves its sessions for its successor.
 //!
-//! The file has the name of the relay's Unix socket plus `.handover`. Both processes access it only
-//! while they hold the socket's lock. Two relays that continued the same sessions would lend the
+//! The file has the name of the relay's Unix socket plus `.handover`. It is in the socket's
+//! directory, or in `$STATE_DIRECTORY` if that is set, because a service manager may remove the
+//! socket's directory during a restart. Two relays that continued the same sessions would lend the
 //! same credit, so the file is loaded at most once:
 //!
 //! * The successor empties and removes the file before it uses the content.
@@ -109,7 +110,7 @@ struct StoredPeer {
 }
 
 impl Handover {
-    /// Writes the file next to `socket`.
+    /// Writes the file that belongs to `socket`.
     pub(crate) fn write(self, socket: &Path) -> io::Result<()> {
         let mut options = OpenOptions::new();
         options.write(true).create_new(true).mode(PRIVATE_MODE);
@@ -119,7 +120,7 @@ impl Handover {
             .unzip();
         let stored = StoredHandover {
             format: FORMAT,
-            seal: seal(&file)?,
+            seal: seal(&file, socket)?,
             endpoints: self.endpoints,
             view: self.view.map(Body::View).map(encode).transpose()?,
             last_session: self.last_session,
@@ -136,7 +137,7 @@ impl Handover {
         file.write_all(&bytes)
     }
 
-    /// Removes the file next to `socket` and returns its content, or `None` if there is no file.
+    /// Removes the file that belongs to `socket` and returns its content, if it exists.
     pub(crate) fn take(socket: &Path) -> io::Result<Option<Self>> {
         let path = path_for(socket);
         let mut options = OpenOptions::new();
@@ -145,7 +146,7 @@ impl Handover {
         let Some(mut file) = found(options.open(&path))? else {
             return Ok(None);
         };
-        let (metadata, seal) = (file.metadata()?, seal(&file)?);
+        let (metadata, seal) = (file.metadata()?, seal(&file, socket)?);
         let is_own = metadata.uid() == rustix::process::geteuid().as_raw();
         if !metadata.is_file() || !is_own || metadata.nlink() > 1 {
             let text = "the file belongs to another user, has a hard link or is a special file";
@@ -195,13 +196,17 @@ impl Handover {
 
 /// Returns the path of the file that belongs to `socket`.
 pub(crate) fn path_for(socket: &Path) -> PathBuf {
-    let mut name = socket.as_os_str().to_owned();
+    let dir = std::env::var_os("STATE_DIRECTORY").and_then(|it| std::env::split_paths(&it).next());
+    let mut name = match (dir.filter(|dir| dir.is_absolute()), socket.file_name()) {
+        (Some(dir), Some(name)) => dir.join(name).into_os_string(),
+        _ => socket.as_os_str().to_owned(),
+    };
     name.push(".handover");
     name.into()
 }
 
-/// Returns a description of the file and the clock, which changes if either is replaced.
-fn seal(file: &File) -> io::Result<String> {
+/// Returns a description of the file, the socket and the clock, all of which must be unchanged.
+fn seal(file: &File, socket: &Path) -> io::Result<String> {
     let metadata = file.metadata()?;
     let identity = LockIdentity::of(&metadata);
     if identity.boot_id.is_none() {
@@ -210,7 +215,12 @@ fn seal(file: &File) -> io::Result<String> {
     let created = metadata.created().ok();
     let created = created.and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
     let clock_offsets = fs::read_to_string("/proc/self/timens_offsets").ok();
-    Ok(serde_json::to_string(&(identity, created, clock_offsets))?)
+    Ok(serde_json::to_string(&(
+        identity,
+        created,
+        socket,
+        clock_offsets,
+    ))?)
 }
 
 fn encode_peer(peer: SavedPeer) -> io::Result<StoredPeer> {
