@@ -1,8 +1,10 @@
-//! Tests of the host agent as a real process: discovery, caching and the effects of a crash.
+//! Tests of the host agent as a real process: discovery, caching, crashes and restarts.
 
-use rm_test_support::cli::Daemon;
+use std::process::Stdio;
+
 use rm_test_support::cli::agent::{Agent, agent};
-use rm_test_support::process::{Running, code, finish, send, stderr};
+use rm_test_support::cli::{Daemon, RMD, rmctl};
+use rm_test_support::process::{Lines, Listening, Running, code, finish, program, send, stderr};
 use rustix::process::Signal;
 
 #[test]
@@ -106,4 +108,76 @@ fn agent_socket_is_private_and_removed_on_exit() {
     send(&agent.child, Signal::TERM);
     agent.child.wait().expect("wait succeeds");
     assert!(!path.exists());
+}
+
+/// Starts a job that holds `x` until its input ends, and then stops the agent with SIGTERM.
+fn stop_under_job(server: &Daemon, lease: &str) -> (Agent, Running) {
+    let mut agent = Agent::with(server, lease, &["--drain-timeout", "0"]);
+    let job = Running::start(agent.rmctl(&["lock", "x", "--", "sh", "-c", "echo in; cat"]));
+    assert_eq!(job.lines.next().as_deref(), Some("in"));
+    assert_eq!(code(&agent.run(&["lock", "cached", "--", "true"])), Some(0));
+    send(&agent.child, Signal::TERM);
+    assert!(agent.child.wait().expect("wait succeeds").success());
+    (agent, job)
+}
+
+#[test]
+fn a_job_keeps_its_lock_when_the_agent_restarts() {
+    let server = Daemon::start_with_lease("4s");
+    let (mut agent, mut job) = stop_under_job(&server, "4s");
+    agent.start_again(&server, "4s", &[]);
+    let outlasts_lease = server.run(&["lock", "-w", "5", "x", "--", "true"]);
+    assert_eq!(code(&outlasts_lease), Some(1));
+    assert_eq!(
+        code(&agent.run(&["lock", "-n", "x", "--", "true"])),
+        Some(1)
+    );
+    job.close_stdin();
+    assert_eq!(job.end().code(), Some(0));
+    assert_eq!(
+        code(&server.run(&["lock", "-w", "3", "x", "--", "true"])),
+        Some(0)
+    );
+}
+
+#[test]
+fn a_stopped_agent_leaves_only_held_locks_to_its_successor() {
+    let server = Daemon::start_with_lease("600s");
+    let _stopped = stop_under_job(&server, "600s");
+    let output = server.run(&["lock", "-n", "cached", "--", "true"]);
+    assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+}
+
+#[test]
+fn a_copy_of_the_saved_sessions_is_not_continued() {
+    let server = Daemon::start_with_lease("3s");
+    let (mut agent, mut job) = stop_under_job(&server, "3s");
+    let saved = agent.runtime_dir.path().join("rm/agent.sock.handover");
+    let copy = saved.with_extension("copy");
+    std::fs::copy(&saved, &copy).expect("copied");
+    std::fs::rename(&copy, &saved).expect("replaced");
+    agent.start_again(&server, "3s", &[]);
+    assert_eq!(job.end().code(), Some(113));
+}
+
+#[test]
+fn the_server_logs_the_locks_of_an_expired_lease() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut server = program(&RMD);
+    server.args([
+        "--listen",
+        "127.0.0.1:0",
+        "--lease",
+        "2s",
+        "--json",
+        "--data-dir",
+    ]);
+    server.arg(dir.path()).stderr(Stdio::piped());
+    let mut server = Listening::start(&mut server).expect("the server starts");
+    let log = Lines::of(server.child.stderr.take().expect("piped"));
+    let holder = Running::start(rmctl(&["--endpoints", &server.address, "hold", "nightly"]));
+    holder.lines.next().expect("the lock is held");
+    holder.signal(Signal::KILL);
+    let event = log.find("lease has expired").expect("logged");
+    assert!(event.contains("nightly"), "{event}");
 }

@@ -1,10 +1,14 @@
 //! Tests of clients, servers, relays and operators over real sockets.
 
 mod batches;
+#[cfg(target_os = "linux")]
+mod client_crashes;
+mod idle_clients;
 mod operators;
 mod sessions;
 mod shutdown;
 mod trees;
+mod unavailable;
 mod values;
 
 /// The entry point of the child processes that other tests start.

@@ -30,7 +30,8 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use rm_core::runtime::ResourceRef;
-use rm_net::Client;
+use rm_core::session::lease::LEASE_MIN;
+use rm_net::{Client, ClientBuilder};
 use rm_rwlock::{AcquireError, Guard, LockMode, Mode as GuardMode, RwLockType};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -209,6 +210,7 @@ async fn connect(args: &ClientArgs, stopped: &watch::Receiver<bool>) -> Option<C
         for endpoint in &args.endpoints {
             builder = builder.endpoint(endpoint);
         }
+        let builder = with_crash_options(builder, args);
         tokio::select! {
             client = builder.connect() => match client {
                 Ok(client) => return Some(client),
@@ -217,6 +219,25 @@ async fn connect(args: &ClientArgs, stopped: &watch::Receiver<bool>) -> Option<C
             () = stop_requested(stopped.clone()) => return None,
         }
         sleep(RECONNECT).await;
+    }
+}
+
+/// Gives each worker a random subset of the options that let a server reclaim credit sooner. The
+/// subset is the same for all incarnations of the worker.
+fn with_crash_options(mut builder: ClientBuilder, args: &ClientArgs) -> ClientBuilder {
+    if args.role != Role::Worker {
+        return builder;
+    }
+    let mut random = fastrand::Rng::with_seed(args.seed);
+    let lease = Duration::from_millis(args.lease_ms);
+    if random.bool() {
+        builder = builder.state_file(args.dir.join(format!("{}.state", args.name)));
+    }
+    match random.u32(0..6) {
+        0 => builder.cache_for(Duration::ZERO),
+        1 => builder.cache_for(lease / 4),
+        2 => builder.lease((lease * 2 / 3).max(LEASE_MIN)),
+        _ => builder,
     }
 }
 

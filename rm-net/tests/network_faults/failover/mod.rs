@@ -17,6 +17,7 @@ mod deadlocks;
 mod incarnation;
 mod notifications;
 mod outages;
+mod relays;
 mod standalone;
 mod trio;
 

@@ -26,6 +26,7 @@ const DIR: &str = "RM_TEST_DIR";
 const LEASE_MS: &str = "RM_TEST_LEASE_MS";
 const TURNS: &str = "RM_TEST_TURNS";
 const COUNT: &str = "RM_TEST_COUNT";
+const OPTION: &str = "RM_TEST_OPTION";
 /// The prefix that distinguishes a child's reports from the output of the test harness.
 const MARK: &str = "part: ";
 
@@ -71,6 +72,16 @@ impl Process {
     /// Starts a client that write-locks `x`, drops the guard and the client, and exits.
     pub fn passer_by(endpoint: &str) -> Self {
         Self::start("passer-by", |command| command.env(ENDPOINT, endpoint))
+    }
+
+    /// Starts a client that write-locks `x`, releases it and reports `released`. `option` is
+    /// `default`, `uncached`, `short lease`, `no proof`, `persistent`, or the path of a state file.
+    /// An uncached client exits without a report or a disconnect. Any other client waits to be
+    /// killed.
+    pub fn past_user(endpoint: &str, option: &str) -> Self {
+        Self::start("past user", |command| {
+            command.env(ENDPOINT, endpoint).env(OPTION, option)
+        })
     }
 
     /// Starts a server. It reports its address as `listens`, and its grace period in milliseconds
@@ -208,6 +219,7 @@ pub fn run() {
             "holder" => hold().await,
             "server" => serve().await,
             "writer" => write().await.close().await,
+            "past user" => use_once().await,
             "passer-by" => pass_by().await,
             "hasty writer" => drop(write().await),
             other => panic!("unknown role {other}"),
@@ -219,6 +231,29 @@ async fn pass_by() {
     drop(connected().await.rw_lock("x").write().await);
     // Exit immediately, without the delay of the test harness's shutdown.
     std::process::exit(0);
+}
+
+async fn use_once() {
+    let builder = Client::builder().endpoint(variable(ENDPOINT));
+    let option = variable(OPTION);
+    let builder = match &*option {
+        "default" | "persistent" => builder,
+        "uncached" => builder.cache_for(Duration::ZERO),
+        "short lease" => builder.lease(Duration::from_secs(2)),
+        "no proof" => builder.reclaim_on_exit(false),
+        path => builder.state_file(path),
+    };
+    let client = builder.connect_timeout(TIMEOUT).connect().await;
+    let client = client.expect("a server");
+    if option == "persistent" {
+        client.domain().outlive_process();
+    }
+    drop(client.rw_lock("x").write().await.expect("granted"));
+    if option == "uncached" {
+        std::process::exit(0);
+    }
+    println!("{MARK}released 1");
+    std::future::pending().await
 }
 
 async fn flood() {

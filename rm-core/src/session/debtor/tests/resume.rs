@@ -120,6 +120,39 @@ fn creditor_that_expects_unsent_items_terminates_session() {
 }
 
 #[test]
+fn relay_sends_no_bye_after_a_gap() {
+    let mut bench = Bench::live();
+    bench.session = bench.session.for_relay();
+    bench.disconnect(220);
+    bench.reconnect(300);
+    bench.sent(300);
+    let effects = bench.packet(310, welcome_back(2));
+    assert!(matches!(effects[..], [Void(TerminationReason::Gap(_))]));
+    assert_eq!(bench.sent(310), []);
+}
+
+#[test]
+fn a_renewal_precedes_the_first_claim_of_a_view() {
+    let mut bench = Bench::live();
+    let mut claim = want(1);
+    claim.message = crate::message::Message::Claim(crate::message::Claim {
+        epoch: 2,
+        loan: crate::id::LoanId::default(),
+        amount: crate::credit::Opaque::default(),
+        fence: 0,
+        value: None,
+        colour: None,
+    });
+    bench.session.push(claim.clone()).unwrap();
+    assert!(matches!(
+        bench.sent(200)[..],
+        [Body::Renew { .. }, Body::Data { .. }]
+    ));
+    bench.session.push(claim).unwrap();
+    assert!(matches!(bench.sent(210)[..], [Body::Data { .. }]));
+}
+
+#[test]
 fn resume_rejects_different_creditor_or_terms() {
     let (mut boot, mut reg, mut lease) = (welcome(), welcome(), welcome());
     boot.boot = Boot(7);

@@ -1,0 +1,48 @@
+//! Tests that a free lock is reported as unavailable, and not as busy, if no server can grant it.
+
+use std::time::Duration;
+
+use rm_net::Node;
+use rm_rwlock::AcquireError;
+use rm_test_support::net::{Cluster, connect};
+use rm_test_support::proxy::{Cable, Proxy};
+
+/// Checks a `try` request after the link to the server has failed.
+async fn assert_unavailable(cable: Cable, has_relay: bool) {
+    let cluster = Cluster::new(Duration::from_secs(600)).await;
+    let proxy = Proxy::to(&cluster.endpoint).await;
+    let relay = Node::builder().name("relay").listen("127.0.0.1:0");
+    let relay = relay
+        .creditor(&proxy.endpoint)
+        .start()
+        .await
+        .expect("started");
+    let relayed = relay.local_addr().expect("it listens").to_string();
+    let client = connect(if has_relay { &relayed } else { &proxy.endpoint }, "job").await;
+    proxy.set(cable);
+    let lock = client.rw_lock("free");
+    assert_eq!(
+        lock.try_write().await.map(drop),
+        Err(AcquireError::Unavailable)
+    );
+}
+
+#[tokio::test]
+async fn a_dead_server_is_unavailable() {
+    assert_unavailable(Cable::Cut, false).await;
+}
+
+#[tokio::test]
+async fn an_unresponsive_server_is_unavailable() {
+    assert_unavailable(Cable::Held, false).await;
+}
+
+#[tokio::test]
+async fn a_dead_server_behind_a_relay_is_unavailable() {
+    assert_unavailable(Cable::Cut, true).await;
+}
+
+#[tokio::test]
+async fn an_unresponsive_server_behind_a_relay_is_unavailable() {
+    assert_unavailable(Cable::Held, true).await;
+}
