@@ -29,7 +29,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot reach its cluster coordinator"
-          description: "A member without a coordinator is suspended. It grants no locks, and its clients lose the locks they hold. Restore access to etcd."
+          description: "A member without a coordinator is suspended, unless member promises are in effect. A suspended member grants no locks, and its clients lose the locks they hold. Restore access to etcd."
 
       - alert: RmdCoordinatorWarns
         expr: rmd_coordinator_warnings > 0
@@ -37,7 +37,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} reports a problem with its cluster coordinator"
-          description: "Run rmctl members or rmctl doctor for details. For example, etcd may be nearly full."
+          description: "Run rmctl members or rmctl doctor for details. For example, etcd may be nearly full, or a link between members may be broken."
 
       - alert: RmdReportsMissing
         expr: rmd_reports_missing > 0

@@ -110,6 +110,7 @@ pub struct View {
     /// The first epoch of the cluster.
     founded: u32,
     origin: Option<Origin>,
+    has_promises: bool,
     lease: LeaseTerms,
     members: Vec<Member>,
 }
@@ -211,6 +212,7 @@ impl View {
             epoch,
             founded: 0,
             origin: None,
+            has_promises: false,
             lease,
             members,
         })
@@ -236,6 +238,20 @@ impl View {
     #[must_use]
     pub const fn origin(&self) -> Option<Origin> {
         self.origin
+    }
+
+    /// Sets whether the members of this view exchange membership promises.
+    #[must_use]
+    pub const fn with_promises(mut self, has_promises: bool) -> Self {
+        self.has_promises = has_promises;
+        self
+    }
+
+    /// Returns `true` if the members of this view extend each other's membership with promises.
+    /// Only the cluster coordinator stores this setting, and it is not sent to clients.
+    #[must_use]
+    pub const fn has_promises(&self) -> bool {
+        self.has_promises
     }
 
     /// Returns the first epoch of the cluster, or 0 if it is unknown.

@@ -1,6 +1,6 @@
 //! Failover schedules for the simulator. Each is generated from a schedule kind and a seed.
 
-use rm_core::testing::failover::{Counts, Failure, Kind, Schedule};
+use rm_core::testing::failover::{Counts, Extra, Failure, Kind, Schedule};
 use rm_core::testing::random::Random;
 use rm_dlm::counter::CounterType;
 use rm_rwlock::{RwCredit, RwLockType};
@@ -16,6 +16,20 @@ const UNITS: u64 = 5;
 ///
 /// Returns the first invariant violation.
 pub fn run(kind: Kind, seed: u64, replay: &str) -> Result<Counts, Box<Failure>> {
+    run_with(kind, &[], seed, replay)
+}
+
+/// Runs one schedule with additional behaviors.
+///
+/// # Errors
+///
+/// Fails in the same cases as [`run`].
+pub fn run_with(
+    kind: Kind,
+    extras: &[Extra],
+    seed: u64,
+    replay: &str,
+) -> Result<Counts, Box<Failure>> {
     if seed % 4 == 3 {
         let ask = |random: &mut Random| match random.below(6) {
             0 => Units(UNITS),
@@ -29,9 +43,9 @@ pub fn run(kind: Kind, seed: u64, replay: &str) -> Result<Counts, Box<Failure>> 
             ask,
             replay,
         };
-        return schedule.run();
+        return schedule.run_with(extras);
     }
-    of_locks(kind, seed, replay, |schedule| schedule.run())
+    of_locks(kind, seed, replay, |schedule| schedule.run_with(extras))
 }
 
 /// Runs one schedule with clean stops. Every fourth seed uses locks, and the others use counters.
@@ -55,7 +69,12 @@ pub fn run_with_clean_stops(kind: Kind, seed: u64, replay: &str) -> Result<Count
     schedule.run_with_clean_stops()
 }
 
-fn of_locks<R>(kind: Kind, seed: u64, replay: &str, run: fn(&Schedule<'_, RwLockType>) -> R) -> R {
+fn of_locks<R>(
+    kind: Kind,
+    seed: u64,
+    replay: &str,
+    run: impl Fn(&Schedule<'_, RwLockType>) -> R,
+) -> R {
     let ask = |random: &mut Random| match random.below(10) {
         0..=4 => RwCredit::READ,
         5 => RwCredit::UPGRADABLE,

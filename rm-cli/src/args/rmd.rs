@@ -196,6 +196,14 @@ pub(crate) struct ClusterArgs {
     /// This server's share of the locks, relative to the other members (1 to 16)
     #[arg(long, env = "RM_WEIGHT", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16))]
     pub(crate) weight: u32,
+    /// Keep granting locks while etcd is unavailable, as long as all members reach each other. Takes
+    /// effect when all members have this flag. Needs a data directory
+    #[arg(long, env = "RM_MEMBER_PROMISES", value_parser = BoolishValueParser::new())]
+    pub(crate) member_promises: bool,
+    /// Record in etcd that every member has stopped or can reach etcd, and exit. Servers with
+    /// --member-promises wait for this before they create a cluster. Never run it automatically
+    #[arg(long, conflicts_with = "check_config")]
+    pub(crate) confirm_stopped: bool,
     /// Prefix of the etcd keys, in place of /rm/NAME/
     #[arg(long, env = "RM_ETCD_PREFIX", value_name = "PREFIX")]
     pub(crate) etcd_prefix: Option<String>,
@@ -250,6 +258,7 @@ Exit status:
   64  invalid arguments
   71  cannot listen on an address
   73  the data directory cannot be used
+  75  --confirm-stopped cannot write to etcd
   78  invalid configuration";
 
 #[cfg(test)]

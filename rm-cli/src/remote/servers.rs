@@ -232,7 +232,9 @@ impl Servers {
                 Err(error) => return Err(error.into()),
                 Ok(_) => return Err(contact::not_understood()),
             };
-            if !members.grace.is_zero() || members.standing == NodeState::Gathering {
+            if let Some(text) = missing_reports(&members) {
+                doubts.push(text);
+            } else if !members.grace.is_zero() || members.standing == NodeState::Gathering {
                 doubts.push(format!(
                     "{}, which serves this lock, has just started or taken over from another \
                      server: for another {}, the lock may have holders that the server does \
@@ -403,11 +405,26 @@ fn caveat(members: &MembersView) -> Option<Caveat> {
             "server {name} is shutting down and grants no new locks: its replacement will grant them"
         )));
     }
+    if let Some(text) = missing_reports(members) {
+        return Some(Caveat::Restarted(text));
+    }
     (!members.grace.is_zero()).then(|| {
         Caveat::Restarted(format!(
             "server {name} has just started or taken over from another server: for another \
              {}, locks that it does not show may still be held",
             duration(members.grace)
+        ))
+    })
+}
+
+/// Returns a message if the server is waiting for other members' reports.
+fn missing_reports(members: &MembersView) -> Option<String> {
+    (!members.missing.is_empty()).then(|| {
+        escape_text(&format!(
+            "server {} does not know the holders of the locks that moved to it until it has \
+             reports from {}: if this persists, run 'rmctl doctor'",
+            members.node,
+            members.missing.join(", ")
         ))
     })
 }

@@ -102,7 +102,7 @@ pub(crate) fn describe(view: &MembersView) -> String {
             duration(good_for)
         ));
     }
-    if !view.grace.is_zero() {
+    if !view.grace.is_zero() && view.missing.is_empty() {
         let grace = duration(view.grace);
         say(&format!(
             "grace period: unreported credit may be in use for another {grace}"

@@ -109,7 +109,8 @@ pub(crate) fn describe(status: &StatusView) -> String {
         ("sessions", status.sessions.to_string()),
         ("locks", status.resources.to_string()),
     ];
-    if !status.grace.is_zero() {
+    // The grace period starts only when all members have reported.
+    if !status.grace.is_zero() && status.standing != NodeState::Gathering {
         let why = "earlier loans may still be in use; unreported credit is not lent until then";
         rows.push(("grace", format!("{}, {why}", duration(status.grace))));
     }

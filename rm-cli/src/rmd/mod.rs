@@ -41,6 +41,8 @@ use crate::io::output::Output;
 use crate::io::signals::Signals;
 
 mod check;
+#[cfg(feature = "etcd")]
+mod confirm;
 #[cfg(target_os = "linux")]
 mod dlm;
 pub(super) mod event;
@@ -99,6 +101,10 @@ pub(crate) async fn run(
     let Invocation { argv, mut settings } = told;
     if settings.args.check_config {
         return check::run(&settings, &types, output);
+    }
+    #[cfg(feature = "etcd")]
+    if settings.args.cluster.confirm_stopped {
+        return confirm::run(&settings, output).await;
     }
     // Listen for SIGHUP before reading the rules, so that a later reload request is not missed.
     let deaf = |error| Failure::system("cannot listen for signals", &error);

@@ -94,6 +94,12 @@ impl ServePlan {
                 let given = args.data_dir.is_some() || env::var_os("STATE_DIRECTORY").is_some();
                 #[cfg(feature = "objects")]
                 let given = given || args.objects;
+                if args.cluster.member_promises && !given {
+                    return Err(Failure::new(
+                        Exit::CONFIG,
+                        CoordinatorError::PromisesNeedDataDir,
+                    ));
+                }
                 given
                     .then(|| data_dir(args.data_dir.clone(), variable))
                     .transpose()?
@@ -191,7 +197,7 @@ impl Coordinator {
     }
 
     #[cfg(feature = "etcd")]
-    fn of(settings: &DaemonSettings) -> Result<Self, Failure> {
+    pub(super) fn of(settings: &DaemonSettings) -> Result<Self, Failure> {
         let (args, cluster) = (&settings.args, &settings.args.cluster);
         if !args.is_member() {
             return Ok(Self::Standalone);
@@ -244,6 +250,9 @@ fn etcd_config(args: &Rmd, endpoints: &str) -> Result<EtcdConfig, CoordinatorErr
         return Err(CoordinatorError::LeaseGrain(args.lease));
     }
     let mut config = EtcdConfig::new(&cluster.cluster, endpoints)?;
+    if cluster.member_promises {
+        config = config.with_member_promises();
+    }
     if let Some(prefix) = &cluster.etcd_prefix {
         config = config.with_prefix(prefix)?;
     }

@@ -13,9 +13,10 @@ use super::values::literal_address;
 use crate::io::output::is_invisible;
 
 /// Settings that only a cluster member uses.
-const CLUSTER_KEYS: [&str; 8] = [
+const CLUSTER_KEYS: [&str; 9] = [
     "cluster",
     "weight",
+    "member-promises",
     "etcd-prefix",
     "etcd-ca",
     "etcd-cert",

@@ -335,7 +335,8 @@ fn drained_server_leaves_and_held_locks_survive() {
 
 #[test]
 fn locks_of_dead_member_are_not_reported_free_before_takeover() {
-    let Some(mut cluster) = Cluster::start() else {
+    // The first queries must finish before the eviction, even on a busy machine.
+    let Some(mut cluster) = Cluster::start_with_lease("12s") else {
         return;
     };
     let dead = &mut cluster.servers[2];

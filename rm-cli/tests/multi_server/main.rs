@@ -5,6 +5,7 @@ mod cluster;
 #[cfg(all(feature = "etcd", feature = "http"))]
 mod http_cluster;
 #[cfg(feature = "objects")]
+mod partitions;
 mod txn;
 #[cfg(all(feature = "etcd", feature = "objects"))]
 mod volumes;

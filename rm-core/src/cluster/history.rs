@@ -174,6 +174,12 @@ impl History {
         present.is_some_and(|past| past.activation.is_some())
     }
 
+    /// Returns `true` if this member has activated a view whose grace period has ended.
+    pub(crate) fn has_recovered(&self, now: Time) -> bool {
+        let mut activations = self.past.iter().filter_map(|past| past.activation.as_ref());
+        activations.any(|activation| activation.remaining(now).is_zero())
+    }
+
     /// Activates the current view once every other member has reported its history. A resource that
     /// no report covers is assumed to be lent for the view's lease duration or for `former_lease`,
     /// whichever is longer.

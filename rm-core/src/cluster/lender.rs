@@ -39,6 +39,8 @@ use std::sync::Arc;
 use self::activation::PendingActivation;
 use self::succession::InheritedLoans;
 pub use self::succession::{MissingValues, SavedLedgers};
+use super::closed::ClosedLog;
+use super::detours::Detours;
 use super::history::History;
 use super::lists::Lists;
 use super::pseudo_debtors::PseudoDebtors;
@@ -55,7 +57,9 @@ use crate::view::{RootId, View};
 
 mod activation;
 mod handover;
+mod messages;
 mod succession;
+mod waiting;
 
 /// The highest resource type ID that every released version knows.
 const FIRST_RELEASE_TYPE_MAX: TypeId = TypeId(5);
@@ -133,9 +137,13 @@ pub struct Lender {
     /// epoch in which this lender began to wait for their claims.
     waits: BTreeMap<u32, BTreeSet<Incarnation>>,
     /// The process incarnations that have claimed all their loans in the current view. Tracked only
-    /// while this lender may need to wait for claims.
+    /// until the view is active.
     claimed: BTreeSet<Incarnation>,
     lists: Lists,
+    closed: ClosedLog,
+    /// This member's own process, if it never takes locks.
+    non_borrower: Option<Incarnation>,
+    detours: Detours,
     /// How many times this lender was able to stop waiting early for a previous root's leases to
     /// expire, because all borrowers had claimed their loans.
     settled: u64,
@@ -171,6 +179,9 @@ impl Lender {
             waits: BTreeMap::new(),
             claimed: BTreeSet::new(),
             lists: Lists::default(),
+            closed: ClosedLog::default(),
+            non_borrower: None,
+            detours: Detours::default(),
             settled: 0,
             saved: None,
             inherited: None,
@@ -255,6 +266,9 @@ impl Lender {
         self.history.adopt(Arc::clone(view));
         self.lists.adopt(view.epoch() == former + 1);
         self.claimed.clear();
+        self.closed.share(now, self.me, view);
+        self.close_non_borrowers(now);
+        self.detours.adopt(view);
         // From here on, the domain does not create resources that belong to another root.
         domain.set_term(&self.history);
         domain.on_epoch(view.epoch());
@@ -367,28 +381,6 @@ impl Lender {
         self.begin_list();
     }
 
-    /// Handles a new connection to member `to`, for either a new or a resumed session. All messages
-    /// that the member may have missed become due immediately.
-    pub fn on_connected(&mut self, to: RootId) {
-        self.reporting.on_connected(to);
-        self.lists.on_connected(to);
-    }
-
-    /// Returns the next message to send to member `to`. Call this repeatedly until it returns
-    /// `None`, after each input and at [`next_tick`](Self::next_tick).
-    #[must_use]
-    pub fn say(&mut self, now: Time, to: RootId) -> Option<Body> {
-        if let Some(part) = self.reporting.take_due_ack(to).filter(|_| !self.is_over) {
-            return Some(self.ack(part, self.lists.next_of(to)));
-        }
-        let report = self.reporting.say(now, to).or_else(|| {
-            let mut report = self.reporting.last_part(to)?;
-            report.borrowers = Some(self.lists.say(now, to, self.reporting.again())?);
-            Some(report)
-        });
-        report.map(Body::Report)
-    }
-
     /// Sets the time until which this member's membership is known to be valid. A time in the past
     /// means that it is no longer valid.
     pub fn on_good_until(&mut self, now: Time, until: Time) {
@@ -403,21 +395,6 @@ impl Lender {
     #[must_use]
     pub const fn good_until(&self) -> Time {
         self.good_until
-    }
-
-    /// Records that a debtor has claimed all its loans from this member, as of the view with
-    /// `epoch`. Returns `true` if that view is at least as new as this member's. The debtor then
-    /// has no unclaimed loans left from a previous process incarnation.
-    pub fn on_claims_said(&mut self, now: Time, incarnation: Incarnation, epoch: u32) -> bool {
-        let is_recent = self.view().is_some_and(|view| epoch >= view.epoch());
-        if is_recent && (!self.is_active() || !self.waits.is_empty()) {
-            self.claimed.insert(incarnation);
-            for left in self.waits.values_mut() {
-                left.remove(&incarnation);
-            }
-            self.activate(now);
-        }
-        is_recent
     }
 
     /// Handles a session request from `incarnation`. Returns `true` if the session may start now.
@@ -484,6 +461,7 @@ impl Lender {
         let Some(domain) = self.domain.upgrade().filter(|_| !self.is_over) else {
             return;
         };
+        self.closed.prune(now);
         // Until all ledgers are restored, more loans may still be assigned to any placeholder
         // debtor.
         if self.pending.is_none() {
@@ -500,7 +478,14 @@ impl Lender {
             .lists
             .next_send_time(self.reporting.again(), |to| self.reporting.has_all(to));
         let reports = self.reporting.next_send_time();
-        let times = [self.pseudo_debtors.next_end(), reports, lists, pending];
+        let closed = self.closed.next_send_time();
+        let times = [
+            self.pseudo_debtors.next_end(),
+            reports,
+            lists,
+            closed,
+            pending,
+        ];
         times.into_iter().flatten().min().filter(|_| !self.is_over)
     }
 
@@ -509,6 +494,13 @@ impl Lender {
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.history.is_active() && self.pending.is_none()
+    }
+
+    /// Returns `true` if this member can grant at least part of its share of the resources. During
+    /// a view change and a grace period, it keeps granting the resources that it had before.
+    #[must_use]
+    pub fn is_granting(&self, now: Time) -> bool {
+        !self.is_over && now < self.good_until && self.history.has_recovered(now)
     }
 
     /// Returns the members that have not yet reported for the current view.

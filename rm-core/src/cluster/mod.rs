@@ -11,6 +11,8 @@
 //! [`owner`](crate::owner), and the driver provides I/O and clocks.
 
 mod borrowers;
+mod closed;
+mod detours;
 mod history;
 mod lender;
 mod lists;
@@ -25,6 +27,8 @@ pub use self::PART_LEDGERS_MAX as PART_BOOKS_MAX;
 #[doc(hidden)]
 pub use self::ReportedLedger as ReportedBook;
 pub use borrowers::Borrowers;
+pub use closed::CLOSED_MAX;
+pub use detours::Route;
 pub use history::PAST_MAX;
 pub(crate) use history::{History, MissingLedger, RootStatus};
 pub use lender::{Adopted, Frozen, Lender, MissingValues, SavedLedgers};
@@ -33,7 +37,7 @@ pub use pseudo_debtors::is_pseudo_debtor;
 #[doc(hidden)]
 pub use pseudo_debtors::is_pseudo_debtor as is_ghost;
 pub use report::{
-    DOUBTED_TYPES_MAX, LEDGER_LOANS_MAX, PART_BYTES, PART_LEDGERS_MAX, Report, ReportedLedger,
-    ReportedPast,
+    DOUBTED_TYPES_MAX, LEDGER_LOANS_MAX, MemberNote, PART_BYTES, PART_LEDGERS_MAX, Report,
+    ReportedLedger, ReportedPast,
 };
 pub use reporting::AGAIN;

@@ -2,8 +2,9 @@
 //!
 //! A root that takes over a resource knows the loans and their holders, but has no session to
 //! associate them with. It assigns each such loan to a *pseudo debtor*, which sends no messages.
-//! The loan is reclaimed once it has certainly expired. Credit whose state is entirely unknown is
-//! assigned to a pseudo debtor with an unknown holder.
+//! The loan is reclaimed once it has certainly expired, or once its holder has closed or has
+//! finished claiming. Credit whose state is entirely unknown is assigned to
+//! a pseudo debtor with an unknown holder.
 //!
 //! Loans that have the same holder and expire at nearly the same time share one placeholder debtor
 //! ([`together`]). Each holder therefore needs only a few placeholders, regardless of how many
@@ -12,7 +13,7 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::id::PeerId;
+use crate::id::{Incarnation, PeerId};
 use crate::ledger::LoanHolder;
 use crate::time::Time;
 
@@ -48,6 +49,8 @@ pub(crate) struct PseudoDebtors {
     all: BTreeMap<PeerId, PseudoDebtor>,
     /// The placeholder debtors, ordered by expiry time.
     ends: BTreeSet<(Time, PeerId)>,
+    /// The placeholder debtors, ordered by loan holder.
+    holders: BTreeSet<(LoanHolder, PeerId)>,
 }
 
 impl PseudoDebtors {
@@ -56,6 +59,7 @@ impl PseudoDebtors {
             next: FIRST,
             all: BTreeMap::new(),
             ends: BTreeSet::new(),
+            holders: BTreeSet::new(),
         }
     }
 
@@ -65,6 +69,7 @@ impl PseudoDebtors {
         self.next += 1;
         self.all.insert(peer, PseudoDebtor { holder, until });
         self.ends.insert((until, peer));
+        self.holders.insert((holder, peer));
         peer
     }
 
@@ -78,8 +83,7 @@ impl PseudoDebtors {
         while let Some(&(until, peer)) = self.ends.first()
             && now >= until
         {
-            self.ends.pop_first();
-            self.all.remove(&peer);
+            self.remove(peer);
             over.push(peer);
         }
         over
@@ -89,6 +93,20 @@ impl PseudoDebtors {
     pub(crate) fn remove(&mut self, peer: PeerId) {
         if let Some(pseudo_debtor) = self.all.remove(&peer) {
             self.ends.remove(&(pseudo_debtor.until, peer));
+            self.holders.remove(&(pseudo_debtor.holder, peer));
+        }
+    }
+
+    /// Makes the placeholder debtors of `incarnation` expire immediately.
+    pub(crate) fn expire(&mut self, incarnation: Incarnation) {
+        let holder = LoanHolder::Party(incarnation);
+        let own = (holder, PeerId(FIRST))..=(holder, PeerId(u64::MAX));
+        for &(_, peer) in self.holders.range(own) {
+            if let Some(pseudo_debtor) = self.all.get_mut(&peer) {
+                self.ends.remove(&(pseudo_debtor.until, peer));
+                pseudo_debtor.until = Time::ZERO;
+                self.ends.insert((Time::ZERO, peer));
+            }
         }
     }
 

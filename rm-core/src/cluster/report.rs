@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::lists::{BorrowerChanges, KeptBorrowers};
+use crate::coordination::PromiseMessage;
 use crate::credit::Opaque;
-use crate::id::{ResourceKey, TypeId};
+use crate::id::{Incarnation, ResourceKey, TypeId};
 use crate::ledger::Ledger;
 use crate::view::{RootId, View};
 
@@ -29,7 +30,7 @@ pub const DOUBTED_TYPES_MAX: usize = 256;
 ///
 /// A report is sent in parts, and each part is retransmitted until it is acknowledged. Only the
 /// first part contains the sender's history.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[expect(
     clippy::exhaustive_structs,
     reason = "the wire format encodes every field"
@@ -55,6 +56,37 @@ pub struct Report {
     /// Changes to the sender's own borrower list. Sent only after all parts of the report have been
     /// acknowledged.
     pub borrowers: Option<BorrowerChanges>,
+    /// The reporter's own process, if that process never takes locks.
+    pub non_borrower: Option<Incarnation>,
+    /// A message that is not part of a handover. See [`Report::of_note`].
+    pub note: Option<MemberNote>,
+}
+
+/// A message between members that is not part of a handover.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
+pub enum MemberNote {
+    /// Lists process incarnations that will never use credit again.
+    Closed {
+        /// The sender's sequence number for the entry that follows this batch.
+        next: u64,
+        /// At most [`RUNS_MAX`](super::RUNS_MAX) incarnations.
+        incarnations: Vec<Incarnation>,
+    },
+    /// Acknowledges `Closed`.
+    ClosedAck {
+        /// The `next` field of the acknowledged batch.
+        next: u64,
+    },
+    /// Asks whether the receiver can be reached through the cluster coordinator.
+    Ping {
+        /// The sender's epoch. Only a member in the same epoch responds.
+        epoch: u32,
+    },
+    /// The response to `Ping`.
+    Pong,
+    /// A message for the receiver's [`Coordination`](crate::coordination::Coordination).
+    Promise(PromiseMessage),
 }
 
 /// A view that the reporter has adopted.
@@ -101,18 +133,26 @@ pub struct ReportedLedger {
 }
 
 impl Report {
+    /// Creates a report that carries only `note`, from the member with registration `reg`. The
+    /// report's epoch is 0, so versions that do not know the note discard the report.
+    #[must_use]
+    pub fn of_note(reg: u64, note: MemberNote) -> Self {
+        Self {
+            reg,
+            note: Some(note),
+            ..Self::default()
+        }
+    }
+
     /// Returns a copy of this part of the report with only its header fields.
     pub(super) fn without_content(&self) -> Self {
         Self {
-            past: Vec::new(),
-            books: Vec::new(),
             keeps_borrowers: self.keeps_borrowers,
-            kept: Vec::new(),
-            borrowers: None,
             epoch: self.epoch,
             reg: self.reg,
             part: self.part,
             is_last: self.is_last,
+            ..Self::default()
         }
     }
 }

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 
 use super::lists::{KeptBorrowers, RUNS_MAX};
 use super::report::{PART_BYTES, PART_LEDGERS_MAX, Report, ReportedLedger, ReportedPast};
+use crate::id::Incarnation;
 use crate::session::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::RootId;
@@ -48,6 +49,7 @@ struct ReceivedReports {
     arrived: Time,
     keeps_borrowers: bool,
     kept: Vec<KeptBorrowers>,
+    non_borrower: Option<Incarnation>,
     /// Whether the most recently received part of the report must be acknowledged again.
     is_ack_due: bool,
 }
@@ -116,6 +118,7 @@ impl Reporting {
         incoming.past.extend(report.past);
         incoming.keeps_borrowers |= report.keeps_borrowers;
         incoming.kept.extend(report.kept);
+        incoming.non_borrower = incoming.non_borrower.or(report.non_borrower);
         Arrival::Fresh(report.books)
     }
 
@@ -135,12 +138,17 @@ impl Reporting {
         is_active && !core::mem::replace(&mut outgoing.is_active, true)
     }
 
-    /// Handles a new connection to a member. Messages sent over the previous connection may have
-    /// been lost.
-    pub(crate) fn on_connected(&mut self, to: RootId) {
+    /// Makes the current part of the report for member `to` due immediately.
+    pub(crate) fn resend(&mut self, to: RootId) {
         if let Some(outgoing) = self.outgoing.get_mut(&to) {
             outgoing.said = None;
         }
+    }
+
+    /// Handles a new connection to a member. Messages sent over the previous connection may have
+    /// been lost.
+    pub(crate) fn on_connected(&mut self, to: RootId) {
+        self.resend(to);
         if let Some(incoming) = self.incoming.get_mut(&to) {
             incoming.is_ack_due = incoming.parts > 0;
         }
@@ -210,6 +218,11 @@ impl Reporting {
         self.incoming.values().flat_map(|incoming| &incoming.kept)
     }
 
+    /// Returns the other members' processes that never take locks.
+    pub(crate) fn non_borrowers(&self) -> impl Iterator<Item = Incarnation> + '_ {
+        self.incoming.values().filter_map(|it| it.non_borrower)
+    }
+
     /// Returns the retransmission interval.
     pub(crate) const fn again(&self) -> Duration {
         self.again
@@ -244,26 +257,17 @@ impl UnsentReports {
     }
 }
 
-/// Splits a report into parts.
+/// Splits a report into parts, starting with `first`.
 pub(crate) fn parts(
-    epoch: u32,
-    reg: u64,
-    past: Vec<ReportedPast>,
+    first: &Report,
     kept: &[KeptBorrowers],
     ledgers: Vec<ReportedLedger>,
 ) -> Vec<Report> {
     let part = |part: usize| Report {
-        epoch,
-        reg,
         part: part as u32,
-        is_last: false,
-        past: Vec::new(),
-        books: Vec::new(),
-        keeps_borrowers: true,
-        kept: Vec::new(),
-        borrowers: None,
+        ..first.without_content()
     };
-    let mut parts = vec![Report { past, ..part(0) }];
+    let mut parts = vec![first.clone()];
     for list in kept {
         // Even an empty borrower list takes up one part of the report.
         let count = list.parties.len().div_ceil(RUNS_MAX).max(1);

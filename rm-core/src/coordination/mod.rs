@@ -35,6 +35,7 @@
 //! * A registration joins the view only after its node has written the record twice. A delayed
 //!   registration that its node does not know about therefore never joins. A registration also
 //!   waits until no other member has its name.
+//! * Members can also extend each other's membership. `promises.rs` has the additional rules.
 //!
 //! # Why a node never relies on a membership that has ended
 //!
@@ -55,6 +56,7 @@
 
 mod liveness;
 mod plan;
+mod promises;
 mod recovery;
 mod refusal;
 mod registration;
@@ -69,6 +71,7 @@ use crate::session::lease::{GUARD, LeaseTerms};
 use crate::time::Time;
 use crate::view::View;
 
+pub use self::promises::PromiseMessage;
 pub use self::recovery::{EPOCH_MARGIN, Remembered, SeenView};
 pub use self::refusal::{LOST_PAST, Refusal};
 pub use self::store::{
@@ -77,6 +80,7 @@ pub use self::store::{
 };
 
 use self::liveness::Liveness;
+use self::promises::Promises;
 use self::recovery::Recovery;
 
 /// Minimum interval between two epochs, in real time.
@@ -128,6 +132,8 @@ struct Registration {
     is_member: bool,
     /// The time until which the last successful heartbeat keeps the membership valid.
     good_until: Option<Time>,
+    /// The time until which the other members' promises keep the membership valid.
+    promised_until: Option<Time>,
     /// The time at which the last successful answer from the cluster coordinator arrived.
     answered: Time,
     /// The send time of the heartbeat in flight, if any.
@@ -182,6 +188,7 @@ pub struct Coordination {
     /// node next registers.
     useless: Option<RecordKey>,
     recovery: Recovery,
+    promises: Promises,
 }
 
 impl Coordination {
@@ -213,6 +220,7 @@ impl Coordination {
             refusal: None,
             useless: None,
             recovery: Recovery::default(),
+            promises: Promises::default(),
         })
     }
 
@@ -224,7 +232,9 @@ impl Coordination {
     #[must_use]
     pub fn good_until(&self) -> Option<Time> {
         match self.phase {
-            MembershipPhase::In(life) if life.is_member && self.may_be_member() => life.good_until,
+            MembershipPhase::In(life) if life.is_member && self.may_be_member() => {
+                life.good_until.max(life.promised_until)
+            }
             _ => None,
         }
     }
@@ -360,6 +370,13 @@ impl Coordination {
         self.check_deadlines(now);
         self.proposing.is_in_flight = false;
         self.proposing.due_since = None;
+        if let Some(epoch) = self.promises.replacing.take()
+            && answer != Answer::Refused
+        {
+            // The proposal may still be committed, so promises can resume only in a new view.
+            self.promises.sealed = Some(epoch);
+            self.proposing.after = self.proposing.after.max(Some(epoch));
+        }
         self.proposing.not_before = match answer {
             Answer::Done { .. } => now.after(LeaseTerms::wait(EPOCH_EVERY)),
             Answer::Refused | Answer::Unknown => now.after(self.retry()),
@@ -374,7 +391,9 @@ impl Coordination {
             return;
         }
         self.revision = snapshot.revision;
+        let was_valid = self.good_until() > Some(now);
         self.check_history(now, snapshot);
+        self.check_confirmation(now, snapshot, was_valid);
         if let Some(stored) = &snapshot.view
             && !self.take_view(now, stored)
         {
@@ -412,8 +431,7 @@ impl Coordination {
     /// Starts draining the node, which then remains a member but hands over all its resources. A
     /// node that is not a member leaves immediately.
     pub fn drain(&mut self, now: Time) {
-        let is_member = matches!(self.phase, MembershipPhase::In(life) if life.is_member);
-        if !is_member {
+        if !self.is_member() {
             self.leave(now);
         } else if self.record.state == RecordState::Full {
             self.check_deadlines(now);
@@ -482,6 +500,10 @@ impl Coordination {
         entry.is_some_and(|entry| entry.record.state == RecordState::Left)
     }
 
+    const fn is_member(&self) -> bool {
+        matches!(self.phase, MembershipPhase::In(life) if life.is_member)
+    }
+
     fn may_be_member(&self) -> bool {
         let is_above_floor = self.view().map(View::epoch) > Some(self.recovery.epoch_floor);
         self.record.state != RecordState::Left && self.refusal.is_none() && is_above_floor
@@ -508,6 +530,7 @@ impl Coordination {
         if self.recovery.needs_reset || self.view().is_some_and(|view| view.epoch() >= epoch) {
             return true;
         }
+        self.begin_promises(now, &stored.value);
         self.recovery.on_accepted(&stored.value);
         self.view = Some(stored.value.clone());
         if let MembershipPhase::In(life) = &mut self.phase {

@@ -36,7 +36,8 @@ impl Coordination {
         if self.proposing.is_in_flight || self.recovery.needs_reset || !self.hears(now) {
             return None;
         }
-        let Some(plan) = self.plan(now) else {
+        self.check_seal(now);
+        let Some(plan) = self.plan(now).filter(|it| self.may_propose(&it.members)) else {
             self.proposing.due_since = None;
             return None;
         };
@@ -53,6 +54,7 @@ impl Coordination {
         }
         let transaction = self.transaction(plan, first_epoch)?;
         self.proposing.is_in_flight = true;
+        self.promises.replacing = self.view().filter(|it| it.has_promises()).map(View::epoch);
         Some(Command::Propose(transaction))
     }
 
@@ -61,19 +63,21 @@ impl Coordination {
         let wait = self.wait();
         let stored = self.stored.as_ref()?;
         let members = stored.value.members().iter();
-        let silences = members.filter_map(|member| self.liveness.silent_since(member.reg));
-        let ends = silences.map(|since| since.after(wait));
+        let ends = members.filter_map(|member| {
+            let since = self.liveness.silent_since(member.reg)?;
+            Some(since.after(wait).max(self.promised_until(member.reg)))
+        });
         ends.filter(|&end| end > self.checked_at).min()
     }
 
     /// Returns how long a member must be unresponsive before it is evicted.
-    fn wait(&self) -> Duration {
+    pub(super) fn wait(&self) -> Duration {
         LeaseTerms::wait(self.record.lease.member_length())
     }
 
     /// Returns `true` if this node is registered and has recently reached the cluster coordinator.
     /// Only then is the absence of other nodes' heartbeats meaningful.
-    fn hears(&self, now: Time) -> bool {
+    pub(super) fn hears(&self, now: Time) -> bool {
         let lately = self.record.lease.member_length() / 2;
         match self.phase {
             MembershipPhase::In(life) => {
@@ -113,7 +117,9 @@ impl Coordination {
         let is_wanted = epoch.is_some() && self.proposing.after >= epoch;
         let is_too_low = epoch.is_some_and(|epoch| epoch <= self.recovery.epoch_floor);
         let differs = members.len() > stays.len() || stays != before;
-        let is_due = differs || is_wanted || is_too_low;
+        // A new view ends an operator's confirmation, which must not apply to a later failure.
+        let is_confirmed = epoch.is_some() && self.promises.is_confirmed;
+        let is_due = differs || is_wanted || is_too_low || is_confirmed;
         is_due.then_some(ViewChange { members, evicted })
     }
 
@@ -123,7 +129,9 @@ impl Coordination {
         let has_left = |entry: &LastHeartbeat| entry.record.state == RecordState::Left;
         self.dead.contains(&reg)
             || self.liveness.entry(reg).is_some_and(has_left)
-            || (self.reg() != Some(reg) && self.liveness.is_unresponsive(reg, now, self.wait()))
+            || (self.reg() != Some(reg)
+                && self.liveness.is_unresponsive(reg, now, self.wait())
+                && now >= self.promised_until(reg))
     }
 
     /// Returns the nodes that may be added to `members`. If a name has several registrations, only
@@ -184,8 +192,10 @@ impl Coordination {
                 changes.push(Change::Delete(entry.key.clone()));
             }
         }
+        let mut has_promises = plan.members.len() > 1;
         for member in &plan.members {
             let entry = self.liveness.entry(member.reg)?;
+            has_promises &= entry.record.wants_promises;
             compares.push(Compare::Created(Key::Record(entry.key.clone()), member.reg));
         }
         let stored = self.stored.as_ref().map(|stored| &stored.value);
@@ -202,6 +212,7 @@ impl Coordination {
             former_lease: Duration::ZERO,
         };
         let view = view.founded_in(stored.map_or(epoch, View::founded));
+        let view = view.with_promises(has_promises);
         let origin = stored.map_or(Some(first), View::origin);
         changes.push(Change::PutView(view.with_origin(origin)));
         Some(Transaction { compares, changes })

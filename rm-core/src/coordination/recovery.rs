@@ -18,7 +18,7 @@
 //!
 //! A node that remembers no cluster cannot distinguish a coordinator that has lost its data from a
 //! new one. It founds a cluster and grants locks until a node that remembers the old cluster
-//! connects.
+//! connects. `promises.rs` restricts founding and resetting for nodes that want promises.
 
 use core::time::Duration;
 
@@ -236,7 +236,7 @@ impl Coordination {
     /// reset is needed.
     pub(super) fn reset_at(&self) -> Option<Time> {
         let is_due = self.recovery.needs_reset && !self.proposing.is_in_flight;
-        is_due.then_some(self.proposing.not_before)
+        (is_due && self.may_reset(self.checked_at)).then_some(self.proposing.not_before)
     }
 
     /// Returns the proposal that resets the cluster after data loss, if one is due now.

@@ -37,6 +37,13 @@ pub enum Refusal {
         /// The new registration number.
         got: u64,
     },
+    /// Members that cannot reach the cluster coordinator may still be running on promises.
+    #[error(
+        "the coordinator shows no running member of this cluster, but members that use \
+         --member-promises can grant locks without it: if the cluster is new or all its \
+         earlier members have stopped, run 'rmd --confirm-stopped' with this server's settings"
+    )]
+    NeedsConfirmation,
     /// The cluster was reset and admits no members until the old leases have expired.
     #[error(
         "{LOST_PAST}: the cluster admits no members for {wait:.1?}, because clients may \

@@ -48,6 +48,7 @@ impl Coordination {
             reg,
             is_member: false,
             good_until: None,
+            promised_until: None,
             answered: now,
             beating: None,
             beat_at: now,

@@ -46,6 +46,8 @@ pub struct Record {
     pub lease: LeaseTerms,
     /// Whether the node is staying or leaving.
     pub state: RecordState,
+    /// Whether the node is configured to exchange membership promises.
+    pub wants_promises: bool,
 }
 
 /// The state of a registered node.
@@ -132,6 +134,9 @@ pub struct Snapshot {
     pub view: Option<Stored<View>>,
     /// The registration records. Each record's creation revision is its registration number.
     pub records: BTreeMap<RecordKey, Stored<Record>>,
+    /// The revision at which an operator last confirmed that all unreachable members have stopped.
+    /// The confirmation applies until the next view is written.
+    pub confirmed_stopped: Option<u64>,
 }
 
 /// A key in the store.

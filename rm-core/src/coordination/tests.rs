@@ -85,6 +85,7 @@ fn record(lease: Duration) -> Record {
         weight: 1,
         lease: LeaseTerms::new(lease).unwrap(),
         state: RecordState::Full,
+        wants_promises: false,
     }
 }
 

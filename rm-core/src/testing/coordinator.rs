@@ -55,6 +55,12 @@ impl Store {
         }
     }
 
+    /// Records an operator's confirmation that all unreachable members have stopped.
+    pub const fn confirm_stopped(&mut self) {
+        self.now.revision += 1;
+        self.now.confirmed_stopped = Some(self.now.revision);
+    }
+
     /// Discards all data and resets the revision counter.
     pub fn lose_all(&mut self) {
         self.now = Snapshot::default();

@@ -18,6 +18,7 @@
 //! cluster, and all of those nodes must know that view.
 //!
 //! `world/data_loss.rs` adds a coordinator that loses its data, and has checks of its own.
+//! `world/promises.rs` adds members that extend each other's membership.
 //!
 //! A run is determined by its seed, which is printed on failure. `RM_SEED=n` runs only that seed,
 //! and `RM_SEEDS=n` runs the first `n` seeds.
@@ -112,4 +113,59 @@ fn members_wait_out_old_leases_after_a_new_node_founded_the_cluster_again() {
 #[test]
 fn members_wait_out_old_leases_after_the_coordinator_is_restored_from_a_backup() {
     lose_data(Loss::Restored);
+}
+
+fn with_promises(count: u64, mut scenario: impl FnMut(&mut World) -> Result<(), String>) {
+    for seed in seeds_up_to(count) {
+        if let Err(what) = World::with_promises(seed).and_then(|mut it| scenario(&mut it)) {
+            panic!("seed {seed}: {what}; run it alone with RM_SEED={seed}");
+        }
+    }
+}
+
+#[test]
+fn promises_never_outlast_a_membership() {
+    let more = [Fault::CutGroup, Fault::CutLink, Fault::Restart];
+    let faults = [&Fault::ALL[..], &more, &more].concat();
+    with_promises(SEEDS / 2, |world| world.run_with_operator(&faults));
+}
+
+#[test]
+fn promises_keep_all_memberships_valid_during_an_outage() {
+    with_promises(8, World::survive_outage);
+}
+
+#[test]
+fn promises_end_for_a_member_that_alone_cannot_reach_the_coordinator() {
+    with_promises(8, World::evict_cut_member);
+}
+
+#[test]
+fn promises_require_proof_or_confirmation_after_all_members_failed() {
+    with_promises(8, World::restart_after_total_failure);
+}
+
+#[test]
+fn promises_of_an_old_view_bind_a_node_that_joins() {
+    with_promises(SEEDS / 3, World::join_during_partition);
+}
+
+#[test]
+fn promises_of_a_dead_member_count_from_the_proof_of_its_death() {
+    with_promises(8, World::prove_death_late);
+}
+
+#[test]
+fn promises_prevent_a_second_cluster_on_an_empty_coordinator() {
+    with_promises(12, |world| match world.splits_after_data_loss(true)? {
+        true => Err("two clusters are running".into()),
+        false => Ok(()),
+    });
+}
+
+/// Demonstrates why the manual requires the setting on every server that can start.
+#[test]
+fn node_without_promises_can_found_a_second_cluster_on_an_empty_coordinator() {
+    let splits = |seed| World::with_promises(seed)?.splits_after_data_loss(false);
+    assert!((0..8).any(|seed| splits(seed) == Ok(true)));
 }

@@ -13,6 +13,7 @@ use rm_core::time::Time;
 use rm_core::view::View;
 
 mod data_loss;
+mod promises;
 
 pub(crate) use self::data_loss::Loss;
 
@@ -39,6 +40,10 @@ const CALM: Network = Network {
 pub(crate) enum Fault {
     CleanUp,
     Cut,
+    /// Cuts off most nodes from the coordinator together.
+    CutGroup,
+    /// Delays the messages from one node to another.
+    CutLink,
     Disconnect,
     Drain,
     Kill,
@@ -46,6 +51,8 @@ pub(crate) enum Fault {
     NewEpoch,
     Outage,
     Pause,
+    /// Restarts a node, possibly with proof of death and with another setting for promises.
+    Restart,
     Slow,
     Weight,
 }
@@ -87,6 +94,9 @@ struct Node {
     leaves: bool,
     /// The contents of the node's data directory.
     directory: Option<Remembered>,
+    wants_promises: bool,
+    /// The registration of the node's previous process.
+    predecessor: Option<u64>,
 }
 
 impl Node {
@@ -121,10 +131,16 @@ pub(crate) struct World {
     lease: Duration,
     /// Set when the coordinator has lost data.
     lost: Option<data_loss::LostCluster>,
+    /// The network between the nodes, which only promises use.
+    links: promises::Links,
 }
 
 impl World {
     pub(crate) fn new(seed: u64) -> Self {
+        Self::configured(seed, false)
+    }
+
+    fn configured(seed: u64, wants_promises: bool) -> Self {
         let mut random = Random::new(seed);
         let count = 2 + usize::try_from(random.below(4)).expect("small");
         let coordinator = Coordinator::new(count, CALM, random.fork());
@@ -144,6 +160,8 @@ impl World {
                 inbox: VecDeque::new(),
                 leaves: false,
                 directory: None,
+                wants_promises,
+                predecessor: None,
             }
         });
         let nodes = nodes.collect();
@@ -159,6 +177,7 @@ impl World {
             events: 0,
             lease: LEASE,
             lost: None,
+            links: promises::Links::default(),
         };
         for node in 0..count {
             world.start(node);
@@ -258,7 +277,8 @@ impl World {
             } else {
                 self.next_fault
             };
-            let next = due.min(incoming).min(repair).min(fault);
+            let message = self.links.next_at();
+            let next = due.min(incoming).min(repair).min(fault).min(message);
             if next > until {
                 self.now = until;
                 return Ok(());
@@ -268,6 +288,8 @@ impl World {
                 self.fault(faults);
             } else if next == repair {
                 self.repair_next();
+            } else if next == message {
+                self.deliver_promise_message();
             } else if next == incoming {
                 if let Some((client, delivery)) = self.coordinator.step() {
                     self.nodes[client].inbox.push_back(delivery);
@@ -283,7 +305,10 @@ impl World {
     /// Returns the time of the next node event and the index of that node.
     fn next_due(&self) -> (Time, usize) {
         let due = |node: &Node| {
-            let tick = node.machine.as_ref().map(Coordination::next_tick);
+            let tick = node
+                .machine
+                .as_ref()
+                .map(|it| it.next_tick().min(it.next_promise_request()));
             let tick = node.true_time(tick.unwrap_or(Time::MAX));
             let at = if node.inbox.is_empty() {
                 tick
@@ -340,6 +365,7 @@ impl World {
             };
             self.coordinator.submit(now, index, ticket, transaction);
         }
+        self.request_promises(index);
     }
 
     fn check(&mut self) -> Result<(), String> {
@@ -379,6 +405,12 @@ impl World {
         Ok(())
     }
 
+    fn kill(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        node.predecessor = node.machine.take().and_then(|machine| machine.reg());
+        self.coordinator.forget(index);
+    }
+
     /// Starts or restarts the node's process.
     fn start(&mut self, index: usize) {
         let terms = LeaseTerms::new(self.lease).expect("a lease");
@@ -387,6 +419,7 @@ impl World {
             weight: 1,
             lease: terms,
             state: RecordState::Full,
+            wants_promises: self.nodes[index].wants_promises,
         };
         let run = self.random.next_u64();
         let node = &mut self.nodes[index];
@@ -417,10 +450,12 @@ impl World {
                 self.coordinator.cut(index);
                 self.repair_at.push((until, fault, index));
             }
+            Fault::CutGroup => self.cut_group(until.after(duration)),
+            Fault::CutLink => self.cut_link(index, until),
+            Fault::Restart => self.restart_with_random_setting(index),
             Fault::Disconnect => self.coordinator.disconnect(self.now, index),
             Fault::Kill => {
-                self.nodes[index].machine = None;
-                self.coordinator.forget(index);
+                self.kill(index);
                 self.repair_at.push((until, fault, index));
             }
             Fault::Outage => {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::cluster::{Adopted, Lender};
+use rm_core::cluster::{Adopted, Lender, Route};
 use rm_core::id::{Boot, Incarnation, NodeId};
 use rm_core::runtime::Domain;
 use rm_core::session::packet::Body;
@@ -13,6 +13,8 @@ use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, RootId, View};
 
 use crate::single_node;
+
+mod closed_borrowers;
 
 const LEASE: Duration = Duration::from_secs(15);
 const NOW: Time = Time::ZERO;
@@ -40,22 +42,8 @@ impl Side {
         self.speak(to.lender.id());
         let from = self.lender.id();
         for body in self.said.drain(..) {
-            match body {
-                Body::Report(report) => to.said.extend(to.lender.on_report(NOW, from, report)),
-                Body::ReportAck {
-                    epoch,
-                    part,
-                    is_active,
-                    borrowers,
-                    ..
-                } => {
-                    to.lender.on_report_ack(from, epoch, part, is_active);
-                    if let Some(next) = borrowers {
-                        to.lender.on_borrowers_ack(from, epoch, next);
-                    }
-                }
-                other => panic!("{other:?}"),
-            }
+            to.said
+                .extend(to.lender.on_message(NOW, from, Route::Direct, body));
         }
     }
 

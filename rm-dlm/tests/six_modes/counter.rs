@@ -194,8 +194,7 @@ fn read_after_handover(change: impl FnOnce(&mut Report)) -> Result<u128, Counter
         }],
         books: Vec::new(),
         keeps_borrowers: true,
-        kept: Vec::new(),
-        borrowers: None,
+        ..Report::default()
     };
     change(&mut report);
     assert!(lender.on_report(Time::ZERO, old.id(), report).is_some());

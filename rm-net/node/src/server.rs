@@ -1,24 +1,24 @@
 //! The lock server, which acts as the creditor on incoming connections and manages their sessions.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use rm_core::cluster::{Lender, Report};
+use rm_core::cluster::Lender;
 use rm_core::id::{Incarnation, PeerId};
 use rm_core::inspect::NodeRole;
 use rm_core::runtime::Host as _;
 use rm_core::session::packet::Hello;
 use rm_core::session::{CreditorConfig, CreditorSession, CreditorSessions, Session};
 use rm_core::time::Time;
-use rm_core::view::{RootId, View};
+use rm_core::view::View;
 use rm_process::Unpoisoned as _;
 use tokio::sync::{Notify, Semaphore};
 
 use self::clock_skew::WrongClocks;
 use self::events::ServerHandler;
 use self::idle_time::Quiet;
+use self::lending::links::MemberLinks;
 pub(crate) use self::refusals::RefusalLog;
 use crate::context::NodeContext;
 use crate::data_dir::handover::SavedPeer;
@@ -37,7 +37,7 @@ mod exits;
 pub(crate) mod fd_budget;
 mod hold_checks;
 mod idle_time;
-mod lending;
+pub(crate) mod lending;
 mod maintenance;
 mod operators;
 mod queries;
@@ -102,7 +102,7 @@ pub(crate) struct Server {
     /// A copy of the cluster view that the lender has adopted. It can be read without waiting for
     /// the lender's lock.
     adopted: Mutex<Option<Arc<View>>>,
-    early_reports: Mutex<BTreeMap<RootId, Report>>,
+    links: MemberLinks,
     /// Notified when the lender has work to do.
     lender_changed: Notify,
     /// Notified when another member acknowledges this member's list of borrowers, or when the view
@@ -195,7 +195,7 @@ impl Server {
             started,
             lender: lender.map(|lender| Mutex::new(*lender)),
             adopted: Mutex::default(),
-            early_reports: Mutex::default(),
+            links: MemberLinks::default(),
             lender_changed: Notify::new(),
             listed: Notify::new(),
             idle: limits.idle,

@@ -28,6 +28,7 @@ use rm_core::trace::TraceContext;
 use rm_core::value::{Value, ValueState};
 use rm_core::view::{Member, MemberState, RootId, View, WEIGHT_MAX};
 
+mod notes;
 mod operators;
 mod queries;
 
@@ -168,9 +169,12 @@ fn report() -> impl Strategy<Value = Report> {
         vec(past, 0..3),
         vec(reported_ledger(), 0..3),
         lists,
+        option::of(incarnation()),
+        option::of(notes::member_note()),
     )
         .prop_map(
-            |((epoch, reg, part, is_last), past, ledgers, (keeps_borrowers, kept, borrowers))| {
+            |((epoch, reg, part, is_last), past, ledgers, lists, non_borrower, note)| {
+                let (keeps_borrowers, kept, borrowers) = lists;
                 Report {
                     epoch,
                     reg,
@@ -181,6 +185,8 @@ fn report() -> impl Strategy<Value = Report> {
                     keeps_borrowers,
                     kept,
                     borrowers,
+                    non_borrower,
+                    note,
                 }
             },
         )

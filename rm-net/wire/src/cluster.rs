@@ -6,12 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use rm_core::cluster::{
-    BorrowerChange, BorrowerChanges, DOUBTED_TYPES_MAX, KeptBorrowers, Report, ReportedLedger,
-    ReportedPast,
+    BorrowerChange, BorrowerChanges, DOUBTED_TYPES_MAX, KeptBorrowers, MemberNote, Report,
+    ReportedLedger, ReportedPast,
 };
+use rm_core::coordination::PromiseMessage;
 use rm_core::credit::{CompatibilityClass, Opaque};
 use rm_core::id::{Boot, Incarnation, NodeId, TypeId};
 use rm_core::ledger::{Ledger, LedgerLoan, LoanHolder};
+use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, RootId, View};
 
 use super::limits::{self, CREDIT_BYTES_MAX};
@@ -78,7 +80,46 @@ pub(super) fn report_out(report: &Report) -> Result<pb::Report, WireError> {
         keeps_borrowers: report.keeps_borrowers,
         kept: report.kept.iter().map(kept_out).collect::<Result<_, _>>()?,
         borrowers: report.borrowers.as_ref().map(changes_out).transpose()?,
+        non_borrower: report.non_borrower.map(run_out),
+        note: report.note.as_ref().map(note_out).transpose()?,
     })
+}
+
+fn note_out(note: &MemberNote) -> Result<pb::report::Note, WireError> {
+    use pb::report::Note as Out;
+    Ok(match note {
+        MemberNote::Closed { next, incarnations } => {
+            limits::count("ClosedRuns.runs", incarnations.len(), limits::RUNS_MAX)?;
+            let runs = incarnations.iter().copied().map(run_out).collect();
+            Out::Closed(pb::ClosedRuns { next: *next, runs })
+        }
+        MemberNote::ClosedAck { next } => Out::ClosedAck(*next),
+        MemberNote::Ping { epoch } => Out::Ping(*epoch),
+        MemberNote::Pong => Out::Pong(true),
+        MemberNote::Promise(promise) => Out::Promise(pb::Promise {
+            epoch: promise.epoch,
+            requester: promise.requester,
+            sent: promise.sent.as_nanos(),
+        }),
+    })
+}
+
+fn note_in(note: pb::report::Note) -> MemberNote {
+    use pb::report::Note as In;
+    match note {
+        In::Closed(closed) => MemberNote::Closed {
+            next: closed.next,
+            incarnations: closed.runs.into_iter().map(run_in).collect(),
+        },
+        In::ClosedAck(next) => MemberNote::ClosedAck { next },
+        In::Ping(epoch) => MemberNote::Ping { epoch },
+        In::Pong(_) => MemberNote::Pong,
+        In::Promise(promise) => MemberNote::Promise(PromiseMessage {
+            epoch: promise.epoch,
+            requester: promise.requester,
+            sent: Time::from_nanos(promise.sent),
+        }),
+    }
 }
 
 const fn run_out(incarnation: Incarnation) -> pb::Run {
@@ -194,6 +235,8 @@ pub(super) fn report_in(report: pb::Report) -> Result<Report, WireError> {
             .map(kept_in)
             .collect::<Result<_, _>>()?,
         borrowers: report.borrowers.map(changes_in).transpose()?,
+        non_borrower: report.non_borrower.map(run_in),
+        note: report.note.map(note_in),
     })
 }
 

@@ -214,6 +214,61 @@ pub struct Report {
     /// Changes to the reporter's own borrower list. The last part is resent to carry them.
     #[prost(message, optional, tag = "9")]
     pub borrowers: ::core::option::Option<BorrowerChanges>,
+    /// The reporter's own process, if it never takes locks. Sent in the first part. If absent, a new
+    /// root waits for the claims of that process.
+    #[prost(message, optional, tag = "10")]
+    pub non_borrower: ::core::option::Option<Run>,
+    /// A message that is not part of a handover. A report with a note has no other field than `reg`.
+    /// Its epoch is thus 0, and a receiver that does not know the note discards the report.
+    #[prost(oneof = "report::Note", tags = "11, 12, 13, 14, 15")]
+    pub note: ::core::option::Option<report::Note>,
+}
+/// Nested message and enum types in `Report`.
+pub mod report {
+    /// A message that is not part of a handover. A report with a note has no other field than `reg`.
+    /// Its epoch is thus 0, and a receiver that does not know the note discards the report.
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Note {
+        /// Processes that will never use credit again.
+        #[prost(message, tag = "11")]
+        Closed(super::ClosedRuns),
+        /// Acknowledges `closed`, and repeats its `next`.
+        #[prost(uint64, tag = "12")]
+        ClosedAck(u64),
+        /// The sender's epoch. Sent through the cluster coordinator to a member that does not respond.
+        #[prost(uint32, tag = "13")]
+        Ping(u32),
+        /// The response to `ping` from a member in the same epoch. The value is ignored.
+        #[prost(bool, tag = "14")]
+        Pong(bool),
+        /// A request for a membership promise, or the promise.
+        #[prost(message, tag = "15")]
+        Promise(super::Promise),
+    }
+}
+/// A batch of process incarnations that have sent a final close or were proved dead.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClosedRuns {
+    /// The sender's sequence number for the entry that follows this batch.
+    #[prost(uint64, tag = "1")]
+    pub next: u64,
+    /// The incarnations, at most 4,096.
+    #[prost(message, repeated, tag = "2")]
+    pub runs: ::prost::alloc::vec::Vec<Run>,
+}
+/// A member's request not to be evicted for one membership lease. The receiver gives that promise by
+/// sending the message back.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Promise {
+    /// The epoch of the requester's view.
+    #[prost(uint32, tag = "1")]
+    pub epoch: u32,
+    /// The requester's registration.
+    #[prost(fixed64, tag = "2")]
+    pub requester: u64,
+    /// The time of the request on the requester's clock.
+    #[prost(fixed64, tag = "3")]
+    pub sent: u64,
 }
 /// A member's copy of the borrower list of a departed member.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -36,7 +36,9 @@ const REPORT: &[Field] = &[
     Field::new("Report.books", 6, PART_LEDGERS_MAX, LEDGER),
     Field::new("Report.kept", 8, MEMBERS_MAX, KEPT),
     Field::new("Report.borrowers", 9, 1, CHANGES),
+    Field::new("Report.closed", 11, 1, CLOSED),
 ];
+const CLOSED: &[Field] = &[Field::new("ClosedRuns.runs", 2, RUNS_MAX, &[])];
 const KEPT: &[Field] = &[Field::new("KeptBorrowers.runs", 3, RUNS_MAX, &[])];
 const CHANGES: &[Field] = &[Field::new("BorrowerChanges.changes", 3, RUNS_MAX, &[])];
 const PAST: &[Field] = &[Field::new("Past.view", 1, 1, MEMBERS)];

@@ -3,18 +3,31 @@
 //!
 //! `RM_SEED=n` runs only that seed. `cargo xtask simulate` runs many more schedules.
 
-use rm_core::testing::failover::{Counts, Failure, Kind};
+use rm_core::testing::failover::{Counts, Extra, Failure, Kind};
 use rm_core::testing::simulate::seeds;
-use rm_tests::failover::{run, run_with_clean_stops};
+use rm_tests::failover::{run, run_with, run_with_clean_stops};
 
 /// Runs `count` schedules of a kind, and prints and returns their statistics.
 fn run_all(kind: Kind, count: u64, test: &str) -> Counts {
     sum_of(run, kind, count, test)
 }
 
-type Runner = fn(Kind, u64, &str) -> Result<Counts, Box<Failure>>;
+/// Like [`run_all`], with additional behaviors.
+fn run_all_with(kind: Kind, extras: &[Extra], count: u64, test: &str) -> Counts {
+    sum_of(
+        |kind, seed, replay| run_with(kind, extras, seed, replay),
+        kind,
+        count,
+        test,
+    )
+}
 
-fn sum_of(run: Runner, kind: Kind, count: u64, test: &str) -> Counts {
+fn sum_of(
+    run: impl Fn(Kind, u64, &str) -> Result<Counts, Box<Failure>>,
+    kind: Kind,
+    count: u64,
+    test: &str,
+) -> Counts {
     let replay = format!("cargo test -p rm-tests --test failover {test}");
     let mut sum = Counts::default();
     for seed in seeds(count) {
@@ -89,6 +102,30 @@ fn clients_keep_their_holds_when_roots_die() {
 fn successors_wait_only_until_all_borrowers_have_claimed_their_loans() {
     let sum = run_all(Kind::Heirs, 30, "successors_wait");
     assert!(sum.claimed > 50 && sum.settled > 50);
+}
+
+#[test]
+fn successors_recover_across_broken_links() {
+    let sum = run_all_with(Kind::Heirs, &[Extra::BrokenLinks], 12, "across_broken");
+    assert!(sum.settled > 20);
+}
+
+#[test]
+fn successors_do_not_wait_for_clients_that_closed() {
+    let sum = run_all_with(
+        Kind::Heirs,
+        &[Extra::ClosingClients],
+        12,
+        "clients_that_closed",
+    );
+    assert!(sum.settled > 20 && sum.faults["final close"] > 5);
+}
+
+#[test]
+fn detours_and_final_closes_preserve_exclusion_under_all_faults() {
+    let extras = [Extra::BrokenLinks, Extra::ClosingClients];
+    let sum = run_all_with(Kind::Everything, &extras, 20, "detours_and_final");
+    assert!(sum.granted > 200 && sum.claimed > 20);
 }
 
 #[test]

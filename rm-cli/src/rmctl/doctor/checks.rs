@@ -4,18 +4,19 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rm_core::inspect::{HealthView, MembersView, NodeRole, NodeState};
+use rm_core::inspect::{HealthView, MembersView, NodeRole};
 use rm_core::session::lease::{DRIFT_PER_MILLE, LeaseTerms};
 use rm_core::session::packet::WIRE_VERSION;
 use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_core::view::View;
-use rm_node::internal::{WRONG_CLOCK, for_clients};
+use rm_node::internal::{BROKEN_LINK, WRONG_CLOCK, for_clients};
 
 use super::certificates;
 use super::finding::{Finding, Severity};
 use super::probe::{DoctorProbe, MachineFacts, ProbeError, ServerFacts};
 use crate::io::output::{duration, readable};
 
+mod node_state;
 mod rules;
 mod transactions;
 
@@ -40,7 +41,7 @@ pub(super) fn all(here: &MachineFacts, probes: &[DoctorProbe]) -> Vec<Finding> {
         .filter_map(|probe| Some((&*probe.address, probe.seen.as_ref().ok()?)))
         .collect();
     for (address, seen) in &seen {
-        findings.extend(node_state(address, &seen.members));
+        findings.extend(node_state::all(address, &seen.members));
         findings.extend(coordinator(address, &seen.members));
         findings.extend(lease(address, seen));
         findings.extend(clocks(address, seen));
@@ -157,56 +158,6 @@ fn reach(probe: &DoctorProbe) -> Finding {
     }
 }
 
-fn node_state(address: &str, members: &MembersView) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    findings.push(match members.standing {
-        NodeState::Active => Finding::ok("standing", address, "active"),
-        NodeState::Gathering => Finding::bad(
-            Severity::Warn,
-            "standing",
-            address,
-            format!("waiting for reports from {}", members.missing.join(", ")),
-            "it resumes when those members have reported or been evicted; check again in a \
-             few seconds, and check those members",
-        ),
-        NodeState::Leaving => Finding::bad(
-            Severity::Warn,
-            "standing",
-            address,
-            "the server is handing over its locks and shutting down",
-            "no action is needed if this is intended",
-        ),
-        NodeState::Suspended => Finding::bad(
-            Severity::Fail,
-            "standing",
-            address,
-            "the server cannot confirm its membership and grants no locks",
-            "check its connection to the coordinator or to its creditor",
-        ),
-        NodeState::Outside => Finding::bad(
-            Severity::Fail,
-            "standing",
-            address,
-            "the server is not a member of the cluster",
-            "check its log: another node may have the same name, or the coordinator may be \
-             rejecting it",
-        ),
-    });
-    if !members.grace.is_zero() {
-        findings.push(Finding::bad(
-            Severity::Warn,
-            "grace",
-            address,
-            format!(
-                "for another {}, unreported credit may still be in use and is not lent",
-                duration(members.grace)
-            ),
-            "wait; a grace period follows the restart or failure of a server",
-        ));
-    }
-    findings
-}
-
 fn coordinator(address: &str, members: &MembersView) -> Vec<Finding> {
     let coordinator = &members.coordinator;
     let kind = format!("{} {}", coordinator.kind, coordinator.version);
@@ -224,7 +175,7 @@ fn coordinator(address: &str, members: &MembersView) -> Vec<Finding> {
             address,
             text,
             "fix the coordinator: without it no member can be replaced, and no locks are \
-             granted once memberships expire",
+             granted once memberships expire, unless member promises extend them",
         ));
     } else if members.role == NodeRole::Member
         && let every = beats(members)
@@ -262,6 +213,12 @@ fn faults(seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
     let finding = |warning: &String| {
         let (what, advice) = if warning.starts_with(WRONG_CLOCK) {
             ("wall clock", "synchronize the clock with NTP or PTP")
+        } else if warning.starts_with(BROKEN_LINK) {
+            (
+                "link",
+                "check the route, the firewall and the access rules in both directions; until the \
+                 link works, the two members depend on etcd to communicate",
+            )
         } else {
             (
                 "coordinator",

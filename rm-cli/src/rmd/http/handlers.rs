@@ -128,7 +128,13 @@ fn readiness_of(
     health: Option<&HealthView>,
 ) -> ready::Readiness {
     // Relaxed is enough, because the flag guards no other data.
-    ready::of(members, health, state.is_stopping.load(Ordering::Relaxed))
+    let is_stopping = state.is_stopping.load(Ordering::Relaxed);
+    ready::of(
+        members,
+        health,
+        is_stopping,
+        state.node.is_granting_member(),
+    )
 }
 
 /// Returns the node's health report. A node that is not currently a member does not provide one.

@@ -17,10 +17,15 @@ pub(super) struct Readiness {
 
 /// Computes the server's readiness. `health` is the health report, if one is available, and
 /// `is_stopping` is `true` once a shutdown has been requested.
+///
+/// `is_granting` is `true` for a cluster member that grants at least part of its share. Such a
+/// member is ready during a failover or an outage of the coordinator. These affect all members at
+/// the same time, so a load balancer would otherwise have no server left.
 pub(super) fn of(
     members: &MembersView,
     health: Option<&HealthView>,
     is_stopping: bool,
+    is_granting: bool,
 ) -> Readiness {
     let mut reasons = Vec::new();
     if is_stopping {
@@ -28,6 +33,7 @@ pub(super) fn of(
     }
     match members.standing {
         NodeState::Active => {}
+        NodeState::Gathering if is_granting => {}
         NodeState::Gathering => reasons.push(format!(
             "it is waiting for reports from other members: {} missing",
             members.missing.len()
@@ -48,7 +54,7 @@ pub(super) fn of(
         NodeState::Outside => reasons.push("it has not joined its cluster yet".into()),
     }
     let coordinator = &members.coordinator;
-    if members.role == NodeRole::Member {
+    if members.role == NodeRole::Member && !is_granting {
         if !coordinator.last_error.is_empty() {
             reasons.push(coordinator.last_error.clone());
         } else if !coordinator.is_connected {
@@ -72,7 +78,7 @@ pub(super) fn of(
             health.files, health.files_max
         ));
     }
-    if !members.grace.is_zero() {
+    if !members.grace.is_zero() && members.missing.is_empty() && !is_granting {
         reasons.push(format!(
             "locks that were granted earlier may be in use for another {}, so some locks \
              cannot be granted yet",
@@ -106,13 +112,24 @@ mod tests {
 
     #[test]
     fn active_server_is_ready() {
-        assert!(of(&active(), None, false).ready);
+        assert!(of(&active(), None, false, false).ready);
+    }
+
+    #[test]
+    fn member_that_grants_is_ready_during_a_failover_and_without_its_coordinator() {
+        let members = MembersView {
+            standing: NodeState::Gathering,
+            grace: Duration::from_secs(7),
+            coordinator: CoordinatorView::default(),
+            ..active()
+        };
+        assert!(of(&members, None, false, true).ready);
     }
 
     #[test]
     fn every_reason_for_not_being_ready_is_reported() {
         let not = |members: MembersView, word: &str| {
-            let readiness = of(&members, None, false);
+            let readiness = of(&members, None, false, false);
             assert!(!readiness.ready);
             assert!(
                 readiness.reasons[0].contains(word),
@@ -150,13 +167,13 @@ mod tests {
             },
             "no session",
         );
-        assert!(of(&active(), None, true).reasons[0].contains("shutting down"));
+        assert!(of(&active(), None, true, false).reasons[0].contains("shutting down"));
         let full = HealthView {
             files: 50,
             files_max: 64,
             ..HealthView::default()
         };
-        assert!(of(&active(), Some(&full), false).reasons[0].contains("50 files open"));
+        assert!(of(&active(), Some(&full), false, false).reasons[0].contains("50 files open"));
         let full = HealthView {
             data_dir: Some(DataDirView {
                 error: "the disk is full".into(),
@@ -164,6 +181,6 @@ mod tests {
             }),
             ..HealthView::default()
         };
-        assert!(of(&active(), Some(&full), false).reasons[0].ends_with("the disk is full"));
+        assert!(of(&active(), Some(&full), false, false).reasons[0].ends_with("the disk is full"));
     }
 }

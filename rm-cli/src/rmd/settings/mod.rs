@@ -22,7 +22,14 @@ use crate::io::exit::{Exit, Failure};
 mod file;
 
 /// Flags that control a single invocation and are therefore not settings.
-const ONCE: [&str; 5] = ["config", "check-config", "json", "help", "version"];
+const ONCE: [&str; 6] = [
+    "config",
+    "check-config",
+    "confirm-stopped",
+    "json",
+    "help",
+    "version",
+];
 /// Settings that take effect on reload, without a restart.
 const LIVE: [&str; 2] = ["log", "rules"];
 

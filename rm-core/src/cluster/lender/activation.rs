@@ -77,9 +77,7 @@ impl Lender {
             self.settle(now, &domain);
             let history = &self.history;
             self.waits.retain(|&epoch, _| history.has_lost(now, epoch));
-            if self.waits.is_empty() {
-                self.claimed.clear();
-            }
+            self.claimed.clear();
             self.begin_list();
         }
     }
@@ -135,9 +133,11 @@ impl Lender {
         let Some(view) = self.view().cloned() else {
             return;
         };
+        self.closed.share(now, self.me, &view);
+        self.close_non_borrowers(now);
         let pasts = self.reporting.pasts();
         if let Some(mut left) = self.lost_borrowers(&pasts) {
-            left.retain(|incarnation| !self.claimed.contains(incarnation));
+            left.retain(|&incarnation| self.may_claim(incarnation));
             self.waits.insert(view.epoch(), left);
         }
         self.history
@@ -196,6 +196,13 @@ impl Lender {
                 done += domain.open_recovering(now, &self.history, shard);
             }
             if shards.is_empty() {
+                for &(holder, ..) in pending.peers.keys() {
+                    if let LoanHolder::Party(incarnation) = holder
+                        && !self.may_claim(incarnation)
+                    {
+                        self.pseudo_debtors.expire(incarnation);
+                    }
+                }
                 self.note_inherited_debtors(pending.peers.into_values());
                 if pending.is_readable {
                     self.pseudo_debtors.remove(pending.unknown);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Copy, Frozen, Lender};
-use crate::cluster::report::ReportedLedger;
+use crate::cluster::report::{Report, ReportedLedger};
 use crate::cluster::reporting::parts;
 use crate::credit::Opaque;
 use crate::id::{Incarnation, PeerId, ResourceKey, TypeId};
@@ -89,7 +89,14 @@ impl Lender {
     /// Starts sending a report to each other member. A report includes the ledger copies of the
     /// resources for which the receiver is now the root.
     pub(super) fn report(&mut self, now: Time, domain: &Domain, view: &View) {
-        let past = self.history.reported(now, &self.doubted_types(domain));
+        let first = Report {
+            epoch: view.epoch(),
+            reg: self.me.reg,
+            past: self.history.reported(now, &self.doubted_types(domain)),
+            keeps_borrowers: true,
+            non_borrower: self.non_borrower,
+            ..Report::default()
+        };
         let mut ledgers = BTreeMap::<RootId, Vec<ReportedLedger>>::new();
         for ((type_id, key), copies) in &self.copies {
             let root = view.root_id(*type_id, key).filter(|&root| root != self.me);
@@ -103,10 +110,7 @@ impl Lender {
         let others = view.members().iter().map(|member| member.id());
         let reports = others.filter(|&id| id != self.me).map(|id| {
             let ledgers = ledgers.remove(&id).unwrap_or_default();
-            (
-                id,
-                parts(view.epoch(), self.me.reg, past.clone(), &kept, ledgers),
-            )
+            (id, parts(&first, &kept, ledgers))
         });
         let reports = reports.collect();
         self.reporting.begin(view.epoch(), view.lease(), reports);

@@ -77,6 +77,8 @@ const STANDALONE: [FaultKind; 7] = [
 enum FollowUp {
     /// Breaks all connections of a process.
     Break(usize),
+    /// Makes a client close.
+    Close(usize),
     /// Blocks traffic from the first process to the second until the given time.
     Cut(usize, usize, Time),
     Drain(usize),
@@ -129,6 +131,7 @@ impl Faults {
             let (_, cure) = self.follow_ups.swap_remove(due);
             return run_follow_up(world, cure);
         }
+        self.add_extras(world);
         if world.plan.stops_cleanly && world.plan.members > 1 && self.random.one_in(3) {
             self.stop_all(world);
             return Ok(());
@@ -172,6 +175,20 @@ impl Faults {
                 self.next = world.now.after(LEASE);
                 self.kill(world, 0, LEASE / 4)
             }
+        }
+    }
+
+    /// Adds the extra behaviors of the plan to the next fault.
+    fn add_extras<T: ResourceType>(&mut self, world: &mut World<T>) {
+        if world.plan.breaks_links {
+            world.break_links();
+        }
+        if world.plan.closes_clients {
+            let client = world.plan.members + self.random.below(world.plan.clients as u64) as usize;
+            let closes = world.now.after(part(&mut self.random, LEASE / 3));
+            self.follow_ups.push((closes, FollowUp::Close(client)));
+            self.follow_ups
+                .push((closes.after(SECOND), FollowUp::Restart(client)));
         }
     }
 
@@ -492,6 +509,7 @@ fn run_follow_up<T: ResourceType>(world: &mut World<T>, cure: FollowUp) -> Resul
     match cure {
         FollowUp::Cut(from, to, until) => world.network.cut(from, to, until),
         FollowUp::Break(index) => world.network.break_all(world.now, index),
+        FollowUp::Close(index) => world.close_client(index)?,
         FollowUp::Drain(index) => drain(world, index),
         FollowUp::EndOutage => world.coordinator.end_outage(),
         FollowUp::Repair(member) => world.coordinator.repair(world.now, member),

@@ -7,6 +7,7 @@ use super::callers::{Caller, Stage, WakeFlag};
 use super::driver::{Borrower, Fault, Lending, Outbox};
 use super::network::{Arrival, ConnectionId, Side, What};
 use super::plan::LEASE;
+use crate::cluster::{Report, Route};
 use crate::coordination::{Answer, Beat, Coordination};
 use crate::id::Boot;
 use crate::resource::ResourceType;
@@ -94,6 +95,12 @@ impl<T: ResourceType> Live<T> {
         match arrival {
             // Queries for the current view are answered by `World`, not here.
             Arrival::Ask { .. } => Ok(()),
+            Arrival::Detour(from, to, body) => match &mut self.lending {
+                Some(lending) if lending.lender.id() == to => {
+                    lending.on_message(local, (from, Route::Detour), *body, out)
+                }
+                _ => Ok(()),
+            },
             Arrival::Tell(view) => self.learn(local, &view, out),
             Arrival::At(_, _, What::Packet(packet)) if matches!(packet.body, Body::View(_)) => {
                 match packet.body {
@@ -105,26 +112,12 @@ impl<T: ResourceType> Live<T> {
                 self.check_head(side, id, &packet)?;
                 match side {
                     Side::Debtor => {
-                        if let Body::ReportAck {
-                            epoch,
-                            part,
-                            is_active,
-                            borrowers,
-                            ..
-                        } = packet.body
-                            && let (Some(root), Some(lending)) =
-                                (self.borrower.whose(id), &mut self.lending)
+                        if let Body::Report(Report { reg, .. }) | Body::ReportAck { reg, .. } =
+                            packet.body
                         {
-                            lending.lender.on_report_ack(root, epoch, part, is_active);
-                            if let Some(next) = borrowers {
-                                lending.lender.on_borrowers_ack(root, epoch, next);
-                            }
-                        }
-                        if let Body::Report(report) = packet.body {
                             return match (self.borrower.whose(id), &mut self.lending) {
-                                (Some(root), Some(lending)) if root.reg == report.reg => {
-                                    lending.on_report(local, root, report, out)
-                                }
+                                (Some(root), Some(lending)) if root.reg == reg => lending
+                                    .on_message(local, (root, Route::Direct), packet.body, out),
                                 _ => Ok(()),
                             };
                         }

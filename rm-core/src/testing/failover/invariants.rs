@@ -114,6 +114,7 @@ impl<T: ResourceType> World<T> {
             let is_growing = former.into_iter().all(|member| view.has(member.id()));
             self.is_complete &= is_growing && self.out.counts.views <= PAST_MAX as u64;
             self.last_view = Some(view);
+            self.view_since = self.now;
         }
         for process in &self.processes {
             let Some(live) = &process.live else {
@@ -133,6 +134,7 @@ impl<T: ResourceType> World<T> {
         }
         if self.plan.kind == Kind::Heirs {
             self.check_successors()?;
+            self.check_activation()?;
         }
         // Check that new borrowers get a session promptly, but only if no fault was injected. A
         // fault can delay the acknowledgment that they wait for.
@@ -215,7 +217,7 @@ pub(super) fn words(body: &Body) -> String {
             let items: String = items.iter().map(item).collect();
             format!("Data from {first}, ack {ack}:{items}")
         }
-        Body::Report(report) => {
+        Body::Report(report) if report.note.is_none() => {
             let ledger = |it: &crate::cluster::ReportedLedger| {
                 format!(
                     " {} of {} with {:?} left: {:?};",

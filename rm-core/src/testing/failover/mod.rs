@@ -10,6 +10,7 @@
 mod callers;
 mod checks;
 mod driver;
+mod extras;
 mod fake_host;
 mod faults;
 mod final_phase;
@@ -25,6 +26,7 @@ mod world;
 use core::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+pub use self::extras::Extra;
 use self::plan::Plan;
 pub use self::report::Counts;
 use self::world::World;
@@ -145,7 +147,7 @@ impl<T: ResourceType> Schedule<'_, T> {
     /// Returns the violation and the trace that led to it. A failing simulation is run a second
     /// time to record the trace.
     pub fn run(&self) -> Result<Counts, Box<Failure>> {
-        self.run_as(false)
+        self.run_with(&[])
     }
 
     /// Runs the simulation, and also lets servers shut down gracefully and save their records of
@@ -155,15 +157,20 @@ impl<T: ResourceType> Schedule<'_, T> {
     ///
     /// Fails in the same way as [`run`](Self::run).
     pub fn run_with_clean_stops(&self) -> Result<Counts, Box<Failure>> {
-        self.run_as(true)
+        self.run_with(&[Extra::CleanStops])
     }
 
-    fn run_as(&self, stops_cleanly: bool) -> Result<Counts, Box<Failure>> {
-        let (what, event) = match self.simulate(stops_cleanly, false) {
+    /// Runs the simulation with additional behaviors.
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same way as [`run`](Self::run).
+    pub fn run_with(&self, extras: &[Extra]) -> Result<Counts, Box<Failure>> {
+        let (what, event) = match self.simulate(extras, false) {
             Ok(counts) => return Ok(counts),
             Err((what, event, _)) => (what, event),
         };
-        let trace = match self.simulate(stops_cleanly, true) {
+        let trace = match self.simulate(extras, true) {
             Err((again, _, trace)) if again == what => last(&trace),
             Ok(_) | Err(_) => "the failure did not reproduce\n".into(),
         };
@@ -180,13 +187,15 @@ impl<T: ResourceType> Schedule<'_, T> {
 
     fn simulate(
         &self,
-        stops_cleanly: bool,
+        extras: &[Extra],
         is_traced: bool,
     ) -> Result<Counts, (String, u64, Vec<String>)> {
         let mut random = Random::new(self.seed ^ ((self.kind as u64) << 56));
         let plan = Plan::new(self.kind, self.resource_type.clone(), self.ask, &mut random);
         let plan = Plan {
-            stops_cleanly,
+            stops_cleanly: extras.contains(&Extra::CleanStops),
+            breaks_links: extras.contains(&Extra::BrokenLinks),
+            closes_clients: extras.contains(&Extra::ClosingClients),
             ..plan
         };
         let mut world = World::new(plan, random, is_traced);

@@ -9,10 +9,10 @@ use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use crate::session::packet::Packet;
+use crate::session::packet::{Body, Packet};
 use crate::testing::random::Random;
 use crate::time::Time;
-use crate::view::View;
+use crate::view::{RootId, View};
 
 /// The ID of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +39,8 @@ impl Side {
 pub(super) enum Arrival {
     /// An event at the process's end of a connection.
     At(Side, ConnectionId, What),
+    /// A message from the first member to the second, sent through the coordinator.
+    Detour(RootId, RootId, Box<Body>),
     /// A query for the current view.
     Ask { from: usize },
     /// The response to a view query.

@@ -66,6 +66,10 @@ pub(super) struct Plan<T: ResourceType> {
     /// Whether servers and whole clusters may shut down gracefully and save their records of lent
     /// credit.
     pub(super) stops_cleanly: bool,
+    /// Whether links between members break, and the coordinator carries their messages.
+    pub(super) breaks_links: bool,
+    /// Whether clients close and restart.
+    pub(super) closes_clients: bool,
 }
 
 const MS: Duration = Duration::from_millis(1);
@@ -140,6 +144,8 @@ impl<T: ResourceType> Plan<T> {
             extreme: random.percent(50),
             keeps_holds: is_calm,
             stops_cleanly: false,
+            breaks_links: false,
+            closes_clients: false,
             changes_lease: kind == Kind::Standalone && random.percent(50),
             // Draw the batch size from a clone of the generator, so that later random values are
             // unaffected.

@@ -140,6 +140,7 @@ impl<T: ResourceType> Process<T> {
             weight: 1,
             lease: terms(LEASE),
             state: RecordState::Full,
+            wants_promises: false,
         };
         let local = self.clock.read(now);
         let machine = Coordination::new(local, &self.name, run, record);
@@ -222,7 +223,7 @@ impl<T: ResourceType> Process<T> {
         if let Some(live) = &mut self.live {
             let mut lending = lending;
             if live.callers.is_empty() {
-                lending.use_nothing();
+                lending.use_nothing(live.borrower.party);
             }
             live.lending = Some(lending);
         }

@@ -17,13 +17,13 @@ use super::plan::{LEASE, Plan};
 use super::process::{Disk, FIRST_EPOCH, Input, Process, Requests};
 use crate::command::Force;
 use crate::credit::Credit as _;
-use crate::id::ResourceKey;
+use crate::id::{NodeId, ResourceKey};
 use crate::resource::ResourceType;
 use crate::session::lease::DRIFT_PER_MILLE;
 use crate::testing::coordinator::{Coordinator, Network as Way};
 use crate::testing::random::Random;
 use crate::time::Time;
-use crate::view::View;
+use crate::view::{RootId, View};
 
 /// Maximum number of events in a simulation run. Exceeding it indicates a livelock.
 const EVENTS_MAX: u64 = 400_000;
@@ -56,6 +56,8 @@ pub(super) struct World<T: ResourceType> {
     pub(super) trusted: Vec<Vec<(T::Credit, Time)>>,
     pub(super) is_closing: bool,
     pub(super) last_view: Option<View>,
+    /// The time at which `last_view` was written.
+    pub(super) view_since: Time,
     /// Whether the cluster's history is fully known: no member has left, and no past view has been
     /// discarded.
     pub(super) is_complete: bool,
@@ -121,6 +123,7 @@ impl<T: ResourceType> World<T> {
             requests: Vec::new(),
             is_closing: false,
             last_view: None,
+            view_since: Time::ZERO,
             is_complete: !matches!(plan_kind, Kind::Standalone | Kind::Restarts),
         }
     }
@@ -414,14 +417,17 @@ impl<T: ResourceType> World<T> {
         }
     }
 
+    fn process_of(&self, member: RootId) -> Option<&Process<T>> {
+        let mut processes = self.processes.iter();
+        processes.find(|it| NodeId::of_name(&it.name) == member.node)
+    }
+
     /// Executes the network operations that a process has requested.
     pub(super) fn carry(&mut self, index: usize) {
         for out in core::mem::take(&mut self.out.list) {
             match out {
                 Out::Connect(id, root) => {
-                    let is_it =
-                        |it: &&Process<T>| crate::id::NodeId::of_name(&it.name) == root.node;
-                    let Some(to) = self.processes.iter().find(is_it) else {
+                    let Some(to) = self.process_of(root) else {
                         continue;
                     };
                     let ends = [
@@ -429,6 +435,13 @@ impl<T: ResourceType> World<T> {
                         (to.index, to.incarnation),
                     ];
                     self.network.connect(self.now, id, ends);
+                }
+                Out::Detour(from, to, body) => {
+                    if let Some(process) = self.process_of(to).filter(|_| self.plan.breaks_links) {
+                        let (index, arrival) = (process.index, Arrival::Detour(from, to, body));
+                        // No partition applies to a message from a process to itself.
+                        self.network.post(self.now, index, index, arrival);
+                    }
                 }
                 Out::Close(side, id) => self.network.close(self.now, id, side),
                 Out::Packet(side, id, packet) => {

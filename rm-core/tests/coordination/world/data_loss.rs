@@ -51,12 +51,7 @@ impl World {
         }
         self.check_all_members_healthy()?;
         let first_witness = usize::from(loss == Loss::FoundedByNewNode);
-        self.lost = Some(LostCluster {
-            last_view: self.last_view.clone().ok_or("there is no view")?,
-            believed_until: self.believed_until(),
-            witnesses: (first_witness..self.nodes.len()).collect(),
-            founders: BTreeSet::new(),
-        });
+        self.expect_data_loss(first_witness)?;
         match loss {
             Loss::Restored => *self.coordinator.store_mut() = backup,
             Loss::Emptied | Loss::FoundedByNewNode => self.coordinator.store_mut().lose_all(),
@@ -71,6 +66,17 @@ impl World {
         self.go_on(self.now.after(LEASE), &[Fault::Kill, Fault::Disconnect])?;
         self.go_on(self.now.after(HEALED_AFTER), &[])?;
         self.heal()
+    }
+
+    /// Switches to the checks for data loss. The nodes from `first_witness` on remember the cluster.
+    pub(super) fn expect_data_loss(&mut self, first_witness: usize) -> Result<(), String> {
+        self.lost = Some(LostCluster {
+            last_view: self.last_view.clone().ok_or("there is no view")?,
+            believed_until: self.believed_until(),
+            witnesses: (first_witness..self.nodes.len()).collect(),
+            founders: BTreeSet::new(),
+        });
+        Ok(())
     }
 
     /// Lets the node that founded a new cluster reach the old cluster's epoch before any other node

@@ -42,6 +42,12 @@ pub enum CoordinatorError {
         /// The rejected endpoint.
         endpoint: String,
     },
+    /// Member promises are configured, but the node has no data directory.
+    #[error(
+        "--member-promises needs a data directory, so that a restarted server can prove that its \
+         previous process has stopped: specify one with --data-dir"
+    )]
+    PromisesNeedDataDir,
     /// The key prefix is invalid.
     #[error(
         "'{prefix}' is not a valid key prefix: use 1 to 255 bytes other than slashes, such \

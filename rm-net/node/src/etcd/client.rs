@@ -16,6 +16,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use http::uri::PathAndQuery;
 use prost::Message;
 use rm_core::coordination::{Answer, Change, Compare, Key, Transaction};
@@ -45,6 +46,8 @@ const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// Maximum number of keys to read. A cluster has far fewer keys.
 const KEYS_MAX: i64 = 4_096;
+/// Maximum size of a response. It may contain a batch of messages from every member.
+const RESPONSE_BYTES_MAX: usize = 80 << 20;
 
 /// An etcd auth token and the credentials that are used to obtain it.
 #[derive(Debug)]
@@ -219,6 +222,27 @@ impl EtcdConnection {
         })
     }
 
+    /// Writes a key unconditionally and attaches it to `lease`. An empty value deletes the key.
+    pub(super) async fn write(
+        &self,
+        key: String,
+        value: Bytes,
+        lease: i64,
+    ) -> Result<(), CoordinatorError> {
+        use pb::request_op::Request;
+        let key = key.into();
+        let request = Some(match value.is_empty() {
+            true => Request::RequestDeleteRange(pb::DeleteRangeRequest { key }),
+            false => Request::RequestPut(pb::PutRequest { key, value, lease }),
+        });
+        let request = pb::TxnRequest {
+            compare: Vec::new(),
+            success: vec![pb::RequestOp { request }],
+        };
+        let _: pb::TxnResponse = self.call(TXN, request).await?;
+        Ok(())
+    }
+
     /// Creates an etcd lease and returns its ID.
     pub(super) async fn grant(&self, ttl: Duration) -> Result<i64, CoordinatorError> {
         let ttl = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX);
@@ -339,7 +363,8 @@ impl EtcdConnection {
         A: Message + Send + Sync + 'static,
         B: Message + Default + Send + Sync + 'static,
     {
-        let mut grpc = Grpc::new(self.channel.clone());
+        let mut grpc =
+            Grpc::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         ready(&mut grpc).await?;
         let mut request = self.request(message);
         request.set_timeout(self.timeout);
@@ -359,7 +384,8 @@ impl EtcdConnection {
         A: Message + Send + Sync + 'static,
         B: Message + Default + Send + Sync + 'static,
     {
-        let mut grpc = Grpc::new(self.channel.clone());
+        let mut grpc =
+            Grpc::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         ready(&mut grpc).await?;
         let mut request = self.request(messages);
         // With this header, an etcd server that has no leader ends the stream instead of letting it

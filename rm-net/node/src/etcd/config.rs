@@ -22,6 +22,7 @@ pub struct EtcdConfig {
     pub(super) prefix: String,
     pub(super) tls: Option<EtcdTls>,
     pub(super) user: Option<(String, String)>,
+    pub(crate) wants_promises: bool,
 }
 
 /// The TLS settings for connections to etcd.
@@ -83,6 +84,7 @@ impl EtcdConfig {
             prefix: format!("/rm/{cluster}/"),
             tls: None,
             user: None,
+            wants_promises: false,
         })
     }
 
@@ -135,6 +137,18 @@ impl EtcdConfig {
         self
     }
 
+    /// Lets the cluster keep granting locks while etcd is unavailable, as long as all members reach
+    /// each other.
+    ///
+    /// The setting takes effect when the cluster has at least two members and all of them have it.
+    /// Older releases cannot join such a cluster. The node needs a data directory, and creates a new
+    /// cluster only after [`confirm_stopped`](Self::confirm_stopped).
+    #[must_use]
+    pub const fn with_member_promises(mut self) -> Self {
+        self.wants_promises = true;
+        self
+    }
+
     /// Returns the URL of an endpoint, including the scheme.
     ///
     /// # Errors
@@ -159,6 +173,7 @@ impl fmt::Debug for EtcdConfig {
             .field("endpoints", &self.endpoints)
             .field("prefix", &self.prefix)
             .field("tls", &self.tls)
+            .field("wants_promises", &self.wants_promises)
             .field("user", &self.user.as_ref().map(|(name, _)| name))
             .finish()
     }

@@ -21,28 +21,36 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::coordination::{Answer, Beat, Coordination, Record, RecordState, Refusal};
+use rm_core::coordination::{
+    Answer, Beat, Coordination, PromiseMessage, Record, RecordState, Refusal,
+};
 use rm_core::session::lease::LeaseTerms;
-use tokio::sync::{mpsc, watch};
+use rm_core::session::packet::Body;
+use rm_core::view::{RootId, View};
+use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::client::{EtcdClient, EtcdConnection};
 use super::compaction::Compaction;
 use super::config::EtcdConfig;
+use super::detour::DetourQueue;
 use super::state::State;
 use crate::data_dir::MemberDir;
 use crate::error::etcd::CoordinatorError;
 use crate::sys::clock::BootClock;
 
 mod session;
+mod traffic;
 
 use self::session::{EtcdSession, OpenedSession, open};
+pub(crate) use self::traffic::MemberTraffic;
 
 const LOG_TARGET: &str = "rm_net::etcd::driver";
 
-/// Maximum number of requests from the node that can be queued for the driver.
-const REQUESTS_MAX: usize = 16;
+/// Maximum number of messages that can be queued between the node and the driver, in each
+/// direction.
+const REQUESTS_MAX: usize = 256;
 /// Upper bound on the timeout for etcd requests.
 const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// Maximum pause between two rounds of connection attempts over all endpoints.
@@ -100,11 +108,15 @@ impl EtcdCoordinator {
         if !length.subsec_nanos().is_multiple_of(1_000_000) {
             return Err(CoordinatorError::LeaseGrain(length));
         }
+        if config.wants_promises && dir.is_none() {
+            return Err(CoordinatorError::PromisesNeedDataDir);
+        }
         let record = Record {
             address: node.address.clone(),
             weight: node.weight,
             lease: node.lease,
             state: RecordState::Full,
+            wants_promises: config.wants_promises,
         };
         let clock = BootClock::new();
         let run = getrandom::u64().map_err(|error| CoordinatorError::Unreachable {
@@ -121,6 +133,7 @@ impl EtcdCoordinator {
             ..State::default()
         });
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
+        let traffic = broadcast::Sender::new(REQUESTS_MAX);
         let member = node.lease.member_length();
         let timeout = (member / 2).min(REQUEST_TIMEOUT_MAX);
         let driver = EtcdDriver {
@@ -132,6 +145,8 @@ impl EtcdCoordinator {
                 problem: None,
                 timeout,
                 compaction: Compaction::default(),
+                detours: DetourQueue::default(),
+                traffic: traffic.clone(),
             },
             client: EtcdClient::new(config, timeout),
             inbox,
@@ -143,6 +158,7 @@ impl EtcdCoordinator {
         let handle = EtcdHandle {
             requests,
             states: states.clone(),
+            traffic,
             member,
         };
         Ok((handle, states))
@@ -171,6 +187,7 @@ pub enum Departure {
 pub struct EtcdHandle {
     requests: mpsc::Sender<DriverRequest>,
     states: watch::Receiver<State>,
+    traffic: broadcast::Sender<(u64, MemberTraffic)>,
     member: Duration,
 }
 
@@ -229,9 +246,12 @@ impl EtcdHandle {
 #[derive(Debug)]
 enum DriverRequest {
     Dead(u64),
+    /// A message from the first registration to the second.
+    Detour(u64, u64, Box<Body>),
     Drain,
     Leave,
     NewEpoch,
+    Promise(RootId, PromiseMessage),
     Weight(u32),
 }
 
@@ -252,6 +272,8 @@ struct Core {
     problem: Option<Arc<CoordinatorError>>,
     timeout: Duration,
     compaction: Compaction,
+    detours: DetourQueue,
+    traffic: broadcast::Sender<(u64, MemberTraffic)>,
 }
 
 impl Core {
@@ -259,6 +281,16 @@ impl Core {
         let now = self.clock.now();
         match ask {
             DriverRequest::Dead(reg) => self.machine.on_proof_of_death(now, reg),
+            DriverRequest::Detour(from, to, body) => {
+                if self.connected && self.machine.reg() == Some(from) {
+                    self.detours.push(from, to, *body);
+                }
+            }
+            DriverRequest::Promise(from, message) => {
+                if let Some(promise) = self.machine.on_promise_message(now, from, message) {
+                    self.pass_to_lender(MemberTraffic::Promise(from, promise));
+                }
+            }
             DriverRequest::Drain => self.machine.drain(now),
             DriverRequest::Leave => self.machine.leave(now),
             DriverRequest::NewEpoch => self.machine.request_epoch(now),
@@ -301,7 +333,11 @@ impl Core {
     fn publish(&mut self) {
         let reset = self.machine.reset_wait().filter(|_| self.problem.is_none());
         let reset = reset.map(|wait| Refusal::Reset { wait });
-        let refusal = self.machine.refusal().cloned().or(reset);
+        let is_blocked = self.machine.needs_confirmation(self.clock.now());
+        let blocked = is_blocked.then_some(Refusal::NeedsConfirmation);
+        let refusal = blocked
+            .or_else(|| self.machine.refusal().cloned())
+            .or(reset);
         let problem = match refusal {
             Some(refusal) => Some(Arc::new(CoordinatorError::Refused(refusal))),
             None => self.problem.clone(),
@@ -310,7 +346,7 @@ impl Core {
         let connected = self.connected;
         self.state.send_if_modified(|state| {
             let epoch = state.view.as_ref().map(|view| view.epoch());
-            let has_new_view = machine.view().map(rm_core::view::View::epoch) != epoch;
+            let has_new_view = machine.view().map(View::epoch) != epoch;
             let is_refused = |problem: &Option<Arc<CoordinatorError>>| {
                 matches!(problem.as_deref(), Some(CoordinatorError::Refused(_)))
             };
@@ -333,9 +369,14 @@ impl Core {
                 return false;
             }
             if has_new_view {
-                // Clear the view's `origin` field, so that the view compares equal to the copies
-                // that other members send.
-                state.view = (machine.view()).map(|view| Arc::new(view.clone().with_origin(None)));
+                // Clear the fields that only etcd stores, so that the view compares equal to the
+                // copies that other members send.
+                let shared = |view: &View| view.clone().with_origin(None).with_promises(false);
+                state.view = machine.view().map(shared).map(Arc::new);
+                let has_promises = machine.view().is_some_and(View::has_promises);
+                if std::mem::replace(&mut state.has_promises, has_promises) != has_promises {
+                    tracing::info!(target: LOG_TARGET, in_effect = has_promises, "member promises changed");
+                }
                 state.seen = machine.seen_view();
                 let founding = state.view.iter().find(|view| view.is_founding());
                 state.founding = founding.or(state.founding.as_ref()).cloned();
@@ -419,6 +460,7 @@ impl EtcdDriver {
         self.core.machine.on_connected(now);
         self.core.machine.on_store(now, opened.mirror.snapshot());
         self.core.connected = true;
+        self.core.detours = DetourQueue::default();
         let mut session = EtcdSession {
             connection: opened.connection,
             lease: opened.lease,
@@ -458,8 +500,8 @@ impl EtcdDriver {
     }
 }
 
-/// Handles the node's requests while waiting for `work`. Returns `None` if all handles have been
-/// dropped.
+/// Handles the node's requests and renews promises while waiting for `work`. Returns `None` if all
+/// handles have been dropped.
 async fn attend<T>(
     core: &mut Core,
     inbox: &mut mpsc::Receiver<DriverRequest>,
@@ -467,8 +509,11 @@ async fn attend<T>(
 ) -> Option<T> {
     let mut work = pin!(work);
     loop {
+        core.request_promises();
+        let next_request = core.machine.next_promise_request().since(core.clock.now());
         tokio::select! {
             done = &mut work => return Some(done),
+            () = sleep(next_request.min(PAUSE_MAX)) => {}
             ask = inbox.recv() => core.on_ask(ask?),
         }
     }

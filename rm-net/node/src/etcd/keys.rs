@@ -46,7 +46,23 @@ impl KeyLayout {
         }
     }
 
-    /// Parses an etcd key. Returns `None` if it is not one of this cluster's keys.
+    /// Returns the key of the operator's confirmation that unreachable members have stopped.
+    pub(super) fn confirmation(&self) -> String {
+        format!("{}confirmed-stopped", self.prefix)
+    }
+
+    /// Returns the key to which registration `reg` writes its messages for other members.
+    pub(super) fn detour(&self, reg: u64) -> String {
+        format!("{}detour/{reg}", self.prefix)
+    }
+
+    /// Returns the sender's registration number if `key` is a [`detour`](Self::detour) key.
+    pub(super) fn parse_detour(&self, key: &[u8]) -> Option<u64> {
+        let rest = str::from_utf8(key).ok()?.strip_prefix(&self.prefix)?;
+        rest.strip_prefix("detour/")?.parse().ok()
+    }
+
+    /// Parses an etcd key. Returns `None` unless it is this cluster's view or one of its records.
     pub(super) fn parse(&self, key: &[u8]) -> Option<Key> {
         let key = str::from_utf8(key).ok()?;
         let rest = key.strip_prefix(&self.prefix)?;

@@ -106,6 +106,9 @@ impl Mirror {
                     );
                 }
             },
+            None if pair.key == self.keys.confirmation() => {
+                self.snapshot.confirmed_stopped = Some(modified);
+            }
             None => {}
         }
         Ok(())
@@ -116,6 +119,9 @@ impl Mirror {
             Some(Key::View) => self.snapshot.view = None,
             Some(Key::Record(key)) => {
                 self.snapshot.records.remove(&key);
+            }
+            None if key == self.keys.confirmation().as_bytes() => {
+                self.snapshot.confirmed_stopped = None
             }
             None => {}
         }

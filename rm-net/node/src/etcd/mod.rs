@@ -14,8 +14,10 @@
 //! |---|---|
 //! | `view` | the members in the current epoch, and the cluster's lease |
 //! | `members/<node>/<run>-<attempt>` | one registration, rewritten by its node every `M / 4` |
+//! | `detour/<reg>` | a member's latest messages to members that it cannot reach, in binary |
+//! | `confirmed-stopped` | an operator's [confirmation](EtcdConfig::confirm_stopped) |
 //!
-//! `M` is the length of the membership lease. Values are JSON objects (see [`value`]), and
+//! `M` is the length of the membership lease. Other values are JSON objects (see [`value`]), and
 //! `etcdctl get --prefix /rm/` shows all of them. Nothing else is stored, so no backup is needed.
 //!
 //! The load on etcd is one write per node every `M / 4` (1 s by default), which the watches deliver
@@ -30,7 +32,8 @@
 //! `4 M` if that is longer). No decision depends on these leases or on the clocks of etcd's
 //! machines. The reason is that etcd before 3.5.13 may revoke a lease that was renewed, and etcd
 //! before 3.5.23 and 3.6.5 may confirm the renewal of a lease that was revoked.
-//! [`EtcdCoordinator::check`] reports such versions.
+//! [`EtcdCoordinator::check`] reports such versions. The record of a member that uses promises has no
+//! etcd lease, because the member keeps running without etcd.
 //!
 //! # Why gRPC
 //!
@@ -51,7 +54,7 @@
 //!
 //! * *An endpoint fails or times out.* The next endpoint in the list is tried immediately. After a
 //!   whole round without success, the delay grows up to `M / 4` or 1 s, whichever is shorter.
-//! * *A watch ends for any reason, including compaction.* All keys (at most 65) are read again, and
+//! * *A watch ends for any reason, including compaction.* All keys are read again, and
 //!   a new watch starts from that revision. The current state is therefore never missed, and no
 //!   history has to be replayed.
 //! * *A watch stalls.* The watch must deliver this node's own heartbeats. If one does not arrive,
@@ -63,6 +66,8 @@
 mod client;
 mod compaction;
 mod config;
+mod confirmation;
+mod detour;
 mod driver;
 #[rustfmt::skip]
 #[allow(
@@ -83,6 +88,7 @@ mod status;
 pub mod value;
 
 pub use self::config::{EtcdConfig, EtcdTls};
+pub(crate) use self::driver::MemberTraffic;
 #[doc(hidden)]
 pub use self::driver::{Departure, EtcdCoordinator, EtcdHandle, NodeRecord};
 pub use self::health::EndpointHealth;

@@ -36,6 +36,8 @@ pub struct State {
     pub waits_for: Option<u64>,
     /// The most recent error, or `None` once it has been resolved.
     pub problem: Option<Arc<CoordinatorError>>,
+    /// Whether the members of `view` exchange promises.
+    pub has_promises: bool,
     /// The address under which this node registers.
     pub(super) address: String,
 }

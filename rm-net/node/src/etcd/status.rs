@@ -26,6 +26,9 @@ const CHECK_EVERY: Duration = Duration::from_secs(60);
 /// it recovers.
 const RECHECK_AFTER: Duration = Duration::from_secs(5);
 
+const PROMISES_INACTIVE: &str = "member promises are not in effect: the cluster needs at least two \
+     members, and all members need --member-promises";
+
 /// Publishes etcd's status for operators until the coordination driver stops.
 pub(crate) async fn tell(
     config: EtcdConfig,
@@ -65,7 +68,13 @@ pub(crate) async fn tell(
                 summarize(report, &mut view);
             }
         }
-        operators.set_coordinator(view.clone());
+        let mut view = view.clone();
+        let state = states.borrow().clone();
+        if config.wants_promises && state.good_until.is_some() && !state.has_promises {
+            view.warnings.insert(0, PROMISES_INACTIVE.into());
+            view.warnings.truncate(WARNINGS_MAX);
+        }
+        operators.set_coordinator(view);
     }
 }
 

@@ -6,7 +6,9 @@
 //! .../members/a/9f..3c-1          {"format":1,"address":"10.0.0.1:7600","weight":1,"lease_ms":15000,"state":"full"}
 //! ```
 //!
-//! * `format` is 1. A reader rejects any other format, and ignores unknown fields.
+//! * `format` is 1, or 2 in a view whose members exchange promises. A reader rejects a format that
+//!   it does not know, and ignores unknown fields.
+//! * A record has `"promises":true` if its node is configured to exchange promises.
 //! * `state` is `full` or `leaving`. In a record, it can also be `left`.
 //! * `name` is escaped as in keys. Letters, digits, `.`, `_` and `-` are unchanged, and other bytes
 //!   are written as `%XX`.
@@ -27,6 +29,9 @@ use crate::data_dir::OriginValue;
 
 /// The format version that this module writes.
 pub const FORMAT: u32 = 1;
+/// The format of a view with promises. Older releases reject it, because they would evict a member
+/// that relies on promises.
+const PROMISES_FORMAT: u32 = 2;
 /// Maximum size of a value in bytes. A longer value is treated as damaged, because even a view of
 /// 64 members with the longest names and addresses is smaller.
 pub const VALUE_BYTES_MAX: usize = 128 * 1024;
@@ -60,6 +65,8 @@ struct RecordValue {
     weight: u32,
     lease_ms: u64,
     state: StateValue,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    promises: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,7 +97,11 @@ pub fn of_view(view: &View) -> Vec<u8> {
         weight: member.weight,
     });
     to_json(&ViewValue {
-        format: FORMAT,
+        format: if view.has_promises() {
+            PROMISES_FORMAT
+        } else {
+            FORMAT
+        },
         epoch: view.epoch(),
         founded: view.founded(),
         origin: view.origin().map(Into::into),
@@ -105,7 +116,7 @@ pub fn of_view(view: &View) -> Vec<u8> {
 ///
 /// Returns a human-readable description if the value is invalid.
 pub fn to_view(value: &[u8]) -> Result<View, String> {
-    let value: ViewValue = from_json(value)?;
+    let value: ViewValue = from_json(value, PROMISES_FORMAT)?;
     let member = |member: MemberValue| {
         Ok(Member {
             name: unescape(&member.name)?,
@@ -123,6 +134,7 @@ pub fn to_view(value: &[u8]) -> Result<View, String> {
     let members = members.collect::<Result<_, String>>()?;
     let lease = Duration::from_millis(value.lease_ms);
     let view = View::new(value.epoch, lease, members).map_err(|error| error.to_string())?;
+    let view = view.with_promises(value.format == PROMISES_FORMAT);
     let origin = value.origin.map(Into::into);
     Ok(view.founded_in(value.founded).with_origin(origin))
 }
@@ -134,6 +146,7 @@ pub fn of_record(record: &Record) -> Vec<u8> {
         format: FORMAT,
         address: record.address.clone(),
         weight: record.weight,
+        promises: record.wants_promises,
         lease_ms: millis(record.lease),
         state: match record.state {
             RecordState::Full => StateValue::Full,
@@ -149,11 +162,12 @@ pub fn of_record(record: &Record) -> Vec<u8> {
 ///
 /// Returns a human-readable description if the value is invalid.
 pub fn to_record(value: &[u8]) -> Result<Record, String> {
-    let value: RecordValue = from_json(value)?;
+    let value: RecordValue = from_json(value, FORMAT)?;
     let lease = LeaseTerms::new(Duration::from_millis(value.lease_ms));
     Ok(Record {
         address: value.address,
         weight: value.weight,
+        wants_promises: value.promises,
         lease: lease.map_err(|error| error.to_string())?,
         state: match value.state {
             StateValue::Full => RecordState::Full,
@@ -172,15 +186,15 @@ fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("strings and numbers always serialize")
 }
 
-fn from_json<T: for<'de> Deserialize<'de>>(value: &[u8]) -> Result<T, String> {
+fn from_json<T: for<'de> Deserialize<'de>>(value: &[u8], newest: u32) -> Result<T, String> {
     if value.len() > VALUE_BYTES_MAX {
         return Err(format!("it is too large ({} bytes)", value.len()));
     }
     let format: Format = serde_json::from_slice(value).map_err(|error| error.to_string())?;
-    if format.format != FORMAT {
+    if !(FORMAT..=newest).contains(&format.format) {
         let format = format.format;
         return Err(format!(
-            "its format is {format}, but this version supports only format {FORMAT}"
+            "its format is {format}, but this version supports formats up to {newest}"
         ));
     }
     serde_json::from_slice(value).map_err(|error| error.to_string())
@@ -212,11 +226,19 @@ mod tests {
     }
 
     #[test]
+    fn view_with_promises_has_a_format_that_older_releases_reject() {
+        let view = view().with_promises(true);
+        assert!(of_view(&view).starts_with(br#"{"format":2,"#));
+        assert_eq!(to_view(&of_view(&view)), Ok(view));
+    }
+
+    #[test]
     fn record_round_trips() {
         for state in [RecordState::Full, RecordState::Leaving, RecordState::Left] {
             let record = Record {
                 address: "10.0.0.1:7600".into(),
                 weight: 2,
+                wants_promises: state == RecordState::Full,
                 lease: LeaseTerms::default(),
                 state,
             };
@@ -240,7 +262,7 @@ mod tests {
     #[test]
     fn damaged_and_newer_values_are_rejected_with_a_description() {
         let bad = [
-            (r#"{"format":2}"#, "its format is 2"),
+            (r#"{"format":3}"#, "its format is 3"),
             (r#"{"format":1}"#, "missing field"),
             ("", "EOF"),
             ("\u{0}\u{1}", "expected value"),

@@ -38,6 +38,9 @@ pub trait NodeExt {
     /// Stops a relay and saves its sessions for its successor. The process must then exit.
     fn hand_over(&self) -> impl Future<Output = io::Result<()>> + Send;
 
+    /// Returns `true` if this node is a cluster member that grants at least part of its share.
+    fn is_granting_member(&self) -> bool;
+
     /// Returns `true` if access rules are configured.
     fn has_rules(&self) -> bool;
 
@@ -79,6 +82,10 @@ impl NodeExt for Node {
 
     fn hand_over(&self) -> impl Future<Output = io::Result<()>> + Send {
         Self::hand_over(self)
+    }
+
+    fn is_granting_member(&self) -> bool {
+        Self::is_granting_member(self)
     }
 
     fn has_rules(&self) -> bool {

@@ -29,6 +29,7 @@ pub mod objects {
 pub use crate::context::operator_state::{KEEPS_OBJECTS, OBJECTS_SUSPENDED};
 pub use crate::server::clock_skew::WARNING as WRONG_CLOCK;
 pub use crate::server::fd_budget::{for_clients, is_short};
+pub use crate::server::lending::links::BROKEN_LINK;
 
 // System helpers that `rmd` and `rmctl` share with the library so that they behave the same way.
 pub use crate::address::is_loopback;

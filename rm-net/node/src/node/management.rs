@@ -6,6 +6,8 @@ use rm_core::id::NodeId;
 use rm_core::inspect::{Answer, Query, StatusView};
 #[cfg(feature = "etcd")]
 use rm_core::inspect::{MembersView, NodeRole, NodeState};
+#[cfg(feature = "etcd")]
+use rm_core::runtime::Host as _;
 use rm_core::view::RootId;
 
 use super::Node;
@@ -71,6 +73,16 @@ impl Node {
             Some(server) => server.answer(None, query).await,
             None => self.answer_locally(&query),
         }
+    }
+
+    /// Returns `true` if this node is a cluster member that grants at least part of its share.
+    pub(crate) fn is_granting_member(&self) -> bool {
+        #[cfg(feature = "etcd")]
+        if let Some(registration) = self.member.as_ref().and_then(|it| it.registration()) {
+            let (lender, now) = (registration.server.lender(), self.context.now());
+            return lender.is_some_and(|lender| lender.is_granting(now));
+        }
+        false
     }
 
     /// Sends a read-only query to another cluster member. Cancel safe.

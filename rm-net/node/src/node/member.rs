@@ -23,11 +23,12 @@ use std::time::Duration;
 use rm_core::cluster::{Adopted, Lender};
 use rm_core::id::NodeId;
 use rm_core::inspect::{Answer, Query};
-use rm_core::runtime::{Domain, Role};
+use rm_core::runtime::{Domain, Host as _, Role};
 use rm_core::session::{CreditorConfig, LeaseTerms, Window};
 use rm_core::time::Time;
 use rm_core::view::{RootId, View};
 use rm_process::Unpoisoned as _;
+use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -151,7 +152,29 @@ impl ClusterMember {
             }
             self.recording.send_replace(Recording::Ended);
         };
+        // Use a separate task, so that adopting a large view does not delay promises.
+        let executor = &self.cluster.context().executor;
+        executor.spawn(Arc::clone(&self).forward_traffic());
         tokio::join!(recorded, self.follow_coordinator());
+    }
+
+    /// Passes the coordinator's messages to the lender until the member is asked to stop.
+    async fn forward_traffic(self: Arc<Self>) {
+        let mut traffic = self.coordinator.traffic();
+        loop {
+            let received = tokio::select! {
+                received = traffic.recv() => received,
+                () = self.cluster.context().stopping.cancelled() => return,
+            };
+            match (received, self.registration()) {
+                (Ok((reg, message)), Some(lender)) if lender.me.reg == reg => {
+                    lender.server.on_traffic(message);
+                }
+                (Err(RecvError::Closed), _) => return,
+                // Lost messages are retransmitted.
+                (Ok(_) | Err(RecvError::Lagged(_)), _) => {}
+            }
+        }
     }
 
     /// Waits until a stopping member no longer writes to its data directory. Cancel safe.
@@ -232,6 +255,11 @@ impl ClusterMember {
     /// Performs periodic checks. Requests a new epoch if a counter is about to be exhausted, and
     /// tells the coordinator if this node's previous process is known to have exited.
     async fn maintain(&self, state: &State) {
+        if let Some(RegisteredLender { server, .. }) = self.registration() {
+            // While the whole cluster is suspended, sessions fail even though the links work.
+            let is_valid = state.is_good(server.context.now());
+            server.check_links(|member| is_valid && self.cluster.peer(member).is_none());
+        }
         let needs_epoch = |registration: RegisteredLender| {
             registration.domain.needs_epoch() || registration.server.needs_epoch()
         };
@@ -271,11 +299,15 @@ impl ClusterMember {
         if let Some(ledgers) = plan.dir.as_ref().and_then(|dir| dir.ledgers().take()) {
             lender.succeed(ledgers);
         }
+        if let Some(own) = plan.limits.idle {
+            lender.never_borrow(own);
+        }
         let place = TreePosition::Member {
             lender,
             coordinator: plan.coordinator.clone(),
         };
         let server = Server::new(Arc::clone(&context), config, place, plan.limits);
+        server.use_coordinator(self.coordinator.clone());
         // The membership is not valid until the coordinator confirms it.
         server.on_good_until(Time::ZERO);
         context.executor.spawn(Arc::clone(&server).run_lender());

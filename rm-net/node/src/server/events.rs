@@ -137,9 +137,11 @@ impl Server {
 
     /// Records that an incarnation holds no credit from any creditor, and never borrows again.
     pub(super) fn on_final_close(self: &Arc<Self>, incarnation: Incarnation) {
-        if let Some(view) = self.view() {
-            self.on_claims_said(incarnation, view.epoch());
+        if let Some(mut lender) = self.lender() {
+            lender.on_closed(self.context.now(), [incarnation]);
+            self.lender_changed.notify_one();
         }
+        self.note(move |notes| notes.on_claims_said(incarnation));
     }
 
     /// Records that a debtor has finished reporting the credit that it already holds (its claims),

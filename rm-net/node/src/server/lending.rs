@@ -10,20 +10,19 @@
 //! never wait for the lock. They read the membership from the context and use a copy of the last
 //! adopted view.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use rm_core::cluster::{Adopted, Frozen, Lender, Report, SavedLedgers};
+use rm_core::cluster::{Adopted, Frozen, Lender, Route, SavedLedgers};
 use rm_core::id::{Incarnation, PeerId};
 use rm_core::runtime::Host as _;
-use rm_core::session::packet::Body;
 use rm_core::time::Time;
-use rm_core::view::{RootId, View};
+use rm_core::view::View;
 use rm_process::Unpoisoned as _;
 
 use super::Server;
-use crate::peer::Peer;
+
+pub(crate) mod links;
 
 /// How long a new session waits for another member to acknowledge the new borrower. By then, a
 /// member that responds to none of its peers has either been removed from the view or has a newer
@@ -60,10 +59,7 @@ impl Server {
         drop(lender);
         self.context.operators.count_view();
         self.context.node_state.set_adopted(view.epoch());
-        let early = std::mem::take(&mut *self.early_reports());
-        for (from, report) in early {
-            self.on_report(from, report);
-        }
+        self.deliver_early_reports();
         self.listed.notify_waiters();
         for peer in self.context.peers.all() {
             peer.flush();
@@ -124,81 +120,6 @@ impl Server {
         if let Some(mut lender) = self.lender() {
             lender.on_good_until(self.context.now(), until);
         }
-        self.lender_changed.notify_one();
-    }
-
-    /// Handles another member's report about a view. The report is authentic, because it arrives
-    /// over the session in which that member is the creditor.
-    ///
-    /// If this node has not adopted that view yet, it stores the report until then, because the
-    /// sender will not resend the report soon.
-    pub(crate) fn on_report(&self, from: RootId, report: Report) {
-        let Some(mut lender) = self.lender() else {
-            return;
-        };
-        if lender.view().is_none_or(|view| view.epoch() < report.epoch) {
-            self.early_reports().insert(from, report);
-            return;
-        }
-        let answer = lender.on_report(self.context.now(), from, report);
-        drop(lender);
-        if let Some(answer) = answer {
-            self.tell(from, &answer);
-            self.lender_changed.notify_one();
-        }
-    }
-
-    /// Locks the map of reports that arrived before their view was adopted. It holds at most one
-    /// report per member, because a member sends the next part of its report only after an
-    /// acknowledgment.
-    fn early_reports(&self) -> MutexGuard<'_, BTreeMap<RootId, Report>> {
-        let early = self.early_reports.lock();
-        early.unpoisoned()
-    }
-
-    /// Sends a packet to another member. It uses the session in which this node is the creditor,
-    /// because that session identifies the sender. If there is no connection, the lender resends
-    /// the packet on the next connection. If the queue is full, the lender resends it after a
-    /// delay.
-    fn tell(&self, to: RootId, body: &Body) {
-        let peers = self.context.peers.all();
-        for peer in peers.iter().filter(|peer| peer.incarnation.node == to.node) {
-            if self.check_member(peer).is_err() {
-                continue;
-            }
-            peer.say(body.clone());
-        }
-    }
-
-    /// Handles a new connection from a debtor. If the debtor is another cluster member, notifies
-    /// the lender.
-    pub(super) fn on_debtor_connected(&self, peer: &Peer) {
-        let view = self.view();
-        let members = view.iter().flat_map(|view| view.members());
-        let member = members
-            .map(|member| member.id())
-            .find(|id| id.node == peer.incarnation.node);
-        let member = member.filter(|_| self.check_member(peer).is_ok());
-        if let (Some(member), Some(mut lender)) = (member, self.lender()) {
-            lender.on_connected(member);
-            self.lender_changed.notify_one();
-        }
-    }
-
-    /// Handles another member's acknowledgment of one part of this node's report.
-    pub(crate) fn on_report_ack(
-        &self,
-        from: RootId,
-        (epoch, part, is_active): (u32, u32, bool),
-        borrowers: Option<u64>,
-    ) {
-        if let Some(mut lender) = self.lender() {
-            lender.on_report_ack(from, epoch, part, is_active);
-            if let Some(next) = borrowers {
-                lender.on_borrowers_ack(from, epoch, next);
-            }
-        }
-        self.listed.notify_waiters();
         self.lender_changed.notify_one();
     }
 
@@ -284,13 +205,15 @@ impl Server {
                 let mut reports = Vec::new();
                 for id in members.map(|member| member.id()) {
                     while let Some(report) = lender.say(now, id) {
-                        reports.push((id, report));
+                        let detour = lender.detour(now, id, &report);
+                        reports.push((id, Route::Direct, report));
+                        reports.extend(detour.map(|body| (id, Route::Detour, body)));
                     }
                 }
                 (lender.next_tick(), reports)
             };
-            for (to, report) in reports {
-                self.tell(to, &report);
+            for (to, route, report) in reports {
+                self.send_to_member(to, route, report);
             }
             let left = due
                 .map_or(NAP, |due| due.since(self.context.now()))

@@ -34,10 +34,12 @@ impl Server {
             }),
             ..MembersView::default()
         };
+        let lender = self.lender();
         let warnings = &mut members.coordinator.warnings;
+        warnings.extend(lender.iter().flat_map(|it| self.broken_links(it, now)));
         warnings.extend(self.wrong_clocks.warnings(now));
         warnings.truncate(WARNINGS_MAX);
-        match self.lender() {
+        match lender {
             Some(lender) => {
                 members.standing = node_state(&lender, now);
                 members.view = lender.view().cloned();

@@ -3,6 +3,7 @@
 
 use rm_rwlock::LostReason;
 use rm_test_support::net::{POLL_INTERVAL, assert_no_panics, connect, now, until, within};
+use rm_test_support::proxy::{Cable, Proxy};
 
 use super::trio::Trio;
 use super::{LEASE, assert_granted_in_order, granted, next, write};
@@ -38,9 +39,15 @@ async fn k14_a_client_keeps_its_locks_when_their_root_dies_and_the_next_token_is
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn k13_lock_of_holder_that_died_with_its_root_is_granted_after_its_lease() {
-    let Some(mut trio) = Trio::start(LEASE).await else {
+    let Some(mut trio) = Trio::empty(LEASE) else {
         return;
     };
+    let proxy = Proxy::bind().await.expect("a port");
+    trio.join_with("b", |it| it.advertise(&proxy.endpoint))
+        .await;
+    proxy.lead_to(&trio.endpoint("b"));
+    trio.join("c").await;
+    trio.until_members().await;
     let other = trio.client("o", "b").await;
     let lock = trio.lock_of("c");
     // The debtor crashes together with its creditor, so both the lock's holder and the record of
@@ -48,7 +55,11 @@ async fn k13_lock_of_holder_that_died_with_its_root_is_granted_after_its_lease()
     let held = trio.node("c").rw_lock(&lock).write_owned().await;
     let held = held.expect("free");
     let token = held.fence();
+    // Stopping the runtime sends a final close, which a real crash does not.
+    proxy.forget();
+    proxy.set(Cable::Cut);
     trio.kill("c").await;
+    proxy.set(Cable::Good);
     let killed = now();
     drop(held);
     let (theirs, at) = granted(next(&other, &lock)).await;

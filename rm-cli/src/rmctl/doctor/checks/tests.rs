@@ -9,6 +9,8 @@ use rm_core::view::{Member, MemberState};
 use rm_node::error::{ConnectError, InspectError};
 
 use super::super::probe::ClockComparison;
+use rm_core::inspect::NodeState;
+
 use super::*;
 
 const LEASE: Duration = Duration::from_secs(15);
@@ -325,14 +327,28 @@ fn suspended_or_outside_member_fails_and_transient_states_warn() {
     );
     assert_eq!(
         node_state(NodeState::Gathering),
-        [("standing", Severity::Warn)]
+        [("standing", Severity::Fail)]
     );
     assert_eq!(
         node_state(NodeState::Leaving),
         [("standing", Severity::Warn)]
     );
     let grace = wrong(|seen| seen.members.grace = LEASE);
-    assert_eq!(grace, [("grace", Severity::Warn)]);
+    assert_eq!(grace, [("grace", Severity::Fail)]);
+}
+
+#[test]
+fn missing_report_is_explained_by_the_link_instead_of_a_grace_period() {
+    let found = wrong(|seen| {
+        seen.members.standing = NodeState::Gathering;
+        seen.members.missing = vec!["b".into()];
+        seen.members.grace = LEASE;
+        seen.members.coordinator.warnings = vec![format!("{BROKEN_LINK}a and b is broken")];
+    });
+    assert_eq!(
+        found,
+        [("standing", Severity::Fail), ("link", Severity::Warn)]
+    );
 }
 
 #[test]

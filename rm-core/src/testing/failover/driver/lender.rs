@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
-use super::{Fault, Line, Outbox, Voice, Windows};
-use crate::cluster::{Adopted, Borrowers, Frozen, Lender, Report, SavedLedgers};
+use super::{Fault, Line, Out, Outbox, Voice, Windows};
+use crate::cluster::{Adopted, Borrowers, Frozen, Lender, Route, SavedLedgers};
 use crate::id::{Boot, Incarnation, NodeId, PeerId};
 use crate::runtime::{Domain, Host as _};
 use crate::session::packet::{Body, Hello, Packet};
@@ -131,7 +131,8 @@ impl Lending {
 
     /// Declares that this process borrows nothing, so other nodes need not wait for its claims
     /// after it exits.
-    pub(in crate::testing::failover) const fn use_nothing(&mut self) {
+    pub(in crate::testing::failover) const fn use_nothing(&mut self, own: Incarnation) {
+        self.lender.never_borrow(own);
         self.uses_nothing = true;
     }
 
@@ -229,22 +230,28 @@ impl Lending {
         self.work_off(peer, fx, out)
     }
 
-    /// Handles a report in which another member hands over resources after a view change. The
-    /// report arrives over a session that this process opened to that member, so the sender's
-    /// identity is known.
-    pub(in crate::testing::failover) fn on_report(
+    /// Handles a message from another member. A direct message arrives over a session that this
+    /// process opened to that member, so the sender's identity is known.
+    pub(in crate::testing::failover) fn on_message(
         &mut self,
         now: Time,
-        from: RootId,
-        report: Report,
+        (from, route): (RootId, Route),
+        body: Body,
         out: &mut Outbox,
     ) -> Result<(), Fault> {
-        let answer = self.lender.on_report(now, from, report);
+        let answer = self.lender.on_message(now, from, route, body);
         self.hand_over(out)?;
-        if let Some(answer) = answer {
-            self.tell(from, &answer, out);
+        match (answer, route) {
+            (Some(answer), Route::Direct) => self.tell(from, &answer, out),
+            (Some(answer), Route::Detour) => self.detour(from, answer, out),
+            (None, _) => {}
         }
         Ok(())
+    }
+
+    fn detour(&self, to: RootId, body: Body, out: &mut Outbox) {
+        out.list
+            .push(Out::Detour(self.lender.id(), to, Box::new(body)));
     }
 
     /// Sends a message to another member on the sessions in which this member is the creditor. If
@@ -407,6 +414,9 @@ impl Lending {
         for member in view.iter().flat_map(|view| view.members()) {
             while let Some(report) = self.lender.say(now, member.id()) {
                 self.tell(member.id(), &report, out);
+                if let Some(body) = self.lender.detour(now, member.id(), &report) {
+                    self.detour(member.id(), body, out);
+                }
             }
         }
         let settled = self.lender.settled();

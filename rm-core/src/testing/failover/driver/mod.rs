@@ -37,6 +37,8 @@ pub(super) struct Fault(pub(super) String);
 #[derive(Debug)]
 pub(super) enum Out {
     Connect(ConnectionId, RootId),
+    /// A message from the first member to the second, sent through the coordinator.
+    Detour(RootId, RootId, Box<Body>),
     Close(super::network::Side, ConnectionId),
     Packet(super::network::Side, ConnectionId, Box<Packet>),
 }

@@ -17,11 +17,15 @@ use crate::etcd::client::{EtcdClient, EtcdConnection};
 use crate::etcd::generated::WatchResponse;
 use crate::etcd::mirror::Mirror;
 
+/// The lease ID of a key that never expires.
+const NO_LEASE: i64 = 0;
+
 /// The result of a background task that the etcd session spawned.
 pub(super) enum TaskOutcome {
     Answer(u64, Result<Answer, CoordinatorError>),
     KeptAlive(Result<bool, CoordinatorError>),
     Compacted(Result<bool, CoordinatorError>),
+    DetourWritten(Result<(), CoordinatorError>),
 }
 
 /// A session that is connected and has established its watch.
@@ -88,7 +92,16 @@ impl EtcdSession {
             }
             // The timer clock may stop while the machine is suspended. Timers therefore only wake
             // the task, and the boot clock decides what is due.
-            let tick = core.machine.next_tick().min(echo_by).since(now);
+            let sends_at = core
+                .machine
+                .next_promise_request()
+                .min(core.detours.next_write());
+            let tick = core
+                .machine
+                .next_tick()
+                .min(sends_at)
+                .min(echo_by)
+                .since(now);
             tokio::select! {
                 ask = inbox.recv() => match ask {
                     Some(ask) => core.on_ask(ask),
@@ -111,7 +124,7 @@ impl EtcdSession {
         }
     }
 
-    /// Executes all pending commands of the state machine.
+    /// Executes all pending commands of the state machine, and sends the messages that are due.
     fn work(&mut self, core: &mut Core) {
         while let Some(command) = core.machine.poll(core.clock.now(), first_epoch()) {
             let (ticket, transaction) = match command {
@@ -119,7 +132,21 @@ impl EtcdSession {
                 Command::Heartbeat(beat, it) => (RequestTag::Heartbeat(beat), it),
                 Command::Propose(it) => (RequestTag::Propose, it),
             };
-            self.send(ticket, transaction);
+            // etcd must not delete the record of a member that keeps running on promises.
+            let lease = if core.machine.uses_promises() {
+                NO_LEASE
+            } else {
+                self.lease
+            };
+            self.send(ticket, transaction, lease);
+        }
+        core.request_promises();
+        if let Some((from, batch)) = core.detours.take(core.clock.now()) {
+            let (connection, lease) = (self.connection.clone(), self.lease);
+            let key = connection.keys().detour(from);
+            self.tasks.spawn(async move {
+                TaskOutcome::DetourWritten(connection.write(key, batch, lease).await)
+            });
         }
     }
 
@@ -135,11 +162,11 @@ impl EtcdSession {
         }
     }
 
-    fn send(&mut self, ticket: RequestTag, transaction: Transaction) {
+    fn send(&mut self, ticket: RequestTag, transaction: Transaction, lease: i64) {
         self.counter += 1;
         let id = self.counter;
         self.tickets.insert(id, ticket);
-        let (connection, lease) = (self.connection.clone(), self.lease);
+        let connection = self.connection.clone();
         self.tasks.spawn(async move {
             TaskOutcome::Answer(id, connection.transact(&transaction, lease).await)
         });
@@ -173,6 +200,12 @@ impl EtcdSession {
                 Err(self.connection.broken("the etcd lease no longer exists"))
             }
             TaskOutcome::KeptAlive(Err(error)) => Err(error),
+            TaskOutcome::DetourWritten(outcome) => {
+                // Failure is harmless, because the lender retransmits its messages.
+                tracing::debug!(target: LOG_TARGET, ?outcome, "sent messages to other members through etcd");
+                core.detours.on_written();
+                Ok(())
+            }
             TaskOutcome::Compacted(outcome) => {
                 // Failure is harmless. The user may lack permission, or etcd may have compacted the
                 // revision already.
@@ -204,6 +237,7 @@ impl EtcdSession {
             core.machine.on_store(now, snapshot);
             core.publish();
         })?;
+        core.receive_detours(&self.connection.keys(), &news);
         let revision = self.mirror.snapshot().revision;
         if self.echo.is_some_and(|(awaited, _)| awaited <= revision) {
             self.echo = None;

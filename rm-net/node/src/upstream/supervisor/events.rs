@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rm_core::cluster::Route;
 use rm_core::error::LostReason;
 use rm_core::id::{Boot, NodeId};
 use rm_core::runtime::Domain;
@@ -304,17 +305,11 @@ impl Handler for ClientHandler {
                 self.peer.say(Body::Commanded { id, outcome });
             }
             Body::View(view) => self.on_view(view),
-            Body::ReportAck {
-                epoch,
-                part,
-                is_active,
-                borrowers,
-                ..
-            } => {
+            Body::ReportAck { .. } => {
                 if let Some(member) = &self.member
                     && let Some(lender) = self.cluster.lender()
                 {
-                    lender.on_report_ack(member.root, (epoch, part, is_active), borrowers);
+                    lender.on_member_message(member.root, Route::Direct, body);
                 }
             }
             Body::Report(report) => {

@@ -1,0 +1,64 @@
+//! Detours, which carry the messages between two members through the cluster coordinator while the
+//! link between those members is broken.
+//!
+//! Every request is sent directly. If a member does not respond within the retransmission interval,
+//! it is pinged through the coordinator. After it has answered a ping, requests are also sent
+//! through the coordinator. Ledgers are therefore not written there for a member that is dead or
+//! that runs a version without detours.
+//!
+//! A response takes the route of its request. A direct response thus shows that the link works in
+//! both directions, and ends the detour.
+//!
+//! The route does not affect safety. Each message may be lost, delayed, reordered or duplicated, and
+//! the durations in a report count from its arrival.
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::time::Time;
+use crate::view::{RootId, View};
+
+/// The path of a message between two members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "a driver implements every route")]
+pub enum Route {
+    /// Over the session in which the sender is the creditor.
+    Direct,
+    /// Through the cluster coordinator.
+    Detour,
+}
+
+/// The state of this member's links to the other members.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Detours {
+    /// The time of the oldest request that each member has not answered.
+    unanswered: BTreeMap<RootId, Time>,
+    /// The members whose latest response came through the coordinator.
+    pub(super) in_use: BTreeSet<RootId>,
+}
+
+impl Detours {
+    /// Forgets the members that are not in `view`.
+    pub(super) fn adopt(&mut self, view: &View) {
+        self.unanswered.retain(|&id, _| view.has(id));
+        self.in_use.retain(|&id| view.has(id));
+    }
+
+    /// Records a request to member `to`. Returns `true` if an earlier request has been unanswered
+    /// for at least `timeout`.
+    pub(super) fn on_request(&mut self, now: Time, to: RootId, timeout: Duration) -> bool {
+        now.since(*self.unanswered.entry(to).or_insert(now)) >= timeout
+    }
+
+    /// Records a response. Returns `false` and changes nothing if the response took the detour and
+    /// no request is unanswered, because a direct response then arrived first.
+    pub(super) fn on_response(&mut self, from: RootId, route: Route) -> bool {
+        let was_awaited = self.unanswered.remove(&from).is_some();
+        match route {
+            Route::Direct => self.in_use.remove(&from),
+            Route::Detour if was_awaited => self.in_use.insert(from),
+            Route::Detour => return false,
+        };
+        true
+    }
+}

@@ -1,0 +1,124 @@
+//! The lender's exchange of messages with the other members.
+
+use super::Lender;
+use crate::cluster::detours::Route;
+use crate::cluster::report::{MemberNote, Report};
+use crate::session::packet::Body;
+use crate::time::Time;
+use crate::view::RootId;
+
+impl Lender {
+    /// Handles a message that arrived from member `from` by `route`. Returns the response, which
+    /// the driver must send by the same route.
+    #[must_use = "the other member waits for the response"]
+    pub fn on_message(
+        &mut self,
+        now: Time,
+        from: RootId,
+        route: Route,
+        body: Body,
+    ) -> Option<Body> {
+        match body {
+            Body::Report(report) => match report.note {
+                Some(note) => self.on_note(now, from, route, note).map(|it| self.wrap(it)),
+                None => self.on_report(now, from, report),
+            },
+            Body::ReportAck {
+                epoch,
+                part,
+                is_active,
+                borrowers,
+                ..
+            } => {
+                self.detours.on_response(from, route);
+                self.on_report_ack(from, epoch, part, is_active);
+                if let Some(next) = borrowers {
+                    self.on_borrowers_ack(from, epoch, next);
+                }
+                None
+            }
+            _ => None,
+        }
+    }
+
+    fn on_note(
+        &mut self,
+        now: Time,
+        from: RootId,
+        route: Route,
+        note: MemberNote,
+    ) -> Option<MemberNote> {
+        let present = self.view().filter(|_| !self.is_over)?.epoch();
+        match note {
+            MemberNote::Closed { next, incarnations } => {
+                self.on_closed(now, incarnations);
+                return Some(MemberNote::ClosedAck { next });
+            }
+            MemberNote::ClosedAck { next } => {
+                self.detours.on_response(from, route);
+                self.closed.on_ack(from, next);
+            }
+            MemberNote::Ping { epoch } => return (epoch == present).then_some(MemberNote::Pong),
+            MemberNote::Pong => {
+                if self.detours.on_response(from, route) {
+                    self.reporting.resend(from);
+                    self.lists.on_connected(from);
+                    self.closed.resend(from);
+                }
+            }
+            MemberNote::Promise(_) => {}
+        }
+        None
+    }
+
+    fn wrap(&self, note: MemberNote) -> Body {
+        Body::Report(Report::of_note(self.me.reg, note))
+    }
+
+    /// Handles a new connection to member `to`, for either a new or a resumed session. All messages
+    /// that the member may have missed become due immediately.
+    pub fn on_connected(&mut self, to: RootId) {
+        self.reporting.on_connected(to);
+        self.lists.on_connected(to);
+        self.closed.resend(to);
+        self.detours.on_response(to, Route::Direct);
+    }
+
+    /// Returns the next message to send to member `to`. Call this repeatedly until it returns
+    /// `None`, after each input and at [`next_tick`](Self::next_tick).
+    #[must_use]
+    pub fn say(&mut self, now: Time, to: RootId) -> Option<Body> {
+        if let Some(part) = self.reporting.take_due_ack(to).filter(|_| !self.is_over) {
+            return Some(self.ack(part, self.lists.next_of(to)));
+        }
+        let report = self.reporting.say(now, to).or_else(|| {
+            let mut report = self.reporting.last_part(to)?;
+            report.borrowers = Some(self.lists.say(now, to, self.reporting.again())?);
+            Some(report)
+        });
+        report.map(Body::Report).or_else(|| {
+            let closed = self.closed.say(now, to, self.reporting.again())?;
+            Some(self.wrap(closed))
+        })
+    }
+
+    /// Returns the message to send to member `to` through the cluster coordinator, if any. Call
+    /// this for each `body` that [`say`](Self::say) returns, and also send `body` directly.
+    #[must_use]
+    pub fn detour(&mut self, now: Time, to: RootId, body: &Body) -> Option<Body> {
+        if !matches!(body, Body::Report(_)) {
+            return None;
+        }
+        if self.detours.on_request(now, to, self.reporting.again()) {
+            let epoch = self.view()?.epoch();
+            return Some(self.wrap(MemberNote::Ping { epoch }));
+        }
+        self.has_detour_to(to).then(|| body.clone())
+    }
+
+    /// Returns `true` if `member` responds only through the cluster coordinator.
+    #[must_use]
+    pub fn has_detour_to(&self, member: RootId) -> bool {
+        self.detours.in_use.contains(&member)
+    }
+}

@@ -1,0 +1,70 @@
+//! Behaviors that can be added to any kind of scenario.
+
+use core::time::Duration;
+
+use super::driver::Fault;
+use super::world::World;
+use crate::resource::ResourceType;
+use crate::time::Time;
+
+/// Maximum time for all members to activate a view, if broken links are the only network fault.
+const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An additional behavior of a simulation run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Extra {
+    /// Servers shut down gracefully and save their ledgers.
+    CleanStops,
+    /// Links between members break in one or both directions until the faults end. The members
+    /// exchange their messages through the coordinator.
+    BrokenLinks,
+    /// Clients close shortly after each fault, and only one member receives the final close.
+    ClosingClients,
+}
+
+impl<T: ResourceType> World<T> {
+    /// Cuts random links between members until the faults end.
+    pub(super) fn break_links(&mut self) {
+        for from in 0..self.plan.members {
+            for to in 0..self.plan.members {
+                if self.random.percent(25) {
+                    self.network.cut(from, to, Time::MAX);
+                }
+            }
+        }
+    }
+
+    /// Stops a client, and reports its final close to one running member. Its sessions with the
+    /// other members last until their leases expire.
+    pub(super) fn close_client(&mut self, index: usize) -> Result<(), Fault> {
+        let member = self.random.below(self.plan.members as u64) as usize;
+        let client = self.processes[index].live.as_ref();
+        let incarnation = client.map(|live| live.borrower.party);
+        let process = &mut self.processes[member];
+        let lending = process.live.as_mut().and_then(|live| live.lending.as_mut());
+        let lending = lending.filter(|it| it.view().is_some() && self.now >= process.paused_until);
+        let (Some(incarnation), Some(lending)) = (incarnation, lending) else {
+            return Ok(());
+        };
+        lending.fake_host.set(process.clock, self.now);
+        lending
+            .lender
+            .on_closed(process.clock.read(self.now), [incarnation]);
+        self.out.note(|| format!("{index} closes at {member}"));
+        *self.out.counts.faults.entry("final close").or_default() += 1;
+        self.kill(index, true);
+        self.work(member)
+    }
+
+    /// Checks that no member is still waiting for reports long after the latest view was written.
+    pub(super) fn check_activation(&self) -> Result<(), Fault> {
+        let lives = self.processes.iter().flat_map(|process| &process.live);
+        let mut lenders = lives.flat_map(|live| &live.lending).map(|it| &it.lender);
+        let is_late = self.now.since(self.view_since) > ACTIVATION_TIMEOUT;
+        match lenders.find(|it| is_late && it.view().is_some() && !it.is_active()) {
+            Some(lender) => Err(Fault(format!("{} still waits for reports", lender.id()))),
+            None => Ok(()),
+        }
+    }
+}
