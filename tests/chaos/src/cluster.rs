@@ -41,6 +41,7 @@ pub(crate) struct Settings {
     pub(crate) layout: Layout,
     pub(crate) lease: Duration,
     pub(crate) seed: u64,
+    pub(crate) member_promises: bool,
     /// Makes clients keep using lost locks, which the run must detect.
     pub(crate) ignore_loss: bool,
 }
@@ -82,7 +83,11 @@ impl Cluster {
             starting: BTreeSet::new(),
             violations: Vec::new(),
         };
+        let mut needs_confirmation = cluster.settings.member_promises;
         for participant in participants {
+            if participant.group() == Group::Server && std::mem::take(&mut needs_confirmation) {
+                cluster.confirm_stopped(participant).await?;
+            }
             cluster.start_one(participant)?;
             if participant.group() != Group::Client {
                 let ready = cluster.processes[&participant].ready(TIMEOUT).await;
@@ -92,6 +97,16 @@ impl Cluster {
             }
         }
         Ok(cluster)
+    }
+
+    /// Allows servers that use member promises to create the cluster.
+    async fn confirm_stopped(&self, server: Participant) -> Result<(), String> {
+        let mut command = self.network.command(server, &self.settings.rmd)?;
+        command.args(self.server(server)?).arg("--confirm-stopped");
+        match command.output().await {
+            Ok(output) if output.status.success() => Ok(()),
+            failed => Err(format!("rmd --confirm-stopped failed: {failed:?}")),
+        }
     }
 
     /// Injects a fault.
@@ -253,7 +268,10 @@ impl Cluster {
 
     fn server(&self, participant: Participant) -> Result<Vec<String>, String> {
         let mut words = self.rmd(participant, &self.network.listen_address(participant)?);
-        if participant.has_disk() {
+        if self.settings.member_promises {
+            words.push("--member-promises".into());
+        }
+        if participant.has_disk() || self.settings.member_promises {
             let data = disk::data_dir(&self.settings.dir, participant);
             words.extend(["--data-dir".into(), data.display().to_string()]);
         }

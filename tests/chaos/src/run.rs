@@ -54,6 +54,9 @@ pub(crate) struct RunArgs {
     /// How the servers agree on cluster membership
     #[arg(long, value_enum, default_value_t = Coordinator::Etcd)]
     coordinator: Coordinator,
+    /// Start the members with --member-promises, and give each a data directory
+    #[arg(long)]
+    member_promises: bool,
     /// Number of servers [default: 1 standalone, 3 with etcd]
     #[arg(long)]
     servers: Option<usize>,
@@ -89,6 +92,9 @@ impl RunArgs {
                 "standalone servers cannot form a cluster; pass --servers 1 or --coordinator etcd"
                     .into(),
             );
+        }
+        if self.member_promises && servers < 2 {
+            return Err("--member-promises needs a cluster of at least two servers".into());
         }
         if self.clients == 0 || servers == 0 || self.clients + servers > PROCESSES_MAX {
             return Err(format!(
@@ -127,8 +133,13 @@ impl RunArgs {
             Coordinator::Standalone => "standalone",
             Coordinator::Etcd => "etcd",
         };
+        let promises = if self.member_promises {
+            " --member-promises"
+        } else {
+            ""
+        };
         format!(
-            "cargo xtask chaos --minutes {} --seed {seed} --coordinator {coordinator} --servers {} --clients {} --lease-ms {} --network {network}",
+            "cargo xtask chaos --minutes {} --seed {seed} --coordinator {coordinator} --servers {} --clients {} --lease-ms {} --network {network}{promises}",
             self.minutes, layout.servers, layout.clients, self.lease_ms
         )
     }
@@ -161,6 +172,7 @@ pub(crate) async fn run(args: RunArgs) -> Result<ExitCode, String> {
         layout,
         lease: args.lease(),
         seed,
+        member_promises: args.member_promises,
         ignore_loss: args.ignore_loss,
     };
     let done = tokio::select! {
