@@ -2,6 +2,8 @@
 //!
 //! The server's lease outlasts every test, so a grant shows that the server did not wait for it.
 
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::time::Duration;
 
 use rm_net::{Client, ConnectError};
@@ -24,7 +26,9 @@ struct Host {
 impl Host {
     async fn start() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let socket = format!("unix:{}/server", dir.path().display());
+        let private = DirBuilder::new().mode(0o700).create(dir.path().join("rm"));
+        private.expect("created");
+        let socket = format!("unix:{}/rm/agent.sock", dir.path().display());
         let cluster = Cluster::with(LEASE, |server| server.listen(&socket)).await;
         Self {
             cluster,
@@ -94,7 +98,10 @@ async fn a_client_with_persistent_locks_keeps_its_lease() {
 #[tokio::test]
 async fn a_connection_that_a_proxy_closes_proves_nothing() {
     let host = Host::start().await;
-    let (listener, server) = (UnixListener::bind(host.path("proxy")), host.path("server"));
+    let (listener, server) = (
+        UnixListener::bind(host.path("proxy")),
+        host.path("rm/agent.sock"),
+    );
     let proxy = tokio::spawn(async move {
         let (mut client, _) = listener?.accept().await?;
         tokio::io::copy_bidirectional(&mut client, &mut UnixStream::connect(server).await?).await
@@ -176,4 +183,18 @@ async fn closing_a_client_unlocks_its_state_file() {
     )
     .await;
     assert!(second.is_ok() && !guard.is_valid());
+}
+
+#[tokio::test]
+async fn a_client_discovers_its_server_as_rmctl_does() {
+    for variable in ["RM_ENDPOINTS", "XDG_RUNTIME_DIR"] {
+        let host = Host::start().await;
+        let value = match variable {
+            "RM_ENDPOINTS" => host.cluster.endpoint.clone(),
+            _ => host.path(""),
+        };
+        let mut client = Process::discovering(variable, &value);
+        client.heard::<u8>("released").await;
+        assert_eq!(host.cluster.server.totals().loans, 1);
+    }
 }

@@ -16,7 +16,7 @@ use crate::context::client_options::ClientOptions;
 use crate::context::domain::{DomainLimits, start};
 use crate::context::types::TypeList;
 use crate::context::{NodeContext, maintenance};
-use crate::data_dir::state_file::StateFile;
+use crate::data_dir::state_file::ClientStateFile;
 use crate::error::ConnectError;
 #[cfg(feature = "txn")]
 use crate::objects::ObjectClient;
@@ -354,14 +354,14 @@ impl ClientBuilder {
         &self,
         path: &Path,
         context: &NodeContext,
-    ) -> Result<StateFile, ConnectError> {
+    ) -> Result<ClientStateFile, ConnectError> {
         let own = Predecessor {
             node: context.incarnation.node,
             ticket: context.ticket,
         };
         let started = Instant::now();
         let why = loop {
-            match StateFile::try_take(path, own) {
+            match ClientStateFile::try_take(path, own) {
                 Ok(Some(file)) => return Ok(file),
                 Ok(None) if started.elapsed() < self.connect_timeout => {
                     context.executor.pause(STATE_FILE_RETRY).await;

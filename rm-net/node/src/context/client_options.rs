@@ -6,7 +6,7 @@ use rm_core::session::packet::HelloOptions;
 use rm_process::Unpoisoned as _;
 
 use super::peer_table::PeerTable;
-use crate::data_dir::state_file::StateFile;
+use crate::data_dir::state_file::ClientStateFile;
 use crate::transport::exit_proof::OfferedProof;
 
 /// The options that apply to all sessions of a client.
@@ -16,7 +16,7 @@ pub(crate) struct ClientOptions {
     /// Whether the client keeps idle credit.
     pub(crate) caches: bool,
     pub(crate) exit_proof: OfferedProof,
-    pub(crate) state_file: Mutex<Option<StateFile>>,
+    pub(crate) state_file: Mutex<Option<ClientStateFile>>,
 }
 
 impl ClientOptions {

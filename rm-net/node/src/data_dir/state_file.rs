@@ -36,13 +36,13 @@ struct RecordedClients {
 
 /// A state file that this process has locked.
 #[derive(Debug)]
-pub(crate) struct StateFile {
+pub(crate) struct ClientStateFile {
     lock: ExclusiveFlock,
     /// The earlier clients that are proved to have ended.
     pub(crate) predecessors: Vec<Predecessor>,
 }
 
-impl StateFile {
+impl ClientStateFile {
     /// Locks the file and records `own` in it. Returns `None` if another client has the lock.
     pub(crate) fn try_take(path: &Path, own: Predecessor) -> io::Result<Option<Self>> {
         let mut options = OpenOptions::new();
@@ -137,8 +137,8 @@ mod tests {
         }
     }
 
-    fn take(path: &Path, number: u8) -> StateFile {
-        let taken = StateFile::try_take(path, client(number));
+    fn take(path: &Path, number: u8) -> ClientStateFile {
+        let taken = ClientStateFile::try_take(path, client(number));
         taken.expect("usable").expect("unlocked")
     }
 
@@ -173,7 +173,7 @@ mod tests {
     fn another_file_is_left_unchanged() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         fs::write(file.path(), "settings").expect("written");
-        assert!(StateFile::try_take(file.path(), client(1)).is_err());
+        assert!(ClientStateFile::try_take(file.path(), client(1)).is_err());
         assert_eq!(fs::read(file.path()).expect("read"), b"settings");
     }
 }

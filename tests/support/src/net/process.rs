@@ -84,6 +84,17 @@ impl Process {
         })
     }
 
+    /// Like [`past_user`](Self::past_user), but the client discovers its server, and has only the
+    /// environment variable `name` to go by.
+    pub fn discovering(name: &str, value: &str) -> Self {
+        Self::start("past user", |command| {
+            command
+                .env(ENDPOINT, "unix:/nowhere")
+                .env(OPTION, "discover");
+            command.env_remove("RM_ENDPOINTS").env(name, value)
+        })
+    }
+
     /// Starts a server. It reports its address as `listens`, and its grace period in milliseconds
     /// as `grace`.
     pub fn server(dir: &Path, lease: Duration) -> Self {
@@ -238,6 +249,7 @@ async fn use_once() {
     let option = variable(OPTION);
     let builder = match &*option {
         "default" | "persistent" => builder,
+        "discover" => builder.discover(),
         "uncached" => builder.cache_for(Duration::ZERO),
         "short lease" => builder.lease(Duration::from_secs(2)),
         "no proof" => builder.reclaim_on_exit(false),
