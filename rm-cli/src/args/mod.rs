@@ -31,6 +31,7 @@ pub(crate) use self::parse::{
 };
 use self::parse::{parse_address, parse_duration, parse_reason};
 pub(crate) use self::rmd::{LogFormat, Rmd};
+pub(crate) use self::session::SessionArgs;
 pub(crate) use self::tls::TlsArgs;
 pub(crate) use self::txn::{
     GetArgs, MarkArgs, MarkCommand, PutArgs, SettleArgs, TxnArgs, TxnCommand,
@@ -48,6 +49,7 @@ mod parse;
 #[cfg(test)]
 pub(crate) mod reference;
 mod rmd;
+mod session;
 mod tls;
 mod txn;
 
@@ -164,7 +166,7 @@ pub(crate) struct ModeArgs {
     /// Fail immediately instead of waiting for a lock
     #[arg(short, long, alias = "nb", conflicts_with = "wait")]
     pub(crate) nonblock: bool,
-    /// Maximum total time to wait for all locks, such as 10, 0.5, 250ms or 2m
+    /// Maximum total time to wait for a server and all locks, such as 10, 0.5, 250ms or 2m
     #[arg(short, long, alias = "timeout", value_name = "SECS", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
     /// Exit status to use if a lock is busy or the wait times out
@@ -173,6 +175,8 @@ pub(crate) struct ModeArgs {
     /// Purpose of the lock, shown in lists of holders and waiters
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,
+    #[command(flatten)]
+    pub(crate) session: SessionArgs,
 }
 
 impl ModeArgs {
@@ -193,7 +197,7 @@ pub(crate) struct LockArgs {
     pub(crate) wanted: ModeArgs,
     /// Treat the names as local files and lock them without a server. The locks interoperate with
     /// flock and fcntl locks
-    #[arg(long, conflicts_with_all = ["mode", "label"])]
+    #[arg(long, conflicts_with_all = ["mode", "label", "lease", "no_reclaim_on_exit"])]
     pub(crate) file: bool,
     /// What to do with the command when the lock is lost
     #[arg(long, value_enum, default_value_t = OnLost::Kill)]

@@ -9,6 +9,7 @@ use rm_core::id::ResourceKey;
 use rm_txn::TransactionId;
 
 use super::parse::{name_of, parse_duration, parse_reason};
+use super::session::SessionArgs;
 
 #[derive(Args, Debug)]
 pub(crate) struct OpArgs {
@@ -57,7 +58,7 @@ pub(crate) struct RunArgs {
     /// Send SIGTERM once the command has run for this long, and SIGKILL shortly after
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) limit: Option<Duration>,
-    /// Wait up to this long for entities that other operations have locked
+    /// Wait up to this long for entities that other operations have locked, and for the servers
     #[arg(short, long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
     /// Object server that stores the journal of operations. This operation is recorded there, and
@@ -67,6 +68,8 @@ pub(crate) struct RunArgs {
     /// Start even though the operation with this ID did not finish
     #[arg(long, value_name = "ID")]
     pub(crate) after: Vec<TransactionId>,
+    #[command(flatten)]
+    pub(crate) session: SessionArgs,
     /// Name of the operation, shown to the operations that it blocks
     pub(crate) name: String,
     /// The command and its arguments

@@ -112,6 +112,11 @@ pub(crate) struct Rmd {
     #[cfg(feature = "http")]
     #[arg(long, env = "RM_HTTP", value_name = "ADDR", value_parser = parse_address)]
     pub(crate) http: Option<String>,
+    /// Serve only /healthz, /readyz and /metrics at this address, such as 0.0.0.0:7681. They show
+    /// no lock names, so any address is allowed without --insecure
+    #[cfg(feature = "http")]
+    #[arg(long, env = "RM_HTTP_MONITORING", value_name = "ADDR", value_parser = parse_address)]
+    pub(crate) http_monitoring: Option<String>,
     /// Log level (off, error, warn, info, debug or trace), or a filter such as info,rm_net=debug
     #[arg(long, env = "RUST_LOG", value_name = "FILTER", default_value = "info")]
     pub(crate) log: String,
@@ -130,6 +135,17 @@ pub(crate) struct Rmd {
 }
 
 impl Rmd {
+    /// Returns the configured HTTP addresses, each with the key of its setting.
+    #[cfg(feature = "http")]
+    pub(crate) fn http_addresses(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let all = [
+            ("http", &self.http),
+            ("http-monitoring", &self.http_monitoring),
+        ];
+        all.into_iter()
+            .filter_map(|(key, address)| Some((key, address.as_deref()?)))
+    }
+
     /// Returns the name of the server, which defaults to the host name.
     pub(crate) fn server_name(&self) -> String {
         let name = self.name.clone();

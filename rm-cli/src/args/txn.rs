@@ -69,7 +69,7 @@ pub(crate) struct PutArgs {
     /// Fail immediately if another transaction has locked one of the objects
     #[arg(short, long, conflicts_with = "wait")]
     pub(crate) nonblock: bool,
-    /// How long to wait for other transactions
+    /// How long to wait for the servers and for other transactions
     #[arg(short, long, alias = "timeout", value_name = "SECS", default_value = "5", value_parser = parse_duration)]
     pub(crate) wait: Duration,
     /// Description to show in 'rmctl txn ls'

@@ -106,11 +106,14 @@ impl Failure {
                 "ask the server's administrator for a rule that allows this, or use another \
                  certificate or user",
             ),
-            AcquireError::Mismatch { .. } => of_lock(Exit::UNAVAILABLE).hint(
-                "use the same version and the same resource types for 'rmctl' and the server",
+            AcquireError::Mismatch { .. } => of_lock(Exit::PROTOCOL).hint(
+                "the server may be too old: use the same version and the same resource types for \
+                 'rmctl' and the server",
             ),
             AcquireError::Refused => of_lock(Exit::UNAVAILABLE)
-                .hint("the server has reached a limit: check 'rmctl status' and try again later"),
+                .hint("check the server's version and load with 'rmctl status'"),
+            AcquireError::Unavailable => of_lock(Exit::UNAVAILABLE)
+                .hint("try again later, or run 'rmctl doctor' to find the cause"),
             AcquireError::SessionLost(_) => {
                 of_lock(Exit::UNAVAILABLE).hint("the connection to the server was lost: try again")
             }
@@ -124,6 +127,7 @@ impl From<ConnectError> for Failure {
         let exit = match &error {
             ConnectError::BadName(_)
             | ConnectError::BadEndpoint(_)
+            | ConnectError::BadLease { .. }
             | ConnectError::SeveralClusters { .. } => Exit::USAGE,
             ConnectError::Insecure { .. }
             | ConnectError::NetworkDenied { .. }
@@ -207,6 +211,10 @@ mod tests {
         assert_eq!(
             code(AcquireError::NotAllowed { why: "w".into() }),
             Exit::DENIED
+        );
+        assert_eq!(
+            code(AcquireError::Mismatch { why: "w".into() }),
+            Exit::PROTOCOL
         );
         assert_eq!(code(AcquireError::Unavailable), Exit::UNAVAILABLE);
         assert_eq!(code(AcquireError::ShuttingDown), Exit::UNAVAILABLE);

@@ -1,23 +1,27 @@
 //! Connects a command's client to a server.
 
 use std::cell::Cell;
+use std::cmp::Ordering;
+use std::os::fd::OwnedFd;
 use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use rm_core::coordination::LOST_PAST;
+use rm_node::client::DEFAULT_ENDPOINT;
 use rm_node::error::ConnectError;
-use rm_node::internal::ConnectErrorExt as _;
+use rm_node::internal::{ClientBuilderExt as _, ConnectErrorExt as _, host_name};
 use rm_node::{Client, ClientBuilder};
 
 use super::endpoints::{addresses, transport};
 use super::servers::find_suspension;
-use crate::args::ModeArgs;
+use super::wait_limit::WaitLimit;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::Output;
+use crate::io::output::{Output, duration};
 
 /// Minimum connection timeout, which applies even if the command does not wait for locks.
 const CONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
-/// Maximum connection timeout.
+/// Maximum duration of one connection attempt.
 const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// How long to wait for a session before querying the servers for the cause of the delay.
@@ -31,33 +35,99 @@ pub(crate) async fn connect_as(endpoints: &[String], name: String) -> Result<Cli
     connect(builder(endpoints)?.name(name), endpoints, quiet).await
 }
 
-/// Connects with a timeout derived from how long `wanted` allows waiting for locks. If connecting
-/// is slow, prints a notice with the reason.
-///
-/// After its state is reset, a cluster refuses clients for a while, but is certain to admit them
-/// later. In that case, this function retries for as long as the command may wait for locks.
-pub(crate) async fn connect_for(
-    endpoints: &[String],
-    wanted: &ModeArgs,
-    output: Output,
-) -> Result<Client, Failure> {
-    let timeout = match wanted.wait {
-        _ if wanted.nonblock => CONNECT_TIMEOUT_MIN,
-        Some(wait) => wait.clamp(CONNECT_TIMEOUT_MIN, CONNECT_TIMEOUT_MAX),
-        None => CONNECT_TIMEOUT_MAX,
-    };
-    let is_brief = timeout == CONNECT_TIMEOUT_MIN;
-    let mut output = if is_brief { output.quiet() } else { output };
-    let began = Instant::now();
-    loop {
-        let builder = builder(endpoints)?.connect_timeout(timeout);
-        let connected = connect(builder, endpoints, output).await;
-        let is_reset = (connected.as_ref()).is_err_and(|it| it.error.contains(LOST_PAST));
-        let has_time = !wanted.nonblock && wanted.wait.is_none_or(|wait| began.elapsed() < wait);
-        if !(is_reset && has_time) {
-            return connected;
+/// When a server on a Unix socket reclaims the locks of a command that was killed.
+#[derive(Clone, Debug)]
+pub(crate) enum Reclaim {
+    /// When this process has exited.
+    OnExit,
+    /// When this eventfd is signaled.
+    OnSignal(Arc<OwnedFd>),
+    /// When the lease has expired.
+    AfterLease,
+}
+
+/// The session settings of a command that can wait for locks.
+#[derive(Debug)]
+pub(crate) struct SessionOptions {
+    pub(crate) name: Option<String>,
+    pub(crate) lease: Option<Duration>,
+    pub(crate) reclaim: Reclaim,
+}
+
+impl SessionOptions {
+    /// Returns the default settings, with a node name that identifies this `rmctl` process.
+    pub(crate) fn named() -> Self {
+        Self {
+            name: Some(format!("rmctl@{}/{}", host_name(), std::process::id())),
+            lease: None,
+            reclaim: Reclaim::OnExit,
         }
-        output = output.quiet();
+    }
+
+    /// Connects, and keeps trying for as long as `limit` allows. If connecting is slow, prints a
+    /// notice with the reason.
+    ///
+    /// After its state is reset, a cluster refuses clients for a while, but is certain to admit
+    /// them later. In that case, this function also keeps trying without `--wait`.
+    pub(crate) async fn connect(
+        &self,
+        endpoints: &[String],
+        limit: WaitLimit,
+        output: Output,
+    ) -> Result<Client, Failure> {
+        let is_brief = limit.left().is_some_and(|left| left <= CONNECT_TIMEOUT_MIN);
+        let mut progress = if is_brief { output.quiet() } else { output };
+        let mut known = addresses(endpoints)?;
+        let client = loop {
+            let timeout = limit.left().unwrap_or(CONNECT_TIMEOUT_MAX);
+            let timeout = timeout.clamp(CONNECT_TIMEOUT_MIN, CONNECT_TIMEOUT_MAX);
+            let builder = self.apply(builder(&known)?).connect_timeout(timeout);
+            match connect(builder, &known, progress).await {
+                Err(failure) if limit.left().is_none() && failure.error.contains(LOST_PAST) => {}
+                Err(failure) if limit.should_retry(&failure).await => {}
+                connected => break connected?,
+            }
+            progress = output.quiet();
+            // An agent may have started. Never fall back from an agent to the default address,
+            // which may belong to another lock service.
+            if known == [DEFAULT_ENDPOINT] {
+                known = addresses(endpoints)?;
+            }
+        };
+        if let Some((wanted, granted)) = self.lease.zip(client.lease())
+            && let Some(notice) = lease_notice(wanted, granted)
+        {
+            output.notice("rmctl", &notice);
+        }
+        Ok(client)
+    }
+
+    fn apply(&self, mut builder: ClientBuilder) -> ClientBuilder {
+        if let Some(name) = &self.name {
+            builder = builder.name(name);
+        }
+        if let Some(lease) = self.lease {
+            builder = builder.lease(lease);
+        }
+        match &self.reclaim {
+            Reclaim::OnExit => builder,
+            Reclaim::OnSignal(event) => builder.reclaim_on_signal(Arc::clone(event)),
+            Reclaim::AfterLease => builder.reclaim_on_exit(false),
+        }
+    }
+}
+
+/// Explains why the server did not grant the requested lease, or returns `None` if it did.
+fn lease_notice(wanted: Duration, granted: Duration) -> Option<String> {
+    let lease = duration(granted);
+    match granted.as_millis().cmp(&wanted.as_millis()) {
+        Ordering::Equal => None,
+        Ordering::Less => Some(format!(
+            "--lease cannot exceed the server's lease: using {lease}"
+        )),
+        Ordering::Greater => Some(format!(
+            "the server is too old for --lease: using its lease of {lease}; upgrade rmd"
+        )),
     }
 }
 
@@ -84,7 +154,7 @@ async fn connect(
         },
         found = &mut looking => {
             if let Some(why) = found.as_ref().map_or_else(|failure| Some(&failure.error), Option::as_ref) {
-                output.notice("rmctl", &format!("retrying for a few seconds: {why}"));
+                output.notice("rmctl", &format!("still trying to connect: {why}"));
             }
             (connecting.await, found)
         }
@@ -116,7 +186,5 @@ fn builder(endpoints: &[String]) -> Result<ClientBuilder, Failure> {
     Ok(endpoints
         .into_iter()
         .fold(Client::builder(), ClientBuilder::endpoint)
-        // A command under a lock may outlive this process.
-        .reclaim_on_exit(false)
         .transport(transport().clone()))
 }

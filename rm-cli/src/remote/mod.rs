@@ -10,3 +10,4 @@ pub(crate) mod pages;
 pub(crate) mod servers;
 pub(crate) mod similar_names;
 pub(crate) mod target;
+pub(crate) mod wait_limit;

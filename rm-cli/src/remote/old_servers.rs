@@ -27,8 +27,7 @@ pub(crate) async fn explain(
     command: impl Future<Output = Result<Exit, Failure>>,
 ) -> Result<Exit, Failure> {
     let done = command.await;
-    let refused = AcquireError::Refused.to_string();
-    let is_refused = matches!(&done, Err(failure) if failure.error.ends_with(&refused));
+    let is_refused = done.as_ref().is_err_and(is_refusal);
     if let Some(feature) = feature.filter(|_| is_refused)
         && let Ok(old) = tokio::time::timeout(QUERY_TIMEOUT, find(endpoints)).await
         && !old.is_empty()
@@ -38,6 +37,11 @@ pub(crate) async fn explain(
         return Err(Failure::new(Exit::PROTOCOL, error).hint(hint));
     }
     done
+}
+
+/// Returns `true` if a server refused the request without giving a reason.
+pub(super) fn is_refusal(failure: &Failure) -> bool {
+    failure.error.ends_with(&AcquireError::Refused.to_string())
 }
 
 /// Returns the names of servers that predate counters and six-mode locks, or none if the query

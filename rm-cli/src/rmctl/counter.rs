@@ -2,11 +2,11 @@
 //!
 //! The JSON output is one [`CounterLine`]. Its format is stable.
 
-use std::process;
 use std::time::Duration;
 
 use rm_dlm::{Counter, CounterError};
-use rm_node::internal::host_name;
+use rm_node::Client;
+use rm_rwlock::AcquireError;
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::sleep;
@@ -15,7 +15,8 @@ use crate::args::CounterArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, duration, hex, readable};
 use crate::io::signals::{ENDING, Signals};
-use crate::remote::connect::connect_as;
+use crate::remote::connect::SessionOptions;
+use crate::remote::wait_limit::WaitLimit;
 
 /// How long to wait for the server to acknowledge the new value.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
@@ -37,11 +38,10 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let name = args.name.as_bytes();
-    let client = connect_as(
-        endpoints,
-        format!("rmctl@{}/{}", host_name(), process::id()),
-    )
-    .await?;
+    let limit = WaitLimit::start(args.wait);
+    let client = SessionOptions::named()
+        .connect(endpoints, limit, output)
+        .await?;
     // From here on, this process may have the counter's credit, so a signal must not terminate it
     // abruptly.
     let mut signals = Signals::listen(&ENDING)
@@ -50,7 +50,7 @@ pub(crate) async fn run(
     let counted = tokio::select! {
         biased;
         counted = count(&counter, args) => counted.map_err(|error| failure(name, &error)),
-        () = sleep(args.wait.unwrap_or(Duration::MAX)) => Err(timed_out(args)),
+        () = sleep(limit.for_request().unwrap_or(Duration::MAX)) => Err(timed_out(&client, args)),
         signal = signals.next() => {
             let error = format_args!("counter '{}': interrupted; nothing was changed", readable(name));
             Err(Failure::new(Exit::signaled(signal.as_raw()), error))
@@ -83,7 +83,13 @@ async fn count(counter: &Counter, args: &CounterArgs) -> Result<u128, CounterErr
     }
 }
 
-fn timed_out(args: &CounterArgs) -> Failure {
+fn timed_out(client: &Client, args: &CounterArgs) -> Failure {
+    if !client.is_connected() {
+        return failure(
+            args.name.as_bytes(),
+            &CounterError::Acquire(AcquireError::Unavailable),
+        );
+    }
     let name = readable(args.name.as_bytes());
     let waited = duration(args.wait.unwrap_or_default());
     let error =

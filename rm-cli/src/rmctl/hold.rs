@@ -15,7 +15,8 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, hex, readable};
 use crate::io::signals::{ENDING, Signals};
 use crate::io::stdin;
-use crate::remote::connect::connect_for;
+use crate::remote::connect::{Reclaim, SessionOptions};
+use crate::remote::wait_limit::WaitLimit;
 
 /// An event printed by `hold`.
 #[derive(JsonSchema, Serialize)]
@@ -62,26 +63,36 @@ pub(crate) async fn run(
     let mut signals =
         signals.map_err(|error| Failure::system("cannot listen for signals", &error))?;
     let names = acquire::in_order(&args.names)?;
+    let limit = WaitLimit::of(&args.wanted);
+    let session = SessionOptions {
+        name: None,
+        lease: args.wanted.session.lease,
+        reclaim: if args.wanted.session.no_reclaim_on_exit {
+            Reclaim::AfterLease
+        } else {
+            Reclaim::OnExit
+        },
+    };
     let client = tokio::select! {
-        client = connect_for(endpoints, &args.wanted, output) => client?,
+        client = session.connect(endpoints, limit, output) => client?,
         signal = wait_for_termination(&mut signals) => return Ok(Exit::signaled(signal.as_raw())),
     };
-    let done = hold(&client, endpoints, &names, args, &mut signals, output).await;
+    let taking = acquire::take(&client, endpoints, &names, &args.wanted, limit, output);
+    let done = hold(&client, taking, args, &mut signals, output).await;
     client.close().await;
     done
 }
 
 async fn hold(
     client: &Client,
-    endpoints: &[String],
-    names: &[rm_core::id::ResourceKey],
+    taking: impl Future<Output = Result<Taken, Failure>>,
     args: &HoldArgs,
     signals: &mut Signals,
     output: Output,
 ) -> Result<Exit, Failure> {
     let mut closed = stdin::closed();
     let taken: Taken = tokio::select! {
-        taken = acquire::take(client, endpoints, names, &args.wanted, output) => taken?,
+        taken = taking => taken?,
         signal = wait_for_termination(signals) => return Ok(Exit::signaled(signal.as_raw())),
         _ = &mut closed => {
             let error = "standard input closed before the locks were acquired";

@@ -15,6 +15,7 @@ use super::poller::ChangePoller;
 use crate::args::WaitArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, duration, hex, millis, readable};
+use crate::remote::wait_limit::WaitLimit;
 use crate::report::why::graph::Graph;
 use crate::report::why::render;
 
@@ -37,13 +38,17 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let began = Instant::now();
+    let limit = WaitLimit::start(args.wait);
     let mut poller = ChangePoller::new(endpoints, &args.name, output);
     loop {
-        let graphs = poller.poll().await?;
+        let graphs = match poller.poll().await {
+            Err(failure) if limit.should_retry(&failure).await => continue,
+            polled => polled?,
+        };
         let Some(taken) = graphs.iter().find(|graph| !graph.is_free()) else {
             break;
         };
-        let left = args.wait.map(|wait| wait.saturating_sub(began.elapsed()));
+        let left = limit.left();
         if left.is_some_and(|left| left.is_zero()) {
             let failure = not_free_error(taken, args);
             poller.close().await;

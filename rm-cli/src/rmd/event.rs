@@ -77,6 +77,12 @@ pub(crate) enum ServeEvent {
         /// The HTTP address.
         address: String,
     },
+    /// The monitoring listener is serving only metrics and health checks.
+    #[cfg(feature = "http")]
+    Monitoring {
+        /// The HTTP address.
+        address: String,
+    },
     /// The server has shut down on request. This is the last event.
     Stopped {
         /// Whether all credit was returned.
@@ -125,6 +131,10 @@ impl ServeEvent {
             #[cfg(feature = "http")]
             Self::Page { address } => {
                 format!("status page, metrics and health at http://{address}/")
+            }
+            #[cfg(feature = "http")]
+            Self::Monitoring { address } => {
+                format!("/metrics, /healthz and /readyz at http://{address}")
             }
             Self::Stopped { clean: true, .. } => "stopped: all credit was returned".into(),
             Self::Stopped { loans, .. } => format!(

@@ -118,10 +118,7 @@ pub(crate) async fn run(
     // Install the signal handlers now, so that a signal that arrives during startup is not lost.
     let mut signals = Signals::listen(&[Signal::INT, Signal::TERM]).map_err(deaf)?;
     #[cfg(feature = "http")]
-    let page = match &settings.args.http {
-        Some(address) => Some(http::HttpListener::bind(address).await?),
-        None => None,
-    };
+    let page = http::HttpListeners::bind(&settings.args).await?;
     if settings.args.agent {
         agent::make_dir(&settings.args.listen)?;
     }
@@ -137,10 +134,7 @@ pub(crate) async fn run(
     let programs = serve_programs(&node, &settings.args.serving, output).await?;
     let status = tell(&node, &settings.args, &plan, output)?;
     #[cfg(feature = "http")]
-    if let Some(page) = &page {
-        let event = ServeEvent::Page {
-            address: page.address().to_string(),
-        };
+    for event in page.iter().flat_map(http::HttpServer::events) {
         output.print(&event, || event.describe())?;
     }
     notify::ready(&status);

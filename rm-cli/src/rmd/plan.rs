@@ -63,14 +63,9 @@ impl ServePlan {
         if !transport.is_open_to_untrusted_peers() {
             settings.locate("listen", refuse_untrusted(&args.listen))?;
         }
-        settings.locate("listen", reject_address_conflicts(&args.listen, None))?;
+        settings.locate("listen", reject_address_conflicts(&args.listen, &[]))?;
         #[cfg(feature = "http")]
-        if let Some(http) = &args.http {
-            if !args.tls.insecure {
-                settings.locate("http", reject_public_http(http))?;
-            }
-            settings.locate("http", reject_address_conflicts(&args.listen, Some(http)))?;
-        }
+        check_http_addresses(settings)?;
         settings.locate(
             "creditor",
             agent::reject_self_as_creditor(&args.listen, &args.creditor),
@@ -318,6 +313,20 @@ fn refuse_untrusted(listen: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Rejects HTTP addresses that expose lock names or conflict with another listener.
+#[cfg(feature = "http")]
+fn check_http_addresses(settings: &DaemonSettings) -> Result<(), Failure> {
+    let args = &settings.args;
+    if let Some(http) = args.http.as_ref().filter(|_| !args.tls.insecure) {
+        settings.locate("http", reject_public_http(http))?;
+    }
+    let all: Vec<_> = args.http_addresses().collect();
+    for (index, (key, _)) in all.iter().enumerate() {
+        settings.locate(key, reject_address_conflicts(&args.listen, &all[..=index]))?;
+    }
+    Ok(())
+}
+
 /// Rejects an HTTP address that other machines can reach, because HTTP is neither encrypted nor
 /// authenticated.
 #[cfg(feature = "http")]
@@ -329,14 +338,16 @@ fn reject_public_http(http: &str) -> Result<(), Failure> {
         "{http} is reachable from other machines, so anyone who can connect could read the \
          names and users of all locks"
     );
-    Err(Failure::new(Exit::CONFIG, error)
-        .hint("serve HTTP on 127.0.0.1 or [::1], or add --insecure if the network is trusted"))
+    Err(Failure::new(Exit::CONFIG, error).hint(
+        "serve HTTP on 127.0.0.1 or [::1], use --http-monitoring for health checks and metrics, \
+         or add --insecure if the network is trusted",
+    ))
 }
 
 /// Rejects addresses that conflict with each other.
-fn reject_address_conflicts(listen: &[String], http: Option<&str>) -> Result<(), Failure> {
+fn reject_address_conflicts(listen: &[String], http: &[(&str, &str)]) -> Result<(), Failure> {
     let listen = listen.iter().map(|address| ("listen", &**address));
-    let all: Vec<_> = listen.chain(http.map(|http| ("http", http))).collect();
+    let all: Vec<_> = listen.chain(http.iter().copied()).collect();
     for (index, (key, address)) in all.iter().enumerate() {
         let mut others = all[..index].iter();
         if let Some((other_key, other)) = others.find(|(_, other)| is_same(address, other)) {
@@ -469,9 +480,10 @@ mod tests {
 
     #[test]
     fn conflicting_listen_addresses_are_rejected() {
-        let code = |listen: &[&str], http| {
+        let code = |listen: &[&str], http: Option<&str>| {
             let listen: Vec<_> = listen.iter().map(|&address| address.into()).collect();
-            reject_address_conflicts(&listen, http).map_err(|failure| failure.exit)
+            let http = http.map(|address| ("http", address));
+            reject_address_conflicts(&listen, http.as_slice()).map_err(|failure| failure.exit)
         };
         for (listen, http) in [
             (&["127.0.0.1:7600"][..], Some("127.0.0.1:7600")),

@@ -29,7 +29,7 @@ pub(super) fn check(settings: &DaemonSettings, plan: &ServePlan) -> Result<Vec<S
         .iter()
         .map(|address| ("listen", address.clone()));
     #[cfg(feature = "http")]
-    let addresses = addresses.chain(args.http.clone().map(|address| ("http", address)));
+    let addresses = addresses.chain(args.http_addresses().map(|(key, it)| (key, it.into())));
     #[cfg(target_os = "linux")]
     let addresses = addresses.chain(args.serving.dlm.then(|| {
         let path = args.serving.dlm_socket.display();

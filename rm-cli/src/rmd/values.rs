@@ -35,8 +35,8 @@ pub(super) fn check(settings: &DaemonSettings) -> Result<(), Failure> {
         settings.locate("advertise", check_advertised(address))?;
     }
     #[cfg(feature = "http")]
-    if let Some(address) = &args.http {
-        settings.locate("http", check_http(address))?;
+    for (key, address) in args.http_addresses() {
+        settings.locate(key, check_http(address))?;
     }
     #[cfg(feature = "objects")]
     if args.objects {

@@ -6,7 +6,10 @@ mod demo;
 mod doctor;
 mod files;
 mod json;
+#[cfg(target_os = "linux")]
+mod killed;
 mod lock;
+mod outages;
 mod release;
 mod scenarios;
 #[cfg(target_os = "linux")]

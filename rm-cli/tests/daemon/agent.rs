@@ -18,7 +18,7 @@ fn commands_find_the_agent_and_use_its_cache_while_server_is_unresponsive() {
     let other = agent.run(&["lock", "-s", "-w", "0.2", "other", "--", "true"]);
     server.signal(Signal::CONT);
     assert_eq!(code(&again), Some(0), "{}", stderr(&again));
-    assert_eq!(code(&other), Some(1), "the other lock is not cached");
+    assert_eq!(code(&other), Some(75), "the other lock is not cached");
 }
 
 #[test]

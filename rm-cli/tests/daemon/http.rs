@@ -397,3 +397,42 @@ fn non_loopback_http_address_requires_insecure() {
     assert_eq!(code(&output), Some(78));
     assert!(stderr(&output).contains("--insecure"));
 }
+
+/// Reads the monitoring listener's event, and returns a loopback address with its port.
+fn monitoring_address(daemon: &Daemon) -> String {
+    let event: Value = serde_json::from_str(&daemon.line().expect("a line")).expect("an object");
+    assert_eq!(event["event"], "monitoring");
+    let address = event["address"].as_str().expect("an address");
+    address.replace("0.0.0.0", "127.0.0.1")
+}
+
+#[test]
+fn public_monitoring_listener_needs_no_insecure_flag_and_shows_no_names() {
+    let daemon = Daemon::start_with(&["--http-monitoring", "0.0.0.0:0"]);
+    let address = monitoring_address(&daemon);
+    let _holder = daemon.hold(&["--label", "secret", "secret"], "read line");
+    for path in ["/healthz", "/readyz", "/metrics"] {
+        let answer = request(&address, "GET", path, "Host: rm-1.example\r\n", "");
+        assert_eq!(answer.status, 200, "{path}");
+        assert!(!answer.body.contains("secret"), "{}", answer.body);
+    }
+}
+
+#[test]
+fn monitoring_listener_serves_no_other_path() {
+    let (daemon, page) = http::daemon(&["--http-monitoring", "127.0.0.1:0"]);
+    let address = monitoring_address(&daemon);
+    let _holder = daemon.hold(&["x"], "read line");
+    let of_lock = ["/why?type=1&name=x", "/resource?type=1&name=x"];
+    for path in ["/", "/status", "/resources", "/waits", "/log"]
+        .iter()
+        .chain(&of_lock)
+    {
+        assert_eq!(
+            [&page, &address].map(|it| get(it, path).status),
+            [200, 404],
+            "{path}"
+        );
+    }
+    assert_eq!(request(&address, "PUT", "/log", "", "debug").status, 404);
+}

@@ -95,11 +95,19 @@ fn a_server_that_is_too_old_for_a_command_is_not_reported_as_overloaded() {
     for args in [
         &["counter", "c", "--add", "1"][..],
         &["lock", "--mode", "pw", "m", "--", "true"],
+        &["lock", "-w", "600", "--mode", "pw", "m", "--", "true"],
     ] {
         let (exit, text) = run_against(ServerScript::Refuse("holds"), args);
         assert_eq!(exit, Some(76), "{text}");
         assert!(text.contains("upgrade rmd on n1"), "{text}");
     }
+}
+
+#[test]
+fn a_server_that_ignores_the_requested_lease_is_reported_as_too_old() {
+    let args = ["lock", "--lease", "2s", "x", "--", "true"];
+    let (_, text) = run_against(ServerScript::Refuse("grants"), &args);
+    assert!(text.contains("too old for --lease"), "{text}");
 }
 
 #[test]

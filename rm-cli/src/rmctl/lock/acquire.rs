@@ -6,7 +6,7 @@
 use std::future::Future as _;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rm_core::error::LostReason;
 use rm_core::id::{ResourceKey, TypeId};
@@ -24,6 +24,10 @@ use super::{environment, files, six_modes};
 use crate::args::ModeArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output};
+use crate::remote::wait_limit::WaitLimit;
+
+/// A try request that fails after this long without naming a blocker has received no answer.
+const UNANSWERED_AFTER: Duration = Duration::from_millis(900);
 
 /// A set of held locks, sorted by name.
 #[derive(Debug)]
@@ -83,6 +87,28 @@ pub(crate) async fn take(
     endpoints: &[String],
     names: &[ResourceKey],
     wanted: &ModeArgs,
+    limit: WaitLimit,
+    output: Output,
+) -> Result<Taken, Failure> {
+    let attempt = || {
+        take_once(
+            client,
+            endpoints,
+            names,
+            wanted,
+            limit.for_request(),
+            output,
+        )
+    };
+    limit.retry(attempt).await
+}
+
+async fn take_once(
+    client: &Client,
+    endpoints: &[String],
+    names: &[ResourceKey],
+    wanted: &ModeArgs,
+    wait: Option<Duration>,
     output: Output,
 ) -> Result<Taken, Failure> {
     let conflict = Exit(wanted.conflict_exit_code);
@@ -92,7 +118,7 @@ pub(crate) async fn take(
         names,
     };
     let done = tokio::select! {
-        done = ask(client, names, wanted) => done,
+        done = ask(client, names, wanted, wait) => done,
         name = causes::closed(awaited), if wanted.is_try() => Err(LockAllError::Lock {
             name: name.as_bytes().into(),
             why: AcquireError::Busy { holders: Vec::new() },
@@ -101,32 +127,10 @@ pub(crate) async fn take(
     };
     let guards = match done {
         Ok(guards) => guards,
-        Err(LockAllError::Lock { name, mut why }) => {
-            let key = ResourceKey::new(&name).ok();
-            let mut cause = None;
-            if let AcquireError::Busy { holders } | AcquireError::Timeout { holders, .. } = &mut why
-                // The error may name only the holder's node, so query the server for details.
-                && !holders.iter().any(|one| one.kind == BlockerKind::Holder && !one.mode.is_empty())
-                && let Some(key) = key
-            {
-                let names = &[key];
-                cause = causes::find(Awaited { names, ..awaited }, CauseFilter::Anything).await;
-                if cause.is_some() {
-                    holders.clear();
-                }
-            }
-            let name = output::readable(&name);
-            let mut failure = Failure::acquire(&name, &why, conflict);
-            match cause {
-                Some(Cause::Busy(text)) => failure.error = format!("{}: {text}", failure.error),
-                Some(Cause::Closed(text)) => {
-                    let error = format_args!("lock '{name}': {text}");
-                    failure = Failure::new(Exit::UNAVAILABLE, error)
-                        .hint("the lock has no known holder; try again later");
-                }
-                None => {}
-            }
-            return Err(failure);
+        Err(LockAllError::Lock { name, why }) => {
+            let key = ResourceKey::new(&name).map_err(|error| Failure::new(Exit::USAGE, error))?;
+            let names = &[key];
+            return Err(explain(client, Awaited { names, ..awaited }, wanted, why).await);
         }
         Err(error) => return Err(Failure::new(Exit::USAGE, error)),
     };
@@ -146,13 +150,77 @@ pub(crate) async fn take(
     Ok(taken)
 }
 
+/// Builds the failure for the one lock in `awaited`. A lock is reported as busy only if a server
+/// has answered.
+async fn explain(
+    client: &Client,
+    awaited: Awaited<'_>,
+    wanted: &ModeArgs,
+    mut why: AcquireError,
+) -> Failure {
+    let name = output::readable(awaited.names[0].as_bytes());
+    let mut cause = None;
+    if why == AcquireError::Unavailable {
+        cause = causes::find(awaited, CauseFilter::Trouble).await;
+    } else if let AcquireError::Busy { holders } | AcquireError::Timeout { holders, .. } = &mut why
+        // The error may name only the holder's node, so query the server for details.
+        && !holders.iter().any(|one| one.kind == BlockerKind::Holder && !one.mode.is_empty())
+    {
+        let found = causes::try_find(awaited, CauseFilter::Anything).await;
+        let has_timed_out = found.is_err();
+        cause = found.ok().flatten();
+        if cause.is_some() {
+            holders.clear();
+        } else if holders.iter().all(|one| one.kind == BlockerKind::Older)
+            && !is_answered(client, awaited.names, wanted, has_timed_out).await
+        {
+            cause = Some(Cause::Closed("its server is not responding".into()));
+        }
+    }
+    let mut failure = Failure::acquire(&name, &why, Exit(wanted.conflict_exit_code));
+    match cause {
+        Some(Cause::Busy(text)) => failure.error = format!("{}: {text}", failure.error),
+        Some(Cause::Closed(text)) => {
+            failure = Failure::new(Exit::UNAVAILABLE, format_args!("lock '{name}': {text}"))
+                .hint("the lock has no known holder; try again later");
+        }
+        None => {}
+    }
+    failure
+}
+
+/// Returns `true` if a server answers a try request. Unlike a query, the request passes through an
+/// agent, so this also works if only the agent may connect to the server.
+async fn is_answered(
+    client: &Client,
+    names: &[ResourceKey],
+    wanted: &ModeArgs,
+    has_query_timed_out: bool,
+) -> bool {
+    let started = Instant::now();
+    let Err(LockAllError::Lock { why, .. }) =
+        ask(client, names, wanted, Some(Duration::ZERO)).await
+    else {
+        return true;
+    };
+    match why.holders() {
+        [] => why != AcquireError::Unavailable && started.elapsed() < UNANSWERED_AFTER,
+        // An agent reports an older request without asking the server.
+        blockers => {
+            !has_query_timed_out || blockers.iter().any(|one| one.kind != BlockerKind::Older)
+        }
+    }
+}
+
+/// Requests the locks. A `wait` of zero makes try requests.
 async fn ask(
     client: &Client,
     names: &[ResourceKey],
     wanted: &ModeArgs,
+    wait: Option<Duration>,
 ) -> Result<Guards, LockAllError> {
     if let Some(mode) = wanted.mode {
-        let guards = six_modes::SixModeGuards::take(client, names, mode, wanted).await?;
+        let guards = six_modes::SixModeGuards::take(client, names, mode, wanted, wait).await?;
         return Ok(Guards::SixModes(guards, mode));
     }
     let mode = if wanted.shared {
@@ -161,14 +229,11 @@ async fn ask(
         LockMode::Write
     };
     let named = names.iter().map(|name| Named::new(name.as_bytes(), mode));
-    let mut request = if wanted.is_try() {
-        client.try_lock_all(named)
-    } else {
-        client.lock_all(named)
+    let mut request = match wait {
+        Some(Duration::ZERO) => client.try_lock_all(named),
+        Some(wait) => client.lock_all(named).timeout(wait),
+        None => client.lock_all(named),
     };
-    if let Some(wait) = wanted.wait {
-        request = request.timeout(wait);
-    }
     if let Some(label) = &wanted.label {
         request = request.label(label);
     }

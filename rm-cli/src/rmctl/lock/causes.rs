@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_node::Client;
+use tokio::time::error::Elapsed;
 
 use crate::io::output::{Output, readable};
 use crate::remote::servers::{Caveat, Servers};
@@ -60,11 +61,15 @@ pub(crate) enum CauseFilter {
 
 /// Returns what blocks one of the awaited locks, or `None` if the cause is unknown.
 pub(crate) async fn find(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {
-    let diagnose = diagnose(awaited, sought);
-    tokio::time::timeout(DIAGNOSIS_TIMEOUT, diagnose)
-        .await
-        .ok()
-        .flatten()
+    try_find(awaited, sought).await.ok().flatten()
+}
+
+/// Like [`find`], but fails if a server does not respond in time.
+pub(crate) async fn try_find(
+    awaited: Awaited<'_>,
+    sought: CauseFilter,
+) -> Result<Option<Cause>, Elapsed> {
+    tokio::time::timeout(DIAGNOSIS_TIMEOUT, diagnose(awaited, sought)).await
 }
 
 async fn diagnose(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {

@@ -21,7 +21,25 @@ use crate::args::OnLost;
 use crate::host::lease_watch::{LeaseWatch, WatchAction};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
-use crate::io::signals::Signals;
+use crate::io::signals::{ENDING, Signals};
+
+/// The signal stream and the watchdog of a command. Both exist before the locks are requested.
+#[derive(Debug)]
+pub(crate) struct Supervision {
+    pub(crate) signals: Signals,
+    pub(crate) watchdog: Watchdog,
+}
+
+impl Supervision {
+    /// Starts listening for the signals that are forwarded to the command.
+    pub(crate) fn new() -> Result<Self, Failure> {
+        let wanted = [&ENDING[..], &[Signal::USR1, Signal::USR2, Signal::CONT]].concat();
+        let signals = Signals::listen(&wanted)
+            .map_err(|error| Failure::system("cannot listen for signals", &error))?;
+        let watchdog = Watchdog::default();
+        Ok(Self { signals, watchdog })
+    }
+}
 
 /// Runs the command to completion while `taken` is held. `lease` is the lease duration.
 pub(crate) async fn run(
@@ -29,11 +47,11 @@ pub(crate) async fn run(
     lease: Duration,
     command: &[OsString],
     on_lost: OnLost,
-    signals: &mut Signals,
+    supervision: &mut Supervision,
     output: Output,
 ) -> Result<Exit, Failure> {
     let watch = LeaseWatch::new(on_lost, lease);
-    supervise(taken, watch, command, signals, output, &mut false).await
+    supervise(taken, watch, command, supervision, output, &mut false).await
 }
 
 /// Runs the command to completion under `watch`. Sets `has_started` unless it is certain that the
@@ -42,7 +60,7 @@ pub(crate) async fn supervise(
     taken: &Taken,
     watch: LeaseWatch,
     command: &[OsString],
-    signals: &mut Signals,
+    Supervision { signals, watchdog }: &mut Supervision,
     output: Output,
     has_started: &mut bool,
 ) -> Result<Exit, Failure> {
@@ -50,7 +68,7 @@ pub(crate) async fn supervise(
     let mut changes =
         changes.map_err(|error| Failure::system("cannot listen for signals", &error))?;
     let refused = |error| Failure::system("cannot start a helper process for the command", &error);
-    let mut watchdog = Watchdog::start().map_err(refused)?;
+    watchdog.prepare().map_err(refused)?;
     let report = StartReport::open().map_err(refused)?;
     let mut child = start(taken, command, &report, output)?;
     *has_started = true;
@@ -87,7 +105,7 @@ pub(crate) async fn supervise(
             terminal.on_continue();
         }
     };
-    watchdog.dismiss();
+    watchdog.disarm();
     drop(terminal);
     if !is_reported && status.is_ok() {
         *has_started = report.await;

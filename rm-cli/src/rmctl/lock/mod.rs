@@ -1,16 +1,17 @@
 //! `rmctl lock`: runs a command while holding locks, with the options and behavior of `flock`.
 //!
 //! ```text
-//! target       parses the lock names and the command, in the forms that flock accepts
-//! acquire      acquires several locks, all or none
-//! six_modes    six-mode locks, for `--mode`
-//! files        file locks, for `--file`, which need no server
-//! causes       explains why a lock is not granted
-//! exec         starts the command so that it dies when rmctl does
-//! watchdog     kills the command's remaining processes when rmctl is gone
-//! terminal     hands the terminal to the command, so that it receives Ctrl-C and Ctrl-Z
-//! environment  sets the command's environment variables
-//! child        supervises the command: signals, the lease and the exit code
+//! target         parses the lock names and the command, in the forms that flock accepts
+//! acquire        acquires several locks, all or none
+//! six_modes      six-mode locks, for `--mode`
+//! files          file locks, for `--file`, which need no server
+//! causes         explains why a lock is not granted
+//! exec           starts the command so that it dies when rmctl does
+//! watchdog       kills the command's remaining processes when rmctl is gone
+//! process_group  proves that those processes are dead
+//! terminal       hands the terminal to the command, so that it receives Ctrl-C and Ctrl-Z
+//! environment    sets the command's environment variables
+//! child          supervises the command: signals, the lease and the exit code
 //! ```
 
 use std::env;
@@ -24,8 +25,9 @@ use rustix::process::Signal;
 use crate::args::LockArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
-use crate::io::signals::{ENDING, Signals};
-use crate::remote::connect::connect_for;
+use crate::io::signals::Signals;
+use crate::remote::connect::SessionOptions;
+use crate::remote::wait_limit::WaitLimit;
 
 pub(crate) mod acquire;
 mod causes;
@@ -33,17 +35,16 @@ pub(crate) mod child;
 pub(crate) mod environment;
 mod exec;
 mod files;
+mod process_group;
 mod six_modes;
 mod target;
 mod terminal;
 mod watchdog;
 
 use self::acquire::Taken;
+use self::child::Supervision;
 pub(crate) use self::exec::cannot_run;
 use self::target::LockTarget;
-
-/// Signals that are forwarded to the command, in addition to the termination signals.
-pub(crate) const FORWARDED_SIGNALS: [Signal; 2] = [Signal::USR1, Signal::USR2];
 
 /// Runs this process as a helper of `rmctl lock`, if it was started as one. Returns `None`
 /// otherwise.
@@ -72,15 +73,12 @@ pub(crate) async fn run(
     args: &LockArgs,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let wanted = [&ENDING[..], &FORWARDED_SIGNALS, &[Signal::CONT]].concat();
-    let signals = Signals::listen(&wanted);
-    let mut signals =
-        signals.map_err(|error| Failure::system("cannot listen for signals", &error))?;
+    let mut supervision = Supervision::new()?;
     let target = LockTarget::of(args, env::var_os("SHELL").as_deref())?;
     if args.file {
         let taken = tokio::select! {
             taken = files::FileGuards::take(&target.names, args) => Taken::from(taken?),
-            signal = wait_for_termination(&mut signals) => return Ok(Exit::signaled(signal.as_raw())),
+            signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
         };
         let command = &target.command;
         return child::run(
@@ -88,16 +86,32 @@ pub(crate) async fn run(
             Duration::ZERO,
             command,
             args.on_lost,
-            &mut signals,
+            &mut supervision,
             output,
         )
         .await;
     }
-    let client = tokio::select! {
-        client = connect_for(endpoints, &args.wanted, output) => client?,
-        signal = wait_for_termination(&mut signals) => return Ok(Exit::signaled(signal.as_raw())),
+    let limit = WaitLimit::of(&args.wanted);
+    let session = SessionOptions {
+        name: None,
+        lease: args.wanted.session.lease,
+        reclaim: supervision
+            .watchdog
+            .offer_proof(endpoints, &args.wanted.session),
     };
-    let done = run_over(&client, endpoints, &target, args, &mut signals, output).await;
+    let client = tokio::select! {
+        client = session.connect(endpoints, limit, output) => client?,
+        signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
+    };
+    let taking = acquire::take(
+        &client,
+        endpoints,
+        &target.names,
+        &args.wanted,
+        limit,
+        output,
+    );
+    let done = run_over(&client, taking, &target, args, &mut supervision, output).await;
     // Return the locks immediately, even if the command failed.
     client.close().await;
     done
@@ -105,15 +119,15 @@ pub(crate) async fn run(
 
 async fn run_over(
     client: &Client,
-    endpoints: &[String],
+    taking: impl Future<Output = Result<Taken, Failure>>,
     target: &LockTarget,
     args: &LockArgs,
-    signals: &mut Signals,
+    supervision: &mut Supervision,
     output: Output,
 ) -> Result<Exit, Failure> {
     let taken: Taken = tokio::select! {
-        taken = acquire::take(client, endpoints, &target.names, &args.wanted, output) => taken?,
-        signal = wait_for_termination(signals) => return Ok(Exit::signaled(signal.as_raw())),
+        taken = taking => taken?,
+        signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
     };
     // If the connection has just broken, the lease duration is unknown, so use the remaining lease
     // time instead.
@@ -123,7 +137,7 @@ async fn run_over(
         lease,
         &target.command,
         args.on_lost,
-        signals,
+        supervision,
         output,
     )
     .await

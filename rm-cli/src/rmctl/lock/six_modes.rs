@@ -27,14 +27,13 @@ impl SixModeGuards {
         names: &[ResourceKey],
         mode: Mode,
         wanted: &ModeArgs,
+        wait: Option<Duration>,
     ) -> Result<Self, LockAllError> {
-        let deadline = wanted
-            .wait
-            .and_then(|wait| Instant::now().checked_add(wait));
+        let started = Instant::now();
         let mut held = Vec::with_capacity(names.len());
         for name in names {
             let lock = client.dlm_lock(name.as_bytes());
-            let guard = take_one(&lock, mode, wanted, deadline).await;
+            let guard = take_one(&lock, mode, wanted, wait, started).await;
             let guard = guard.map_err(|why| LockAllError::Lock {
                 name: name.as_bytes().to_vec(),
                 why,
@@ -81,16 +80,14 @@ async fn take_one(
     lock: &DlmLock,
     mode: Mode,
     wanted: &ModeArgs,
-    deadline: Option<Instant>,
+    wait: Option<Duration>,
+    started: Instant,
 ) -> Result<OwnedGuard, AcquireError> {
-    let mut request = if wanted.is_try() {
-        lock.try_lock_owned(mode)
-    } else {
-        lock.lock_owned(mode)
+    let mut request = match wait {
+        Some(Duration::ZERO) => lock.try_lock_owned(mode),
+        Some(wait) => lock.lock_owned(mode).deadline(started + wait),
+        None => lock.lock_owned(mode),
     };
-    if let Some(deadline) = deadline {
-        request = request.deadline(deadline);
-    }
     if let Some(label) = &wanted.label {
         request = request.label(label);
     }

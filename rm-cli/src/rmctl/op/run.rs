@@ -6,23 +6,22 @@
 //! restored to its earlier state.
 
 use rm_node::Client;
-use rm_node::internal::host_name;
 use rm_node::internal::objects::LockedOperation;
 use rm_node::objects::CommitError;
 use rm_node::objects::operation::{
     BeginError, Operation, OperationError, OperationId, OperationRequest,
 };
-use rustix::process::Signal;
 
 use crate::args::RunArgs;
 use crate::host::lease_watch::LeaseWatch;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, escape_text};
-use crate::io::signals::{ENDING, Signals};
-use crate::remote::connect::connect_as;
+use crate::remote::connect::SessionOptions;
 use crate::remote::servers::past_agent;
+use crate::remote::wait_limit::WaitLimit;
 use crate::rmctl::lock::acquire::{Taken, Working};
-use crate::rmctl::lock::{FORWARDED_SIGNALS, child, wait_for_termination};
+use crate::rmctl::lock::child::{self, Supervision};
+use crate::rmctl::lock::wait_for_termination;
 
 impl From<BeginError> for Failure {
     fn from(error: BeginError) -> Self {
@@ -50,28 +49,34 @@ pub(super) async fn run(
     args: &RunArgs,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let wanted = [&ENDING[..], &FORWARDED_SIGNALS, &[Signal::CONT]].concat();
-    let mut signals = Signals::listen(&wanted)
-        .map_err(|error| Failure::system("cannot listen for signals", &error))?;
-    let name = format!("rmctl@{}/{}", host_name(), std::process::id());
-    // The host agent stores no objects, so connect to its upstream servers if a journal is needed.
-    let servers = match &args.journal {
-        Some(_) => Some(past_agent(endpoints).await?),
-        None => None,
+    let mut supervision = Supervision::new()?;
+    let limit = WaitLimit::start(args.wait);
+    let connecting = async {
+        // The host agent stores no objects, so a journal needs its upstream servers.
+        let endpoints = match &args.journal {
+            Some(_) => limit.retry(|| past_agent(endpoints)).await?,
+            None => endpoints.to_vec(),
+        };
+        let session = SessionOptions {
+            lease: args.session.lease,
+            reclaim: supervision.watchdog.offer_proof(&endpoints, &args.session),
+            ..SessionOptions::named()
+        };
+        let client = session.connect(&endpoints, limit, output).await;
+        client.map(|client| (client, endpoints))
     };
-    let endpoints = servers.as_deref().unwrap_or(endpoints);
-    let client = tokio::select! {
-        client = connect_as(endpoints, name) => client?,
-        signal = wait_for_termination(&mut signals) => return Ok(Exit::signaled(signal.as_raw())),
+    let (client, endpoints) = tokio::select! {
+        connected = connecting => connected?,
+        signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
     };
-    let mut run = OperationRun {
-        endpoints,
+    let run = OperationRun {
+        endpoints: &endpoints,
         client: &client,
         args,
-        signals,
+        limit,
         output,
     };
-    let done = run.begin_and_execute().await;
+    let done = run.begin_and_execute(&mut supervision).await;
     client.close().await;
     done
 }
@@ -82,7 +87,7 @@ struct OperationRun<'a> {
     endpoints: &'a [String],
     client: &'a Client,
     args: &'a RunArgs,
-    signals: Signals,
+    limit: WaitLimit,
     output: Output,
 }
 
@@ -97,7 +102,7 @@ impl OperationRun<'_> {
         for entity in &self.args.beside {
             request = request.shared(entity.as_bytes());
         }
-        if let Some(wait) = self.args.wait {
+        if let Some(wait) = self.limit.for_request() {
             request = request.wait(wait);
         }
         if let Some(journal) = &self.args.journal {
@@ -109,23 +114,24 @@ impl OperationRun<'_> {
         request
     }
 
-    async fn begin_and_execute(&mut self) -> Result<Exit, Failure> {
+    async fn begin_and_execute(&self, supervision: &mut Supervision) -> Result<Exit, Failure> {
+        let acquire = || async { Ok(LockedOperation::acquire(self.request()).await?) };
         let prepared = tokio::select! {
-            prepared = LockedOperation::acquire(self.request()) => prepared?,
-            signal = wait_for_termination(&mut self.signals) => return Ok(Exit::signaled(signal.as_raw())),
+            prepared = self.limit.retry(acquire) => prepared?,
+            signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
         };
         let id = prepared.id();
         let mut recording = std::pin::pin!(prepared.record());
         let (recorded, signal) = tokio::select! {
             biased;
-            signal = wait_for_termination(&mut self.signals) => (recording.await, Some(signal)),
+            signal = wait_for_termination(&mut supervision.signals) => (recording.await, Some(signal)),
             recorded = &mut recording => (recorded, None),
         };
         if let Err(BeginError::Journal(CommitError::Unknown { .. })) = recorded {
             self.report_stale_entry(id);
         }
         let Some(signal) = signal else {
-            return self.execute(recorded?).await;
+            return self.execute(recorded?, supervision).await;
         };
         if let Ok(operation) = recorded {
             self.retract(operation).await;
@@ -133,7 +139,11 @@ impl OperationRun<'_> {
         Ok(Exit::signaled(signal.as_raw()))
     }
 
-    async fn execute(&mut self, operation: Operation) -> Result<Exit, Failure> {
+    async fn execute(
+        &self,
+        operation: Operation,
+        supervision: &mut Supervision,
+    ) -> Result<Exit, Failure> {
         let tokens = operation.tokens();
         if tokens.is_empty() {
             self.retract(operation).await;
@@ -149,13 +159,12 @@ impl OperationRun<'_> {
         // lease time instead.
         let lease = self.client.lease().or(taken.valid_for());
         let watch = LeaseWatch::for_operation(lease.unwrap_or_default(), self.args.limit);
-        let (command, signals) = (&self.args.command, &mut self.signals);
         let mut has_started = false;
         let done = child::supervise(
             &taken,
             watch,
-            command,
-            signals,
+            &self.args.command,
+            supervision,
             self.output,
             &mut has_started,
         );

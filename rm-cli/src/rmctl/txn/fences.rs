@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::io::exit::{Exit, Failure};
 use crate::remote::connect::connect_as;
+use crate::remote::wait_limit::WaitLimit;
 use crate::rmctl::lock::environment::{CallHolds, NamedTokens, innermost_locks, innermost_type};
 
 /// Minimum time to wait for a lock service to respond.
@@ -64,13 +65,14 @@ impl InheritedFences {
         Ok(fences)
     }
 
-    /// Like [`connect`](Self::connect), but times out after `wait` or one second, whichever is
+    /// Like [`connect`](Self::connect), but keeps trying for `wait` or one second, whichever is
     /// longer.
     pub(crate) async fn connect_within(
         endpoints: &[String],
         wait: Duration,
     ) -> Result<Self, Failure> {
-        let connected = timeout(wait.max(CHECK_WAIT), Self::connect(endpoints)).await;
+        let connecting = WaitLimit::start(Some(wait)).retry(|| Self::connect(endpoints));
+        let connected = timeout(wait.max(CHECK_WAIT), connecting).await;
         connected.unwrap_or_else(|_| {
             let text = "nothing was done: the lock service did not answer in time".into();
             Err(CommitError::Unavailable { text }.into())

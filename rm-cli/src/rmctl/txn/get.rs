@@ -16,11 +16,10 @@ use crate::args::GetArgs;
 use crate::io::escape::escape;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output, duration, escape_text, hex, readable, table};
+use crate::remote::wait_limit::WaitLimit;
 
 /// The line that `--raw --escaped` prints for an absent object. No actual value has this encoding.
 const ABSENT: &str = r"\N";
-/// The delay before retrying a read that timed out.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A snapshot of one object.
 #[derive(JsonSchema, Serialize)]
@@ -62,8 +61,11 @@ pub(super) async fn run(
     };
     let objects = args.objects.iter().map(|name| syntax.object(name));
     let objects = objects.collect::<Result<Vec<_>, _>>()?;
-    let admin = object_admin(endpoints).await?;
-    let seen = read(admin, objects, args.wait).await.map_err(not_read)?;
+    let limit = WaitLimit::start(args.wait);
+    let admin = limit.retry(|| object_admin(endpoints)).await?;
+    let seen = limit
+        .retry(|| read(&admin, &objects, limit.for_request()))
+        .await?;
     let lines = seen.iter().map(ObjectLine::from);
     if args.raw {
         let bytes = raw_values(&seen, args.escaped)?;
@@ -86,29 +88,19 @@ pub(super) async fn run(
     Ok(if all_exist { Exit::OK } else { Exit::NOT_DONE })
 }
 
-/// Reads the objects. `wait`, if set, replaces the default timeout.
+/// Makes one attempt to read the objects, which takes at most `wait`.
 async fn read(
-    admin: ObjectAdmin,
-    objects: Vec<Object>,
+    admin: &ObjectAdmin,
+    objects: &[Object],
     wait: Option<Duration>,
-) -> Result<Vec<Seen>, CommitError> {
-    let snapshot = || admin.snapshot(objects.clone());
-    let Some(wait) = wait else {
-        return snapshot().await;
-    };
-    let repeated = async {
-        loop {
-            match snapshot().await {
-                Err(CommitError::Timeout { .. }) => tokio::time::sleep(RETRY_PAUSE).await,
-                result => return result,
-            }
-        }
-    };
-    let result = tokio::time::timeout(wait, repeated).await;
-    result.unwrap_or_else(|_| {
+) -> Result<Vec<Seen>, Failure> {
+    let wait = wait.unwrap_or(Duration::MAX);
+    let result = tokio::time::timeout(wait, admin.snapshot(objects.to_vec())).await;
+    let result = result.unwrap_or_else(|_| {
         let text = format!("no answer within {}", duration(wait));
         Err(CommitError::Timeout { by: None, text })
-    })
+    });
+    result.map_err(not_read)
 }
 
 /// Converts a read error into a failure whose exit code cannot be mistaken for a missing object or

@@ -25,6 +25,7 @@ use crate::args::PutArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, escape_text};
 use crate::io::signals::{ENDING, Signals};
+use crate::remote::wait_limit::WaitLimit;
 
 /// How long an interrupted command waits for the coordinator to report the outcome.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(2);
@@ -150,11 +151,12 @@ pub(super) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let steps = PutSteps::of(args)?;
+    let limit = WaitLimit::start((!args.nonblock).then_some(args.wait));
     let fences = match args.fenced {
         true => InheritedFences::connect_within(endpoints, args.wait).await?,
         false => InheritedFences::default(),
     };
-    let result = commit(endpoints, args, &steps, &fences).await;
+    let result = commit(endpoints, args, &steps, &fences, limit).await;
     if let Ok(line) = &result
         && let Err(failure) = output.print(line, || line.text())
     {
@@ -176,17 +178,18 @@ async fn commit(
     args: &PutArgs,
     steps: &PutSteps,
     fences: &InheritedFences,
+    limit: WaitLimit,
 ) -> Result<CommittedLine, Failure> {
     let first = steps
         .changed()
         .next()
         .expect("a change is a required argument");
-    let admin = object_admin(endpoints).await?;
+    let admin = limit.retry(|| object_admin(endpoints)).await?;
     let mut transaction = steps
         .add_to(admin.transaction())
         .coordinator(first)
         .label(&args.label)
-        .timeout(args.wait);
+        .timeout(limit.for_request().unwrap_or(args.wait));
     for hold in &fences.holds {
         transaction = transaction.under_hold(hold.clone());
     }

@@ -23,7 +23,7 @@
 //! # Limits
 //!
 //! - At most [`CONNECTIONS_MAX`] connections are open, and at most [`CONNECTIONS_PER_ADDRESS_MAX`]
-//!   per IP address. Each is closed after [`CONNECTION_TIME`].
+//!   per IP address, for each listener. Each connection is closed after [`CONNECTION_TIME`].
 //! - A request is limited by [`HEAD_BYTES_MAX`], [`BODY_BYTES_MAX`] and [`REQUEST_TIME`].
 //! - At most [`QUERIES_MAX`] queries run concurrently.
 
@@ -44,7 +44,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use self::callers::{Callers, HttpPermit};
 pub(crate) use self::certificates::Certificates;
 use self::metrics::Metrics;
+use crate::args::Rmd;
 use crate::io::exit::Failure;
+use crate::rmd::event::ServeEvent;
 use crate::rmd::liveness::LivenessCheck;
 use crate::rmd::logs::Logs;
 use rm_node::Node;
@@ -88,37 +90,54 @@ const QUERIES_MAX: usize = 8;
 /// Delay after a failure to accept a connection, for example for lack of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// A bound HTTP listener that does not serve requests yet.
-#[derive(Debug)]
-pub(crate) struct HttpListener {
-    listener: TcpListener,
+/// The paths that a listener serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PathSet {
+    All,
+    /// Only health checks and metrics, which contain no lock names.
+    Monitoring,
+}
+
+/// The address of a listener, and the paths that it serves.
+#[derive(Clone, Copy, Debug)]
+struct HttpSite {
     address: SocketAddr,
+    paths: PathSet,
+}
+
+/// Bound HTTP listeners that do not serve requests yet.
+#[derive(Debug)]
+pub(crate) struct HttpListeners {
+    listeners: Vec<(TcpListener, HttpSite)>,
     metrics: Metrics,
 }
 
-impl HttpListener {
-    /// Binds to `address`. Incoming connections wait in the accept queue until the node has
-    /// started.
+impl HttpListeners {
+    /// Binds the configured addresses, or returns `None` if there are none. Incoming connections
+    /// wait in the accept queue until the node has started.
     ///
     /// # Errors
     ///
-    /// Fails if the address cannot be bound.
-    pub(crate) async fn bind(address: &str) -> Result<Self, Failure> {
-        let failed = |error: io::Error| {
-            Failure::system(&format!("cannot serve HTTP at {address}"), &error).hint(
-                "choose another address with --http or RM_HTTP, or stop the process that is \
-                 using this one",
-            )
-        };
-        let listener = TcpListener::bind(address).await.map_err(failed)?;
-        let address = listener.local_addr().map_err(failed)?;
+    /// Fails if an address cannot be bound.
+    pub(crate) async fn bind(args: &Rmd) -> Result<Option<Self>, Failure> {
+        let mut listeners = Vec::new();
+        for (key, address) in args.http_addresses() {
+            let failed = |error: io::Error| {
+                Failure::system(&format!("cannot serve HTTP at {address}"), &error).hint(format!(
+                    "choose another address with --{key}, or stop the process that is using this one"
+                ))
+            };
+            let listener = TcpListener::bind(address).await.map_err(failed)?;
+            let address = listener.local_addr().map_err(failed)?;
+            let paths = match key {
+                "http" => PathSet::All,
+                _ => PathSet::Monitoring,
+            };
+            listeners.push((listener, HttpSite { address, paths }));
+        }
         // Install the recorder before the node starts, so that no metrics are missed.
-        let metrics = Metrics::install();
-        Ok(Self {
-            listener,
-            address,
-            metrics,
-        })
+        let metrics = (!listeners.is_empty()).then(Metrics::install);
+        Ok(metrics.map(|metrics| Self { listeners, metrics }))
     }
 
     /// Serves requests until the returned [`HttpServer`] is dropped.
@@ -131,7 +150,6 @@ impl HttpListener {
         let stopping = CancellationToken::new();
         let state = Arc::new(HttpState {
             node: node.clone(),
-            address: self.address,
             logs: Arc::clone(logs),
             metrics: self.metrics,
             certificates,
@@ -139,8 +157,12 @@ impl HttpListener {
             queries: Arc::new(Semaphore::new(QUERIES_MAX)),
             is_stopping: AtomicBool::new(false),
         });
-        tokio::spawn(accept(self.listener, Arc::clone(&state), stopping.clone()));
+        let sites = self.listeners.iter().map(|(_, site)| *site).collect();
+        for (listener, site) in self.listeners {
+            tokio::spawn(accept(listener, site, Arc::clone(&state), stopping.clone()));
+        }
         HttpServer {
+            sites,
             state,
             _stop: stopping.drop_guard(),
         }
@@ -150,14 +172,21 @@ impl HttpListener {
 /// A running HTTP interface, which stops on drop.
 #[derive(Debug)]
 pub(crate) struct HttpServer {
+    sites: Vec<HttpSite>,
     state: Arc<HttpState>,
     _stop: DropGuard,
 }
 
 impl HttpServer {
-    /// Returns the local address.
-    pub(crate) fn address(&self) -> SocketAddr {
-        self.state.address
+    /// Returns the events that announce the listeners' addresses.
+    pub(crate) fn events(&self) -> impl Iterator<Item = ServeEvent> {
+        self.sites.iter().map(|site| {
+            let address = site.address.to_string();
+            match site.paths {
+                PathSet::All => ServeEvent::Page { address },
+                PathSet::Monitoring => ServeEvent::Monitoring { address },
+            }
+        })
     }
 
     /// Records that the server is shutting down, so that it reports itself as not ready.
@@ -171,7 +200,6 @@ impl HttpServer {
 #[derive(Debug)]
 struct HttpState {
     node: Node,
-    address: SocketAddr,
     logs: Arc<Logs>,
     metrics: Metrics,
     certificates: Certificates,
@@ -180,7 +208,12 @@ struct HttpState {
     is_stopping: AtomicBool,
 }
 
-async fn accept(listener: TcpListener, state: Arc<HttpState>, stopping: CancellationToken) {
+async fn accept(
+    listener: TcpListener,
+    site: HttpSite,
+    state: Arc<HttpState>,
+    stopping: CancellationToken,
+) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let callers = Arc::default();
     loop {
@@ -203,6 +236,7 @@ async fn accept(listener: TcpListener, state: Arc<HttpState>, stopping: Cancella
                 let state = Arc::clone(&state);
                 tokio::spawn(converse(
                     stream,
+                    site,
                     peer,
                     state,
                     (room, caller),
@@ -220,6 +254,7 @@ async fn accept(listener: TcpListener, state: Arc<HttpState>, stopping: Cancella
 /// Serves one connection until it closes.
 async fn converse(
     stream: TcpStream,
+    site: HttpSite,
     peer: SocketAddr,
     state: Arc<HttpState>,
     _room: (OwnedSemaphorePermit, HttpPermit),
@@ -227,7 +262,7 @@ async fn converse(
 ) {
     let service = service_fn(move |request| {
         let state = Arc::clone(&state);
-        async move { Ok::<_, Infallible>(routes::answer(&state, peer, request).await) }
+        async move { Ok::<_, Infallible>(routes::answer(&state, site, peer, request).await) }
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())

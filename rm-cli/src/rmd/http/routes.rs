@@ -13,13 +13,18 @@ use rm_node::internal::NodeExt as _;
 use serde::Serialize;
 
 use super::metrics::Metrics;
-use super::{BODY_BYTES_MAX, HttpState, REQUEST_TIME, access, cluster, handlers};
+use super::{
+    BODY_BYTES_MAX, HttpSite, HttpState, PathSet, REQUEST_TIME, access, cluster, handlers,
+};
 use crate::io::output::json;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 /// The content type of the Prometheus text format.
 const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// The only paths that the monitoring listener serves.
+const MONITORING_PATHS: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
 /// The static files of the status page: path, content type and content.
 const FILES: [(&str, &str, &str); 4] = [
@@ -89,11 +94,16 @@ impl HttpReply {
 /// only state change is to the log filter, and that change is atomic.
 pub(super) async fn answer(
     state: &Arc<HttpState>,
+    site: HttpSite,
     peer: SocketAddr,
     request: Request<Incoming>,
 ) -> Response<Full<Bytes>> {
+    let methods = match request.uri().path() {
+        "/log" => "GET, HEAD, PUT",
+        _ => "GET, HEAD",
+    };
     let is_head = request.method() == Method::HEAD;
-    let reply = tokio::time::timeout(REQUEST_TIME, route(state, peer, request)).await;
+    let reply = tokio::time::timeout(REQUEST_TIME, route(state, site, peer, request)).await;
     let reply = reply.unwrap_or_else(|_| {
         let error = "the request timed out";
         HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, error, "try again later")
@@ -107,7 +117,7 @@ pub(super) async fn answer(
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(reply.content_type));
     match reply.status {
         StatusCode::METHOD_NOT_ALLOWED => {
-            headers.insert(ALLOW, HeaderValue::from_static("GET, HEAD, PUT"));
+            headers.insert(ALLOW, HeaderValue::from_static(methods));
         }
         StatusCode::SERVICE_UNAVAILABLE => {
             headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
@@ -117,12 +127,21 @@ pub(super) async fn answer(
     response
 }
 
-async fn route(state: &Arc<HttpState>, peer: SocketAddr, request: Request<Incoming>) -> HttpReply {
-    if let Err(refused) = access::check(request.method(), request.headers(), state.address, peer) {
+async fn route(
+    state: &Arc<HttpState>,
+    site: HttpSite,
+    peer: SocketAddr,
+    request: Request<Incoming>,
+) -> HttpReply {
+    if let Err(refused) = access::check(request.method(), request.headers(), site.address, peer) {
         return HttpReply::refuse(refused.status, refused.error, refused.hint);
     }
     let (head, body) = request.into_parts();
     let path = head.uri.path();
+    if site.paths == PathSet::Monitoring && !MONITORING_PATHS.contains(&path) {
+        let hint = "this address serves only /healthz, /readyz and /metrics";
+        return HttpReply::refuse(StatusCode::NOT_FOUND, "unknown path", hint);
+    }
     let is_reading = matches!(head.method, Method::GET | Method::HEAD);
     if head.method == Method::PUT && path == "/log" {
         if state.node.has_rules() {

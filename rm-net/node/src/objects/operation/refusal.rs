@@ -47,6 +47,7 @@ impl RefusedEntity<'_> {
                     _ => {}
                 }
             }
+            AcquireError::Unavailable => {}
             why => return BeginError::Lock { entity, why },
         }
         let why = match blocker {

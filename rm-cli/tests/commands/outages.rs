@@ -1,0 +1,107 @@
+//! Tests of `--wait` and `--nonblock` while no server can grant locks.
+
+use std::time::{Duration, Instant};
+
+use rm_test_support::cli::agent::Agent;
+use rm_test_support::cli::{Daemon, rmctl};
+use rm_test_support::process::{Running, code, stderr};
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+fn socket_in(dir: &TempDir) -> String {
+    format!("unix:{}/socket", dir.path().display())
+}
+
+fn start(endpoint: &str, line: &str) -> Running {
+    let mut command = rmctl(&["--endpoints", endpoint]);
+    command.args(line.split(' '));
+    Running::start(command)
+}
+
+#[cfg(feature = "objects")]
+#[test]
+fn commands_wait_for_a_server_for_as_long_as_they_may() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let socket = socket_in(&dir);
+    let holder = start(&socket, "hold -w 600 h");
+    let waiters = [
+        ("lock -w 600 x -- true", 0),
+        ("op run -w 600 --alone v --journal n1 work -- true", 0),
+        ("counter -w 600 c", 0),
+        ("wait -w 600 free", 0),
+        ("txn put -w 600 n1:a=1", 0),
+        ("txn get -w 600 n1:absent", 1),
+    ];
+    let waiters = waiters.map(|(line, exit)| (start(&socket, line), line, exit));
+    // This wait is longer than one connection attempt.
+    let started = Instant::now();
+    assert_eq!(start(&socket, "lock -w 6 x -- true").end().code(), Some(75));
+    assert!(started.elapsed() >= Duration::from_secs(6));
+
+    let _server = Daemon::start_with(&["--listen", &socket, "--name", "n1", "--objects"]);
+    assert!(holder.lines.find("held").is_some());
+    for (mut waiter, line, exit) in waiters {
+        assert_eq!(waiter.end().code(), Some(exit), "{line}");
+    }
+}
+
+#[test]
+fn signal_ends_the_wait_for_a_server() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let lines = [
+        "lock -w 600 x -- true",
+        "hold -w 600 x",
+        "op run -w 600 --alone v work -- true",
+    ];
+    for mut waiter in lines.map(|line| start(&socket_in(&dir), line)) {
+        assert!(waiter.errors.find("still trying to connect").is_some());
+        waiter.signal(Signal::TERM);
+        assert_eq!(waiter.end().code(), Some(128 + 15));
+    }
+}
+
+#[cfg(feature = "objects")]
+#[test]
+fn wrong_object_server_is_not_waited_for() {
+    for server in [
+        Daemon::start_with(&["--name", "n1", "--objects"]),
+        Daemon::start(),
+    ] {
+        for line in [
+            "txn get -w 600 n9:a",
+            "op run -w 600 --alone v --journal n9 work -- true",
+        ] {
+            assert!(!start(&server.address, line).end().success(), "{line}");
+        }
+    }
+}
+
+/// Checks that a free lock is unavailable, directly and through an agent, after `signal`.
+fn assert_unavailable_after(signal: Signal) {
+    let server = Daemon::start_with_lease("1h");
+    let agent = Agent::of(&server, "1h");
+    let output = agent.run(&["lock", "first", "--", "true"]);
+    assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+    server.signal(signal);
+    let commands = [
+        server.rmctl(&["lock", "-n", "x", "--", "true"]),
+        agent.rmctl(&["lock", "-n", "x", "--", "true"]),
+        agent.rmctl(&["lock", "-n", "--mode", "ex", "x", "--", "true"]),
+        agent.rmctl(&["lock", "-w", "0.2", "x", "--", "true"]),
+        agent.rmctl(&["op", "run", "--alone", "v", "work", "--", "true"]),
+    ];
+    for mut command in commands.map(Running::start) {
+        let error = command.errors.next();
+        assert_eq!(command.end().code(), Some(75), "{error:?}");
+    }
+}
+
+#[test]
+fn lock_of_a_dead_server_is_not_busy() {
+    assert_unavailable_after(Signal::KILL);
+}
+
+#[test]
+fn lock_of_a_paused_server_is_not_busy() {
+    assert_unavailable_after(Signal::STOP);
+}
