@@ -212,8 +212,8 @@ pub(crate) struct ClusterArgs {
     /// This server's share of the locks, relative to the other members (1 to 16)
     #[arg(long, env = "RM_WEIGHT", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16))]
     pub(crate) weight: u32,
-    /// Keep granting locks while etcd is unavailable, as long as all members reach each other. Takes
-    /// effect when all members have this flag. Needs a data directory
+    /// Keep granting locks while etcd is unavailable, as long as all members reach each other.
+    /// Takes effect when all members have this flag. Needs a data directory
     #[arg(long, env = "RM_MEMBER_PROMISES", value_parser = BoolishValueParser::new())]
     pub(crate) member_promises: bool,
     /// Record in etcd that every member has stopped or can reach etcd, and exit. Servers with

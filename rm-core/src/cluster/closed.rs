@@ -3,7 +3,8 @@
 //! A new root waits for every process that may have credit from the former root. A process that has
 //! closed sends no claims, so the root would wait for its lease to expire. Each member therefore
 //! remembers recent closes. A close may reach only some members, so the members exchange their
-//! entries for two leases after each view change. No root waits at other times, and nothing is sent.
+//! entries for two leases after each view change. No root waits at other times, and nothing is
+//! sent.
 //!
 //! A close is permanent, so an entry may arrive late, twice or in any view. A lost or forgotten
 //! entry only makes a root wait for a lease.

@@ -9,8 +9,8 @@
 //! A response takes the route of its request. A direct response thus shows that the link works in
 //! both directions, and ends the detour.
 //!
-//! The route does not affect safety. Each message may be lost, delayed, reordered or duplicated, and
-//! the durations in a report count from its arrival.
+//! The route does not affect safety. Each message may be lost, delayed, reordered or duplicated,
+//! and the durations in a report count from its arrival.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ pub enum Route {
 pub(super) struct Detours {
     /// The time of the oldest request that each member has not answered.
     unanswered: BTreeMap<RootId, Time>,
-    /// The members whose latest response came through the coordinator.
+    /// The members that have answered a ping and have not responded directly since.
     pub(super) in_use: BTreeSet<RootId>,
 }
 
@@ -50,15 +50,44 @@ impl Detours {
         now.since(*self.unanswered.entry(to).or_insert(now)) >= timeout
     }
 
-    /// Records a response. Returns `false` and changes nothing if the response took the detour and
-    /// no request is unanswered, because a direct response then arrived first.
-    pub(super) fn on_response(&mut self, from: RootId, route: Route) -> bool {
-        let was_awaited = self.unanswered.remove(&from).is_some();
-        match route {
-            Route::Direct => self.in_use.remove(&from),
-            Route::Detour if was_awaited => self.in_use.insert(from),
-            Route::Detour => return false,
-        };
-        true
+    /// Records an acknowledgment. One that took the detour counts only while the detour is in use,
+    /// because it may be the late duplicate of a direct acknowledgment.
+    pub(super) fn on_response(&mut self, from: RootId, route: Route) {
+        if route == Route::Direct {
+            self.in_use.remove(&from);
+        }
+        if route == Route::Direct || self.in_use.contains(&from) {
+            self.unanswered.remove(&from);
+        }
+    }
+
+    /// Starts the detour to a member that has answered a ping. Returns `false` and changes nothing
+    /// if no request has been unanswered for `timeout`, because the member has responded since.
+    pub(super) fn on_pong(&mut self, now: Time, from: RootId, timeout: Duration) -> bool {
+        let since = self.unanswered.get(&from);
+        let is_needed = since.is_some_and(|&since| now.since(since) >= timeout);
+        if is_needed {
+            self.unanswered.remove(&from);
+            self.in_use.insert(from);
+        }
+        is_needed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_responses_do_not_restart_a_detour_that_has_ended() {
+        let (mut detours, member) = (Detours::default(), RootId::default());
+        let timeout = Duration::from_secs(1);
+        let now = Time::ZERO.after(timeout);
+        detours.on_request(Time::ZERO, member, timeout);
+        assert!(detours.on_pong(now, member, timeout));
+        detours.on_response(member, Route::Direct);
+        detours.on_request(now, member, timeout);
+        detours.on_response(member, Route::Detour);
+        assert!(!detours.on_pong(now, member, timeout) && detours.in_use.is_empty());
     }
 }

@@ -1,8 +1,8 @@
 //! Membership promises, which keep a cluster running while its coordinator is unavailable.
 //!
 //! A view has promises if it has at least two members and all of them want promises. Every `M/4`,
-//! each member of such a view asks all the others for a promise. If all of them answer requests that
-//! were sent at time `s` or later, the membership is valid until `s + local_validity(M)`.
+//! each member of such a view asks all the others for a promise. If all of them answer requests
+//! that were sent at time `s` or later, the membership is valid until `s + local_validity(M)`.
 //!
 //! # Rules
 //!

@@ -60,7 +60,7 @@ impl Lender {
             }
             MemberNote::Ping { epoch } => return (epoch == present).then_some(MemberNote::Pong),
             MemberNote::Pong => {
-                if self.detours.on_response(from, route) {
+                if self.detours.on_pong(now, from, self.reporting.again()) {
                     self.reporting.resend(from);
                     self.lists.on_connected(from);
                     self.closed.resend(from);

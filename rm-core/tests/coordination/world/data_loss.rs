@@ -68,7 +68,8 @@ impl World {
         self.heal()
     }
 
-    /// Switches to the checks for data loss. The nodes from `first_witness` on remember the cluster.
+    /// Switches to the checks for data loss. The nodes from `first_witness` on remember the
+    /// cluster.
     pub(super) fn expect_data_loss(&mut self, first_witness: usize) -> Result<(), String> {
         self.lost = Some(LostCluster {
             last_view: self.last_view.clone().ok_or("there is no view")?,

@@ -1,7 +1,7 @@
 //! Members that extend each other's membership with promises.
 //!
-//! The invariant is the same as without promises: the stored view contains every node that considers
-//! itself a member. Messages between nodes are delayed and reordered.
+//! The invariant is the same as without promises: the stored view contains every node that
+//! considers itself a member. Messages between nodes are delayed and reordered.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,7 +1,7 @@
 //! The transport of messages between members that have no working link.
 //!
-//! A member writes a batch of messages to its own key, `detour/<reg>`, and the other members receive
-//! the batch through their watches. Delivery is unreliable, because the lender retransmits.
+//! A member writes a batch of messages to its own key, `detour/<reg>`, and the other members
+//! receive the batch through their watches. Delivery is unreliable, because the lender retransmits.
 //!
 //! A batch is a sequence of entries. Each has the recipient's registration number (8 bytes), the
 //! length of the packet (4 bytes), and the packet in the wire format. Numbers are big-endian.

@@ -32,8 +32,8 @@
 //! `4 M` if that is longer). No decision depends on these leases or on the clocks of etcd's
 //! machines. The reason is that etcd before 3.5.13 may revoke a lease that was renewed, and etcd
 //! before 3.5.23 and 3.6.5 may confirm the renewal of a lease that was revoked.
-//! [`EtcdCoordinator::check`] reports such versions. The record of a member that uses promises has no
-//! etcd lease, because the member keeps running without etcd.
+//! [`EtcdCoordinator::check`] reports such versions. The record of a member that uses promises has
+//! no etcd lease, because the member keeps running without etcd.
 //!
 //! # Why gRPC
 //!
