@@ -40,7 +40,7 @@ fn sum_of(
 
 /// Schedules that once found a bug, or that detect a deliberately injected one. Some of the
 /// injected bugs are in `tests/mutants`.
-const FOUND: [(Kind, u64); 30] = [
+const FOUND: [(Kind, u64); 33] = [
     (Kind::Deaths, 3),
     (Kind::Moves, 5),
     (Kind::Everything, 0),
@@ -56,6 +56,8 @@ const FOUND: [(Kind, u64); 30] = [
     (Kind::Everything, 1_273),
     (Kind::Forced, 332),
     (Kind::Forced, 2_063),
+    (Kind::Moves, 2),
+    (Kind::Moves, 32),
     (Kind::Moves, 54),
     (Kind::Moves, 64),
     (Kind::Moves, 73),
@@ -63,6 +65,7 @@ const FOUND: [(Kind, u64); 30] = [
     (Kind::Moves, 1_269),
     (Kind::Standalone, 1),
     (Kind::Standalone, 9),
+    (Kind::Standalone, 15),
     (Kind::Standalone, 331),
     (Kind::Standalone, 3_813),
     (Kind::Standalone, 1_003_997),

@@ -474,3 +474,22 @@ fn writers_claim_carries_its_value() {
         (&b"v"[..], ValueState::Sure)
     );
 }
+
+#[test]
+fn value_written_during_a_claim_is_returned_with_the_credit() {
+    let (mut owner, mut fx) = (debtor(Policy::Exact), Fx::new());
+    owner.acquire(NOW, request(1, ALL), &mut fx);
+    hear(&mut owner, CREDITOR, grant(OLD, 1, ALL));
+    owner.on_root_moved(NOW, &mut fx);
+    owner.on_creditor_up(NOW, NEXT, 5, &mut fx);
+    owner
+        .write_value(token(1), b"a")
+        .expect("the holder may write");
+    hear(&mut owner, NEXT, claimed(5, OLD, NEW));
+    owner.release(NOW, token(1), &mut fx);
+    let messages = sent(&hear(&mut owner, NEXT, recall(NEW)));
+    assert!(
+        matches!(messages[..], [Message::Return { value: Some(_), .. }]),
+        "{messages:?}"
+    );
+}
