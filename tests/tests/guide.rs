@@ -13,14 +13,18 @@ mod seats;
 
 use journal::Journal;
 use pool::Pool;
-use rm_core::testing::verify::{Failed, Samples, verify};
+use rm_core::testing::verify::{Failed, Samples, Specification, verify};
 use rm_types::{Ids, Units};
 use seats::{Seats, Train};
 
 #[test]
 fn seats_type_passes_verification() -> Result<(), Failed> {
-    let asks = [Seats(0b001), Seats(0b011), Seats(0b111)];
-    let verified = verify(&Train { seats: 3 }, &Samples::new(asks))?;
+    let verified = Specification::new(Train { seats: 3 })
+        .write("window", Seats(0b001), &["window", "pair", "row"])
+        .write("pair", Seats(0b011), &["window", "pair", "row"])
+        .write("row", Seats(0b111), &["window", "pair", "row"])
+        .deployed_as(Train { seats: 40 })
+        .verify()?;
     println!("{verified}");
     Ok(())
 }

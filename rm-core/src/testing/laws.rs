@@ -14,8 +14,10 @@
 
 mod bytes;
 pub(super) mod compatibility;
+mod credit;
 mod level;
 mod memory;
+mod suspects;
 #[cfg(test)]
 mod tests;
 
@@ -26,8 +28,10 @@ use proptest::test_runner::{Config, RngSeed, TestCaseError, TestError, TestRunne
 
 use self::bytes::{Codec, check_bytes};
 use self::compatibility::check_classes;
+use self::credit::{bytes_of, credit_laws};
 pub use self::level::check_level;
-use crate::credit::{Credit, Level, Malformed};
+use crate::access::Access;
+use crate::credit::{Credit, Level};
 use crate::resource::{Lending, ResourceType};
 use crate::testing::quiet::quietly;
 use crate::testing::{fresh_seed, how_to_replay};
@@ -73,7 +77,7 @@ impl LawSettings {
 /// `{}` and `{:?}` produce the same output, so a test can simply return this error.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-#[error("the law \"{law}\" is broken: {counterexample}\n(to reproduce: {})", again(.seed))]
+#[error("the law \"{law}\" is broken: {counterexample}\ncheck {}\n(to reproduce: {})", suspects::of(.law), again(.seed))]
 pub struct BrokenLaw {
     /// The statement of the law.
     pub law: &'static str,
@@ -112,22 +116,9 @@ impl fmt::Debug for BrokenLaw {
 ///
 /// impl Credit for Units {
 ///     fn empty() -> Self { Self(0) }
-///     fn is_empty(&self) -> bool { self.0 == 0 }
 ///     fn join(&self, other: &Self) -> Option<Self> { self.0.checked_add(other.0).map(Self) }
-///     fn covers(&self, part: &Self) -> bool { self.0 >= part.0 }
-///     fn meet(&self, other: &Self) -> Self { Self(self.0.min(other.0)) }
-///     fn sup(&self, other: &Self) -> Self { Self(self.0.max(other.0)) }
 ///     fn less(&self, other: &Self) -> Self { Self(self.0.saturating_sub(other.0)) }
-///     fn raise(&self, other: &Self, capital: &Self) -> Self {
-///         Self(self.0.saturating_add(other.0).min(capital.0))
-///     }
 ///     fn restrict(&self, to: &Self) -> Self { if to.0 > 0 { self.clone() } else { Self(0) } }
-///     fn conflicts(&self, other: &Self, capital: &Self) -> bool {
-///         self.join(other).is_none_or(|both| both.0 > capital.0)
-///             && !self.is_empty()
-///             && !other.is_empty()
-///     }
-///     fn slice(&self, parts: u32) -> Self { Self(self.0 / u64::from(parts.max(1))) }
 ///     fn encode(&self, out: &mut Vec<u8>) { out.extend(self.0.to_le_bytes()) }
 ///     fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
 ///         bytes.try_into().map(|bytes| Self(u64::from_le_bytes(bytes))).map_err(|_| Malformed)
@@ -162,6 +153,66 @@ pub fn check_credit<C: Credit>(
     check_bytes(values, &codec, settings, |a| {
         a.covers(a) && a.meet(a) == *a && a.sup(a) == *a && a.less(a).is_empty()
     })
+}
+
+/// Tests `join` and the encoding on large amounts, which it obtains by doubling each of `amounts`
+/// until the sum is undefined.
+pub(super) fn check_large_amounts<C: Credit>(
+    amounts: &[C],
+    settings: LawSettings,
+) -> Result<(), BrokenLaw> {
+    for amount in amounts {
+        let check = |law, holds: fn(&C) -> bool| {
+            let first_failure = |start: &C| {
+                let doubled = core::iter::successors(Some(start.clone()), |a| a.join(a));
+                match doubled.take(DOUBLINGS_MAX).find(|a| !holds(a)) {
+                    Some(a) => Err(format!(
+                        "doubling reaches a = {a:?}, where it does not hold,"
+                    )),
+                    None => Ok(()),
+                }
+            };
+            let describe = |start: &C| format!("the sample {start:?}");
+            run(
+                law,
+                &Just(amount.clone()),
+                settings.with_cases(1),
+                first_failure,
+                describe,
+            )
+        };
+        check("a + a covers a, or is undefined if it overflows", |a| {
+            a.join(a).is_none_or(|twice| twice.covers(a))
+        })?;
+        // A decoder may reject amounts that no resource can have.
+        check("decode(encode(a)) == a", |a| {
+            !C::decode(&bytes_of(a)).is_ok_and(|decoded| decoded != *a)
+        })?;
+    }
+    Ok(())
+}
+
+/// Maximum number of times that an amount is doubled, which suffices to overflow 128 bits.
+const DOUBLINGS_MAX: usize = 130;
+
+/// Tests the methods that determine which requests may write.
+fn check_writers<T: ResourceType>(
+    capital: &T::Credit,
+    settings: LawSettings,
+) -> Result<(), BrokenLaw> {
+    let once = settings.with_cases(1);
+    check(
+        "access is `Exclusive` for the whole capital; otherwise read-only identities can write",
+        &Just(T::Level::of(capital)),
+        once,
+        |all| T::LENDING == Lending::UsedUp || T::access(all, capital) == Access::Exclusive,
+    )?;
+    check(
+        "written_with consists of whole components; otherwise two holders can write the value",
+        &Just(T::written_with(capital)),
+        once,
+        |credit| capital.restrict(credit) == *credit && credit.is_empty() == capital.is_empty(),
+    )
 }
 
 /// Tests that two amounts in `asks` conflict whenever their sum exceeds the resource's total
@@ -254,6 +305,15 @@ pub fn check_type<T: ResourceType>(
                     .all(|level| drawn(level).as_ref() == Some(capital))
         },
     )?;
+    check_writers::<T>(capital, settings)?;
+    check_epochs::<T>(capital, settings)
+}
+
+/// Tests the credit with which each epoch starts.
+fn check_epochs<T: ResourceType>(
+    capital: &T::Credit,
+    settings: LawSettings,
+) -> Result<(), BrokenLaw> {
     let epochs = (1..=EPOCHS, 1..=EPOCHS);
     check(
         "an epoch opens with the whole capital, or with a separate part of it if credit is \
@@ -387,192 +447,3 @@ fn samples<C: Credit>(
 
 /// Maximum length of the random byte strings that are decoded.
 const RANDOM_BYTES_MAX: usize = 64;
-
-/// A predicate that tests a law on three amounts of credit and the resource's total credit.
-type Law<C> = fn(&C, &C, &C, &C) -> bool;
-
-/// Returns each law's statement and predicate, in the order in which the documentation of
-/// [`Credit`] lists them.
-fn credit_laws<C: Credit>() -> Vec<(&'static str, Law<C>)> {
-    [
-        &monoid_laws()[..],
-        &order_laws()[..],
-        &lattice_laws()[..],
-        &capital_laws()[..],
-        &use_laws()[..],
-    ]
-    .concat()
-}
-
-/// Returns the laws of addition and of the empty credit.
-fn monoid_laws<C: Credit>() -> [(&'static str, Law<C>); 5] {
-    [
-        ("a + b == b + a", |a, b, _, _| a.join(b) == b.join(a)),
-        ("(a + b) + c == a + (b + c)", |a, b, c, _| {
-            let left = a.join(b).and_then(|ab| ab.join(c));
-            left == b.join(c).and_then(|bc| a.join(&bc))
-        }),
-        ("a + c == b + c  =>  a == b", |a, b, c, _| {
-            match (a.join(c), b.join(c)) {
-                (Some(ac), Some(bc)) => (ac == bc) == (a == b),
-                _ => true,
-            }
-        }),
-        ("a + empty == a", |a, _, _, _| {
-            a.join(&C::empty()).as_ref() == Some(a)
-        }),
-        ("a is empty  <=>  a == empty", |a, _, _, _| {
-            C::empty().is_empty() && a.is_empty() == (*a == C::empty())
-        }),
-    ]
-}
-
-/// Returns the laws of the partial order.
-fn order_laws<C: Credit>() -> [(&'static str, Law<C>); 6] {
-    [
-        ("a <= a", |a, _, _, _| a.covers(a)),
-        ("a <= b, b <= a  =>  a == b", |a, b, _, _| {
-            !(b.covers(a) && a.covers(b)) || a == b
-        }),
-        ("a <= b, b <= c  =>  a <= c", |a, b, c, _| {
-            !(b.covers(a) && c.covers(b)) || c.covers(a)
-        }),
-        ("empty <= a", |a, _, _, _| a.covers(&C::empty())),
-        ("a <= a + b", |a, b, _, _| {
-            a.join(b).is_none_or(|ab| ab.covers(a))
-        }),
-        ("b <= a  <=>  b + (a - b) == a", |a, b, _, _| {
-            a.covers(b) == (b.join(&a.less(b)).as_ref() == Some(a))
-        }),
-    ]
-}
-
-/// Returns the laws of the greatest lower bound, the least upper bound and subtraction.
-fn lattice_laws<C: Credit>() -> [(&'static str, Law<C>); 8] {
-    [
-        ("meet(a, b) <= a, meet(a, b) <= b", |a, b, _, _| {
-            let meet = a.meet(b);
-            a.covers(&meet) && b.covers(&meet)
-        }),
-        ("c <= a, c <= b  =>  c <= meet(a, b)", |a, b, c, _| {
-            !(a.covers(c) && b.covers(c)) || a.meet(b).covers(c)
-        }),
-        ("a <= sup(a, b), b <= sup(a, b)", |a, b, _, _| {
-            let sup = a.sup(b);
-            sup.covers(a) && sup.covers(b)
-        }),
-        ("a <= c, b <= c  =>  sup(a, b) <= c", |a, b, c, _| {
-            !(c.covers(a) && c.covers(b)) || c.covers(&a.sup(b))
-        }),
-        ("sup(a, b) == a + (b - a)", |a, b, _, _| {
-            a.join(&b.less(a)) == Some(a.sup(b))
-        }),
-        ("(a - b) + meet(a, b) == a", |a, b, _, _| {
-            a.less(b).join(&a.meet(b)).as_ref() == Some(a)
-        }),
-        ("(a + b) - b == a", |a, b, _, _| {
-            a.join(b).is_none_or(|ab| ab.less(b) == *a)
-        }),
-        ("a <= b  <=>  a - b is empty", |a, b, _, _| {
-            b.covers(a) == a.less(b).is_empty()
-        }),
-    ]
-}
-
-/// Returns the laws of `raise`, which adds credit up to the resource's total, and of `restrict`,
-/// which keeps only the components that another amount has.
-fn capital_laws<C: Credit>() -> [(&'static str, Law<C>); 10] {
-    [
-        (
-            "a + b <= capital  =>  raise(a, b) == a + b",
-            |a, b, _, capital| {
-                a.join(b)
-                    .is_none_or(|ab| !capital.covers(&ab) || a.raise(b, capital) == ab)
-            },
-        ),
-        ("raise(a, b) == meet(a + b, capital)", |a, b, _, capital| {
-            a.join(b)
-                .is_none_or(|ab| a.raise(b, capital) == ab.meet(capital))
-        }),
-        ("raise(a, b) <= capital", |a, b, _, capital| {
-            capital.covers(&a.raise(b, capital))
-        }),
-        (
-            "meet(a, capital) <= raise(a, b), likewise b",
-            |a, b, _, capital| {
-                let raised = a.raise(b, capital);
-                raised.covers(&a.meet(capital)) && raised.covers(&b.meet(capital))
-            },
-        ),
-        ("restrict(a, b) <= a", |a, b, _, _| a.covers(&a.restrict(b))),
-        ("restrict(a, empty) is empty", |a, _, _, _| {
-            a.restrict(&C::empty()).is_empty()
-        }),
-        ("restrict(a, a) == a", |a, _, _, _| a.restrict(a) == *a),
-        ("a - b <= restrict(a, a - b)", |a, b, _, _| {
-            a.restrict(&a.less(b)).covers(&a.less(b))
-        }),
-        (
-            "meet(a, b) is empty  =>  restrict(a, b) is empty: disjoint amounts have no \
-             component in common",
-            |a, b, _, _| !a.meet(b).is_empty() || a.restrict(b).is_empty(),
-        ),
-        (
-            "same components b, c  =>  restrict(a, b) == restrict(a, c)",
-            |a, b, c, _| {
-                !(b.restrict(c) == *b && c.restrict(b) == *c) || a.restrict(b) == a.restrict(c)
-            },
-        ),
-    ]
-}
-
-/// Returns the laws of conflicts, slicing and encoding.
-fn use_laws<C: Credit>() -> [(&'static str, Law<C>); 7] {
-    [
-        (
-            "a conflicts with b  <=>  b conflicts with a",
-            |a, b, _, capital| a.conflicts(b, capital) == b.conflicts(a, capital),
-        ),
-        ("empty conflicts with no a", |a, _, _, capital| {
-            !C::empty().conflicts(a, capital)
-        }),
-        (
-            "a conflicts with b  =>  a + b is more than the capital",
-            |a, b, _, capital| {
-                !a.conflicts(b, capital) || a.join(b).is_none_or(|ab| !capital.covers(&ab))
-            },
-        ),
-        ("slice(a, n) <= a", |a, _, _, _| {
-            SLICES.iter().all(|&parts| a.covers(&a.slice(parts)))
-        }),
-        ("decode(encode(a)) == a", |a, _, _, _| {
-            C::decode(&bytes_of(a)).as_ref() == Ok(a)
-        }),
-        ("encode only appends: b after a", |a, b, _, _| {
-            let mut both = bytes_of(a);
-            b.encode(&mut both);
-            both == [bytes_of(a), bytes_of(b)].concat()
-        }),
-        (
-            "decode never panics on a prefix of the encoding of a",
-            |a, _, _, _| {
-                let bytes = bytes_of(a);
-                (0..bytes.len()).all(|end| is_answered::<C>(&bytes[..end]))
-            },
-        ),
-    ]
-}
-
-/// The part counts to pass to `slice`. Zero is invalid, but must not cause a panic.
-const SLICES: [u32; 5] = [0, 1, 3, 16, u32::MAX];
-
-fn bytes_of<C: Credit>(credit: &C) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    credit.encode(&mut bytes);
-    bytes
-}
-
-/// Returns `true` if `decode` does not panic, whether it yields a value or an error.
-fn is_answered<C: Credit>(bytes: &[u8]) -> bool {
-    matches!(C::decode(bytes), Ok(_) | Err(Malformed))
-}

@@ -74,7 +74,8 @@ pub(crate) fn how_to_replay(seed: u64, command: Option<&str>) -> String {
 }
 
 /// Returns the message of a panic.
-pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> &str {
+#[doc(hidden)]
+pub fn panic_text(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied())
         .unwrap_or("panic without a message")

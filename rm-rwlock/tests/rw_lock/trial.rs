@@ -305,3 +305,22 @@ fn scenario_with_too_many_fault_points_is_an_error() {
 fn example_shows_a_correct_and_an_incorrect_version() {
     critical_section::main().expect("it shows both");
 }
+
+#[test]
+fn deadlock_between_lock_transactions_is_resolved() -> Result<(), Failure> {
+    let trial = Trial::new(RwLockType::default()).faults([]);
+    trial
+        .run(|stage| {
+            for (from, to) in [("a", "b"), ("b", "a")] {
+                let node = stage.node(from);
+                let [from, to] = [from, to].map(|name| RwLock::new(node.domain(), name));
+                node.clone().spawn(async move {
+                    let transaction = node.domain().transaction();
+                    let _first = from.write().transaction(&transaction).await;
+                    node.sleep(Duration::from_millis(1)).await;
+                    let _second = to.write().transaction(&transaction).await;
+                });
+            }
+        })
+        .map(drop)
+}

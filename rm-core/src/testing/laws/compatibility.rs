@@ -30,9 +30,11 @@ pub(super) fn check_classes<T: ResourceType>(
         .collect();
     let has_classes = !told.is_empty();
     // A type must have at least two compatibility classes if its `Level` is `InClass`, or if it
-    // declares that classes apply to some of its credit.
-    let is_meant = TypeId::of::<T::Level>() == TypeId::of::<InClass<T::Credit>>()
-        || !T::coloured(capital).is_empty();
+    // declares that classes apply to some of its credit. A conflict table uses `InClass` even if
+    // it needs no classes.
+    let has_class_field = TypeId::of::<T::Level>() == TypeId::of::<InClass<T::Credit>>();
+    let is_meant =
+        (has_class_field && T::MODE_LEVELS.is_empty()) || !T::coloured(capital).is_empty();
     check(
         "a type has compatibility classes  =>  `in_colour` sets a request's class and \
          `colour_of` returns it; otherwise two classes can be held concurrently",

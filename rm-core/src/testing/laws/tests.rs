@@ -202,3 +202,15 @@ fn incomplete_compatibility_class_support_is_detected() {
         );
     }
 }
+
+#[test]
+fn tuples_and_arrays_obey_every_law() -> Result<(), BrokenLaw> {
+    use crate::credit::{Bits, Units};
+    let amounts = (0..4_u64, 0..300_u64, 0..8_u64)
+        .prop_map(|(cpus, memory, disks)| ([Units(cpus), Units(memory)], Bits(disks)));
+    check_credit(
+        amounts,
+        &([Units(3), Units(200)], Bits(7)),
+        LawSettings::default(),
+    )
+}

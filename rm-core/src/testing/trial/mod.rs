@@ -16,7 +16,7 @@
 //!
 //! A run fails if your code panics, if a [final check](Stage::finally) panics, or if tasks wait
 //! forever after the fault has ended. For example, tasks that acquire two locks in opposite orders
-//! can wait forever.
+//! can wait forever. Timeouts and deadlock detection work as in production, in simulated time.
 //!
 //! # Points
 //!
@@ -106,6 +106,7 @@
 //! # Ok::<(), Failure>(())
 //! ```
 
+mod deployment;
 mod run;
 mod stage;
 mod world;
@@ -113,6 +114,8 @@ mod world;
 use core::fmt;
 use std::sync::Arc;
 
+#[doc(hidden)]
+pub use self::deployment::Deployment;
 use self::run::{Found, Incident, Ran};
 pub use self::stage::{Node, Stage};
 use super::how_to_replay;
@@ -285,7 +288,7 @@ impl fmt::Display for Passed {
 /// A failed run. `{}` and `{:?}` produce the same output, so a test can simply return this error.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-#[error("{what}\nin the order of seed {seed}, {fault}; full trace:\n{trace}replay it: {replay}")]
+#[error("{what}\nin the order of seed {seed}, {fault}; trace:\n{trace}replay it: {replay}")]
 pub struct Failure {
     /// A description of the failure.
     pub what: String,
@@ -294,7 +297,7 @@ pub struct Failure {
     /// A description of the injected fault, including the failed node and the yield point at which
     /// it failed.
     pub fault: String,
-    /// The events of the run, one per line.
+    /// The events of the run, one per line. The middle of a long run is omitted.
     pub trace: String,
     /// The command that replays the run.
     pub replay: String,

@@ -17,6 +17,13 @@ use crate::testing::random::Random;
 /// Maximum number of steps in a run. A terminating scenario needs far fewer.
 const TURNS_MAX: usize = 100_000;
 
+/// Maximum number of consecutive timers that enable no step. A blocked lock transaction sends
+/// deadlock probes forever, so its timers never run out.
+const IDLE_TIMERS_MAX: usize = 1_000;
+
+/// Maximum number of lines at each end of a long trace. The lines in between are omitted.
+const TRACE_END_LINES: usize = 100;
+
 /// When idle, the simulation resumes a paused node with probability `1 / WAKES_EARLY`, and
 /// otherwise advances time.
 const WAKES_EARLY: u64 = 2;
@@ -73,11 +80,11 @@ pub(super) fn once(
             judged.map(|()| ran)
         });
     let outcome = outcome.map_err(|what| {
-        let mut world = world.borrow_mut();
+        let world = world.borrow();
         Found {
             what,
             fault: world.describe(incident.map(|it| (it.fault, it.node, it.point))),
-            trace: std::mem::take(&mut world.trace),
+            trace: shortened(&world.trace),
         }
     });
     // Drop the tasks and final checks to break reference cycles. Tasks refer to the `World`, and
@@ -90,6 +97,20 @@ pub(super) fn once(
     outcome
 }
 
+fn shortened(trace: &str) -> String {
+    let lines: Vec<_> = trace.split_inclusive('\n').collect();
+    let omitted = lines.len().saturating_sub(2 * TRACE_END_LINES);
+    if omitted == 0 {
+        return trace.into();
+    }
+    let (start, rest) = lines.split_at(TRACE_END_LINES);
+    format!(
+        "{}  ({omitted} lines omitted)\n{}",
+        start.concat(),
+        rest[omitted..].concat()
+    )
+}
+
 /// Executes steps until none is enabled.
 fn play(
     world: &Rc<RefCell<World>>,
@@ -97,7 +118,7 @@ fn play(
     mut incident: Option<Incident>,
 ) -> Result<Ran, String> {
     let mut random = Random::new(seed);
-    let mut points = 0;
+    let (mut points, mut idle_timers) = (0, 0);
     let mut has_hit_holder = false;
     for _ in 0..TURNS_MAX {
         if let Some(it) = incident.take_if(|it| it.point == points) {
@@ -107,7 +128,8 @@ fn play(
         }
         let choices = world.borrow().choices();
         if choices.is_empty() {
-            if is_over(&mut world.borrow_mut(), &mut random) {
+            idle_timers += 1;
+            if idle_timers > IDLE_TIMERS_MAX || is_over(&mut world.borrow_mut(), &mut random) {
                 return rest(&world.borrow(), points, has_hit_holder);
             }
             continue;
@@ -118,6 +140,7 @@ fn play(
             poll(world, task)?;
         }
         points += 1;
+        idle_timers = 0;
     }
     Err(format!(
         "still running after {TURNS_MAX} steps: make sure that each task terminates"

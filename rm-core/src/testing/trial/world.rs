@@ -98,8 +98,8 @@ pub(super) enum Choice {
 }
 
 pub(super) struct World {
-    post: Arc<Post>,
-    server: Domain,
+    pub(super) post: Arc<Post>,
+    pub(super) server: Domain,
     types: Vec<Register>,
     nodes: Vec<Process>,
     tasks: Vec<Running>,
@@ -140,7 +140,7 @@ impl World {
     pub(super) fn add_node(&mut self, name: &str) -> (usize, Domain) {
         let domain = domain(&self.post, name, Role::Debtor, &self.types);
         let index = self.nodes.len();
-        let session = self.open_session(index, &domain);
+        let session = self.open_session(index, name, &domain);
         self.nodes.push(Process {
             name: name.into(),
             domain: domain.clone(),
@@ -196,6 +196,7 @@ impl World {
             Choice::TakeBack(node) => self.take_back(node),
             Choice::Notice(node) => self.notice(node),
         }
+        self.deliver_probes();
     }
 
     /// Removes a task from the `World` so that it can be polled, and returns it with its waker.
@@ -269,8 +270,6 @@ impl World {
             }
         }
         self.post.clock.set(time);
-        // A trial never delivers deadlock probes, so drop them before they accumulate.
-        self.post.drop_probes();
         self.note(&format!("the clock advances to {time}"));
         self.server.on_deadline(time);
         for process in self.nodes.iter().filter(|it| it.state == State::Runs) {
@@ -278,6 +277,17 @@ impl World {
         }
         while let Some(entry) = self.timers.first_entry().filter(|it| it.key().0 <= time) {
             entry.remove().wake();
+        }
+        self.deliver_probes();
+    }
+
+    /// Delivers all deadlock probes, including those that the receivers forward.
+    fn deliver_probes(&self) {
+        while let Some((peer, probe)) = self.post.next_probe() {
+            if let Some((to, from)) = self.post.address(peer) {
+                let domain = to.map_or(&self.server, |node| &self.nodes[node].domain);
+                domain.on_probe(from, probe);
+            }
         }
     }
 
@@ -374,11 +384,12 @@ impl World {
             self.nodes[node].name
         );
         self.note(&line);
-        self.nodes[node].session = self.open_session(node, &domain);
+        self.nodes[node].session = self.open_session(node, &self.nodes[node].name, &domain);
     }
 
-    fn open_session(&self, node: usize, domain: &Domain) -> Session {
+    fn open_session(&self, node: usize, name: &str, domain: &Domain) -> Session {
         let (up, down) = self.post.connect(Some(node), None);
+        self.post.introduce(down, incarnation(name));
         let session = Session {
             up,
             down,
@@ -405,12 +416,15 @@ impl fmt::Debug for World {
     }
 }
 
-fn domain(post: &Arc<Post>, name: &str, role: Role, types: &[Register]) -> Domain {
-    let incarnation = Incarnation {
+fn incarnation(name: &str) -> Incarnation {
+    Incarnation {
         node: NodeId::of_name(name.as_bytes()),
         boot: Boot(1),
-    };
-    let owner = Settings::default().with_incarnation(incarnation, name);
+    }
+}
+
+fn domain(post: &Arc<Post>, name: &str, role: Role, types: &[Register]) -> Domain {
+    let owner = Settings::default().with_incarnation(incarnation(name), name);
     let host = Arc::clone(post) as Arc<dyn Host>;
     let domain = Domain::new(DomainSettings::new(name, owner), role, host);
     types

@@ -1,10 +1,15 @@
 //! Complete verification of a resource type in a single call.
 //!
+//! Use [`verify_table`] for a type from [`lock_type!`](crate::lock_type). For a type that you
+//! implement yourself, a [`Specification`] states which modes you intend to conflict. Both run all
+//! the checks of [`verify`], which needs no table.
+//!
 //! [`verify`] takes a type and a few sample requests, one of each kind, such as a read and a write,
 //! or one unit and all units. It runs these checks, cheapest first:
 //!
 //! 1. **Laws** ([`laws`]). It tests the laws of the credit, the levels and the type on the samples,
-//!    and on amounts derived from them by joining, meeting and subtracting.
+//!    and on amounts derived from them by joining, meeting and subtracting. It also doubles the
+//!    samples until they overflow, to test `join` and the encoding on large amounts.
 //! 2. **Exploration** ([`explore`]). It visits every interleaving of small scenarios built from the
 //!    samples. The scenarios cover compatible and conflicting requests, `try`, cancellation,
 //!    upgrades, downgrades and voluntary returns. They run under every policy on two leaves, on
@@ -17,8 +22,9 @@
 //! If the type has [compatibility classes](ResourceType::coloured), the samples are also requested
 //! in two of those classes.
 //!
-//! A law failure reports the law and the smallest counterexample. An exploration failure reports
-//! the scenario and a shortest trace. A simulation failure reports the seed and the replay command.
+//! A law failure reports the law, the smallest counterexample and the methods to inspect. An
+//! exploration failure reports the scenario and a shortest trace. A simulation failure reports the
+//! seed and the replay command.
 //!
 //! Use a *small* instance of your type, with the same rules but only three or four units of credit.
 //! The number of states grows with the amount of credit, and most bugs that occur with many units
@@ -51,12 +57,14 @@
 
 mod clusters;
 mod scenarios;
+mod specification;
 
 use core::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use self::clusters::Simulated;
-use self::scenarios::Scenario;
+use self::scenarios::{Ask, Scenario};
+pub use self::specification::{Specification, verify_table};
 use super::any_key;
 use super::explore::{self, Explorer, Violation};
 use super::laws::{self, BrokenLaw, LawSettings};
@@ -148,13 +156,9 @@ impl<C: Credit> Samples<C> {
         if asks.is_empty() {
             return Some("there are no samples: provide one for each kind of request".into());
         }
-        if asks.len() > SAMPLES_MAX {
-            return Some(format!(
-                "there are more than {SAMPLES_MAX}: provide one for each kind of request"
-            ));
-        }
         asks.iter().find_map(|ask| {
-            if ask.is_empty() {
+            // Do not use `is_empty`, which has not been tested yet.
+            if *ask == C::empty() {
                 Some(format!("{ask:?} asks for nothing"))
             } else if !capital.covers(ask) {
                 Some(format!("{ask:?} is more than the capital, {capital:?}"))
@@ -250,6 +254,9 @@ pub enum Failed {
     /// The type violates an algebraic law.
     #[error("{0}")]
     Law(#[from] BrokenLaw),
+    /// The type's modes do not behave as its [`Specification`] states.
+    #[error("the type differs from its specification: {0}")]
+    Specification(String),
     /// An explored scenario violates an invariant.
     #[error("{scenario}, {policy:?}: {violation}")]
     Violation {
@@ -291,6 +298,21 @@ pub fn verify<T: ResourceType>(
     resource_type: &T,
     samples: &Samples<T::Credit>,
 ) -> Result<Verified, Failed> {
+    if samples.asks.len() > SAMPLES_MAX {
+        return Err(Failed::Samples(format!(
+            "there are more than {SAMPLES_MAX}: provide one for each kind of request"
+        )));
+    }
+    let amounts = check_laws(resource_type, samples)?;
+    let asks = scenarios::asks::<T>(&samples.asks, &resource_type.capital(&any_key()));
+    check_protocol(resource_type, &asks, samples.budget, amounts)
+}
+
+/// Tests all laws, and returns the number of amounts that they were tested on.
+fn check_laws<T: ResourceType>(
+    resource_type: &T,
+    samples: &Samples<T::Credit>,
+) -> Result<usize, Failed> {
     let capital = resource_type.capital(&any_key());
     let budget = samples.budget;
     let amounts = without_panic(|| match samples.fault(&capital) {
@@ -305,9 +327,19 @@ pub fn verify<T: ResourceType>(
     laws::check_level(resource_type, strategy(), settings)?;
     laws::check_type(resource_type, strategy(), settings)?;
     laws::check_asks(resource_type, &samples.asks, settings)?;
+    laws::check_large_amounts(&samples.asks, settings)?;
+    Ok(amounts.len())
+}
 
-    let asks = scenarios::asks::<T>(&samples.asks, &capital);
-    let scenarios = scenarios::all::<T>(&asks, &capital, budget);
+/// Explores and simulates clients that request `asks`. `amounts` is the result of [`check_laws`].
+fn check_protocol<T: ResourceType>(
+    resource_type: &T,
+    asks: &[Ask<T::Credit>],
+    budget: Budget,
+    amounts: usize,
+) -> Result<Verified, Failed> {
+    let capital = resource_type.capital(&any_key());
+    let scenarios = scenarios::all::<T>(asks, &capital, budget);
     let mut explored = explore::Report::default();
     for scenario in &scenarios {
         for policy in policies() {
@@ -315,9 +347,9 @@ pub fn verify<T: ResourceType>(
             explored = explored.and(report);
         }
     }
-    let simulated = clusters::simulate(resource_type, &asks, budget)?;
+    let simulated = clusters::simulate(resource_type, asks, budget)?;
     Ok(Verified {
-        amounts: amounts.len(),
+        amounts,
         law_cases: budget.law_cases(),
         scenarios: scenarios.len(),
         explored,

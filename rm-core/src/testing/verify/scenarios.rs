@@ -8,7 +8,7 @@
 use core::fmt;
 
 use super::Budget;
-use crate::credit::{CompatibilityClass, Credit};
+use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::resource::{Lending, ResourceType};
 use crate::testing::compatibility::{differ, level};
 use crate::testing::explore::{Client, Orders, Tree};
@@ -34,6 +34,15 @@ impl<C: Credit> fmt::Debug for Ask<C> {
 }
 
 impl<C: Credit> Ask<C> {
+    /// Creates the request for `level`.
+    pub(super) fn of<T: ResourceType<Credit = C>>(level: &T::Level, capital: &C) -> Self {
+        Self {
+            credit: level.draw(capital),
+            class: T::colour_of(level),
+            mode: T::mode_name(level, capital),
+        }
+    }
+
     /// Converts this request into the resource type's `Level`.
     pub(super) fn level<T: ResourceType<Credit = C>>(&self) -> T::Level {
         level::<T>(&self.credit, self.class)

@@ -1,6 +1,8 @@
 //! Tests of resource type verification. A sound type passes, and each unsound type fails for the
 //! expected reason.
 
+mod seeded_mistakes;
+
 use rm_core::credit::{Credit, Level, Malformed};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::policy::Policy;

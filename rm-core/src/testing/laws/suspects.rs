@@ -1,0 +1,54 @@
+//! The methods to inspect when a law is broken.
+//!
+//! Laws are tested from the most basic operations upward. The likely cause of a failure is
+//! therefore the least basic operation in the law, because the others have passed their own laws.
+
+/// Terms that occur in laws, with the methods that they stand for. The least basic term is first.
+const TERMS: &[(&str, &str)] = &[
+    ("`coloured`", "`ResourceType::coloured`"),
+    (
+        "in_colour",
+        "`ResourceType::in_colour` and `ResourceType::colour_of`",
+    ),
+    ("access is", "`ResourceType::access`"),
+    ("written_with", "`ResourceType::written_with`"),
+    ("capital is always", "`ResourceType::capital`"),
+    ("may tick", "`ResourceType::may_tick`"),
+    ("ticks", "`ResourceType::ticks`"),
+    (
+        "shared credit",
+        "`ResourceType::shared` and `ResourceType::sole`",
+    ),
+    ("an epoch", "`ResourceType::opening`"),
+    ("decode(encode", "`Credit::encode` and `Credit::decode`"),
+    ("decode", "`Credit::decode`"),
+    ("encode", "`Credit::encode`"),
+    ("read", "`Level::read` and `Level::write`"),
+    ("draw", "`Level::draw` and `Level::draw_all`"),
+    ("reaches", "`Level`"),
+    ("at_least", "`Level`"),
+    ("beyond", "`Level`"),
+    ("plus", "`Level`"),
+    ("only where", "`Level`"),
+    ("of(", "`Level`"),
+    ("zero", "`Level`"),
+    ("slice", "`Credit::slice`"),
+    ("conflicts", "`Credit::conflicts`"),
+    ("restrict", "`Credit::restrict`"),
+    ("raise", "`Credit::raise`"),
+    ("sup(a, b) ==", "`Credit::sup` and `Credit::less`"),
+    ("sup", "`Credit::sup`"),
+    ("+ meet", "`Credit::less` and `Credit::meet`"),
+    ("meet", "`Credit::meet`"),
+    (" - ", "`Credit::less` and `Credit::covers`"),
+    ("is empty", "`Credit::is_empty`"),
+    ("<= a + b", "`Credit::join` and `Credit::covers`"),
+    (" + ", "`Credit::join`"),
+    (" <= ", "`Credit::covers`"),
+];
+
+/// Returns the names of the methods that most likely break `law`.
+pub(super) fn of(law: &str) -> &'static str {
+    let found = TERMS.iter().find(|(term, _)| law.contains(term));
+    found.map_or("the methods that the law uses", |(_, methods)| methods)
+}

@@ -1,0 +1,75 @@
+//! The simulated server and clients of a trial, for model checkers that schedule tasks themselves.
+
+use core::task::Waker;
+use core::time::Duration;
+
+use super::world::World;
+use super::{Fault, Trial};
+use crate::runtime::Domain;
+use crate::time::Time;
+
+/// A server and its clients on a simulated network. Clients are numbered from 0.
+#[derive(Debug)]
+pub struct Deployment(World);
+
+impl Deployment {
+    /// Creates a server that has the resource types of `trial`.
+    #[must_use]
+    pub fn new(trial: &Trial) -> Self {
+        Self(World::new(&trial.types))
+    }
+
+    /// Returns the server's domain.
+    #[must_use]
+    pub const fn server(&self) -> &Domain {
+        &self.0.server
+    }
+
+    /// Connects a client, and returns its domain.
+    pub fn connect(&mut self, name: &str) -> Domain {
+        self.0.add_node(name).1
+    }
+
+    /// Returns the simulated time.
+    #[must_use]
+    pub fn now(&self) -> Time {
+        self.0.now()
+    }
+
+    /// Advances the clock by a microsecond, so that later requests have later timestamps.
+    pub fn tick(&self) {
+        self.0.post.clock.advance(Duration::from_micros(1));
+    }
+
+    /// Sets a timer that wakes `waker`.
+    pub fn wake_at(&mut self, time: Time, waker: Waker) {
+        self.0.wake_at(time, waker);
+    }
+
+    /// Delivers messages until none is in flight.
+    pub fn settle(&mut self) {
+        while let Some(&choice) = self.0.choices().first() {
+            self.0.act(choice);
+        }
+    }
+
+    /// Returns `true` if any timer is set.
+    #[must_use]
+    pub fn has_timer(&self) -> bool {
+        self.0.next_time().is_some()
+    }
+
+    /// Advances the clock to the next timer, if any, and fires it.
+    pub fn fire_timer(&mut self) {
+        if let Some(time) = self.0.next_time() {
+            self.0.pass_until(time);
+            self.settle();
+        }
+    }
+
+    /// Disconnects a client until its lease has expired, and then reconnects it.
+    pub fn expire_lease(&mut self, client: usize) {
+        self.0.fail(Fault::Loss, client);
+        self.settle();
+    }
+}
