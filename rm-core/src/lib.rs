@@ -64,7 +64,8 @@
 //! | a **resource** | [look it up][lookup] by name; [acquire][`Acquire`], [convert] and [release][`Held`] its credit | [`Resource`] | the framework |
 //! | **credit** | [join], [subtract], [compare] and [encode] amounts, and detect [conflicts] | [`Credit`] | you, or use [`Units`] or [`Bits`] |
 //!
-//! To add a resource type, implement [`ResourceType`] and choose its [`Credit`]. The framework
+//! To add a lock with your own modes, write its conflict table in [`lock_type!`]. For any other
+//! resource type, implement [`ResourceType`] and choose its [`Credit`]. The framework
 //! derives queuing, caching and recalls from the credit's arithmetic.
 //! `docs/tutorial/resource-type.md` walks through an example.
 //!
@@ -129,6 +130,9 @@ pub mod inspect;
 pub mod ledger;
 #[doc(hidden)]
 pub mod message;
+pub mod modes;
+#[doc(hidden)]
+pub mod monitor;
 pub mod number;
 #[doc(hidden)]
 pub mod owner;

@@ -2,17 +2,20 @@
 
 use core::fmt::Debug;
 use core::hash::Hash;
+use std::borrow::Cow;
 
 use crate::access::Access;
 use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::id::{ResourceKey, TypeId};
 use crate::policy::Policy;
+use crate::runtime::FastPath;
 
 /// A kind of resource, such as a read-write lock or a semaphore.
 ///
 /// A new resource type implements this trait and chooses a [`Credit`] type. The framework derives
 /// conflicts, queuing, recalls and caching from the credit's arithmetic, using the same code for
-/// every type.
+/// every type. For a lock with a fixed set of modes, [`lock_type!`](crate::lock_type) implements
+/// this trait from a conflict table.
 ///
 /// Only the two associated types, [`ID`](Self::ID), [`NAME`](Self::NAME) and
 /// [`capital`](Self::capital) are required. Register the type with
@@ -91,6 +94,11 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// * A request with the label [`READ_ONLY_LABEL`](crate::value::READ_ONLY_LABEL) gets the value
     ///   without borrowing credit.
     const PROTECTS_VALUE: bool = false;
+
+    /// The amounts that take turns on the fast path, in place of [`shared`](Self::shared) and
+    /// [`sole`](Self::sole). [`lock_type!`](crate::lock_type) lists the amount of each mode here.
+    #[doc(hidden)]
+    const MODE_LEVELS: &'static [Self::Level] = &[];
 
     /// The ID of the type, which must be the same on every node. IDs 0 to 1023 are reserved for
     /// built-in types.
@@ -189,6 +197,16 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         None
     }
 
+    /// Returns the fast path that a handle uses to request the amount `ask`.
+    #[doc(hidden)]
+    #[inline]
+    fn fast_path_for(ask: &Self::Level, capital: &Self::Credit) -> Option<FastPath> {
+        if Self::shared(capital)? == *ask {
+            return Some(FastPath::Shared);
+        }
+        (Self::sole(capital)? == *ask).then_some(FastPath::Sole)
+    }
+
     /// Returns the part of `capital`, the resource's total credit, that compatibility classes apply
     /// to. The default is empty.
     ///
@@ -237,11 +255,27 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     }
 
     /// Returns the human-readable name of the mode, such as `read`, that corresponds to the
-    /// requested amount `ask`. The default is the name of the type.
+    /// requested amount `ask`. The default is the name of the type, which tools show together with
+    /// the amount.
     fn mode_name(ask: &Self::Level, capital: &Self::Credit) -> &'static str {
         let _ = (ask, capital);
         Self::NAME
     }
+}
+
+/// The lowest ID that is not reserved for built-in types.
+const FIRST_CUSTOM_ID: TypeId = TypeId(1_024);
+
+/// Describes a request by the name of its mode, or by its amount if a custom type names no mode.
+pub(crate) fn describe_mode<T: ResourceType>(
+    ask: &T::Level,
+    capital: &T::Credit,
+) -> Cow<'static, str> {
+    let name = T::mode_name(ask, capital);
+    if T::ID >= FIRST_CUSTOM_ID && T::MODE_LEVELS.is_empty() && name == T::NAME {
+        return format!("{name} {ask:?}").into();
+    }
+    name.into()
 }
 
 /// Whether lent credit is returned or consumed.

@@ -14,19 +14,19 @@ compile_error!("rm_loom and rm_shuttle exclude each other: set one of them");
 use rm_process::Unpoisoned as _;
 
 #[cfg(not(any(rm_loom, rm_shuttle)))]
-pub use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+pub use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 #[cfg(not(any(rm_loom, rm_shuttle)))]
 use std::sync::{Mutex as Inner, MutexGuard as InnerGuard};
 
 #[cfg(rm_loom)]
 pub use loom::cell::UnsafeCell;
 #[cfg(rm_loom)]
-pub use loom::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+pub use loom::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 #[cfg(rm_loom)]
 use loom::sync::{Mutex as Inner, MutexGuard as InnerGuard};
 
 #[cfg(all(rm_shuttle, not(rm_loom)))]
-pub use shuttle::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+pub use shuttle::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 #[cfg(all(rm_shuttle, not(rm_loom)))]
 use shuttle::sync::{Mutex as Inner, MutexGuard as InnerGuard};
 

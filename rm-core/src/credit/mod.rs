@@ -11,9 +11,12 @@
 //! your own type against all the laws.
 //!
 //! This module provides two implementations: [`Units`] (a count) and [`Bits`] (a small set).
+//! Tuples and arrays of credits are also credits, so `(Units, Units)` can be a quota of CPUs and
+//! memory.
 
 mod bits;
 mod compatibility;
+mod product;
 mod units;
 
 use core::fmt::Debug;
@@ -29,8 +32,9 @@ pub use self::units::Units;
 
 /// An amount of credit: the right to use part of a resource.
 ///
-/// Implement this trait for a new resource type if neither [`Units`] (a count) nor [`Bits`] (a
-/// small set) fits. The framework uses these operations to split, lend and recall credit.
+/// Implement this trait only if [`Units`] (a count), [`Bits`] (a small set), and tuples and arrays
+/// of them do not fit. The framework uses these operations to split, lend and recall credit. Six
+/// methods are required, and the others have defaults that obey the laws.
 ///
 /// # Examples
 ///
@@ -47,36 +51,15 @@ pub use self::units::Units;
 ///     fn empty() -> Self {
 ///         Self(0)
 ///     }
-///     fn is_empty(&self) -> bool {
-///         self.0 == 0
-///     }
 ///     fn join(&self, other: &Self) -> Option<Self> {
 ///         // Each seat exists only once, so overlapping sets have no sum.
 ///         (self.0 & other.0 == 0).then_some(Self(self.0 | other.0))
 ///     }
-///     fn covers(&self, part: &Self) -> bool {
-///         part.0 & !self.0 == 0
-///     }
-///     fn meet(&self, other: &Self) -> Self {
-///         Self(self.0 & other.0)
-///     }
-///     fn sup(&self, other: &Self) -> Self {
-///         Self(self.0 | other.0)
-///     }
 ///     fn less(&self, other: &Self) -> Self {
 ///         Self(self.0 & !other.0)
 ///     }
-///     fn raise(&self, other: &Self, capital: &Self) -> Self {
-///         Self((self.0 | other.0) & capital.0)
-///     }
 ///     fn restrict(&self, to: &Self) -> Self {
 ///         self.meet(to)
-///     }
-///     fn conflicts(&self, other: &Self, _capital: &Self) -> bool {
-///         self.0 & other.0 != 0
-///     }
-///     fn slice(&self, _parts: u32) -> Self {
-///         Self::empty()
 ///     }
 ///     fn encode(&self, out: &mut Vec<u8>) {
 ///         out.extend(self.0.to_be_bytes());
@@ -122,6 +105,7 @@ pub use self::units::Units;
 ///   other, and the later one needs a larger fencing token.
 /// * `restrict(a, b)` is empty if `meet(a, b)` is empty: disjoint credits have no component in
 ///   common.
+/// * `restrict(a + a, a) == a + a`: a component is kept entirely or not at all.
 /// * `slice(a, n) <= a`.
 /// * `decode(encode(a)) == a`, and `encode` only appends. For any other bytes, `decode` returns an
 ///   error and never panics.
@@ -133,27 +117,38 @@ pub trait Credit: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     fn empty() -> Self;
 
     /// Returns `true` if this credit grants no rights.
-    fn is_empty(&self) -> bool;
+    fn is_empty(&self) -> bool {
+        *self == Self::empty()
+    }
 
     /// Returns the sum of both credits, or `None` if the sum is undefined, for example because a
     /// count overflows.
     fn join(&self, other: &Self) -> Option<Self>;
 
     /// Returns `true` if this credit includes all of `part`.
-    fn covers(&self, part: &Self) -> bool;
+    fn covers(&self, part: &Self) -> bool {
+        part.less(self).is_empty()
+    }
 
     /// Returns the largest credit that is part of both `self` and `other`.
-    fn meet(&self, other: &Self) -> Self;
+    fn meet(&self, other: &Self) -> Self {
+        self.less(&self.less(other))
+    }
 
     /// Returns the smallest credit that covers both `self` and `other`.
-    fn sup(&self, other: &Self) -> Self;
+    fn sup(&self, other: &Self) -> Self {
+        // The laws guarantee that this sum is defined.
+        self.join(&other.less(self)).unwrap_or_else(|| self.clone())
+    }
 
     /// Subtracts `other` from this credit. The result is empty if `other` covers `self`.
     fn less(&self, other: &Self) -> Self;
 
     /// Returns the sum of both credits, like [`join`](Self::join), but capped at `capital` (the
     /// resource's total credit).
-    fn raise(&self, other: &Self, capital: &Self) -> Self;
+    fn raise(&self, other: &Self, capital: &Self) -> Self {
+        capital.less(&capital.less(self).less(other))
+    }
 
     /// Returns `self` restricted to the components (independent counts) that are nonzero in `to`.
     ///
@@ -164,14 +159,20 @@ pub trait Credit: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// Returns `true` if requests for `self` and `other` must not be granted at the same time.
     ///
     /// `self` and `other` are always amounts that were *requested*, never arbitrary fragments of
-    /// credit.
-    fn conflicts(&self, other: &Self, capital: &Self) -> bool;
+    /// credit. By default, two requests conflict if together they exceed `capital`.
+    fn conflicts(&self, other: &Self, capital: &Self) -> bool {
+        let both_fit = self.join(other).is_some_and(|both| capital.covers(&both));
+        !both_fit && !self.is_empty() && !other.is_empty()
+    }
 
     /// Returns about `1 / parts` of this credit, rounded down. The `Slice` policy adds this amount
     /// to a grant.
     ///
-    /// The result must not exceed `self`. Return `empty` if slices are not useful for your type.
-    fn slice(&self, parts: u32) -> Self;
+    /// The result must not exceed `self`. The default is `empty`, which adds nothing to a grant.
+    fn slice(&self, parts: u32) -> Self {
+        let _ = parts;
+        Self::empty()
+    }
 
     /// Appends the wire encoding of this credit to `out`.
     fn encode(&self, out: &mut Vec<u8>);

@@ -72,6 +72,14 @@ pub enum AcquireError {
         /// A description of the mismatch and how to fix it.
         why: String,
     },
+    /// The resource type is not registered with this client or node.
+    #[error(
+        "the resource type '{type_name}' is not registered: pass it to `register` when you build the client or node"
+    )]
+    NotRegistered {
+        /// The name of the resource type.
+        type_name: &'static str,
+    },
     /// The creditor refused the request without giving a reason. Either a limit was reached, the
     /// request exceeds the resource's total credit, or the creditor's version is too old to know
     /// the resource type.
@@ -113,7 +121,7 @@ pub enum AcquireError {
     /// * Two holders are converting and each waits for the other. The younger conversion fails.
     /// * Lock transactions wait for each other in a cycle. The request of the youngest transaction
     ///   fails. Release everything that the transaction holds, then try again with
-    ///   [`Transaction::retry`](super::Transaction::retry).
+    ///   [`LockTransaction::retry`](super::LockTransaction::retry).
     #[error("deadlock: {}", deadlock(holders))]
     WouldDeadlock {
         /// The known blockers of the request. If lock transactions form a cycle, these are the
@@ -136,6 +144,7 @@ impl AcquireError {
             | Self::Inherited
             | Self::Mismatch { .. }
             | Self::NotAllowed { .. }
+            | Self::NotRegistered { .. }
             | Self::Refused
             | Self::SessionLost(_)
             | Self::ShuttingDown
@@ -150,7 +159,9 @@ impl From<AcquireError> for io::Error {
     fn from(error: AcquireError) -> Self {
         let kind = match &error {
             AcquireError::BadName(_) | AcquireError::BadRequest { .. } => ErrorKind::InvalidInput,
-            AcquireError::Inherited | AcquireError::Mismatch { .. } => ErrorKind::Unsupported,
+            AcquireError::Inherited
+            | AcquireError::Mismatch { .. }
+            | AcquireError::NotRegistered { .. } => ErrorKind::Unsupported,
             AcquireError::Busy { .. } => ErrorKind::ResourceBusy,
             AcquireError::NotAllowed { .. } => ErrorKind::PermissionDenied,
             AcquireError::Refused => ErrorKind::QuotaExceeded,

@@ -221,13 +221,14 @@ impl FastPathState {
     }
 
     /// Returns `true` if the fast path is closed and callers must take the mutex.
+    #[inline]
     pub(super) fn is_closed(&self) -> bool {
         // Relaxed: this is only a hint.
         self.word.load(Ordering::Relaxed) & CLOSED != 0
     }
 
     /// Tries to enter the fast path. On success, returns the holder's `Pass` and fencing token.
-    #[inline]
+    #[inline(always)]
     pub(super) fn enter(
         &self,
         path: FastPath,
@@ -286,7 +287,7 @@ impl FastPathState {
 
     /// Returns `true` if the fast path's lease has ended, or if the fast path was inherited through
     /// `fork`.
-    #[inline]
+    #[inline(always)]
     fn is_over(&self, lease: &impl Lease) -> bool {
         // Relaxed: entering the fast path has acquire ordering, so `until` and `session` are
         // visible. Any newer values are also valid limits for this holder.
@@ -319,7 +320,7 @@ impl FastPathState {
 
     #[inline]
     fn leave_exclusive(&self) -> bool {
-        let former = self.word.fetch_and(!INSIDE_EXCLUSIVE, Ordering::Release);
+        let former = self.word.fetch_sub(INSIDE_EXCLUSIVE, Ordering::Release);
         former & CLOSED != 0
     }
 

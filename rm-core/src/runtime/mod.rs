@@ -67,6 +67,8 @@ mod unwind;
 #[doc(hidden)]
 pub use self::GracefulShutdown as WindUp;
 #[doc(hidden)]
+pub use self::LockTransaction as Transaction;
+#[doc(hidden)]
 pub use self::SHUTDOWN_BLOCKERS_MAX as IN_THE_WAY_MAX;
 #[doc(hidden)]
 pub use self::ShutdownBlocker as InTheWay;
@@ -80,7 +82,7 @@ pub use self::context::release_reasons::REASONS_MAX;
 pub use self::context::shutdown_report::{
     SHUTDOWN_BLOCKERS_MAX, Scope, ShutdownBlocker, ShutdownBlockerKind, ShutdownReport,
 };
-pub use self::context::transaction::Transaction;
+pub use self::context::transaction::LockTransaction;
 #[doc(hidden)]
 pub use self::domain::relay::SavedDomain;
 pub use self::domain::shutdown::GracefulShutdown;
@@ -89,13 +91,15 @@ pub use self::error::{AcquireError, Holder};
 pub use self::fast_path::FastPath;
 #[doc(hidden)]
 pub use self::fast_path::FastPath as Door;
-pub use self::future::acquire::{Acquire, Held};
+pub use self::future::acquire::Acquire;
 pub use self::future::convert::Convert;
+pub use self::future::held::Held;
 pub use self::future::wanted::{Leaving, Lost, Wanted};
 pub use self::host::Host;
 pub use self::request::ask::{Ask, Options, WaitMode};
 pub use self::request::blocking::block_on;
 pub use self::request::hold_check::{Fenced, HoldQuery, HoldState};
+pub use self::request::loss_signal::LossSignal;
 #[doc(hidden)]
 pub use self::request::request_methods::WaitLimit;
 pub use self::request::waiter::Waiter;

@@ -57,7 +57,7 @@ use crate::id::{Class, Order};
 /// }
 /// ```
 #[derive(Clone)]
-pub struct Transaction(Arc<ProcessBound<LabeledTransaction>>);
+pub struct LockTransaction(Arc<ProcessBound<LabeledTransaction>>);
 
 /// A transaction, together with the label that was set on this handle.
 struct LabeledTransaction {
@@ -66,7 +66,7 @@ struct LabeledTransaction {
     state: Arc<TransactionState>,
 }
 
-impl Transaction {
+impl LockTransaction {
     pub(in crate::runtime) fn new(context: &Arc<DomainContext>) -> Self {
         let born = context.next_order(Class::New, Duration::ZERO);
         Self::born(context, born, "")
@@ -124,9 +124,9 @@ impl Transaction {
     }
 }
 
-impl fmt::Debug for Transaction {
+impl fmt::Debug for LockTransaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Transaction")
+        f.debug_struct("LockTransaction")
             .field("label", &self.name())
             .field("born", &self.state().born)
             .finish_non_exhaustive()
@@ -134,10 +134,10 @@ impl fmt::Debug for Transaction {
 }
 
 /// Two handles are equal if they refer to the same transaction.
-impl PartialEq for Transaction {
+impl PartialEq for LockTransaction {
     fn eq(&self, other: &Self) -> bool {
         self.state().born == other.state().born
     }
 }
 
-impl Eq for Transaction {}
+impl Eq for LockTransaction {}

@@ -15,7 +15,7 @@ use crate::deadlock::follow::{NodeView, Older, ProbeBlockers, TransactionSnapsho
 use crate::deadlock::{Cycle, Probe};
 use crate::id::{Incarnation, Order, PeerId, ResourceKey, Token};
 use crate::resource::ResourceType;
-use crate::runtime::context::transaction::Transaction;
+use crate::runtime::context::transaction::LockTransaction;
 use crate::runtime::context::transaction_state::TransactionState;
 use crate::runtime::table::Table;
 use crate::runtime::table::erased::AnyWaits;
@@ -25,10 +25,10 @@ use crate::time::Time;
 
 impl Domain {
     /// Creates a lock transaction, which enables deadlock detection for the requests that join it.
-    /// See [`Transaction`].
+    /// See [`LockTransaction`].
     #[must_use]
-    pub fn transaction(&self) -> Transaction {
-        Transaction::new(self.context())
+    pub fn transaction(&self) -> LockTransaction {
+        LockTransaction::new(self.context())
     }
 
     /// Handles a deadlock probe received from the peer `from`.

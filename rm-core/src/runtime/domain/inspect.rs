@@ -10,7 +10,7 @@ use crate::inspect::{
     TOP_MAX, TopView,
 };
 use crate::owner::{Owner, WaitingView};
-use crate::resource::ResourceType;
+use crate::resource::{ResourceType, describe_mode};
 use crate::runtime::context::DomainContext;
 use crate::runtime::request::hold_check::{HoldQuery, HoldState};
 use crate::runtime::resource::Resource;
@@ -337,7 +337,12 @@ fn view<T: ResourceType>(
 ) -> ResourceView {
     let context = resource.context();
     let here = (context.name.clone(), context.owner_settings.party.node);
-    let mode = |held| T::mode_name(&owner.level_held(held), owner.capital()).to_owned();
+    let mode = |held| describe_mode::<T>(&owner.level_held(held), owner.capital()).into_owned();
+    // The amounts of a conflict table are derived, so only its mode names are meaningful to users.
+    let amount = |loan| match T::MODE_LEVELS {
+        [] => format!("{loan:?}"),
+        _ => mode(loan),
+    };
     let graph = owner.wait_graph();
     let mut entries = Vec::new();
     let all = owner.holds().count() + owner.loans().count() + owner.waiting().len();
@@ -363,7 +368,7 @@ fn view<T: ResourceType>(
         entries.push(Entry {
             loan: owner.loan_id(peer),
             wanted_by: owner.debtor_wanted_by(peer),
-            ..Entry::new(EntryKind::Caches, node, node_id, format!("{loan:?}"))
+            ..Entry::new(EntryKind::Caches, node, node_id, amount(loan))
         });
     }
     for waiting in owner.waiting().take(ENTRIES_MAX - entries.len()) {

@@ -279,12 +279,9 @@ impl Domain {
     ///
     /// # Errors
     ///
-    /// Returns [`AcquireError::Refused`] if the resource limit has been reached, and
+    /// Returns [`AcquireError::NotRegistered`] if the type is not registered,
+    /// [`AcquireError::Refused`] if the resource limit has been reached, and
     /// [`AcquireError::Inherited`] in a forked child.
-    ///
-    /// # Panics
-    ///
-    /// Panics if the type is not registered.
     pub fn resource<T: ResourceType>(&self, key: &ResourceKey) -> Result<Handle<T>, AcquireError> {
         if self.is_inherited() {
             return Err(AcquireError::Inherited);
@@ -294,7 +291,7 @@ impl Domain {
             .tables
             .get(&T::ID)
             .and_then(|table| table.as_any().downcast_ref());
-        let table: &Table<T> = table.expect("the type is registered");
+        let table: &Table<T> = table.ok_or(AcquireError::NotRegistered { type_name: T::NAME })?;
         let resource = table.resource(key).ok_or(AcquireError::Refused)?;
         Ok(Handle {
             resource,

@@ -18,14 +18,16 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 
-use super::acquire::Held;
+use super::held::Held;
 use super::request_span::RequestTelemetry;
 use crate::credit::Credit;
 use crate::error::LostReason;
 use crate::id::Token;
+use crate::monitor::{self, Operation};
 use crate::resource::ResourceType;
-use crate::runtime::context::transaction::Transaction;
+use crate::runtime::context::transaction::LockTransaction;
 use crate::runtime::error::AcquireError;
+use crate::runtime::fast_path::Pass;
 use crate::runtime::request::ask::WaitMode;
 use crate::runtime::resource::{HoldKey, ResourceRef};
 use crate::time::Time;
@@ -98,6 +100,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         if self.resource.is_inherited() {
             return;
         }
+        monitor::before(self.resource.key(), Operation::Downgrade);
         let token = match (self.own(), self.claim) {
             (Some(token), _) | (None, HoldKey::Slot(token)) => token,
             (None, HoldKey::FastPath(_)) => {
@@ -126,11 +129,12 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         R: Clone,
     {
         if self.resource.is_inherited() {
-            let mut part = Self::new(self.resource.clone(), self.claim, self.fence);
-            // In a forked child both guards refer to the same hold. Mark the new one as
-            // transferred, so that only one of them releases the hold when dropped.
-            part.is_transferred = true;
-            return part;
+            // A forked child never uses the token of a hold, so any token will do.
+            let unused = Token {
+                index: 0,
+                generation: 0,
+            };
+            return Self::new(self.resource.clone(), HoldKey::Slot(unused), self.fence);
         }
         let token = self.expect_own();
         let token = self.resource.split(token, part);
@@ -186,6 +190,24 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         let token = self.expect_own();
         self.resource.keep(token)?;
         self.is_transferred = true;
+        Ok(())
+    }
+
+    /// Prepares the hold for a change of mode by moving it off the fast path.
+    ///
+    /// # Errors
+    ///
+    /// Fails if other guards share the hold and it cannot be divided among them.
+    #[doc(hidden)]
+    pub fn isolate(&mut self) -> Result<(), AcquireError> {
+        if self.resource.is_inherited() {
+            return Err(AcquireError::Inherited);
+        }
+        let token = match self.claim {
+            HoldKey::FastPath(pass @ Pass::Shared(_)) => self.resource.split_from_fast_path(pass),
+            HoldKey::FastPath(Pass::Exclusive) | HoldKey::Slot(_) => self.own(),
+        };
+        self.claim = HoldKey::Slot(token.ok_or(AcquireError::BadRequest { why: SHARED })?);
         Ok(())
     }
 
@@ -274,9 +296,18 @@ where
         self.held.as_ref().map(Borrow::borrow)
     }
 
+    /// Like [`withdrawn`](Self::withdrawn), but does not undo a conversion that was granted.
+    #[doc(hidden)]
+    pub fn withdrawn_unless_granted(&mut self) -> Option<&Held<T, R>> {
+        if let (ConvertState::Waiting(_, keep, _), Some(held)) = (&mut self.state, &self.held) {
+            keep.clone_from(held.borrow().resource.capital());
+        }
+        self.withdrawn()
+    }
+
     /// Adds the hold to a lock transaction, unless it already belongs to one. A conversion waits on
     /// behalf of its hold's transaction.
-    pub fn set_transaction(&mut self, of: &Transaction) {
+    pub fn set_transaction(&mut self, of: &LockTransaction) {
         if of.is_inherited() {
             self.withdraw();
             self.state = ConvertState::Inherited;
@@ -363,11 +394,14 @@ where
             ConvertState::Done => panic!("a finished future is not polled again"),
             ConvertState::Inherited => return Poll::Ready(Err(AcquireError::Inherited)),
             ConvertState::New => {
+                held.resource
+                    .announce(&this.to, |mode| Operation::Convert(mode));
                 if let HoldKey::Slot(token) = held.claim
                     && let Some(fence) = held.resource.convert_immediately(token, &this.to)
                 {
                     this.state = ConvertState::Done;
                     held.fence = fence;
+                    held.resource.announce_grant(fence);
                     return Poll::Ready(Ok(()));
                 }
                 let Some(token) = held.own() else {
@@ -394,6 +428,7 @@ where
         let watched = this.watched.take();
         Poll::Ready(match outcome {
             Ok(fence) => {
+                held.resource.announce_grant(fence);
                 held.fence = fence;
                 if let Some(watched) = watched {
                     watched.on_granted(&held.resource, waited, fence, None);
@@ -402,6 +437,7 @@ where
             }
             Err(why) => {
                 let error = held.resource.explain(why, waited);
+                monitor::after(held.resource.key(), format_args!("{error}"));
                 if let Some(watched) = watched {
                     watched.on_failed(&held.resource, waited, &error);
                 }

@@ -13,9 +13,10 @@ use core::ops::Deref;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 
-use super::acquire::Held;
+use super::held::Held;
 use crate::error::LostReason;
 use crate::resource::ResourceType;
+use crate::runtime::request::loss_signal::LossSignal;
 use crate::runtime::request::waiter::Waiter;
 use crate::runtime::resource::slots::WatcherId;
 use crate::runtime::resource::{Resource, ResourceRef};
@@ -47,6 +48,12 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// Dropping the future has no effect, and you can call this method again.
     pub const fn lost(&self) -> Lost<'_, T, R> {
         Lost::new(self)
+    }
+
+    /// Returns a future that completes when the hold is lost or released. Unlike
+    /// [`lost`](Self::lost), the future does not borrow the hold.
+    pub fn loss_signal(&self) -> LossSignal {
+        self.resource.loss_signal(self.claim)
     }
 }
 

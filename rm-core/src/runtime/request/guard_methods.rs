@@ -1,16 +1,37 @@
 //! The methods common to the guards of all lock types.
 
 /// Adds methods for checking validity and waiters to a guard that stores its
-/// [`Held`](crate::runtime::Held) in a field named `held`.
+/// [`Held`](crate::runtime::Held) in a field named `held`. The argument names the method that
+/// releases the guard.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! guard_methods {
-    () => {
+    ($release:ident) => {
+        /// Releases the guard and reports whether it was still valid. If it was not, another node
+        /// may have held the resource while your work was still running.
+        ///
+        /// This method never waits. If the future is dropped, the guard is still released.
+        ///
+        /// # Errors
+        ///
+        /// Returns the reason if the guard has been lost.
+        pub async fn $release(self) -> Result<(), $crate::error::LostReason> {
+            self.held.why_lost().map_or(Ok(()), Err)
+        }
+
         /// Returns `true` if the guard is still valid according to this node's clock. An invalid
         /// guard never becomes valid again.
         #[must_use]
+        #[track_caller]
         pub fn is_valid(&self) -> bool {
+            $crate::monitor::on_call(Some(self.held.resource().key()));
             self.held.is_valid()
+        }
+
+        /// Returns the reason why the guard was lost, or `None` if it is still valid.
+        #[must_use]
+        pub fn why_lost(&self) -> Option<$crate::error::LostReason> {
+            self.held.why_lost()
         }
 
         /// Returns how long the guard remains valid if its lease is not renewed. Returns zero if
@@ -44,6 +65,20 @@ macro_rules! guard_methods {
         /// This method is cancel safe. Dropping the future has no effect.
         pub async fn lost(&self) -> $crate::error::LostReason {
             self.held.lost().await
+        }
+
+        /// Returns a future that completes with the reason when the guard is lost, or with `None`
+        /// when it is released. The future does not borrow the guard, so you can store it or move
+        /// it to another task.
+        pub fn loss_signal(&self) -> $crate::runtime::LossSignal {
+            self.held.loss_signal()
+        }
+
+        /// Returns the operator's name and the reason given for the most recent forced release of
+        /// this resource on this node. Call this when [`lost`](Self::lost) returns `Revoked`.
+        #[must_use]
+        pub fn release_reason(&self) -> Option<::std::sync::Arc<str>> {
+            self.held.release_reason()
         }
     };
 }

@@ -3,11 +3,13 @@
 //! [`ask`] describes a request, and [`waiter`] describes it to the holder that blocks it.
 //! [`request_methods`] and [`guard_methods`] are macros that lock types expand into their own
 //! requests and guards. [`blocking`] runs a request on a thread without an async runtime, and
-//! [`hold_check`] asks whether the hold behind a fencing token is still live.
+//! [`hold_check`] asks whether the hold behind a fencing token is still live. [`loss_signal`]
+//! reports the end of a hold.
 
 pub(super) mod ask;
 pub(super) mod blocking;
 mod guard_methods;
 pub(super) mod hold_check;
+pub(super) mod loss_signal;
 pub(super) mod request_methods;
 pub(super) mod waiter;

@@ -31,6 +31,14 @@ impl<I: Copy + Ord + Sub<Output = Duration>> WaitLimit<I> {
         }
     }
 
+    /// Replaces a timeout with a deadline, so that several requests can share the limit.
+    /// `deadline_after` returns `None` if the deadline overflows, which means no limit.
+    pub fn start(&mut self, deadline_after: impl FnOnce(Duration) -> Option<I>) {
+        if let Self::Within(timeout) = *self {
+            *self = deadline_after(timeout).map_or(Self::Forever, Self::Until);
+        }
+    }
+
     /// Returns the wait mode to use at the first poll. Calls `now` only if the limit is a deadline.
     #[inline]
     pub fn wait_mode(self, now: impl FnOnce() -> I) -> WaitMode {
@@ -38,7 +46,7 @@ impl<I: Copy + Ord + Sub<Output = Duration>> WaitLimit<I> {
             Self::Forever => WaitMode::Forever,
             Self::Never => WaitMode::Try,
             Self::Within(timeout) => WaitMode::AtMost(timeout),
-            Self::Until(deadline) => WaitMode::AtMost(deadline - now().min(deadline)),
+            Self::Until(deadline) => WaitMode::AtMost(repeatable(deadline - now().min(deadline))),
         }
     }
 
@@ -46,6 +54,16 @@ impl<I: Copy + Ord + Sub<Output = Duration>> WaitLimit<I> {
     pub fn patience(self, now: impl FnOnce() -> I) -> WaitMode {
         self.wait_mode(now)
     }
+}
+
+/// Rounds the time until a deadline up to whole seconds if a model checker is running, because its
+/// executions must not depend on the real clock.
+#[inline]
+fn repeatable(left: Duration) -> Duration {
+    if crate::monitor::current().is_some() && left.subsec_nanos() > 0 {
+        return Duration::from_secs(left.as_secs().saturating_add(1));
+    }
+    left
 }
 
 impl<I> From<WaitMode> for WaitLimit<I> {

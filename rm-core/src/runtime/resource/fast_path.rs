@@ -11,8 +11,12 @@
 //! fast-path holders have lost their hold, the fast path stays closed until the last one has left,
 //! so that no new caller shares the lost hold.
 
+mod modes;
+mod split;
+
 use std::sync::Arc;
 
+pub(super) use self::modes::SelectedModes;
 use crate::id::{LoanId, Token};
 use crate::owner::Owner;
 use crate::resource::ResourceType;
@@ -47,7 +51,8 @@ pub(super) struct FastPathHolders {
     opened_at: Time,
     /// The single hold that represents all fast-path holders in the ledger, if there is one.
     recorded: Option<Recorded>,
-    /// Whether the holder count had reached its limit when the fast path was closed.
+    /// Whether the recorded hold admits no more holders, for example because their count had
+    /// reached its limit when the fast path was closed.
     is_full: bool,
     contention: Contention,
     /// The number of times that the fast path had been entered when it was last closed.
@@ -162,14 +167,14 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Closes the fast path of a locked resource, which makes the ledger exact.
-    #[inline]
+    #[inline(always)]
     pub(super) fn close_fast_path<'a>(
         &self,
         mut inner: LockedLedger<'a, T>,
     ) -> LockedLedger<'a, T> {
         if inner.passing.is_open {
             let inside = self.fast_path.close();
-            inner.on_closed(inside, &self.capital);
+            inner.on_closed(inside, self);
         }
         inner
     }
@@ -222,7 +227,7 @@ impl<T: ResourceType> ResourceState<T> {
 
     /// Updates the ledger with the holders and fencing tokens that were found when the fast path
     /// was closed.
-    fn on_closed(&mut self, inside: Inside, capital: &T::Credit) {
+    fn on_closed(&mut self, inside: Inside, resource: &Resource<T>) {
         let passing = &mut self.passing;
         passing.is_open = false;
         passing.was_open = true;
@@ -251,16 +256,17 @@ impl<T: ResourceType> ResourceState<T> {
         if let Some(path) = path
             && self.passing.recorded.is_none()
         {
-            self.record_entrants(path, inside.clock, capital);
+            self.record_entrants(path, inside.clock, resource);
         }
     }
 
-    fn record_entrants(&mut self, path: FastPath, clock: u64, capital: &T::Credit) {
+    fn record_entrants(&mut self, path: FastPath, clock: u64, resource: &Resource<T>) {
         let fence = match path {
             FastPath::Shared => clock,
             FastPath::Sole => clock - 1,
         };
-        let level = level_of::<T>(path, capital)
+        let level = resource
+            .fast_level(path)
             .expect("the resource type defines the fast path that was used");
         let token = self.slots.insert(SlotState::Held(fence));
         let since = self.passing.opened_at;
@@ -300,7 +306,7 @@ impl<T: ResourceType> ResourceState<T> {
     /// holders may enter too.
     fn may_open(&self, resource: &Resource<T>) -> Option<bool> {
         let passes = |path| {
-            let level = level_of::<T>(path, &resource.capital);
+            let level = resource.fast_level(path);
             level.is_some_and(|level| self.owner.allows_fast_path(&level))
         };
         match self.passing.recorded {
@@ -375,14 +381,6 @@ impl<T: ResourceType> ResourceState<T> {
         {
             self.owner.release(now, token, &mut self.fx);
         }
-    }
-}
-
-/// Returns the amount of credit that a resource type grants on the given fast path.
-pub(super) fn level_of<T: ResourceType>(path: FastPath, capital: &T::Credit) -> Option<T::Level> {
-    match path {
-        FastPath::Shared => T::shared(capital),
-        FastPath::Sole => T::sole(capital),
     }
 }
 

@@ -148,18 +148,7 @@ impl<T: ResourceType> Resource<T> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         transition.inner.end_conversion(now, token);
-        let inner = &mut *transition.inner;
-        let new = match inner.held(token) {
-            Ok((credit, fence)) => {
-                let new = inner.slots.insert(SlotState::Held(fence));
-                if let Some(transaction) = inner.slots.transaction(token).cloned() {
-                    inner.slots.join(new, &transaction);
-                }
-                inner.owner.split_hold(token, &part.meet(&credit), new);
-                new
-            }
-            Err(why) => inner.slots.insert(SlotState::Lost(why)),
-        };
+        let new = transition.inner.split(token, part);
         self.leave(transition);
         new
     }
@@ -238,6 +227,21 @@ impl<T: ResourceType> ResourceState<T> {
         match self.owner.hold(token) {
             Some(hold) => Ok((hold.asked().clone(), hold.fence)),
             None => Err(self.why_lost(token).unwrap_or(LostReason::SessionEnded)),
+        }
+    }
+
+    /// Moves the credit that overlaps `part` to a new hold, and returns the token of that hold.
+    pub(super) fn split(&mut self, token: Token, part: &T::Credit) -> Token {
+        match self.held(token) {
+            Ok((credit, fence)) => {
+                let new = self.slots.insert(SlotState::Held(fence));
+                if let Some(transaction) = self.slots.transaction(token).cloned() {
+                    self.slots.join(new, &transaction);
+                }
+                self.owner.split_hold(token, &part.meet(&credit), new);
+                new
+            }
+            Err(why) => self.slots.insert(SlotState::Lost(why)),
         }
     }
 

@@ -32,13 +32,14 @@ use core::fmt;
 use core::ops::Deref;
 use core::task::{Poll, Waker};
 use core::time::Duration;
+use std::borrow::Cow;
 use std::sync::{Arc, Weak};
 
 use smallvec::SmallVec;
 
 use self::cell::ResourceCell;
-use self::fast_path::FastPathHolders;
 pub(super) use self::fast_path::HoldKey;
+use self::fast_path::{FastPathHolders, SelectedModes};
 pub(super) use self::requests::{Decided, Started};
 use self::slots::{SlotState, Slots, WatcherId};
 use self::transition::ClockPrecision;
@@ -54,8 +55,9 @@ use super::unwind::shielded;
 use crate::effect::Effects;
 use crate::error::LostReason;
 use crate::id::{Note, Order, ResourceKey, Token};
+use crate::monitor::{self, Operation};
 use crate::owner::Owner;
-use crate::resource::ResourceType;
+use crate::resource::{ResourceType, describe_mode};
 use crate::sync::{AtomicBool, Mutex};
 use crate::time::Time;
 use crate::trace::TraceContext;
@@ -91,6 +93,7 @@ pub struct Resource<T: ResourceType> {
     context: Arc<DomainContext>,
     /// The lock-free fast path.
     fast_path: FastPathState,
+    modes: SelectedModes,
     inner: Mutex<ResourceCell<T>>,
     /// Whether the resource has been used since the eviction sweep last examined it.
     used: AtomicBool,
@@ -157,6 +160,7 @@ impl<T: ResourceType> Resource<T> {
             capital,
             context,
             fast_path: FastPathState::new(),
+            modes: SelectedModes::new(),
             inner: Mutex::new(ResourceCell::Awake(Box::new(inner))),
             used: AtomicBool::new(true),
             has_own_capital,
@@ -207,6 +211,8 @@ impl<T: ResourceType> Resource<T> {
         if self.is_inherited() {
             return;
         }
+        monitor::before(&self.key, Operation::Release);
+        self.doubt_value_if_panicking(HoldKey::Slot(token));
         let mut ending_hold = None;
         if !self.release_immediately(token, &mut ending_hold) {
             let mut transition = self.enter(ClockPrecision::Exact);
@@ -354,11 +360,14 @@ impl<T: ResourceType> Resource<T> {
     }
 
     fn note(&self, ask: &T::Level, label: &str, trace: Option<TraceContext>) -> Arc<Note> {
-        let mode = T::mode_name(ask, &self.capital);
-        if label.is_empty() && trace.is_none() {
+        let mode = describe_mode::<T>(ask, &self.capital);
+        if let Cow::Borrowed(mode) = mode
+            && label.is_empty()
+            && trace.is_none()
+        {
             return self.context.plain_note(mode);
         }
-        Note::with_trace(mode, label, &self.context.name, trace)
+        Note::with_trace(&mode, label, &self.context.name, trace)
     }
 }
 

@@ -8,6 +8,7 @@ use crate::effect::Conflict;
 use crate::error::LostReason;
 use crate::owner::Hold;
 use crate::resource::ResourceType;
+use crate::runtime::request::loss_signal::LossSignal;
 use crate::runtime::request::waiter::Waiter;
 use crate::runtime::resource::slots::WatcherId;
 use crate::time::Time;
@@ -47,6 +48,24 @@ impl<T: ResourceType> Resource<T> {
         };
         self.leave(transition);
         poll
+    }
+
+    /// Returns a future that completes when the hold ends.
+    pub(in crate::runtime) fn loss_signal(&self, claim: HoldKey) -> LossSignal {
+        let (sender, signal) = LossSignal::new();
+        if self.is_inherited() {
+            sender.set_lost(LostReason::Inherited);
+            return signal;
+        }
+        let mut transition = self.enter(ClockPrecision::Exact);
+        // A release on an open fast path would go unnoticed.
+        let token = transition.inner.seal(claim);
+        match transition.inner.why_lost(token) {
+            Some(why) => sender.set_lost(why),
+            None => transition.inner.slots.add_signal(token, sender),
+        }
+        self.leave(transition);
+        signal
     }
 
     fn waiter(&self, by: &Conflict, since: Time) -> Waiter {

@@ -5,7 +5,7 @@ use core::task::{Poll, Waker};
 use std::sync::Arc;
 
 use super::cell::LockedLedger;
-use super::fast_path::{self, HoldKey};
+use super::fast_path::HoldKey;
 use super::slots::SlotState;
 use super::transition::{ClockPrecision, Transition};
 use super::{Resource, ResourceState};
@@ -14,7 +14,7 @@ use crate::error::Denied;
 use crate::id::{Class, Note, Token};
 use crate::owner::Request;
 use crate::resource::ResourceType;
-use crate::runtime::context::transaction::Transaction;
+use crate::runtime::context::transaction::LockTransaction;
 use crate::runtime::fast_path::FastPath;
 use crate::runtime::request::ask::{Ask, WaitMode};
 use crate::runtime::trace;
@@ -33,7 +33,7 @@ impl<T: ResourceType> Resource<T> {
     ) -> Option<(HoldKey, u64)> {
         let sees_cached = trace::sees_cached();
         let path = path.filter(|_| label.is_none() && !sees_cached);
-        if let Some((pass, fence)) = path.and_then(|path| self.pass(path)) {
+        if let Some((pass, fence)) = path.and_then(|path| self.pass_for(path, ask)) {
             return Some((HoldKey::FastPath(pass), fence));
         }
         if self.is_inherited() {
@@ -68,7 +68,7 @@ impl<T: ResourceType> Resource<T> {
     pub(in crate::runtime) fn start(
         &self,
         ask: &Ask<T::Level>,
-        part_of: (Option<TraceContext>, Option<&Transaction>),
+        part_of: (Option<TraceContext>, Option<&LockTransaction>),
         waker: &Waker,
     ) -> Started {
         self.start_in(self.enter_to_ask(), ask, part_of, waker)
@@ -78,7 +78,7 @@ impl<T: ResourceType> Resource<T> {
         &self,
         mut transition: Transition<'_, T>,
         ask: &Ask<T::Level>,
-        (trace, transaction): (Option<TraceContext>, Option<&Transaction>),
+        (trace, transaction): (Option<TraceContext>, Option<&LockTransaction>),
         waker: &Waker,
     ) -> Started {
         let now = transition.now;
@@ -208,14 +208,11 @@ impl<T: ResourceType> ResourceState<T> {
         path: Option<FastPath>,
         note: Option<Arc<Note>>,
     ) -> Option<(HoldKey, u64)> {
-        if let Some(path) = path {
-            debug_assert!(
-                fast_path::level_of::<T>(path, &resource.capital).as_ref() == Some(ask),
-                "a fast-path request must use the level that its resource type defines for that path"
-            );
-            if let Some((pass, fence)) = self.open_for(resource, path, now) {
-                return Some((HoldKey::FastPath(pass), fence));
-            }
+        if let Some(path) = path
+            && self.select_mode(resource, path, ask)
+            && let Some((pass, fence)) = self.open_for(resource, path, now)
+        {
+            return Some((HoldKey::FastPath(pass), fence));
         }
         let token = self.slots.vacant();
         let fence = self.owner.take(now, token, ask, note)?;

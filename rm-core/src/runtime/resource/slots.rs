@@ -17,6 +17,7 @@ use crate::id::{Note, Token};
 use crate::runtime::context::transaction_state::{
     DeadlockSearch, TransactionRef, TransactionState,
 };
+use crate::runtime::request::loss_signal::LossSender;
 use crate::time::Time;
 
 /// The state of one caller.
@@ -37,6 +38,8 @@ struct Slot {
 struct SlotExtras {
     /// The watchers to wake at the next state change.
     watchers: Vec<(WatcherId, Waker)>,
+    /// The signals to complete when the hold ends.
+    signals: Vec<Arc<LossSender>>,
     /// The number of requests that have started waiting for this hold. The `notice` field has the
     /// latest such request, with the time at which this node learned of it.
     notices: u32,
@@ -52,6 +55,17 @@ impl Slot {
         let audience = self.audience.as_mut();
         let watchers = audience.map(|audience| audience.watchers.drain(..));
         watchers.into_iter().flatten().map(|(_, waker)| waker)
+    }
+
+    /// Takes the signals of a hold that has ended. Waking or dropping the wakers completes them.
+    fn signals(&mut self) -> impl Iterator<Item = Waker> {
+        let signals = self.audience.iter_mut().flat_map(|it| it.signals.drain(..));
+        signals.map(|signal| {
+            if let SlotState::Lost(why) = self.state {
+                signal.set_lost(why);
+            }
+            Waker::from(signal)
+        })
     }
 
     fn member_mut(&mut self) -> Option<&mut TransactionRef> {
@@ -74,7 +88,7 @@ impl Slot {
 
     fn is_watched(&self) -> bool {
         let audience = self.audience.as_ref();
-        audience.is_some_and(|audience| !audience.watchers.is_empty())
+        audience.is_some_and(|it| !it.watchers.is_empty() || !it.signals.is_empty())
     }
 }
 
@@ -209,6 +223,9 @@ impl Slots {
             slot.on_decided();
             wake.extend(slot.waker.take());
             wake.extend(slot.watchers());
+            if let SlotState::Lost(_) = slot.state {
+                wake.extend(slot.signals());
+            }
         }
         wake
     }
@@ -234,6 +251,29 @@ impl Slots {
         let news = audience.notice.as_ref();
         news.filter(|_| audience.notices != told)
             .map(|(by, since)| (audience.notices, by, *since))
+    }
+
+    /// Registers a signal to complete when the hold ends.
+    pub(super) fn add_signal(&mut self, token: Token, signal: Arc<LossSender>) {
+        if let Some(slot) = self.slot_mut(token) {
+            let signals = &mut slot.audience.get_or_insert_default().signals;
+            signals.retain(|signal| signal.is_awaited());
+            signals.push(signal);
+        }
+    }
+
+    /// Copies the latest waiter and the loss signals of a hold to a new hold that was split off it.
+    pub(super) fn copy_notifications(&mut self, from: Token, to: Token) {
+        let audience = self.slot(from).and_then(|slot| slot.audience.as_ref());
+        let copy = audience.map(|audience| SlotExtras {
+            signals: audience.signals.clone(),
+            notices: audience.notices,
+            notice: audience.notice.clone(),
+            ..SlotExtras::default()
+        });
+        if let Some(slot) = self.slot_mut(to) {
+            slot.audience = copy.map(Box::new);
+        }
     }
 
     /// Records the holder whose release freed the credit that is granted to this caller.
@@ -414,6 +454,7 @@ impl Slots {
         self.slot(token)?;
         let mut slot = self.slab.remove(token.index as usize);
         self.spent.extend(slot.watchers());
+        self.spent.extend(slot.signals());
         self.spent.extend(slot.waker);
         Some(slot.state)
     }

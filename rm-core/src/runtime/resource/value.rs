@@ -63,6 +63,25 @@ impl<T: ResourceType> Resource<T> {
         doubted
     }
 
+    /// Marks the value as possibly stale if a panic ends a hold that may write it, because the
+    /// holder may have changed the protected data without updating the value.
+    #[inline(always)]
+    pub(in crate::runtime) fn doubt_value_if_panicking(&self, claim: HoldKey) {
+        // A type that protects its value, such as a counter, runs no application code in a hold.
+        if !T::PROTECTS_VALUE && std::thread::panicking() {
+            self.doubt_written_value(claim);
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn doubt_written_value(&self, claim: HoldKey) {
+        if let Ok(Some(_)) = self.value(claim) {
+            // The call fails for a reader, which cannot have changed anything.
+            let _ = self.doubt_value(claim);
+        }
+    }
+
     /// Writes the value on behalf of an exclusive holder.
     pub(in crate::runtime) fn set_value(
         &self,

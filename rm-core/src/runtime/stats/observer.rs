@@ -110,7 +110,9 @@ impl From<&AcquireError> for Outcome {
             | AcquireError::Inherited => Self::BadRequest,
             AcquireError::Busy { .. } => Self::Busy,
             AcquireError::NotAllowed { .. } => Self::NotAllowed,
-            AcquireError::Mismatch { .. } | AcquireError::Refused => Self::Refused,
+            AcquireError::Mismatch { .. }
+            | AcquireError::NotRegistered { .. }
+            | AcquireError::Refused => Self::Refused,
             AcquireError::SessionLost(_) => Self::Lost,
             AcquireError::ShuttingDown => Self::ShuttingDown,
             AcquireError::Timeout { .. } => Self::Timeout,

@@ -1,0 +1,251 @@
+//! Lock types that are defined by a conflict table. See [`lock_type!`](crate::lock_type).
+
+mod error;
+mod layout;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use core::fmt::Debug;
+
+#[doc(hidden)]
+pub use self::error::TableError;
+pub use self::layout::COMPONENTS_MAX;
+#[doc(hidden)]
+pub use self::layout::Layout;
+pub use self::table::MODES_MAX;
+#[doc(hidden)]
+pub use self::table::ModeRow;
+use crate::resource::ResourceType;
+use crate::runtime::FastPath;
+
+/// A value that describes what to acquire from a resource of type `T`.
+///
+/// This trait is implemented for the type's [`Level`](ResourceType::Level), and for the enum from
+/// [`lock_type!`](crate::lock_type). You can also implement it for your own names of amounts.
+#[diagnostic::on_unimplemented(message = "`{Self}` is not a mode or an amount of `{T}`")]
+pub trait ModeOf<T: ResourceType>: Clone + Debug {
+    /// Returns the amount to request.
+    fn into_level(self) -> T::Level;
+
+    /// Returns the index of the mode in the type's conflict table, or `usize::MAX` if it has none.
+    /// The fast path uses this index, because copying and comparing amounts would double its cost.
+    #[doc(hidden)]
+    fn mode_index(&self) -> usize {
+        mode_index::<T>(&self.clone().into_level())
+    }
+
+    /// Returns the fast path that may grant the request.
+    #[doc(hidden)]
+    fn mode_fast_path(&self, capital: &T::Credit) -> Option<FastPath> {
+        T::fast_path_for(&self.clone().into_level(), capital)
+    }
+}
+
+impl<T: ResourceType<Level = L>, L: Clone + Debug> ModeOf<T> for L {
+    fn into_level(self) -> L {
+        self
+    }
+
+    fn mode_index(&self) -> usize {
+        mode_index::<T>(self)
+    }
+
+    fn mode_fast_path(&self, capital: &T::Credit) -> Option<FastPath> {
+        T::fast_path_for(self, capital)
+    }
+}
+
+#[inline]
+pub(crate) fn mode_index<T: ResourceType>(ask: &T::Level) -> usize {
+    T::MODE_LEVELS
+        .iter()
+        .position(|level| level == ask)
+        .unwrap_or(usize::MAX)
+}
+
+/// A resource type that was defined with [`lock_type!`](crate::lock_type).
+pub trait ConflictTable: ResourceType + Default {
+    /// The enum of the lock's modes.
+    type Mode: ModeOf<Self> + Copy + Eq + Into<Self::Level> + Send + Sync + 'static;
+
+    /// All modes, in the order of the table.
+    const MODES: &'static [Self::Mode];
+
+    /// Returns `true` if the table states that the two modes conflict.
+    fn conflict(one: Self::Mode, other: Self::Mode) -> bool;
+
+    /// Returns `true` if the table declares `mode` as `read`.
+    fn is_read_only(mode: Self::Mode) -> bool;
+}
+
+/// Defines a lock type from a table of modes and their conflicts.
+///
+/// The macro declares a unit struct, which is the [resource type](crate::resource::ResourceType),
+/// and an enum of its modes. It derives the credit, the fast path and the mode names.
+///
+/// - `id` identifies the type on every node. IDs below 1024 are reserved for built-in types.
+/// - `name` identifies the type in `rmctl`, metrics and access rules.
+/// - Each mode is `read` or `write`. An identity with read-only permission can use only the `read`
+///   modes.
+/// - `conflicts` lists every mode that cannot be held at the same time. To allow only one holder of
+///   a mode, list the mode itself.
+///
+/// All nodes must use the same table. If a client's table differs from the server's, its requests
+/// fail with [`Mismatch`](crate::runtime::AcquireError::Mismatch).
+///
+/// # Examples
+///
+/// ```
+/// rm_core::lock_type! {
+///     /// A journal that has many readers or many appenders, but never both.
+///     pub struct Journal { id: 5_001, name: "journal" }
+///     pub enum Mode {
+///         Read: read, conflicts [Append, Truncate];
+///         Append: write, conflicts [Read, Truncate];
+///         Truncate: write, conflicts [Read, Append, Truncate];
+///     }
+/// }
+/// ```
+///
+/// # Invalid tables
+///
+/// A table that breaks one of these rules does not compile, and the error names the modes at fault:
+///
+/// - Each conflict is listed in the rows of both modes.
+/// - At least one mode is `write`.
+/// - The table has at most [`MODES_MAX`] modes, and needs at most [`COMPONENTS_MAX`] components.
+/// - A mode is *shared* if it does not conflict with itself. If two shared modes conflict, any
+///   other shared mode conflicts either with one of the two or with no shared mode at all.
+///
+/// ```compile_fail,E0080
+/// rm_core::lock_type! {
+///     struct Document { id: 5_002, name: "document" }
+///     enum Mode {
+///         View: read, conflicts [];
+///         Edit: write, conflicts [View, Edit];
+///     }
+/// }
+/// ```
+#[macro_export]
+macro_rules! lock_type {
+    (
+        $(#[$type_meta:meta])*
+        $type_vis:vis struct $type:ident { id: $id:expr, name: $name:expr $(,)? }
+        $(#[$enum_meta:meta])*
+        $enum_vis:vis enum $enum:ident {
+            $($(#[$meta:meta])* $mode:ident: $access:ident, conflicts [$($other:ident),* $(,)?];)+
+        }
+    ) => {
+        $(#[$type_meta])*
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+        $type_vis struct $type;
+
+        $(#[$enum_meta])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        #[allow(clippy::upper_case_acronyms)]
+        $enum_vis enum $enum {
+            $($(#[$meta])* $mode,)+
+        }
+
+        const _: () = {
+            const ROWS: &[$crate::modes::ModeRow] = &[$(
+                $crate::modes::ModeRow::$access(stringify!($mode), &[$($enum::$other as usize),*]),
+            )+];
+            const LAYOUT: &$crate::modes::Layout<'static> = &match $crate::modes::Layout::new(ROWS) {
+                Ok(layout) => layout,
+                Err(error) => error.panic(),
+            };
+            type DerivedCredit = [$crate::credit::Units; LAYOUT.components()];
+            type DerivedLevel = $crate::credit::InClass<DerivedCredit>;
+
+            impl $crate::modes::ConflictTable for $type {
+                type Mode = $enum;
+                const MODES: &'static [$enum] = &[$($enum::$mode),+];
+
+                fn conflict(one: $enum, other: $enum) -> bool {
+                    ROWS[one as usize].conflicts_with(other as usize)
+                }
+
+                fn is_read_only(mode: $enum) -> bool {
+                    ROWS[mode as usize].is_read_only()
+                }
+            }
+
+            impl $crate::modes::ModeOf<$type> for $enum {
+                fn into_level(self) -> DerivedLevel {
+                    self.into()
+                }
+
+                #[inline]
+                fn mode_index(&self) -> usize {
+                    *self as usize
+                }
+
+                #[inline]
+                fn mode_fast_path(&self, _: &DerivedCredit) -> Option<$crate::runtime::FastPath> {
+                    const PATHS: &[Option<$crate::runtime::FastPath>] = &[$({
+                        let level: DerivedLevel = LAYOUT.level($enum::$mode as usize);
+                        LAYOUT.fast_path(&level)
+                    }),+];
+                    PATHS[*self as usize]
+                }
+            }
+
+            impl From<$enum> for DerivedLevel {
+                #[inline]
+                fn from(mode: $enum) -> Self {
+                    <$type as $crate::resource::ResourceType>::MODE_LEVELS[mode as usize]
+                }
+            }
+
+            impl $crate::resource::ResourceType for $type {
+                type Credit = DerivedCredit;
+                type Level = DerivedLevel;
+                const ID: $crate::id::TypeId = $crate::id::TypeId($id);
+                const NAME: &'static str = $name;
+                const MODE_LEVELS: &'static [DerivedLevel] =
+                    &[$(LAYOUT.level($enum::$mode as usize)),+];
+
+                fn capital(&self, _: &$crate::id::ResourceKey) -> DerivedCredit {
+                    const { LAYOUT.capital() }
+                }
+
+                fn written_with(_: &DerivedCredit) -> DerivedCredit {
+                    const { LAYOUT.write_credit() }
+                }
+
+                fn coloured(_: &DerivedCredit) -> DerivedCredit {
+                    const { LAYOUT.classified_credit() }
+                }
+
+                fn colour_of(ask: &DerivedLevel) -> Option<$crate::credit::CompatibilityClass> {
+                    ask.colour.filter(|_| LAYOUT.has_classes())
+                }
+
+                fn in_colour(
+                    ask: DerivedLevel,
+                    class: $crate::credit::CompatibilityClass,
+                ) -> DerivedLevel {
+                    if LAYOUT.has_classes() { DerivedLevel::new(ask.amount, class) } else { ask }
+                }
+
+                #[inline]
+                fn fast_path_for(
+                    ask: &DerivedLevel,
+                    _: &DerivedCredit,
+                ) -> Option<$crate::runtime::FastPath> {
+                    LAYOUT.fast_path(ask)
+                }
+
+                fn access(ask: &DerivedLevel, _: &DerivedCredit) -> $crate::access::Access {
+                    LAYOUT.access(ask)
+                }
+
+                fn mode_name(ask: &DerivedLevel, _: &DerivedCredit) -> &'static str {
+                    LAYOUT.mode_name(ask).unwrap_or($name)
+                }
+            }
+        };
+    };
+}

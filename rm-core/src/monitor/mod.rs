@@ -1,0 +1,92 @@
+//! Hooks through which a model checker schedules and traces an application's lock operations.
+//!
+//! A [`Monitor`] is installed for one thread. While it is installed, the fast path stays closed, so
+//! every operation reaches a hook. Without the `testing` feature, the hooks compile to nothing.
+
+use core::fmt;
+use core::panic::Location;
+use std::rc::Rc;
+
+use crate::id::ResourceKey;
+use crate::runtime::Domain;
+
+/// A receiver of lock operations. Its methods are called while no internal mutex is held.
+pub trait Monitor {
+    /// Records the application's source location for the next operation on `lock`, or for the next
+    /// operations on any lock.
+    fn on_call(&self, lock: Option<&ResourceKey>, site: &'static Location<'static>);
+
+    /// Announces an operation. The monitor may run other tasks before it returns.
+    fn before(&self, lock: &ResourceKey, operation: Operation<'_>);
+
+    /// Records the outcome of the latest operation on `lock`.
+    fn after(&self, lock: &ResourceKey, outcome: fmt::Arguments<'_>);
+
+    /// Returns the domain and the name for a new process-local lock.
+    fn local_lock(&self) -> (Domain, String);
+}
+
+/// An operation on a lock.
+#[derive(Clone, Copy, Debug)]
+pub enum Operation<'a> {
+    /// A request for the named mode.
+    Acquire(&'a str),
+    /// A conversion to the named mode.
+    Convert(&'a str),
+    /// A release of part of a hold.
+    Downgrade,
+    /// A check of a guard's validity.
+    Check,
+    /// A read of the lock's value.
+    ReadValue,
+    /// A write of the lock's value.
+    WriteValue,
+    /// A release of a guard.
+    Release,
+}
+
+#[cfg(feature = "testing")]
+thread_local! {
+    static MONITOR: core::cell::RefCell<Option<Rc<dyn Monitor>>> = const { core::cell::RefCell::new(None) };
+}
+
+/// Replaces the monitor of this thread.
+#[cfg(feature = "testing")]
+pub fn install(monitor: Option<Rc<dyn Monitor>>) {
+    drop(MONITOR.replace(monitor));
+}
+
+/// Returns the monitor of this thread.
+#[inline(always)]
+#[must_use]
+pub fn current() -> Option<Rc<dyn Monitor>> {
+    #[cfg(feature = "testing")]
+    return MONITOR.try_with(|monitor| monitor.borrow().clone()).ok()?;
+    #[cfg(not(feature = "testing"))]
+    None
+}
+
+/// Reports the caller's source location. See [`Monitor::on_call`].
+#[inline(always)]
+#[track_caller]
+pub fn on_call(lock: Option<&ResourceKey>) {
+    if let Some(monitor) = current() {
+        monitor.on_call(lock, Location::caller());
+    }
+}
+
+/// Announces an operation. See [`Monitor::before`].
+#[inline(always)]
+pub(crate) fn before(lock: &ResourceKey, operation: Operation<'_>) {
+    if let Some(monitor) = current() {
+        monitor.before(lock, operation);
+    }
+}
+
+/// Reports an outcome. See [`Monitor::after`].
+#[inline(always)]
+pub(crate) fn after(lock: &ResourceKey, outcome: fmt::Arguments<'_>) {
+    if let Some(monitor) = current() {
+        monitor.after(lock, outcome);
+    }
+}
