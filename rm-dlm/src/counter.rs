@@ -22,6 +22,8 @@
 //! If the future of a counter operation is dropped, the operation has either taken effect
 //! completely or not at all.
 
+mod request;
+
 use core::fmt;
 use core::time::Duration;
 use std::sync::Arc;
@@ -29,9 +31,12 @@ use std::sync::Arc;
 use rm_core::credit::{Credit as _, Units};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
-use rm_core::runtime::{Acquire, AcquireError, Ask, Domain, Handle, Held, Resource, WaitMode};
+use rm_core::runtime::{AcquireError, Domain, Handle, WaitMode};
 use rm_core::value::{READ_ONLY_LABEL, Value, WriteError};
+use rm_types::lock::{Lock, LockGuard, LockRequest};
 use thiserror::Error;
+
+pub use self::request::CounterRequest;
 
 /// The resource type for counters. Each counter has a single unit of credit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -206,8 +211,7 @@ impl From<WriteError> for CounterError {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Counter {
-    // Creating a handle cannot fail, so an invalid name is reported by the first call.
-    resource: Result<Handle<CounterType>, AcquireError>,
+    lock: Lock<CounterType>,
     width: Width,
     wait_mode: WaitMode,
 }
@@ -218,14 +222,9 @@ impl Counter {
     ///
     /// If the name is invalid or the node has reached its resource limit, the first call returns an
     /// error.
-    ///
-    /// # Panics
-    ///
-    /// Panics if [`CounterType`] is not registered with the domain.
     pub fn new(domain: &Domain, name: impl AsRef<[u8]>) -> Self {
-        let key = ResourceKey::new(name.as_ref()).map_err(AcquireError::from);
         Self {
-            resource: key.and_then(|key| domain.resource(&key)),
+            lock: Lock::new(domain, name),
             width: Width::default(),
             wait_mode: WaitMode::Forever,
         }
@@ -257,16 +256,11 @@ impl Counter {
     ///
     /// Fails if the counter is unavailable, may have lost an update, or has a different bit width
     /// than this handle. See [`CounterError`].
-    pub async fn current(&self) -> Result<u128, CounterError> {
-        let resource = self.checked()?;
-        let had_credit = has_credit(resource);
-        let value = self.read().await;
-        if !had_credit && has_credit(resource) {
-            // Older servers answer a read by lending the counter's credit. A reader does not need
-            // the credit, so return it.
-            resource.return_spare();
-        }
-        self.number_in(value?.as_deref())
+    #[track_caller]
+    pub fn current(&self) -> CounterRequest<'_, u128> {
+        CounterRequest::read(self, |counter, outcome, _| {
+            counter.number_in(value_of(outcome)?.as_deref())
+        })
     }
 
     /// Adds `by` and returns the new value. Calls are linearizable, so a later addition returns a
@@ -276,11 +270,13 @@ impl Counter {
     ///
     /// See [`CounterError`]. The counter is unchanged after an error, except as described for
     /// [`CounterError::Acquire`].
-    pub async fn add(&self, by: u128) -> Result<u128, CounterError> {
-        self.fits(by)?;
-        let pen = self.pen().await?;
-        let sum = self.known(&pen)?.wrapping_add(by) & self.width.max();
-        self.write(&pen, sum)
+    #[track_caller]
+    pub fn add(&self, by: u128) -> CounterRequest<'_, u128> {
+        CounterRequest::update(self, by, |counter, guard, by| {
+            let guard = guard?;
+            let sum = counter.known(&guard)?.wrapping_add(by) & counter.width.max();
+            counter.write(&guard, sum)
+        })
     }
 
     /// Subtracts `by` and returns the result.
@@ -289,12 +285,14 @@ impl Counter {
     ///
     /// Returns [`CounterError::Underflow`] if the counter is less than `by`. The other errors are
     /// the same as for [`add`](Self::add).
-    pub async fn sub(&self, by: u128) -> Result<u128, CounterError> {
-        self.fits(by)?;
-        let pen = self.pen().await?;
-        let number = self.known(&pen)?;
-        let rest = number.checked_sub(by);
-        self.write(&pen, rest.ok_or(CounterError::Underflow { number, by })?)
+    #[track_caller]
+    pub fn sub(&self, by: u128) -> CounterRequest<'_, u128> {
+        CounterRequest::update(self, by, |counter, guard, by| {
+            let guard = guard?;
+            let number = counter.known(&guard)?;
+            let rest = number.checked_sub(by);
+            counter.write(&guard, rest.ok_or(CounterError::Underflow { number, by })?)
+        })
     }
 
     /// Deletes the counter, regardless of its bit width and even if its value is possibly stale.
@@ -305,10 +303,13 @@ impl Counter {
     /// # Errors
     ///
     /// Returns [`CounterError::Acquire`] if the counter is unavailable. The counter is not deleted.
-    pub async fn delete(&self) -> Result<(), CounterError> {
-        self.pen().await?.set_value([])?;
-        self.checked()?.return_spare();
-        Ok(())
+    #[track_caller]
+    pub fn delete(&self) -> CounterRequest<'_, ()> {
+        CounterRequest::update(self, 0, |counter, guard, _| {
+            guard?.set_value([])?;
+            counter.return_spare();
+            Ok(())
+        })
     }
 
     /// Sends this node's changes to the server, and waits until the server has them.
@@ -322,19 +323,18 @@ impl Counter {
     /// Returns [`CounterError::Acquire`] if the counter is unavailable. The server may not have
     /// received the changes.
     pub async fn flush(&self) -> Result<(), CounterError> {
-        let resource = self.checked()?;
         // Return the credit, then read the counter. The server answers only after it has processed
         // the returned credit, so the read confirms the flush. Try twice, because credit requested
         // by a canceled call can arrive during the first read, which then completes without the
         // server's answer.
         for _ in 0..2 {
-            resource.return_spare();
-            self.read().await?;
-            if !has_credit(resource) {
+            self.return_spare();
+            value_of(self.acquire().label(READ_ONLY_LABEL).await)?;
+            if !self.has_credit() {
                 break;
             }
         }
-        resource.return_spare();
+        self.return_spare();
         Ok(())
     }
 
@@ -345,10 +345,11 @@ impl Counter {
     ///
     /// Returns a [`CounterError`] other than [`Doubtful`](CounterError::Doubtful) or
     /// [`OtherWidth`](CounterError::OtherWidth).
-    pub async fn set(&self, number: u128) -> Result<(), CounterError> {
-        self.fits(number)?;
-        self.write(&self.pen().await?, number)?;
-        Ok(())
+    #[track_caller]
+    pub fn set(&self, number: u128) -> CounterRequest<'_, ()> {
+        CounterRequest::update(self, number, |counter, guard, number| {
+            counter.write(&guard?, number).map(drop)
+        })
     }
 
     /// Raises the counter to at least `number` and returns the resulting value.
@@ -360,56 +361,47 @@ impl Counter {
     /// # Errors
     ///
     /// Returns a [`CounterError`] other than [`Doubtful`](CounterError::Doubtful).
-    pub async fn at_least(&self, number: u128) -> Result<u128, CounterError> {
-        self.fits(number)?;
-        let pen = self.pen().await?;
-        match self.known(&pen) {
-            Ok(known) if known >= number => Ok(known),
-            Ok(_) => self.write(&pen, number),
-            Err(CounterError::Doubtful { last }) => {
-                self.write(&pen, last.unwrap_or_default().max(number))
+    #[track_caller]
+    pub fn at_least(&self, number: u128) -> CounterRequest<'_, u128> {
+        CounterRequest::update(self, number, |counter, guard, number| {
+            let guard = guard?;
+            match counter.known(&guard) {
+                Ok(known) if known >= number => Ok(known),
+                Ok(_) => counter.write(&guard, number),
+                Err(CounterError::Doubtful { last }) => {
+                    counter.write(&guard, last.unwrap_or_default().max(number))
+                }
+                Err(error) => Err(error),
             }
-            Err(error) => Err(error),
-        }
+        })
     }
 
     /// Returns the counter's name, or `None` if the name is invalid or the resource could not be
     /// created.
     #[must_use]
     pub fn name(&self) -> Option<&[u8]> {
-        let resource = self.resource.as_ref().ok();
-        resource.map(|resource| resource.key().as_bytes())
+        self.lock.name()
     }
 
     /// Returns the underlying resource, for example to inspect its credit accounting.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<CounterType>> {
-        self.resource.as_ref().ok()
+        self.lock.resource()
     }
 
-    fn checked(&self) -> Result<&Resource<CounterType>, AcquireError> {
-        self.resource.as_deref().map_err(Clone::clone)
+    #[track_caller]
+    fn acquire(&self) -> LockRequest<'_, CounterType> {
+        self.lock.request(self.wait_mode, |_| Ok(Units(1)))
     }
 
-    async fn pen(&self) -> Result<Pen<'_>, AcquireError> {
-        Acquire::new(
-            self.checked()?,
-            Ask::new(Units(1)).wait_mode(self.wait_mode),
-        )
-        .await
+    fn has_credit(&self) -> bool {
+        self.resource()
+            .is_some_and(|it| it.with_owner(|owner| !owner.borrowed().is_empty()))
     }
 
-    /// Reads the counter's value from the node that has the credit, without borrowing the credit.
-    async fn read(&self) -> Result<Option<Arc<Value>>, AcquireError> {
-        let mut ask = Ask::new(Units(1)).wait_mode(self.wait_mode);
-        ask.options().label = Some(READ_ONLY_LABEL.into());
-        match Acquire::new(self.checked()?, ask).await {
-            Ok(pen) => pen.value().map_err(AcquireError::SessionLost),
-            Err(AcquireError::Busy { holders }) => {
-                let value = holders.iter().find_map(|holder| holder.value.clone());
-                value.map(Some).ok_or(AcquireError::Busy { holders })
-            }
-            Err(error) => Err(error),
+    fn return_spare(&self) {
+        if let Some(resource) = self.resource() {
+            resource.return_spare();
         }
     }
 
@@ -421,9 +413,9 @@ impl Counter {
         Ok(())
     }
 
-    /// Returns the counter's current number. `pen` is the caller's hold on the counter's credit.
-    fn known(&self, pen: &Pen<'_>) -> Result<u128, CounterError> {
-        let value = pen.value().map_err(AcquireError::SessionLost)?;
+    /// Returns the counter's current number.
+    fn known(&self, guard: &CounterGuard<'_>) -> Result<u128, CounterError> {
+        let value = guard.value().map_err(AcquireError::SessionLost)?;
         self.number_in(value.as_deref())
     }
 
@@ -448,17 +440,28 @@ impl Counter {
         }
     }
 
-    fn write(&self, pen: &Pen<'_>, number: u128) -> Result<u128, CounterError> {
-        pen.set_value(&number.to_le_bytes()[..self.width.bytes()])?;
+    fn write(&self, guard: &CounterGuard<'_>, number: u128) -> Result<u128, CounterError> {
+        guard.set_value(&number.to_le_bytes()[..self.width.bytes()])?;
         Ok(number)
     }
 }
 
 /// A hold on the counter's single unit of credit.
-type Pen<'a> = Held<CounterType, &'a Resource<CounterType>>;
+type CounterGuard<'a> = LockGuard<'a, CounterType>;
 
-fn has_credit(resource: &Resource<CounterType>) -> bool {
-    resource.with_owner(|owner| !owner.borrowed().is_empty())
+/// Extracts the value from the outcome of a read-only request. The node that has the credit answers
+/// such a request with a denial that contains the value.
+fn value_of(
+    outcome: Result<CounterGuard<'_>, AcquireError>,
+) -> Result<Option<Arc<Value>>, AcquireError> {
+    match outcome {
+        Ok(guard) => guard.value().map_err(AcquireError::SessionLost),
+        Err(AcquireError::Busy { holders }) => {
+            let value = holders.iter().find_map(|holder| holder.value.clone());
+            value.map(Some).ok_or(AcquireError::Busy { holders })
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// Decodes a little-endian number of one to four 32-bit words, and returns it with its width.

@@ -15,7 +15,7 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::number;
 use rm_core::resource::ResourceType;
 use rm_core::runtime::{Domain, FastPath};
-use rm_types::request::{Kind, sealed::Sealed};
+use rm_types::request::Kind;
 
 use crate::mode::{Mode, PROTECTED_READ};
 
@@ -40,10 +40,6 @@ impl fmt::Debug for Shares {
 impl Credit for Shares {
     fn empty() -> Self {
         Self { a: 0, b: 0 }
-    }
-
-    fn is_empty(&self) -> bool {
-        *self == Self::empty()
     }
 
     fn join(&self, other: &Self) -> Option<Self> {
@@ -90,13 +86,6 @@ impl Credit for Shares {
             a: if to.a > 0 { self.a } else { 0 },
             b: if to.b > 0 { self.b } else { 0 },
         }
-    }
-
-    /// Returns `true` if the two amounts together exceed the lock's total credit. Ignores
-    /// compatibility classes.
-    fn conflicts(&self, other: &Self, capital: &Self) -> bool {
-        let fits = self.join(other).is_some_and(|both| capital.covers(&both));
-        !self.is_empty() && !other.is_empty() && !fits
     }
 
     fn slice(&self, parts: u32) -> Self {
@@ -269,6 +258,14 @@ impl ResourceType for DlmType {
         Some(Mode::Ex.level(capital))
     }
 
+    /// Returns the fast path that a request may take. Only exclusive (EX) requests have one. The
+    /// fast path for shared access does not track individual holders, so they could not convert to
+    /// another mode.
+    fn fast_path_for(ask: &Level, capital: &Shares) -> Option<FastPath> {
+        let is_sole = Self::sole(capital).as_ref() == Some(ask);
+        is_sole.then_some(FastPath::Sole)
+    }
+
     fn coloured(capital: &Shares) -> Shares {
         Shares { a: 0, b: capital.b }
     }
@@ -314,17 +311,7 @@ impl ResourceType for DlmType {
     }
 }
 
-impl Sealed for DlmType {}
-
-impl Kind for DlmType {
-    /// Returns the fast path that a request may take. Only exclusive (EX) requests have one. The
-    /// fast path for shared access does not track individual holders, so they could not convert to
-    /// another mode.
-    fn fast_path(ask: &Level, capital: &Shares) -> Option<FastPath> {
-        let is_sole = Self::sole(capital).as_ref() == Some(ask);
-        is_sole.then_some(FastPath::Sole)
-    }
-}
+impl Kind for DlmType {}
 
 #[cfg(test)]
 mod tests {

@@ -3,19 +3,17 @@
 use core::future::Future;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
-use core::time::Duration;
 use std::sync::Arc;
 
 use rm_core::error::LostReason;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::runtime::{
-    Acquire, AcquireError, Ask, Fenced, Handle, Held, Resource, ResourceRef, WaitMode, Waiter,
+    Acquire, AcquireError, Ask, Fenced, Handle, Held, Resource, ResourceRef, WaitMode,
 };
 use rm_core::value::{Value, WriteError};
 use rm_types::request::{Outcome, sealed::Sealed};
 use thiserror::Error;
 
-use crate::convert::Convert;
 use crate::credit::{DlmType, Level, Shares};
 use crate::mode::Mode;
 
@@ -76,6 +74,10 @@ impl<R: ResourceRef<DlmType>> Fenced for Guard<R> {
     }
 }
 
+/// A request to convert a guard to another mode. If it is dropped after a conversion between PR and
+/// CW was granted, the guard keeps the new mode.
+pub type Convert<'a, R> = rm_types::lock::Convert<'a, DlmType, R, Mode>;
+
 /// A guard that borrows the lock's handle.
 pub type GuardRef<'a> = Guard<&'a Resource<DlmType>>;
 /// A guard that owns a handle to the lock.
@@ -106,9 +108,9 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
     ///
     /// Returns [`AcquireError::SessionLost`] if the guard was lost. After any other error, the
     /// guard is unchanged.
+    #[track_caller]
     pub fn convert(&mut self, to: Mode) -> Convert<'_, R> {
-        let level = to.level(self.held.resource().capital());
-        Convert::new(self.held.convert(level), &mut self.mode, to)
+        self.start_conversion(to, WaitMode::Forever)
     }
 
     /// Converts the guard to mode `to` if nothing blocks the conversion. See
@@ -118,8 +120,20 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
     ///
     /// Returns [`AcquireError::Busy`] if the conversion is blocked. The other errors are the same
     /// as for [`convert`](Self::convert).
+    #[track_caller]
     pub fn try_convert(&mut self, to: Mode) -> Convert<'_, R> {
-        self.convert(to).at_once()
+        self.start_conversion(to, WaitMode::Try)
+    }
+
+    #[track_caller]
+    fn start_conversion(&mut self, to: Mode, wait_mode: WaitMode) -> Convert<'_, R> {
+        let [from, level] = [self.mode, to].map(|mode| mode.level(self.held.resource().capital()));
+        Convert::new(
+            &mut self.held,
+            (&mut self.mode, &from),
+            (Ok(to), level),
+            wait_mode,
+        )
     }
 
     /// Downgrades the guard to a weaker mode, which may unblock other requests. Returns
@@ -251,48 +265,7 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         self.held.fence()
     }
 
-    /// Returns `true` if the guard is still valid according to this node's clock. An invalid guard
-    /// never becomes valid again.
-    #[must_use]
-    pub fn is_valid(&self) -> bool {
-        self.held.is_valid()
-    }
-
-    /// Returns how long the guard stays valid if its lease is not renewed. Returns zero if the
-    /// guard was lost, and `None` in the server's own process, where there is no lease.
-    #[must_use]
-    pub fn valid_for(&self) -> Option<Duration> {
-        self.held.valid_for()
-    }
-
-    /// Returns `true` if this guard is known to be blocking another request.
-    #[must_use]
-    pub fn is_wanted(&self) -> bool {
-        self.held.is_wanted()
-    }
-
-    /// Waits until this guard blocks a request, and returns the requester and the requested mode.
-    ///
-    /// This corresponds to the *blocking notice* (BAST) with which classic lock managers report a
-    /// waiter to a holder. Each waiter is reported once, and the next call waits for another
-    /// waiter.
-    ///
-    /// This method is cancel safe: dropping the future does not lose a notice.
-    ///
-    /// # Errors
-    ///
-    /// If the guard is lost, returns the reason.
-    pub async fn wanted(&self) -> Result<Waiter, LostReason> {
-        self.held.wanted().await
-    }
-
-    /// Waits until the guard is lost, and returns the reason. Never completes while the guard is
-    /// valid.
-    ///
-    /// This method is cancel safe: dropping the future has no effect.
-    pub async fn lost(&self) -> LostReason {
-        self.held.lost().await
-    }
+    rm_core::guard_methods!(release);
 }
 
 impl<R: ResourceRef<DlmType>> Sealed for Guard<R> {}

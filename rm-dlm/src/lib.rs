@@ -53,7 +53,6 @@
 //! **Guards** are `Send`. Dropping a guard is synchronous, cannot fail and needs no runtime. A
 //! guard on a client is *lost* if the lease of its session expires. The loss is permanent.
 
-mod convert;
 pub mod counter;
 mod credit;
 #[doc(hidden)]
@@ -74,9 +73,8 @@ pub use rm_core::runtime::{AcquireError, Holder};
 pub use rm_core::value::{Value, WriteError};
 pub use rm_types::Request;
 
-pub use self::convert::Convert;
-pub use self::counter::{Counter, CounterError, CounterType};
+pub use self::counter::{Counter, CounterError, CounterRequest, CounterType};
 pub use self::credit::{DlmType, Level, Shares};
-pub use self::guard::{Guard, GuardRef, OwnedGuard, ReduceError};
+pub use self::guard::{Convert, Guard, GuardRef, OwnedGuard, ReduceError};
 pub use self::lock::DlmLock;
 pub use self::mode::{Mode, UnknownMode};

@@ -1,11 +1,12 @@
 //! The handle through which a six-mode lock is acquired.
 
-use rm_core::id::ResourceKey;
-use rm_core::runtime::{AcquireError, Domain, Handle, Held, Resource, WaitMode};
-use rm_types::Request;
+#[cfg(doc)]
+use rm_core::runtime::AcquireError;
+use rm_core::runtime::{Domain, Handle, Resource, WaitMode};
+use rm_types::{Lock, Request};
 
-use crate::credit::{DlmType, Level};
-use crate::guard::{Guard, GuardRef, OwnedGuard};
+use crate::credit::DlmType;
+use crate::guard::{GuardRef, OwnedGuard};
 use crate::mode::Mode;
 
 /// A handle to a named six-mode lock. Handles are cheap to clone, and all handles with the same
@@ -31,8 +32,7 @@ use crate::mode::Mode;
 /// ```
 #[derive(Clone, Debug)]
 pub struct DlmLock {
-    // Creating a handle cannot fail, so an invalid name is reported by the first request.
-    resource: Result<Handle<DlmType>, AcquireError>,
+    lock: Lock<DlmType>,
 }
 
 impl DlmLock {
@@ -40,14 +40,9 @@ impl DlmLock {
     ///
     /// If the name is invalid or the node has reached its resource limit, the first request returns
     /// an error.
-    ///
-    /// # Panics
-    ///
-    /// Panics if [`DlmType`] is not registered with the domain.
     pub fn new(domain: &Domain, name: impl AsRef<[u8]>) -> Self {
-        let key = ResourceKey::new(name.as_ref()).map_err(AcquireError::from);
         Self {
-            resource: key.and_then(|key| domain.resource(&key)),
+            lock: Lock::new(domain, name),
         }
     }
 
@@ -60,8 +55,10 @@ impl DlmLock {
     /// # Errors
     ///
     /// Awaiting the request returns an [`AcquireError`] if the lock cannot be acquired.
+    #[track_caller]
     pub fn lock(&self, mode: Mode) -> Request<DlmType, &Resource<DlmType>, GuardRef<'_>> {
-        Request::new(self.ask(mode), WaitMode::Forever)
+        self.lock
+            .request(WaitMode::Forever, |capital| Ok(mode.level(capital)))
     }
 
     /// Acquires the lock if no holder or older request blocks it.
@@ -73,17 +70,17 @@ impl DlmLock {
     ///
     /// Awaiting the request returns [`AcquireError::Busy`] if it is blocked, or another
     /// [`AcquireError`] if it fails.
+    #[track_caller]
     pub fn try_lock(&self, mode: Mode) -> Request<DlmType, &Resource<DlmType>, GuardRef<'_>> {
-        Request::new(self.ask(mode), WaitMode::Try)
+        self.lock
+            .request(WaitMode::Try, |capital| Ok(mode.level(capital)))
     }
 
     /// Acquires the lock from cached credit, or returns `None` if that requires a message or
     /// waiting.
     #[must_use]
     pub fn try_lock_cached(&self, mode: Mode) -> Option<GuardRef<'_>> {
-        let (resource, ask) = self.ask(mode).ok()?;
-        let held = Held::try_cached(resource, &ask, None, None)?;
-        Some(Guard::new(held, mode))
+        self.lock.cached(|capital| Ok(mode.level(capital)))
     }
 
     /// Acquires the lock like [`lock`](Self::lock), but returns a guard that owns a handle instead
@@ -92,8 +89,10 @@ impl DlmLock {
     /// # Errors
     ///
     /// Awaiting the request returns an [`AcquireError`] if the lock cannot be acquired.
+    #[track_caller]
     pub fn lock_owned(&self, mode: Mode) -> Request<DlmType, Handle<DlmType>, OwnedGuard> {
-        Request::new(self.ask_owned(mode), WaitMode::Forever)
+        self.lock
+            .request_owned(WaitMode::Forever, |capital| Ok(mode.level(capital)))
     }
 
     /// Acquires the lock like [`try_lock`](Self::try_lock), but returns a guard that owns a handle
@@ -103,31 +102,22 @@ impl DlmLock {
     ///
     /// Awaiting the request returns [`AcquireError::Busy`] if it is blocked, or another
     /// [`AcquireError`] if it fails.
+    #[track_caller]
     pub fn try_lock_owned(&self, mode: Mode) -> Request<DlmType, Handle<DlmType>, OwnedGuard> {
-        Request::new(self.ask_owned(mode), WaitMode::Try)
+        self.lock
+            .request_owned(WaitMode::Try, |capital| Ok(mode.level(capital)))
     }
 
     /// Returns the lock's name, or `None` if the name is invalid or the resource could not be
     /// created.
     #[must_use]
     pub fn name(&self) -> Option<&[u8]> {
-        let resource = self.resource.as_ref().ok();
-        resource.map(|resource| resource.key().as_bytes())
+        self.lock.name()
     }
 
     /// Returns the underlying resource, for example to inspect its credit accounting.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<DlmType>> {
-        self.resource.as_ref().ok()
-    }
-
-    fn ask(&self, mode: Mode) -> Result<(&Resource<DlmType>, Level), AcquireError> {
-        let resource = self.resource.as_deref().map_err(Clone::clone)?;
-        Ok((resource, mode.level(resource.capital())))
-    }
-
-    fn ask_owned(&self, mode: Mode) -> Result<(Handle<DlmType>, Level), AcquireError> {
-        let (_, ask) = self.ask(mode)?;
-        Ok((self.resource.clone()?, ask))
+        self.lock.resource()
     }
 }

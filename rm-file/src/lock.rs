@@ -153,6 +153,11 @@ impl FileRequest {
         self
     }
 
+    /// Sets the timeout to the time that remains until `deadline`.
+    pub fn deadline(self, deadline: Instant) -> Self {
+        self.timeout(deadline.saturating_duration_since(Instant::now()))
+    }
+
     /// Blocks this thread until the file is locked.
     ///
     /// # Errors

@@ -14,7 +14,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll, Waker};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use rm_process::{ProcessLocal, Unpoisoned as _};
@@ -327,7 +326,7 @@ fn run_timer() {
 }
 
 fn start(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    thread::Builder::new().name(name.into()).spawn(work)?;
+    rm_process::spawn_thread(name, work)?;
     Ok(())
 }
 
@@ -360,7 +359,7 @@ mod tests {
         }
         drop(guard);
         while lock(&DEADLINES).has_thread {
-            thread::yield_now();
+            std::thread::yield_now();
         }
     }
 }

@@ -20,8 +20,9 @@ use std::time::Instant;
 use std::vec;
 
 use rm_core::error::LostReason;
-use rm_core::runtime::{AcquireError, Domain, Handle, WaitLimit, block_on};
-use rm_core::trace::TraceContext;
+use rm_core::runtime::{
+    AcquireError, Domain, Handle, LockTransaction, LossSignal, Options, WaitLimit, block_on,
+};
 use thiserror::Error;
 
 use crate::credit::RwLockType;
@@ -107,10 +108,6 @@ impl Named {
 ///
 /// The request fails with a [`LockAllError`] if a lock cannot be acquired, or is lost before the
 /// last lock is acquired. The error names that lock. No lock is held after a failure.
-///
-/// # Panics
-///
-/// Panics if the read-write lock type is not registered with the domain.
 #[track_caller]
 pub fn lock_all(domain: &Domain, names: impl IntoIterator<Item = Named>) -> LockAll {
     LockAll::new(domain, names, WaitLimit::Forever)
@@ -123,10 +120,6 @@ pub fn lock_all(domain: &Domain, names: impl IntoIterator<Item = Named>) -> Lock
 ///
 /// The request fails with a [`LockAllError`] that contains [`AcquireError::Busy`] if a holder or an
 /// older request blocks one of the locks. It can also fail for the same reasons as [`lock_all`].
-///
-/// # Panics
-///
-/// Panics if the read-write lock type is not registered with the domain.
 #[track_caller]
 pub fn try_lock_all(domain: &Domain, names: impl IntoIterator<Item = Named>) -> LockAll {
     LockAll::new(domain, names, WaitLimit::Never)
@@ -144,8 +137,8 @@ pub fn try_lock_all(domain: &Domain, names: impl IntoIterator<Item = Named>) -> 
 pub struct LockAll {
     domain: Domain,
     wait: WaitLimit<Instant>,
-    label: Option<String>,
-    trace: Option<TraceContext>,
+    options: Option<Options>,
+    transaction: Option<LockTransaction>,
     site: Site,
     taken: Vec<(Vec<u8>, AnyGuard)>,
     asking: Option<(Vec<u8>, AnyRequest)>,
@@ -172,13 +165,14 @@ impl LockAll {
         wait: WaitLimit<Instant>,
     ) -> Self {
         let mut names: Vec<Named> = names.into_iter().collect();
+        rm_core::monitor::on_call(None);
         names.sort_unstable();
         names.dedup_by(|next, first| next.name == first.name);
         Self {
             domain: domain.clone(),
             wait,
-            label: None,
-            trace: None,
+            options: None,
+            transaction: None,
             site: Site::here(),
             taken: Vec::new(),
             asking: None,
@@ -188,17 +182,11 @@ impl LockAll {
     }
 
     rm_core::wait_methods!();
+    rm_core::option_methods!();
 
-    /// Sets a label that describes the request. Tools show it when they list the holders and
-    /// waiters of any of the locks. It is truncated to 128 bytes.
-    pub fn label(mut self, label: impl Into<String>) -> Self {
-        self.label = Some(label.into());
-        self
-    }
-
-    /// Sets the distributed tracing context of the requests. See [`Request::trace`].
-    pub const fn trace(mut self, trace: TraceContext) -> Self {
-        self.trace = Some(trace);
+    /// Adds the requests to a lock transaction. See [`Request::transaction`].
+    pub fn transaction(mut self, of: &LockTransaction) -> Self {
+        self.transaction = Some(of.clone());
         self
     }
 
@@ -222,6 +210,11 @@ impl LockAll {
         Some(&mut self.wait)
     }
 
+    fn with_options(mut self, set: impl FnOnce(&mut Options)) -> Self {
+        set(self.options.get_or_insert_default());
+        self
+    }
+
     /// On the first poll, validates the request and converts its timeout into a deadline.
     fn start(&mut self) -> Result<(), LockAllError> {
         if core::mem::replace(&mut self.stage, AllState::Asked) != AllState::New {
@@ -231,11 +224,8 @@ impl LockAll {
         if names > LOCKS_MAX {
             return Err(LockAllError::TooMany { names });
         }
-        if let WaitLimit::Within(timeout) = self.wait {
-            // A deadline that overflows the clock means no deadline.
-            let deadline = Instant::now().checked_add(timeout);
-            self.wait = deadline.map_or(WaitLimit::Forever, WaitLimit::Until);
-        }
+        self.wait
+            .start(|timeout| Instant::now().checked_add(timeout));
         self.taken.reserve_exact(names);
         Ok(())
     }
@@ -252,11 +242,11 @@ impl LockAll {
 
     fn ask_as<M: Mode>(&self, lock: &RwLock) -> Request<M, Handle<RwLockType>> {
         let mut request = Request::at(lock.owned(), self.wait, self.site);
-        if let Some(label) = &self.label {
-            request = request.label(label);
+        if let Some(options) = &self.options {
+            request = request.with_options(|own| own.clone_from(options));
         }
-        if let Some(trace) = self.trace {
-            request = request.trace(trace);
+        if let Some(transaction) = &self.transaction {
+            request = request.transaction(transaction);
         }
         request
     }
@@ -478,6 +468,15 @@ impl AllGuards {
             Poll::Pending
         })
         .await
+    }
+
+    /// Returns a future that completes with the reason when any of the locks is lost, or with
+    /// `None` when all are released. The future does not borrow the guards.
+    pub fn loss_signal(&self) -> LossSignal {
+        LossSignal::any(
+            self.iter()
+                .map(|(_, any)| with_guard!(any, guard => guard.loss_signal())),
+        )
     }
 
     /// Releases all locks and reports whether they were all still valid. If one was not, another

@@ -1,13 +1,11 @@
 //! Lock guards. A guard represents a held lock until the guard is dropped or the lock is lost.
 
 use core::fmt;
-use core::future::Future;
 use core::marker::PhantomData;
-use core::pin::Pin;
-use core::task::{Context, Poll, Waker};
 use std::sync::Arc;
 
 use rm_core::error::LostReason;
+use rm_core::monitor;
 use rm_core::runtime::{Handle, Held, Lost, Resource, ResourceRef};
 use rm_core::value::{Value, WriteError};
 
@@ -96,20 +94,6 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
         self.why_lost().map_or(Ok(()), Err)
     }
 
-    /// Returns the reason if the guard has been lost.
-    pub(crate) fn why_lost(&self) -> Option<LostReason> {
-        // A valid guard is the common case. Check for it first, because polling for the loss would
-        // disable the lock's fast path.
-        if self.is_valid() {
-            return None;
-        }
-        let mut cx = Context::from_waker(Waker::noop());
-        match Pin::new(&mut self.loss()).poll(&mut cx) {
-            Poll::Ready(why) => Some(why),
-            Poll::Pending => None,
-        }
-    }
-
     /// Returns a future that completes when the guard is lost.
     pub(crate) const fn loss(&self) -> Loss<'_, R> {
         self.held.lost()
@@ -134,12 +118,13 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
         self.held.fence()
     }
 
-    rm_core::guard_methods!();
+    rm_core::guard_methods!(release);
 
     /// Returns the value that the last writer stored in the lock, or `None` if no value was
     /// written. The value arrives with the grant, so this sends no message and never waits.
     ///
-    /// If a writer was lost or the server restarted, the value is flagged as possibly stale.
+    /// The value is flagged as possibly stale if a writer was lost or panicked, or if the server
+    /// restarted.
     ///
     /// # Examples
     ///
@@ -164,48 +149,10 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
     ///
     /// Returns the reason if the guard has been lost, because another writer may have changed the
     /// value since.
+    #[track_caller]
     pub fn value(&self) -> Result<Option<Arc<Value>>, LostReason> {
+        monitor::on_call(Some(self.resource().key()));
         self.held.value()
-    }
-
-    /// Returns the operator's name and the reason given for the most recent forced release of this
-    /// lock on this node. Returns `None` if there was no recent forced release. Call this when
-    /// [`lost`](Self::lost) returns [`LostReason::Revoked`].
-    #[must_use]
-    pub fn release_reason(&self) -> Option<Arc<str>> {
-        self.held.release_reason()
-    }
-
-    /// Releases the lock and reports whether the guard was still valid. If it was not, another node
-    /// may have held the lock while your work was still running.
-    ///
-    /// This method never waits. If the future is dropped, the lock is still released, but the
-    /// result is discarded.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use rm_rwlock::doc::{block_on, domain};
-    /// # use rm_rwlock::RwLock;
-    /// # block_on(async {
-    /// # let lock = RwLock::new(&domain(), "volumes/42");
-    /// let writer = lock.write().await.unwrap();
-    /// match writer.release().await {
-    ///     Ok(()) => println!("the lock was held throughout"),
-    ///     Err(why) => println!("verify what was written: {why}"),
-    /// }
-    /// # })
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// Returns the reason if the guard has been lost.
-    #[expect(
-        clippy::unused_async,
-        reason = "leaves room to await a response from the cluster without a breaking change"
-    )]
-    pub async fn release(self) -> Result<(), LostReason> {
-        self.release_now()
     }
 }
 
@@ -265,7 +212,9 @@ impl<R: ResourceRef<RwLockType>> Guard<Write, R> {
     /// # Errors
     ///
     /// Returns a [`WriteError`] if the value cannot be set. The previous value is then unchanged.
+    #[track_caller]
     pub fn set_value(&self, bytes: impl AsRef<[u8]>) -> Result<(), WriteError> {
+        monitor::on_call(Some(self.resource().key()));
         self.held.set_value(bytes)
     }
 }

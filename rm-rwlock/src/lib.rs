@@ -79,6 +79,7 @@ mod nesting;
 mod request;
 mod upgrade;
 
+pub use self::all::Named;
 pub use self::credit::{RwCredit, RwLockType};
 pub use self::guard::{
     Guard, OwnedReadGuard, OwnedUpgradableGuard, OwnedWriteGuard, ReadGuard, UpgradableGuard,
@@ -92,5 +93,7 @@ pub use self::request::{
 };
 pub use self::upgrade::{Upgrade, UpgradeError, Upgrading};
 pub use rm_core::error::LostReason;
-pub use rm_core::runtime::{AcquireError, Handle, Holder, Resource, Transaction};
+#[doc(hidden)]
+pub use rm_core::runtime::Transaction;
+pub use rm_core::runtime::{AcquireError, Handle, Holder, LockTransaction, LossSignal, Resource};
 pub use rm_core::value::{Value, ValueState, WriteError};

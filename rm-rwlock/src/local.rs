@@ -8,7 +8,6 @@ use core::sync::atomic::{AtomicU64, Ordering};
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::sync::{Arc, Condvar, Mutex};
-use std::thread;
 use std::time::Instant;
 
 use rm_core::id::{Incarnation, PeerId};
@@ -51,6 +50,9 @@ static LOCAL: ProcessLocal<Option<Domain>> = ProcessLocal::new(|| start().ok());
 /// ```
 impl Default for RwLock {
     fn default() -> Self {
+        if let Some((domain, name)) = in_model() {
+            return Self::new(&domain, name);
+        }
         static NEXT: AtomicU64 = AtomicU64::new(1);
         // Relaxed is enough, because the numbers only need to be unique.
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -59,6 +61,18 @@ impl Default for RwLock {
             None => Self::refused(AcquireError::ShuttingDown),
         }
     }
+}
+
+/// Returns the domain and the name for a new lock if a model is running. Such a lock must not
+/// outlive one execution of the model.
+#[cfg(not(any(rm_loom, rm_shuttle)))]
+fn in_model() -> Option<(Domain, String)> {
+    Some(rm_core::monitor::current()?.local_lock())
+}
+
+#[cfg(any(rm_loom, rm_shuttle))]
+fn in_model() -> Option<(Domain, String)> {
+    Some((RwLockType::register(rm_core::doc::domain()), "local".into()))
 }
 
 fn start() -> std::io::Result<Domain> {
@@ -77,8 +91,7 @@ fn start() -> std::io::Result<Domain> {
     let host = Arc::clone(&clock) as Arc<dyn Host>;
     let domain = Domain::new(settings, role, host).with_type(RwLockType::default());
     let kept = domain.clone();
-    let thread = thread::Builder::new().name("rm-local".into());
-    thread.spawn(move || clock.keep(&kept))?;
+    rm_process::spawn_thread("rm-local", move || clock.keep(&kept))?;
     Ok(domain)
 }
 

@@ -76,10 +76,6 @@ impl RwLock {
     /// If the name is invalid, or the node has reached its resource limit, every request on this
     /// handle fails with the corresponding error. If the limit was the cause, a new handle may
     /// succeed later.
-    ///
-    /// # Panics
-    ///
-    /// Panics if the read-write lock type is not registered with the domain.
     pub fn new(domain: &Domain, name: impl AsRef<[u8]>) -> Self {
         let key = ResourceKey::new(name.as_ref()).map_err(AcquireError::from);
         let resource = key.and_then(|key| domain.resource(&key));

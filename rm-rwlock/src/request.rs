@@ -17,7 +17,7 @@ use std::time::Instant;
 
 use rm_core::id::GroupId;
 use rm_core::runtime::{
-    Acquire, AcquireError, Ask, Handle, Held, Options, Resource, ResourceRef, Transaction,
+    Acquire, AcquireError, Ask, Handle, Held, LockTransaction, Options, Resource, ResourceRef,
     WaitLimit, block_on,
 };
 
@@ -105,7 +105,7 @@ enum LockRequestState<M: Mode, R: ResourceRef<RwLockType>> {
     Done,
     /// A request that belongs to a lock transaction and has not been polled yet. It is boxed
     /// because such requests are rare.
-    Member(Box<(NewLockRequest<M, R>, Transaction)>),
+    Member(Box<(NewLockRequest<M, R>, LockTransaction)>),
     New(NewLockRequest<M, R>),
 }
 
@@ -121,10 +121,8 @@ struct NewLockRequest<M: Mode, R: ResourceRef<RwLockType>> {
 impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     #[inline]
     #[track_caller]
-    pub(crate) const fn new(
-        resource: Result<R, Box<AcquireError>>,
-        wait: WaitLimit<Instant>,
-    ) -> Self {
+    pub(crate) fn new(resource: Result<R, Box<AcquireError>>, wait: WaitLimit<Instant>) -> Self {
+        rm_core::monitor::on_call(resource.as_deref().ok().map(Resource::key));
         Self::at(resource, wait, Site::here())
     }
 
@@ -193,7 +191,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     /// # Ok::<(), rm_rwlock::AcquireError>(())
     /// # }).unwrap();
     /// ```
-    pub fn transaction(mut self, of: &Transaction) -> Self {
+    pub fn transaction(mut self, of: &LockTransaction) -> Self {
         // Deadlock detection covers this request, so the nested-read warning is not needed.
         self.site = self.site.silent();
         self.state = match self.state {
@@ -296,7 +294,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     fn start_member(
         &mut self,
         new: NewLockRequest<M, R>,
-        transaction: Transaction,
+        transaction: LockTransaction,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Guard<M, R>, AcquireError>> {
         self.ask(new.ask_in(&transaction), cx)
@@ -375,7 +373,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> NewLockRequest<M, R> {
     /// Builds a request that belongs to a lock transaction. Such a request cannot share a hold with
     /// other guards, so it cannot take the fast path.
     #[cold]
-    fn ask_in(self, transaction: &Transaction) -> StartedRequest<R> {
+    fn ask_in(self, transaction: &LockTransaction) -> StartedRequest<R> {
         match self.resource {
             Ok(resource) => {
                 let ask = Ask::new(M::ask(resource.capital()))

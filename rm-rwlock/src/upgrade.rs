@@ -61,7 +61,8 @@ impl<R: ResourceRef<RwLockType>> Guard<Upgradable, R> {
     /// # Errors
     ///
     /// The request fails with an [`UpgradeError`] that returns the guard. The guard still holds the
-    /// lock for reading, unless it was lost.
+    /// lock for reading, unless it was lost. In a function that returns a boxed error, write
+    /// `guard.upgrade().or_release().await?`.
     pub const fn upgrade(self) -> Upgrade<R> {
         Upgrade::new(self, WaitLimit::Forever)
     }
@@ -155,6 +156,18 @@ impl<R: ResourceRef<RwLockType>> Upgrade<R> {
     }
 
     rm_core::wait_methods!();
+
+    /// Releases the lock if the upgrade fails, instead of returning the guard in the error.
+    ///
+    /// An [`UpgradeError`] borrows the lock's handle if its guard does, so `?` cannot convert it to
+    /// a `Box<dyn Error>`. The error of this method borrows nothing.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why the upgrade failed.
+    pub async fn or_release(self) -> Result<Guard<Write, R>, AcquireError> {
+        Ok(self.await?)
+    }
 
     /// Upgrades, blocking the current thread until the upgrade completes. See
     /// [`Request::blocking`](crate::Request::blocking).

@@ -5,6 +5,7 @@ use rm_core::runtime::Domain;
 
 use crate::byte_range::ByteRangeType;
 use crate::id_range::IdRangeType;
+use crate::path::PathType;
 use crate::semaphore::SemaphoreType;
 use crate::sequence::SequenceType;
 
@@ -16,4 +17,5 @@ pub fn domain() -> Domain {
         .with_type(ByteRangeType::default())
         .with_type(IdRangeType::default())
         .with_type(SequenceType)
+        .with_type(PathType)
 }

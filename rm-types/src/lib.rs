@@ -1,4 +1,4 @@
-//! Distributed semaphores, byte-range locks, unique identifiers and sequences.
+//! Distributed semaphores, byte-range locks, path locks, unique identifiers and sequences.
 //!
 //! Like the read-write lock, each of these resource types has a handle with async methods. Each
 //! also defines its *credit*, which is what a node borrows in order to use the resource.
@@ -9,6 +9,9 @@
 //! | [`IdRange`] | consumable identifiers | identifiers that are unique across the cluster and across restarts |
 //! | [`Sequence`] | one exclusive unit | numbers that increase across the whole cluster |
 //! | [`ByteRange`] | shares of each byte | read and write locks on ranges, which can be split, merged, and partly upgraded or downgraded |
+//! | [`PathLock`] | derived from a conflict table | read and write locks on a path and everything below it |
+//!
+//! [`Lock`] is the handle for any other resource type, including your own.
 //!
 //! # Examples
 //!
@@ -48,6 +51,8 @@ pub mod byte_range;
 #[doc(hidden)]
 pub mod doc;
 pub mod id_range;
+pub mod lock;
+pub mod path;
 pub mod request;
 pub mod semaphore;
 pub mod sequence;
@@ -57,6 +62,8 @@ pub use rm_core::runtime::{AcquireError, Holder};
 
 pub use self::byte_range::{ByteRange, ByteRangeType, RangeCredit};
 pub use self::id_range::{IdRange, IdRangeType, Ids};
+pub use self::lock::{Lock, LockGuard, OwnedLockGuard};
+pub use self::path::{PathGuard, PathLock, PathType};
 pub use self::request::{Acquiring, Either, Request};
 pub use self::semaphore::{Semaphore, SemaphoreType, Units};
 pub use self::sequence::{Sequence, SequenceType};

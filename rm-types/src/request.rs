@@ -1,4 +1,5 @@
-//! The request type shared by this crate's resource types. Configure a request, then await it.
+//! The request type shared by built-in and custom resource types. Configure a request, then await
+//! it.
 //!
 //! **Cancellation.** A request is its own future, and dropping it withdraws the request. Credit
 //! granted in the meantime stays cached on this node. A new request goes to the back of the queue.
@@ -11,36 +12,31 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use std::time::Instant;
 
+use rm_core::modes::ModeOf;
 use rm_core::resource::ResourceType;
 use rm_core::runtime::{
-    Acquire, AcquireError, Ask, FastPath, Held, Options, Resource, ResourceRef, Transaction,
-    WaitLimit, WaitMode, block_on,
+    Acquire, AcquireError, Ask, Held, LockTransaction, Options, Resource, ResourceRef, WaitLimit,
+    WaitMode, block_on,
 };
 
-/// The common interface of the resource types in this crate and in `rm-dlm`.
-pub trait Kind: ResourceType + sealed::Sealed {
-    /// Checks whether this node may make another request. It is called just before each request
-    /// starts.
+/// A marker that requests no longer need, because they work for every [`ResourceType`].
+#[doc(hidden)]
+pub trait Kind: ResourceType {}
+
+/// The output of a granted request, such as a guard or a set of identifiers.
+pub trait Outcome<T: ResourceType, R: ResourceRef<T>>: Sized + sealed::Sealed {
+    /// Checks whether this node may make another request. It is called just before a request starts
+    /// on the slow path.
     ///
     /// # Errors
     ///
     /// Returns the reason why the request is not allowed.
     #[doc(hidden)]
-    fn admit(resource: &Resource<Self>) -> Result<(), AcquireError> {
+    fn admit(resource: &Resource<T>) -> Result<(), AcquireError> {
         let _ = resource;
         Ok(())
     }
 
-    /// Returns the fast path that a request for the amount `ask` can take, if the type has one.
-    #[doc(hidden)]
-    fn fast_path(ask: &Self::Level, capital: &Self::Credit) -> Option<FastPath> {
-        let _ = (ask, capital);
-        None
-    }
-}
-
-/// The output of a granted request, such as a guard or a set of identifiers.
-pub trait Outcome<T: Kind, R: ResourceRef<T>>: Sized + sealed::Sealed {
     /// Builds the output from the granted hold and the requested amount, `ask`.
     ///
     /// # Errors
@@ -48,6 +44,13 @@ pub trait Outcome<T: Kind, R: ResourceRef<T>>: Sized + sealed::Sealed {
     /// Fails if the hold was lost in the meantime.
     #[doc(hidden)]
     fn granted(held: Held<T, R>, ask: T::Level) -> Result<Self, AcquireError>;
+
+    /// Like `granted`, but lets the output avoid computing the amount of `mode`.
+    #[doc(hidden)]
+    #[inline]
+    fn granted_as(held: Held<T, R>, mode: impl ModeOf<T>) -> Result<Self, AcquireError> {
+        Self::granted(held, mode.into_level())
+    }
 }
 
 /// Restricts the request traits to this project's own types.
@@ -55,48 +58,71 @@ pub trait Outcome<T: Kind, R: ResourceRef<T>>: Sized + sealed::Sealed {
 pub mod sealed {
     #[expect(missing_docs, reason = "the trait is not meant to be named")]
     pub trait Sealed {}
+
+    impl Sealed for u64 {}
 }
 
-/// A request that resolves to an `O`. Configure it, then await it or call
+/// A request for a mode `M` that resolves to an `O`. Configure it, then await it or call
 /// [`blocking`](Self::blocking).
 ///
 /// The request starts at the first poll, and options set after that have no effect.
 ///
 /// The request is cancel safe, and dropping it withdraws it.
 #[must_use = "a request does nothing unless awaited"]
-pub struct Request<T: Kind, R: ResourceRef<T>, O> {
-    progress: RequestState<T, R>,
+pub struct Request<T: ResourceType, R: ResourceRef<T>, O, M = <T as ResourceType>::Level> {
+    progress: RequestState<T, R, M>,
     outcome: PhantomData<fn() -> O>,
 }
 
 /// An alias for [`Request`], which is its own future.
 pub type Acquiring<T, R, O> = Request<T, R, O>;
 
-enum RequestState<T: Kind, R: ResourceRef<T>> {
-    Asked(Acquire<T, R>, T::Level),
+/// The state of a request. An explicit tag is cheaper to test than a niche-encoded one.
+#[repr(u8)]
+enum RequestState<T: ResourceType, R: ResourceRef<T>, M> {
+    /// A waiting request. It is boxed so that requests that complete immediately stay small.
+    Asked(Box<(Acquire<T, R>, T::Level)>),
     Done,
-    New(NewRequest<T, R>),
+    /// A request that fails at its first poll.
+    Invalid(Box<AcquireError>),
+    New(NewRequest<R, M>),
 }
 
 /// A request that has not started yet.
-struct NewRequest<T: Kind, R> {
-    wanted: Result<(R, T::Level), AcquireError>,
+struct NewRequest<R, M> {
+    resource: R,
+    mode: M,
     wait: WaitLimit<Instant>,
-    options: Option<Box<Options>>,
-    transaction: Option<Transaction>,
+    extras: Option<Box<RequestExtras>>,
 }
 
-impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Request<T, R, O> {
+/// The rarely used settings of a request.
+#[derive(Debug, Default)]
+struct RequestExtras {
+    options: Option<Box<Options>>,
+    transaction: Option<LockTransaction>,
+}
+
+impl<T: ResourceType, R: ResourceRef<T>, O: Outcome<T, R>, M: ModeOf<T>> Request<T, R, O, M> {
     /// Creates a request. If `wanted` is an error, the request fails with it at the first poll.
     #[doc(hidden)]
-    pub fn new(wanted: Result<(R, T::Level), AcquireError>, wait_mode: WaitMode) -> Self {
+    #[inline(always)]
+    #[track_caller]
+    pub fn new(wanted: Result<(R, M), AcquireError>, wait_mode: WaitMode) -> Self {
+        let progress = match wanted {
+            Ok((resource, mode)) => {
+                rm_core::monitor::on_call(Some(resource.key()));
+                RequestState::New(NewRequest {
+                    resource,
+                    mode,
+                    wait: wait_mode.into(),
+                    extras: None,
+                })
+            }
+            Err(error) => RequestState::Invalid(Box::new(error)),
+        };
         Self {
-            progress: RequestState::New(NewRequest {
-                wanted,
-                wait: wait_mode.into(),
-                options: None,
-                transaction: None,
-            }),
+            progress,
             outcome: PhantomData,
         }
     }
@@ -122,8 +148,8 @@ impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Request<T, R, O> {
     /// # drop((permit, header));
     /// # Ok::<(), rm_types::AcquireError>(())
     /// ```
-    pub fn transaction(self, of: &Transaction) -> Self {
-        self.with(|new| new.transaction = Some(of.clone()))
+    pub fn transaction(self, of: &LockTransaction) -> Self {
+        self.with(|extras| extras.transaction = Some(of.clone()))
     }
 
     /// Falls back to `other` if this request fails with [`AcquireError::Busy`]. Use it on a request
@@ -174,75 +200,135 @@ impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Request<T, R, O> {
         block_on(self)
     }
 
+    #[doc(hidden)]
     #[track_caller]
-    fn assert_may_block(&self) {
-        if let RequestState::New(NewRequest {
-            wanted: Ok((resource, _)),
-            ..
-        }) = &self.progress
-        {
-            resource.assert_may_block();
+    pub fn assert_may_block(&self) {
+        if let RequestState::New(new) = &self.progress {
+            new.resource.assert_may_block();
         }
     }
 
-    const fn wait_mut(&mut self) -> Option<&mut WaitLimit<Instant>> {
+    #[doc(hidden)]
+    pub const fn wait_mut(&mut self) -> Option<&mut WaitLimit<Instant>> {
         match &mut self.progress {
             RequestState::New(new) => Some(&mut new.wait),
-            RequestState::Asked(..) | RequestState::Done => None,
+            RequestState::Asked(_) | RequestState::Done | RequestState::Invalid(_) => None,
         }
     }
 
-    fn with_options(self, set: impl FnOnce(&mut Options)) -> Self {
-        self.with(|new| set(new.options.get_or_insert_default()))
+    /// Changes several options together. Use this to pass on the options of a request that
+    /// consists of several requests.
+    pub fn with_options(self, set: impl FnOnce(&mut Options)) -> Self {
+        self.with(|extras| set(extras.options.get_or_insert_default()))
     }
 
-    fn with(mut self, set: impl FnOnce(&mut NewRequest<T, R>)) -> Self {
+    fn with(mut self, set: impl FnOnce(&mut RequestExtras)) -> Self {
         if let RequestState::New(new) = &mut self.progress {
-            set(new);
+            set(new.extras.get_or_insert_default());
         }
         self
     }
-}
 
-impl<T: Kind, R: ResourceRef<T>> NewRequest<T, R> {
-    /// Starts the request on the resource. The timeout starts now.
-    fn ask(self) -> Result<(Acquire<T, R>, T::Level), AcquireError> {
-        let (resource, level) = self.wanted?;
-        T::admit(&resource)?;
+    /// Handles the first poll. A request that takes the fast path stores no state.
+    #[inline(always)]
+    fn start(
+        &mut self,
+        new: NewRequest<R, M>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<O, AcquireError>> {
+        let NewRequest {
+            mut resource,
+            mode,
+            wait,
+            extras,
+        } = new;
+        let mut turn = Poll::Ready(());
+        if extras.is_none()
+            && let Some(path) = mode.mode_fast_path(resource.capital())
+        {
+            turn = resource.poll_pass(cx);
+            if turn.is_ready() {
+                match Held::pass_as(resource, path, mode.mode_index()) {
+                    Ok(held) => return Poll::Ready(O::granted_as(held, mode)),
+                    Err(back) => resource = back,
+                }
+            }
+        }
+        self.submit(
+            NewRequest {
+                resource,
+                mode,
+                wait,
+                extras,
+            },
+            turn,
+            cx,
+        )
+    }
+
+    /// Starts the request on the slow path. `turn` is pending if the task must yield first.
+    #[inline(never)]
+    fn submit(
+        &mut self,
+        new: NewRequest<R, M>,
+        turn: Poll<()>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<O, AcquireError>> {
+        O::admit(&new.resource)?;
+        let extras = new.extras.map(|extras| *extras).unwrap_or_default();
+        let level = new.mode.into_level();
         let ask = Ask {
             level: level.clone(),
-            patience: self.wait.wait_mode(Instant::now),
-            options: self.options,
-            door: T::fast_path(&level, resource.capital()),
+            patience: new.wait.wait_mode(Instant::now),
+            options: extras.options,
+            door: T::fast_path_for(&level, new.resource.capital()),
         };
-        let acquire = Acquire::new(resource, ask);
-        let acquire = match &self.transaction {
-            Some(transaction) => acquire.transaction(transaction),
-            None => acquire,
-        };
-        Ok((acquire, level))
+        let mut acquire = Acquire::new(new.resource, ask);
+        if let Some(transaction) = &extras.transaction {
+            acquire = acquire.transaction(transaction);
+        }
+        if turn.is_ready()
+            && let Poll::Ready(held) = acquire.poll_slow_path(cx)
+        {
+            return Poll::Ready(O::granted(held?, level));
+        }
+        self.progress = RequestState::Asked(Box::new((acquire, level)));
+        Poll::Pending
+    }
+
+    /// Polls a request that had to wait.
+    #[inline(never)]
+    fn resume(
+        &mut self,
+        mut asked: Box<(Acquire<T, R>, T::Level)>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<O, AcquireError>> {
+        if let Poll::Ready(held) = Pin::new(&mut asked.0).poll(cx) {
+            return Poll::Ready(O::granted(held?, asked.1));
+        }
+        self.progress = RequestState::Asked(asked);
+        Poll::Pending
     }
 }
 
-impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Future for Request<T, R, O> {
+impl<T: ResourceType, R: ResourceRef<T>, O: Outcome<T, R>, M: ModeOf<T>> Future
+    for Request<T, R, O, M>
+{
     type Output = Result<O, AcquireError>;
 
+    #[inline(always)]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let (mut acquire, level) = match mem::replace(&mut self.progress, RequestState::Done) {
-            RequestState::Asked(acquire, level) => (acquire, level),
+        match mem::replace(&mut self.progress, RequestState::Done) {
+            RequestState::New(new) => self.start(new, cx),
+            RequestState::Asked(asked) => self.resume(asked, cx),
+            RequestState::Invalid(error) => Poll::Ready(Err(*error)),
             RequestState::Done => panic!("a finished future is not polled again"),
-            RequestState::New(new) => new.ask()?,
-        };
-        let Poll::Ready(held) = Pin::new(&mut acquire).poll(cx) else {
-            self.progress = RequestState::Asked(acquire, level);
-            return Poll::Pending;
-        };
-        Poll::Ready(held.and_then(|held| O::granted(held, level)))
+        }
     }
 }
 
 // No field is structurally pinned.
-impl<T: Kind, R: ResourceRef<T>, O> Unpin for Request<T, R, O> {}
+impl<T: ResourceType, R: ResourceRef<T>, O, M> Unpin for Request<T, R, O, M> {}
 
 /// A request that falls back to a second request if the first fails because the resource is busy.
 /// It is created by [`Request::or`].
@@ -255,7 +341,9 @@ pub struct Either<Q> {
     other: Option<Q>,
 }
 
-impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Either<Request<T, R, O>> {
+impl<T: ResourceType, R: ResourceRef<T>, O: Outcome<T, R>, M: ModeOf<T>>
+    Either<Request<T, R, O, M>>
+{
     /// Makes the request and blocks the current thread until it completes. This needs no async
     /// runtime.
     ///
@@ -273,7 +361,9 @@ impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Either<Request<T, R, O>> {
     }
 }
 
-impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Future for Either<Request<T, R, O>> {
+impl<T: ResourceType, R: ResourceRef<T>, O: Outcome<T, R>, M: ModeOf<T>> Future
+    for Either<Request<T, R, O, M>>
+{
     type Output = Result<O, AcquireError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -288,16 +378,17 @@ impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Future for Either<Request<T, 
     }
 }
 
-impl<T: Kind, R: ResourceRef<T>, O> fmt::Debug for Request<T, R, O> {
+impl<T: ResourceType, R: ResourceRef<T>, O, M: fmt::Debug> fmt::Debug for Request<T, R, O, M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.progress {
-            RequestState::Asked(acquire, _) => acquire.fmt(f),
+            RequestState::Asked(asked) => asked.0.fmt(f),
+            RequestState::Invalid(error) => error.fmt(f),
             RequestState::Done => f.write_str("Done"),
             RequestState::New(new) => f
                 .debug_struct("Request")
-                .field("wanted", &new.wanted.as_ref().map(|(_, level)| level))
+                .field("mode", &new.mode)
                 .field("wait", &new.wait)
-                .field("options", &new.options)
+                .field("extras", &new.extras)
                 .finish(),
         }
     }

@@ -13,9 +13,10 @@
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
-use rm_core::runtime::{Acquire, Resource};
-use rm_core::runtime::{AcquireError, Ask, Domain, Handle, Held, WaitMode};
+use rm_core::runtime::{AcquireError, Domain, Handle, Held, Resource, ResourceRef, WaitMode};
 
+use crate::lock::Lock;
+use crate::request::{Outcome, Request};
 use crate::semaphore::Units;
 
 /// The resource type of sequences. A sequence has a single unit of credit, so only one holder
@@ -68,8 +69,7 @@ impl ResourceType for SequenceType {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Sequence {
-    // Creating a handle cannot fail, so an error is stored and reported by each request.
-    resource: Result<Handle<SequenceType>, AcquireError>,
+    lock: Lock<SequenceType>,
 }
 
 impl Sequence {
@@ -77,14 +77,9 @@ impl Sequence {
     ///
     /// If the name is invalid, or the node has reached its resource limit, every request on this
     /// handle fails with that error.
-    ///
-    /// # Panics
-    ///
-    /// Panics if the sequence type is not registered with the domain.
     pub fn new(domain: &Domain, name: impl AsRef<[u8]>) -> Self {
-        let key = ResourceKey::new(name.as_ref()).map_err(AcquireError::from);
         Self {
-            resource: key.and_then(|key| domain.resource(&key)),
+            lock: Lock::new(domain, name),
         }
     }
 
@@ -96,8 +91,9 @@ impl Sequence {
     /// # Errors
     ///
     /// Returns an [`AcquireError`] if the sequence cannot be acquired.
-    pub async fn next(&self) -> Result<u64, AcquireError> {
-        self.number(WaitMode::Forever).await
+    #[track_caller]
+    pub fn next(&self) -> Request<SequenceType, &Resource<SequenceType>, u64> {
+        self.lock.request(WaitMode::Forever, |_| Ok(Units(1)))
     }
 
     /// Returns the next number, but fails instead of waiting for another node that is currently
@@ -107,39 +103,35 @@ impl Sequence {
     ///
     /// Returns [`AcquireError::Busy`] if another request is using the sequence. Other
     /// [`AcquireError`]s are also possible.
-    pub async fn try_next(&self) -> Result<u64, AcquireError> {
-        self.number(WaitMode::Try).await
+    #[track_caller]
+    pub fn try_next(&self) -> Request<SequenceType, &Resource<SequenceType>, u64> {
+        self.lock.request(WaitMode::Try, |_| Ok(Units(1)))
     }
 
     /// Returns the next number if the sequence is cached on this node. It never sends a message or
     /// waits.
     #[must_use]
     pub fn try_next_cached(&self) -> Option<u64> {
-        let resource: &Resource<SequenceType> = self.resource.as_deref().ok()?;
-        let held = Held::try_cached(resource, &Units(1), None, None)?;
-        held.is_valid().then(|| held.fence())
+        let guard = self.lock.try_acquire_cached(Units(1))?;
+        guard.is_valid().then(|| guard.fence())
     }
 
     /// Returns the sequence's name, or `None` if the handle is invalid (see [`new`](Self::new)).
     #[must_use]
     pub fn name(&self) -> Option<&[u8]> {
-        let resource = self.resource.as_ref().ok();
-        resource.map(|resource| resource.key().as_bytes())
+        self.lock.name()
     }
 
     /// Returns the underlying resource, for example to inspect its credit accounting. Returns
     /// `None` if the handle is invalid.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<SequenceType>> {
-        self.resource.as_ref().ok()
+        self.lock.resource()
     }
+}
 
-    async fn number(&self, wait_mode: WaitMode) -> Result<u64, AcquireError> {
-        let resource: &Resource<SequenceType> = self.resource.as_deref().map_err(Clone::clone)?;
-        let ask = Ask {
-            patience: wait_mode,
-            ..Ask::new(Units(1))
-        };
-        Ok(Acquire::new(resource, ask).await?.fence())
+impl<R: ResourceRef<SequenceType>> Outcome<SequenceType, R> for u64 {
+    fn granted(held: Held<SequenceType, R>, _: Units) -> Result<Self, AcquireError> {
+        Ok(held.fence())
     }
 }

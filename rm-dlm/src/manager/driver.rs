@@ -11,7 +11,7 @@ use rm_core::runtime::{AcquireError, WaitMode};
 use rm_core::value::Value;
 
 use super::call::{Flags, ValidCall};
-use super::lock::{Lock, LockEvent, StepOutcome};
+use super::lock::{LockEvent, ManagedLock, StepOutcome};
 use super::machine::{Release, Work};
 use super::notice::{GrantFlags, Status};
 use super::transfer::Transfer;
@@ -28,7 +28,7 @@ const HEAD_OF_QUEUE_FLAGS: Flags = Flags::HEADQUE.union(Flags::NOORDER);
 /// Acquires a lock, then executes its owner's calls until the lock is released or lost.
 ///
 /// `label` identifies the owner in diagnostics.
-pub(super) async fn drive(lock: Arc<Lock>, request: ValidCall, label: String) {
+pub(super) async fn drive(lock: Arc<ManagedLock>, request: ValidCall, label: String) {
     let asked = lock
         .unless_stopped(ask(lock.resource(), &request, &label))
         .await;
@@ -164,7 +164,7 @@ impl ValidCall {
 
 /// Converts a lock to another mode, and reads or writes its value block.
 async fn convert(
-    lock: &Lock,
+    lock: &ManagedLock,
     guard: &mut OwnedGuard,
     request: &ValidCall,
     label: &str,

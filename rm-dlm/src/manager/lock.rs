@@ -21,7 +21,7 @@ use crate::mode::Mode;
 
 /// A lock that one owner holds or has requested.
 #[derive(Debug)]
-pub(super) struct Lock {
+pub(super) struct ManagedLock {
     id: LockId,
     name: Box<[u8]>,
     resource: DlmLock,
@@ -61,7 +61,7 @@ pub(super) enum LockEvent {
     Lost,
 }
 
-impl Lock {
+impl ManagedLock {
     pub(super) fn new(
         id: LockId,
         name: Box<[u8]>,
@@ -327,7 +327,7 @@ impl Lock {
     }
 }
 
-impl Drop for Lock {
+impl Drop for ManagedLock {
     fn drop(&mut self) {
         self.space.free_id(self.id);
     }

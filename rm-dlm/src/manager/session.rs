@@ -12,7 +12,7 @@ use rm_process::Unpoisoned as _;
 use super::call::{Call, CallError, CallTarget, Callback, Flags, LockId, Unlock, ValidCall};
 use super::driver::drive;
 use super::events::EventCount;
-use super::lock::Lock;
+use super::lock::ManagedLock;
 use super::machine::{Follows, Left};
 use super::notice::{Completion, Notice, NoticeQueue};
 use super::space::Space;
@@ -50,14 +50,14 @@ struct LockOwnerState {
 /// lockspace's list of orphan locks.
 #[derive(Clone, Debug)]
 pub(super) struct Owned {
-    pub(super) lock: Arc<Lock>,
+    pub(super) lock: Arc<ManagedLock>,
     /// Counts this lock in the lockspace's total, which is derived from this `Arc`'s reference
     /// count.
     _count: Arc<()>,
 }
 
 impl Owned {
-    pub(super) fn new(lock: Arc<Lock>, space: &Space) -> Self {
+    pub(super) fn new(lock: Arc<ManagedLock>, space: &Space) -> Self {
         let _count = space.count();
         Self { lock, _count }
     }
@@ -123,7 +123,7 @@ impl Session {
         let owner = Arc::downgrade(&self.owner);
         let lock = Arc::new_cyclic(|lock| {
             let (id, space) = (space.new_id(lock), Arc::clone(space));
-            Lock::new(id, name, space, owner, callback, request.flags)
+            ManagedLock::new(id, name, space, owner, callback, request.flags)
         });
         let id = lock.id();
         let owned = Owned::new(Arc::clone(&lock), space);
@@ -252,13 +252,13 @@ impl LockOwner {
         self.state.lock().unpoisoned()
     }
 
-    fn find(&self, id: LockId) -> Result<Arc<Lock>, CallError> {
+    fn find(&self, id: LockId) -> Result<Arc<ManagedLock>, CallError> {
         let state = self.state();
         let owned = state.locks.get(&id).ok_or(CallError::NoSuchLock)?;
         Ok(Arc::clone(&owned.lock))
     }
 
-    fn locks(&self) -> Vec<Arc<Lock>> {
+    fn locks(&self) -> Vec<Arc<ManagedLock>> {
         let state = self.state();
         let locks = state.locks.values();
         locks.map(|owned| Arc::clone(&owned.lock)).collect()

@@ -17,7 +17,7 @@ use super::call::{CallError, LockId, NAME_MAX};
 use super::census::Census;
 use super::events::EventCount;
 use super::incarnation::{self, IncarnationId, JoinError, Presence};
-use super::lock::Lock;
+use super::lock::ManagedLock;
 use super::session::{LockOwner, Owned, Session};
 use super::transactions::Transactions;
 use crate::lock::DlmLock;
@@ -65,7 +65,7 @@ impl ManagerHost {
         spaces.into_iter()
     }
 
-    fn locks(&self) -> impl Iterator<Item = Arc<Lock>> {
+    fn locks(&self) -> impl Iterator<Item = Arc<ManagedLock>> {
         self.live_spaces().flat_map(|space| space.all_locks())
     }
 
@@ -286,7 +286,7 @@ impl Manager {
 ///
 /// Stops at the first expired lock, because checking an expired lock also processes its loss. With
 /// many locks, that work would keep the caller from reacting before the lease ends.
-fn shortest_validity(locks: impl IntoIterator<Item = Arc<Lock>>) -> Option<Duration> {
+fn shortest_validity(locks: impl IntoIterator<Item = Arc<ManagedLock>>) -> Option<Duration> {
     let mut shortest = None;
     for left in locks.into_iter().filter_map(|lock| lock.valid_for()) {
         if left.is_zero() {
@@ -417,7 +417,7 @@ pub(super) struct Space {
 #[derive(Debug, Default)]
 struct LockIds {
     last: u32,
-    used: BTreeMap<LockId, Weak<Lock>>,
+    used: BTreeMap<LockId, Weak<ManagedLock>>,
 }
 
 /// A persistent lock whose owner has exited.
@@ -482,7 +482,7 @@ impl Space {
     pub(super) fn valid_with(
         &self,
         exact_within: Duration,
-        locks: impl FnOnce() -> Vec<Arc<Lock>>,
+        locks: impl FnOnce() -> Vec<Arc<ManagedLock>>,
     ) -> Option<Duration> {
         let of_space = self.valid_for();
         if of_space == Some(Duration::ZERO) {
@@ -493,7 +493,7 @@ impl Space {
         of_locks.into_iter().chain(self.valid_for()).min()
     }
 
-    fn all_locks(&self) -> Vec<Arc<Lock>> {
+    fn all_locks(&self) -> Vec<Arc<ManagedLock>> {
         self.ids().used.values().filter_map(Weak::upgrade).collect()
     }
 
@@ -532,7 +532,7 @@ impl Space {
     }
 
     /// Allocates an unused lock ID.
-    pub(super) fn new_id(&self, lock: &Weak<Lock>) -> LockId {
+    pub(super) fn new_id(&self, lock: &Weak<ManagedLock>) -> LockId {
         let mut ids = self.ids();
         loop {
             ids.last = ids.last.wrapping_add(1);

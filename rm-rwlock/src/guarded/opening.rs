@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use rm_core::id::GroupId;
-use rm_core::runtime::{AcquireError, Options, ResourceRef, WaitLimit, block_on};
+use rm_core::runtime::{AcquireError, LockTransaction, Options, ResourceRef, WaitLimit, block_on};
 use rm_core::sync::AtomicU64;
 use rm_process::ProcessBound;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
@@ -52,6 +52,12 @@ impl<O: Open> Opening<O> {
     /// writes. The later request then fails with [`AcquireError::Busy`].
     pub fn group(mut self, group: GroupId) -> Self {
         self.request = self.request.group(group);
+        self
+    }
+
+    /// Adds the request to a lock transaction. See [`Request::transaction`].
+    pub fn transaction(mut self, of: &LockTransaction) -> Self {
+        self.request = self.request.transaction(of);
         self
     }
 
@@ -127,6 +133,18 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> OpenUpgrade<T, R> {
     }
 
     rm_core::wait_methods!();
+
+    /// Releases the lock if the upgrade fails, instead of returning the guard in the error.
+    ///
+    /// An [`UpgradeError`] borrows the lock's handle if its guard does, so `?` cannot convert it to
+    /// a `Box<dyn Error>`. The error of this method borrows nothing.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why the upgrade failed.
+    pub async fn or_release(self) -> Result<Opened<T, Write, R>, AcquireError> {
+        Ok(self.await?)
+    }
 
     /// Upgrades, blocking the current thread until the upgrade completes. See
     /// [`Request::blocking`].

@@ -18,7 +18,7 @@ use rm_core::resource::ResourceType;
 use rm_core::runtime::{AcquireError, Domain, Resource};
 use smallvec::SmallVec;
 
-use crate::request::{Kind, sealed};
+use crate::request::Kind;
 
 /// The default number of shares per byte, which is the maximum number of concurrent readers of a
 /// byte.
@@ -379,16 +379,16 @@ impl ResourceType for ByteRangeType {
     }
 }
 
-impl sealed::Sealed for ByteRangeType {}
+impl Kind for ByteRangeType {}
 
-impl Kind for ByteRangeType {
+impl ByteRangeType {
     /// Limits the size of this node's loan, so that every message about the loan fits the wire
     /// format.
     ///
     /// Each hold adds at most two range boundaries to the loan, and unused credit is returned once
     /// the loan exceeds [`CACHED_PIECES_MAX`] pieces. Each waiting request that a recall lists adds
     /// two more boundaries, but the loan still stays below [`PIECES_MAX`] pieces.
-    fn admit(resource: &Resource<Self>) -> Result<(), AcquireError> {
+    pub(super) fn admit(resource: &Resource<Self>) -> Result<(), AcquireError> {
         let (used, pieces) = resource.with_owner(|owner| {
             let used =
                 owner.holds().count() + owner.waiting().filter(|w| w.token.is_some()).count();

@@ -11,6 +11,7 @@ use rm_core::runtime::{AcquireError, Handle, Held, Resource, ResourceRef, WaitMo
 use thiserror::Error;
 
 use super::credit::{ByteRangeType, ByteSpan, RangeCredit, span};
+use crate::lock::Convert;
 use crate::request::{Outcome, sealed};
 
 /// The mode in which a byte is held.
@@ -169,8 +170,7 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
     /// guard gets a higher fencing token.
     ///
     /// The upgrade takes priority over new requests, and waits for the other readers of `part`. It
-    /// is cancel safe. Dropping the future leaves the guard unchanged, so you can wrap it in a
-    /// timeout.
+    /// is cancel safe. Dropping the future leaves the guard unchanged.
     ///
     /// # Errors
     ///
@@ -182,9 +182,9 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
     /// - [`AcquireError::SessionLost`] is returned if the guard was lost.
     /// - [`AcquireError::BadRequest`] is returned if `part` is empty or not within the guard's
     ///   range.
-    pub async fn upgrade(&mut self, part: impl RangeBounds<u64>) -> Result<(), AcquireError> {
-        let part = self.part(&part);
-        self.convert(part, WaitMode::Forever).await
+    #[track_caller]
+    pub fn upgrade(&mut self, part: impl RangeBounds<u64>) -> Convert<'_, ByteRangeType, R> {
+        self.convert(self.part(&part), WaitMode::Forever)
     }
 
     /// Like [`upgrade`](Self::upgrade), but fails instead of waiting for other readers of `part`.
@@ -193,24 +193,33 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
     ///
     /// Returns [`AcquireError::Busy`] if another holder blocks the upgrade, or any error of
     /// [`upgrade`](Self::upgrade).
-    pub async fn try_upgrade(&mut self, part: impl RangeBounds<u64>) -> Result<(), AcquireError> {
-        let part = self.part(&part);
-        self.convert(part, WaitMode::Try).await
+    #[track_caller]
+    pub fn try_upgrade(&mut self, part: impl RangeBounds<u64>) -> Convert<'_, ByteRangeType, R> {
+        self.convert(self.part(&part), WaitMode::Try)
     }
 
-    async fn convert(
+    #[track_caller]
+    fn convert(
         &mut self,
         part: Result<ByteSpan, BadRange>,
         wait_mode: WaitMode,
-    ) -> Result<(), AcquireError> {
-        let part = part.map_err(|_| AcquireError::BadRequest {
-            why: "the part to upgrade must be non-empty and within the guard's range",
-        })?;
-        let more = RangeCredit::of(part, self.shares(Mode::Write));
-        let to = self.credit.sup(&more);
-        self.held.convert(to.clone()).wait_mode(wait_mode).await?;
-        self.credit = to;
-        Ok(())
+    ) -> Convert<'_, ByteRangeType, R> {
+        let to = match part {
+            Ok(part) => Ok(self
+                .credit
+                .sup(&RangeCredit::of(part, self.shares(Mode::Write)))),
+            Err(_) => Err(AcquireError::BadRequest {
+                why: "the part to upgrade must be non-empty and within the guard's range",
+            }),
+        };
+        let from = self.credit.clone();
+        let level = to.as_ref().unwrap_or(&from).clone();
+        Convert::new(
+            &mut self.held,
+            (&mut self.credit, &from),
+            (to, level),
+            wait_mode,
+        )
     }
 
     /// Returns the fencing token of this hold.
@@ -225,7 +234,7 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
         self.held.fence()
     }
 
-    rm_core::guard_methods!();
+    rm_core::guard_methods!(release);
 
     fn shares(&self, mode: Mode) -> u64 {
         mode.shares(self.held.resource().capital())
@@ -258,6 +267,10 @@ impl<R: ResourceRef<ByteRangeType>> rm_core::runtime::Fenced for Guard<R> {
 impl<R: ResourceRef<ByteRangeType>> sealed::Sealed for Guard<R> {}
 
 impl<R: ResourceRef<ByteRangeType>> Outcome<ByteRangeType, R> for Guard<R> {
+    fn admit(resource: &Resource<ByteRangeType>) -> Result<(), AcquireError> {
+        ByteRangeType::admit(resource)
+    }
+
     fn granted(held: Held<ByteRangeType, R>, ask: RangeCredit) -> Result<Self, AcquireError> {
         Ok(Self::new(held, ask))
     }

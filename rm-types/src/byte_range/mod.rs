@@ -27,13 +27,13 @@ mod guard;
 
 use core::ops::RangeBounds;
 
-use rm_core::id::ResourceKey;
-use rm_core::runtime::{AcquireError, Domain, Handle, Held, Resource, WaitMode};
+use rm_core::runtime::{AcquireError, Domain, Handle, Resource, WaitMode};
 
 pub use self::credit::{
     ByteRangeType, CACHED_PIECES_MAX, GUARDS_MAX, PIECES_MAX, RangeCredit, SHARES,
 };
 pub use self::guard::{BadRange, Guard, GuardRef, Mode, OwnedGuard};
+use crate::lock::Lock;
 use crate::request::Request;
 
 /// A handle to a named byte-range lock. Handles are cheap to clone, and all handles with the same
@@ -62,8 +62,7 @@ use crate::request::Request;
 /// ```
 #[derive(Clone, Debug)]
 pub struct ByteRange {
-    // Creating a handle cannot fail, so an error is stored and reported by each request.
-    resource: Result<Handle<ByteRangeType>, AcquireError>,
+    lock: Lock<ByteRangeType>,
 }
 
 type Borrowed<'a> = &'a Resource<ByteRangeType>;
@@ -74,14 +73,9 @@ impl ByteRange {
     ///
     /// If the name is invalid, or the node has reached its resource limit, every request on this
     /// handle fails with that error.
-    ///
-    /// # Panics
-    ///
-    /// Panics if the byte-range lock type is not registered with the domain.
     pub fn new(domain: &Domain, name: impl AsRef<[u8]>) -> Self {
-        let key = ResourceKey::new(name.as_ref()).map_err(AcquireError::from);
         Self {
-            resource: key.and_then(|key| domain.resource(&key)),
+            lock: Lock::new(domain, name),
         }
     }
 
@@ -95,11 +89,13 @@ impl ByteRange {
     ///
     /// The request fails with an [`AcquireError`] if the range cannot be acquired. An empty range
     /// yields [`AcquireError::BadRequest`].
+    #[track_caller]
     pub fn read(
         &self,
         range: impl RangeBounds<u64>,
     ) -> Request<ByteRangeType, Borrowed<'_>, GuardRef<'_>> {
-        Request::new(self.ask(&range, Mode::Read), WaitMode::Forever)
+        self.lock
+            .request(WaitMode::Forever, credit_for(&range, Mode::Read))
     }
 
     /// Acquires a range of bytes for writing. See [`read`](Self::read) for options and
@@ -109,11 +105,13 @@ impl ByteRange {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    #[track_caller]
     pub fn write(
         &self,
         range: impl RangeBounds<u64>,
     ) -> Request<ByteRangeType, Borrowed<'_>, GuardRef<'_>> {
-        Request::new(self.ask(&range, Mode::Write), WaitMode::Forever)
+        self.lock
+            .request(WaitMode::Forever, credit_for(&range, Mode::Write))
     }
 
     /// Tries to acquire the lock for reading, without waiting for a holder or an older request.
@@ -125,11 +123,13 @@ impl ByteRange {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    #[track_caller]
     pub fn try_read(
         &self,
         range: impl RangeBounds<u64>,
     ) -> Request<ByteRangeType, Borrowed<'_>, GuardRef<'_>> {
-        Request::new(self.ask(&range, Mode::Read), WaitMode::Try)
+        self.lock
+            .request(WaitMode::Try, credit_for(&range, Mode::Read))
     }
 
     /// Tries to acquire a range for writing, without waiting for a holder or an older request. See
@@ -139,25 +139,27 @@ impl ByteRange {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    #[track_caller]
     pub fn try_write(
         &self,
         range: impl RangeBounds<u64>,
     ) -> Request<ByteRangeType, Borrowed<'_>, GuardRef<'_>> {
-        Request::new(self.ask(&range, Mode::Write), WaitMode::Try)
+        self.lock
+            .request(WaitMode::Try, credit_for(&range, Mode::Write))
     }
 
     /// Acquires a range for reading if it is available from this node's cache. It never sends a
     /// message or waits.
     #[must_use]
     pub fn try_read_cached(&self, range: impl RangeBounds<u64>) -> Option<GuardRef<'_>> {
-        self.cached(&range, Mode::Read)
+        self.lock.cached(credit_for(&range, Mode::Read))
     }
 
     /// Acquires a range for writing if it is available from this node's cache. It never sends a
     /// message or waits.
     #[must_use]
     pub fn try_write_cached(&self, range: impl RangeBounds<u64>) -> Option<GuardRef<'_>> {
-        self.cached(&range, Mode::Write)
+        self.lock.cached(credit_for(&range, Mode::Write))
     }
 
     /// Like [`read`](Self::read), but the guard owns a handle to the lock instead of borrowing
@@ -167,11 +169,13 @@ impl ByteRange {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    #[track_caller]
     pub fn read_owned(
         &self,
         range: impl RangeBounds<u64>,
     ) -> Request<ByteRangeType, Handle<ByteRangeType>, OwnedGuard> {
-        self.owned(&range, Mode::Read, WaitMode::Forever)
+        self.lock
+            .request_owned(WaitMode::Forever, credit_for(&range, Mode::Read))
     }
 
     /// Like [`write`](Self::write), but the guard owns a handle to the lock instead of borrowing
@@ -181,11 +185,13 @@ impl ByteRange {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    #[track_caller]
     pub fn write_owned(
         &self,
         range: impl RangeBounds<u64>,
     ) -> Request<ByteRangeType, Handle<ByteRangeType>, OwnedGuard> {
-        self.owned(&range, Mode::Write, WaitMode::Forever)
+        self.lock
+            .request_owned(WaitMode::Forever, credit_for(&range, Mode::Write))
     }
 
     /// Like [`try_read`](Self::try_read), but the guard owns a handle to the lock instead of
@@ -195,11 +201,13 @@ impl ByteRange {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    #[track_caller]
     pub fn try_read_owned(
         &self,
         range: impl RangeBounds<u64>,
     ) -> Request<ByteRangeType, Handle<ByteRangeType>, OwnedGuard> {
-        self.owned(&range, Mode::Read, WaitMode::Try)
+        self.lock
+            .request_owned(WaitMode::Try, credit_for(&range, Mode::Read))
     }
 
     /// Like [`try_write`](Self::try_write), but the guard owns a handle to the lock instead of
@@ -209,59 +217,38 @@ impl ByteRange {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    #[track_caller]
     pub fn try_write_owned(
         &self,
         range: impl RangeBounds<u64>,
     ) -> Request<ByteRangeType, Handle<ByteRangeType>, OwnedGuard> {
-        self.owned(&range, Mode::Write, WaitMode::Try)
+        self.lock
+            .request_owned(WaitMode::Try, credit_for(&range, Mode::Write))
     }
 
     /// Returns the lock's name, or `None` if the handle is invalid (see [`new`](Self::new)).
     #[must_use]
     pub fn name(&self) -> Option<&[u8]> {
-        self.resource
-            .as_ref()
-            .ok()
-            .map(|resource| resource.key().as_bytes())
+        self.lock.name()
     }
 
     /// Returns the underlying resource, for example to inspect its credit accounting. Returns
     /// `None` if the handle is invalid.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<ByteRangeType>> {
-        self.resource.as_ref().ok()
+        self.lock.resource()
     }
+}
 
-    fn ask(
-        &self,
-        range: &impl RangeBounds<u64>,
-        mode: Mode,
-    ) -> Result<(Borrowed<'_>, RangeCredit), AcquireError> {
+/// Returns a function that computes the credit for a request from the lock's capital.
+fn credit_for(
+    range: &impl RangeBounds<u64>,
+    mode: Mode,
+) -> impl FnOnce(&RangeCredit) -> Result<RangeCredit, AcquireError> {
+    move |capital| {
         let span = credit::span(range).ok_or(AcquireError::BadRequest {
             why: "the range is empty: its end must be after its start",
         })?;
-        let resource = self.resource.as_deref().map_err(Clone::clone)?;
-        let shares = mode.shares(resource.capital());
-        Ok((resource, RangeCredit::of(span, shares)))
-    }
-
-    fn owned(
-        &self,
-        range: &impl RangeBounds<u64>,
-        mode: Mode,
-        wait_mode: WaitMode,
-    ) -> Request<ByteRangeType, Handle<ByteRangeType>, OwnedGuard> {
-        let ask = self.ask(range, mode);
-        Request::new(
-            ask.and_then(|(_, ask)| Ok((self.resource.clone()?, ask))),
-            wait_mode,
-        )
-    }
-
-    fn cached(&self, range: &impl RangeBounds<u64>, mode: Mode) -> Option<GuardRef<'_>> {
-        let (resource, ask) = self.ask(range, mode).ok()?;
-        crate::request::Kind::admit(resource).ok()?;
-        let held = Held::try_cached(resource, &ask, None, None)?;
-        Some(Guard::new(held, ask))
+        Ok(RangeCredit::of(span, mode.shares(capital)))
     }
 }

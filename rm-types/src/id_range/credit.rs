@@ -17,7 +17,7 @@ use rm_core::resource::{Lending, ResourceType};
 use rm_core::runtime::Domain;
 use smallvec::SmallVec;
 
-use crate::request::{Kind, sealed};
+use crate::request::Kind;
 
 /// Maximum number of ranges in a set received from a peer.
 pub const RANGES_MAX: usize = 512;
@@ -316,7 +316,6 @@ impl Default for IdRangeType {
     }
 }
 
-impl sealed::Sealed for IdRangeType {}
 impl Kind for IdRangeType {}
 
 impl IdRangeType {

@@ -21,10 +21,10 @@
 
 mod credit;
 
-use rm_core::id::ResourceKey;
 use rm_core::runtime::{AcquireError, Domain, Handle, Held, Resource, ResourceRef, WaitMode};
 
 pub use self::credit::{Count, IdRangeType, Ids, RANGES_MAX};
+use crate::lock::Lock;
 use crate::request::{Outcome, Request, sealed};
 
 /// Maximum number of identifiers per request (16,777,216).
@@ -50,8 +50,7 @@ pub const TAKE_MAX: u64 = 1 << 24;
 /// ```
 #[derive(Clone, Debug)]
 pub struct IdRange {
-    // Creating a handle cannot fail, so an error is stored and reported by each request.
-    resource: Result<Handle<IdRangeType>, AcquireError>,
+    lock: Lock<IdRangeType>,
 }
 
 impl IdRange {
@@ -60,14 +59,9 @@ impl IdRange {
     ///
     /// If the name is invalid, or the node has reached its resource limit, every request on this
     /// handle fails with that error.
-    ///
-    /// # Panics
-    ///
-    /// Panics if the identifier range type is not registered with the domain.
     pub fn new(domain: &Domain, name: impl AsRef<[u8]>) -> Self {
-        let key = ResourceKey::new(name.as_ref()).map_err(AcquireError::from);
         Self {
-            resource: key.and_then(|key| domain.resource(&key)),
+            lock: Lock::new(domain, name),
         }
     }
 
@@ -81,8 +75,9 @@ impl IdRange {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    #[track_caller]
     pub fn take(&self, count: u64) -> Request<IdRangeType, &Resource<IdRangeType>, Ids> {
-        Request::new(self.ask(count), WaitMode::Forever)
+        self.lock.request(WaitMode::Forever, |_| checked(count))
     }
 
     /// Takes one identifier. See [`take`](Self::take).
@@ -90,25 +85,22 @@ impl IdRange {
     /// # Errors
     ///
     /// Returns an [`AcquireError`] if no identifier can be acquired.
-    pub async fn next(&self) -> Result<u64, AcquireError> {
-        let ids = self.take(1).await?;
-        Ok(ids.iter().next().expect("one identifier was requested"))
+    #[track_caller]
+    pub fn next(&self) -> Request<IdRangeType, &Resource<IdRangeType>, u64> {
+        self.lock.request(WaitMode::Forever, |_| Ok(Count(1)))
     }
 
     /// Takes `count` identifiers if this node has enough of them cached. It never sends a message
     /// or waits.
     #[must_use]
     pub fn try_take_cached(&self, count: u64) -> Option<Ids> {
-        let (resource, ask) = self.ask(count).ok()?;
-        let held = Held::try_cached(resource, &ask, None, None)?;
-        Some(held.credit())
+        self.lock.cached(|_| checked(count))
     }
 
     /// Returns the number of unused identifiers cached on this node.
     #[must_use]
     pub fn in_stock(&self) -> u64 {
-        let resource = self.resource.as_ref();
-        resource.map_or(0, |resource| {
+        self.resource().map_or(0, |resource| {
             resource.with_owner(|owner| owner.cached().len())
         })
     }
@@ -116,25 +108,30 @@ impl IdRange {
     /// Returns the range's name, or `None` if the handle is invalid (see [`new`](Self::new)).
     #[must_use]
     pub fn name(&self) -> Option<&[u8]> {
-        let resource = self.resource.as_ref().ok();
-        resource.map(|resource| resource.key().as_bytes())
+        self.lock.name()
     }
 
     /// Returns the underlying resource, for example to inspect its credit accounting. Returns
     /// `None` if the handle is invalid.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<IdRangeType>> {
-        self.resource.as_ref().ok()
+        self.lock.resource()
     }
+}
 
-    fn ask(&self, count: u64) -> Result<(&Resource<IdRangeType>, Count), AcquireError> {
-        if !(1..=TAKE_MAX).contains(&count) {
-            return Err(AcquireError::BadRequest {
-                why: "the number of identifiers must be between 1 and 16,777,216",
-            });
-        }
-        let resource = self.resource.as_deref().map_err(Clone::clone)?;
-        Ok((resource, Count(count)))
+fn checked(count: u64) -> Result<Count, AcquireError> {
+    if !(1..=TAKE_MAX).contains(&count) {
+        return Err(AcquireError::BadRequest {
+            why: "the number of identifiers must be between 1 and 16,777,216",
+        });
+    }
+    Ok(Count(count))
+}
+
+impl<R: ResourceRef<IdRangeType>> Outcome<IdRangeType, R> for u64 {
+    fn granted(held: Held<IdRangeType, R>, count: Count) -> Result<Self, AcquireError> {
+        let ids = Ids::granted(held, count)?;
+        Ok(ids.iter().next().expect("one identifier was requested"))
     }
 }
 

@@ -5,7 +5,7 @@ use rm_core::id::{BadName, NAME_BYTES_MAX, ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
 use rm_core::runtime::Domain;
 
-use crate::request::{Kind, sealed};
+use crate::request::Kind;
 
 /// The separator between a semaphore's name and its number of units.
 const MARK: u8 = b'#';
@@ -43,8 +43,6 @@ impl Default for SemaphoreType {
         Self::with_units(1)
     }
 }
-
-impl sealed::Sealed for SemaphoreType {}
 
 impl Kind for SemaphoreType {}
 

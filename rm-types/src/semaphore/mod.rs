@@ -23,6 +23,7 @@ use thiserror::Error;
 
 pub use self::credit::{SemaphoreType, Units};
 pub use self::permit::{OwnedPermit, Permit, PermitRef};
+use crate::lock::Lock;
 use crate::request::{Outcome, Request, sealed};
 
 /// The error returned when you try to release or split off more units than are held.
@@ -62,8 +63,7 @@ pub struct TooFewUnits {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Semaphore {
-    // Creating a handle cannot fail, so an error is stored and reported by each request.
-    resource: Result<Handle<SemaphoreType>, AcquireError>,
+    lock: Lock<SemaphoreType>,
 }
 
 impl Semaphore {
@@ -75,10 +75,6 @@ impl Semaphore {
     ///
     /// If the name is invalid, `units` is zero, or the node has reached its resource limit, every
     /// request on this handle fails with that error.
-    ///
-    /// # Panics
-    ///
-    /// Panics if the semaphore type is not registered with the domain.
     pub fn new(domain: &Domain, name: impl AsRef<[u8]>, units: u64) -> Self {
         let key = if units == 0 {
             Err(AcquireError::BadRequest {
@@ -88,7 +84,7 @@ impl Semaphore {
             credit::key(name.as_ref(), units).map_err(AcquireError::from)
         };
         Self {
-            resource: key.and_then(|key| domain.resource(&key)),
+            lock: Lock::with_key(domain, key),
         }
     }
 
@@ -103,11 +99,12 @@ impl Semaphore {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted. Requesting more units
     /// than the semaphore has yields [`AcquireError::Refused`].
+    #[track_caller]
     pub fn acquire(
         &self,
         units: u64,
     ) -> Request<SemaphoreType, &Resource<SemaphoreType>, PermitRef<'_>> {
-        Request::new(self.ask(units), WaitMode::Forever)
+        self.lock.request(WaitMode::Forever, |_| Ok(Units(units)))
     }
 
     /// Tries to acquire `units` units without waiting for a holder or an older request.
@@ -119,20 +116,19 @@ impl Semaphore {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    #[track_caller]
     pub fn try_acquire(
         &self,
         units: u64,
     ) -> Request<SemaphoreType, &Resource<SemaphoreType>, PermitRef<'_>> {
-        Request::new(self.ask(units), WaitMode::Try)
+        self.lock.request(WaitMode::Try, |_| Ok(Units(units)))
     }
 
     /// Acquires `units` units if they are available from this node's cache. It never sends a
     /// message or waits.
     #[must_use]
     pub fn try_acquire_cached(&self, units: u64) -> Option<PermitRef<'_>> {
-        let (resource, ask) = self.ask(units).ok()?;
-        let held = Held::try_cached(resource, &ask, None, None)?;
-        Some(Permit::new(held, units))
+        self.lock.cached(|_| Ok(Units(units)))
     }
 
     /// Like [`acquire`](Self::acquire), but the permit owns a handle to the semaphore instead of
@@ -142,11 +138,13 @@ impl Semaphore {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    #[track_caller]
     pub fn acquire_owned(
         &self,
         units: u64,
     ) -> Request<SemaphoreType, Handle<SemaphoreType>, OwnedPermit> {
-        Request::new(self.ask_owned(units), WaitMode::Forever)
+        self.lock
+            .request_owned(WaitMode::Forever, |_| Ok(Units(units)))
     }
 
     /// Like [`try_acquire`](Self::try_acquire), but the permit owns a handle to the semaphore
@@ -156,11 +154,12 @@ impl Semaphore {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    #[track_caller]
     pub fn try_acquire_owned(
         &self,
         units: u64,
     ) -> Request<SemaphoreType, Handle<SemaphoreType>, OwnedPermit> {
-        Request::new(self.ask_owned(units), WaitMode::Try)
+        self.lock.request_owned(WaitMode::Try, |_| Ok(Units(units)))
     }
 
     /// Acquires `units` units without a permit. This node holds them until you call
@@ -172,11 +171,12 @@ impl Semaphore {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    #[track_caller]
     pub fn consume(
         &self,
         units: u64,
     ) -> Request<SemaphoreType, &Resource<SemaphoreType>, Consumed> {
-        Request::new(self.ask(units), WaitMode::Forever)
+        self.lock.request(WaitMode::Forever, |_| Ok(Units(units)))
     }
 
     /// Like [`consume`](Self::consume), but fails instead of waiting. See
@@ -186,11 +186,12 @@ impl Semaphore {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    #[track_caller]
     pub fn try_consume(
         &self,
         units: u64,
     ) -> Request<SemaphoreType, &Resource<SemaphoreType>, Consumed> {
-        Request::new(self.ask(units), WaitMode::Try)
+        self.lock.request(WaitMode::Try, |_| Ok(Units(units)))
     }
 
     /// Releases units that any task on this node has consumed or [forgotten](Permit::forget).
@@ -205,11 +206,11 @@ impl Semaphore {
             asked: units,
             there,
         };
-        match &self.resource {
-            Ok(resource) => resource
+        match self.resource() {
+            Some(resource) => resource
                 .give_back(&Units(units))
                 .map_err(|kept| too_few(kept.0)),
-            Err(_) => Err(too_few(0)),
+            None => Err(too_few(0)),
         }
     }
 
@@ -221,7 +222,7 @@ impl Semaphore {
     #[must_use]
     pub fn available(&self) -> u64 {
         let free = |resource: &Handle<SemaphoreType>| resource.with_owner(|owner| owner.cached().0);
-        self.resource.as_ref().map_or(0, free)
+        self.resource().map_or(0, free)
     }
 
     /// Closes the semaphore on this node. Waiting and future requests fail with
@@ -231,7 +232,7 @@ impl Semaphore {
     /// The semaphore reopens soon after this node's last handle and permit for it are dropped. On
     /// an idle client, this can take 16 seconds.
     pub fn close(&self) {
-        if let Ok(resource) = &self.resource {
+        if let Some(resource) = self.resource() {
             resource.close();
         }
     }
@@ -239,51 +240,32 @@ impl Semaphore {
     /// Returns `true` if this node has [closed](Self::close) the semaphore.
     #[must_use]
     pub fn is_closed(&self) -> bool {
-        self.resource
-            .as_ref()
-            .is_ok_and(|resource| resource.is_closed())
+        self.resource().is_some_and(|resource| resource.is_closed())
     }
 
     /// Returns the number of units that this node has consumed and not yet refilled.
     #[must_use]
     pub fn consumed(&self) -> u64 {
-        self.resource
-            .as_ref()
-            .map_or(0, |resource| resource.kept().0)
+        self.resource().map_or(0, |resource| resource.kept().0)
     }
 
     /// Returns the semaphore's total number of units, or 0 if the handle is invalid.
     #[must_use]
     pub fn units(&self) -> u64 {
-        self.resource
-            .as_ref()
-            .map_or(0, |resource| resource.capital().0)
+        self.resource().map_or(0, |resource| resource.capital().0)
     }
 
     /// Returns the underlying resource's name, `name#units`, or `None` if the handle is invalid.
     #[must_use]
     pub fn key(&self) -> Option<&[u8]> {
-        self.resource
-            .as_ref()
-            .ok()
-            .map(|resource| resource.key().as_bytes())
+        self.lock.name()
     }
 
     /// Returns the underlying resource, for example to inspect its credit accounting. Returns
     /// `None` if the handle is invalid.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<SemaphoreType>> {
-        self.resource.as_ref().ok()
-    }
-
-    fn ask_owned(&self, units: u64) -> Result<(Handle<SemaphoreType>, Units), AcquireError> {
-        let (_, ask) = self.ask(units)?;
-        Ok((self.resource.clone()?, ask))
-    }
-
-    fn ask(&self, units: u64) -> Result<(&Resource<SemaphoreType>, Units), AcquireError> {
-        let resource = self.resource.as_deref().map_err(Clone::clone)?;
-        Ok((resource, Units(units)))
+        self.lock.resource()
     }
 }
 

@@ -68,7 +68,8 @@ impl<R: ResourceRef<SemaphoreType>> Permit<R> {
         }
     }
 
-    /// Releases `units` units and keeps the rest.
+    /// Releases `units` units and keeps the rest. To release the entire permit, drop it or call
+    /// [`release_all`](Self::release_all).
     ///
     /// # Errors
     ///
@@ -120,7 +121,7 @@ impl<R: ResourceRef<SemaphoreType>> Permit<R> {
         self.held.fence()
     }
 
-    rm_core::guard_methods!();
+    rm_core::guard_methods!(release_all);
 
     const fn left(&self, units: u64) -> Result<u64, TooFewUnits> {
         match self.units.checked_sub(units) {

@@ -1,7 +1,11 @@
 //! Integration tests of the resource types, in one process.
 
 mod byte_range;
+mod conflict_tables;
+mod guards;
 mod journal_example;
 mod numbers;
+mod paths;
 mod pool_example;
 mod semaphore;
+mod tables;

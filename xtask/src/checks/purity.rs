@@ -46,7 +46,7 @@ const CORE: [&str; 19] = [
 const PURE: [&str; 5] = ["rm-core", "rm-rwlock", "rm-types", "rm-dlm", "rm-txn"];
 
 /// Additional allowed dependencies, as (crate, dependency) pairs.
-const EXTRA_LINKS: [(&str, &str); 3] = [
+const EXTRA_LINKS: [(&str, &str); 4] = [
     // Bitwise operators for the flags of the classic DLM interface.
     ("rm-dlm", "bitflags"),
     // `rm-dlm` shares its request builder with the other lock types.
@@ -54,6 +54,8 @@ const EXTRA_LINKS: [(&str, &str); 3] = [
     // Only tokio's locks are used, not its runtime. The locks track access to the data in a
     // `Guarded`. No task ever waits on them, so the loom models have nothing to check.
     ("rm-rwlock", "tokio"),
+    // The timer thread of process-local locks blocks signals.
+    ("rm-rwlock", "libc"),
 ];
 
 /// The crate that a minimal client depends on, with `default-features = false`.

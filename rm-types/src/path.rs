@@ -1,0 +1,344 @@
+//! Hierarchical locks on paths. A lock on `a/b` covers everything below it, such as `a/b/c`.
+//!
+//! A request takes an *intention lock* on each ancestor, from the top down, and then a read or
+//! write lock on the path itself. Intention locks are compatible with each other, so requests for
+//! unrelated paths never wait for each other.
+//!
+//! **Deadlocks.** Tasks that each hold one path at a time cannot deadlock. A second request can
+//! queue behind a request for a common ancestor, which in turn waits for the first guard. If tasks
+//! hold several paths, give all requests a timeout or a lock transaction.
+//!
+//! **Cancellation.** Dropping a request withdraws it and releases the ancestors.
+
+use core::future::Future;
+use core::pin::Pin;
+use core::task::{Context, Poll, ready};
+use core::time::Duration;
+use std::sync::Arc;
+use std::time::Instant;
+
+use rm_core::error::LostReason;
+use rm_core::id::BadName;
+use rm_core::runtime::{
+    AcquireError, Domain, LockTransaction, LossSignal, Options, WaitLimit, Waiter, block_on,
+};
+
+use crate::lock::{Lock, OwnedLockGuard, OwnedLockRequest};
+
+rm_core::lock_type! {
+    /// The resource type of path locks. Each path is one resource.
+    pub struct PathType { id: 9, name: "path" }
+    /// The mode in which one path is held.
+    pub enum PathMode {
+        /// The intention to read a path below this one.
+        IntentRead: read, conflicts [Write];
+        /// The intention to write a path below this one.
+        IntentWrite: write, conflicts [Read, Write];
+        /// Shared access to this path and everything below it.
+        Read: read, conflicts [IntentWrite, Write];
+        /// Exclusive access to this path and everything below it.
+        Write: write, conflicts [IntentRead, IntentWrite, Read, Write];
+    }
+}
+
+impl PathType {
+    /// Registers this resource type with a domain.
+    ///
+    /// This function is not generic, so the engine for this type is compiled once in this crate
+    /// instead of in every crate that registers it.
+    #[must_use]
+    pub fn register(domain: Domain) -> Domain {
+        domain.with_type(Self)
+    }
+}
+
+/// A handle to the lock on a path and everything below it. Handles are cheap to clone.
+///
+/// # Examples
+///
+/// ```
+/// # let domain = rm_types::doc::domain();
+/// use rm_types::PathLock;
+///
+/// let ann = PathLock::new(&domain, "users/ann").write().blocking()?;
+/// assert!(PathLock::new(&domain, "users/ann/notes").try_read().blocking().is_err());
+/// assert!(PathLock::new(&domain, "users/ben").try_write().blocking().is_ok());
+/// # Ok::<(), rm_types::AcquireError>(())
+/// ```
+#[derive(Clone, Debug)]
+pub struct PathLock {
+    /// The locks on the ancestors, from the top down, and on the path itself.
+    locks: Result<Arc<[Lock<PathType>]>, AcquireError>,
+}
+
+impl PathLock {
+    /// Returns a handle to the lock on `path`, whose segments are separated by `/`. Leading,
+    /// trailing and repeated slashes are ignored.
+    ///
+    /// Every request fails if the path has no segment, has a segment `.` or `..`, or is longer than
+    /// 255 bytes.
+    pub fn new(domain: &Domain, path: impl AsRef<[u8]>) -> Self {
+        let locks = segments(path.as_ref()).map(|segments| {
+            let prefixes = (1..=segments.len()).map(|depth| segments[..depth].join(&b'/'));
+            prefixes.map(|prefix| Lock::new(domain, prefix)).collect()
+        });
+        Self { locks }
+    }
+
+    /// Acquires shared access to the path and everything below it.
+    #[track_caller]
+    pub fn read(&self) -> PathRequest {
+        self.request(PathMode::IntentRead, PathMode::Read, WaitLimit::Forever)
+    }
+
+    /// Acquires exclusive access to the path and everything below it.
+    #[track_caller]
+    pub fn write(&self) -> PathRequest {
+        self.request(PathMode::IntentWrite, PathMode::Write, WaitLimit::Forever)
+    }
+
+    /// Like [`read`](Self::read), but fails with [`AcquireError::Busy`] instead of waiting.
+    #[track_caller]
+    pub fn try_read(&self) -> PathRequest {
+        self.request(PathMode::IntentRead, PathMode::Read, WaitLimit::Never)
+    }
+
+    /// Like [`write`](Self::write), but fails with [`AcquireError::Busy`] instead of waiting.
+    #[track_caller]
+    pub fn try_write(&self) -> PathRequest {
+        self.request(PathMode::IntentWrite, PathMode::Write, WaitLimit::Never)
+    }
+
+    #[track_caller]
+    fn request(
+        &self,
+        intention: PathMode,
+        mode: PathMode,
+        wait: WaitLimit<Instant>,
+    ) -> PathRequest {
+        let mut pending = Vec::new();
+        for lock in self.locks.as_deref().unwrap_or_default().iter().rev() {
+            let mode = if pending.is_empty() { mode } else { intention };
+            pending.push(if wait == WaitLimit::Never {
+                lock.try_acquire_owned(mode)
+            } else {
+                lock.acquire_owned(mode)
+            });
+        }
+        PathRequest {
+            invalid: self.locks.as_ref().err().cloned(),
+            pending,
+            guards: Vec::new(),
+            wait,
+        }
+    }
+}
+
+fn segments(path: &[u8]) -> Result<Vec<&[u8]>, AcquireError> {
+    BadName::check(path)?;
+    let segments: Vec<_> = path
+        .split(|&byte| byte == b'/')
+        .filter(|segment| !segment.is_empty())
+        .collect();
+    if segments.is_empty() || segments.iter().any(|it| matches!(*it, b"." | b"..")) {
+        return Err(AcquireError::BadRequest {
+            why: "a path needs at least one segment, and no segment may be `.` or `..`",
+        });
+    }
+    Ok(segments)
+}
+
+/// A request for a path or for one of its ancestors.
+type SegmentRequest = OwnedLockRequest<PathType, PathMode>;
+
+/// A request for a path lock. Configure it, then await it or call [`blocking`](Self::blocking).
+///
+/// A timeout applies to the path and its ancestors together. The request is cancel safe.
+#[derive(Debug)]
+#[must_use = "a request does nothing unless awaited"]
+pub struct PathRequest {
+    invalid: Option<AcquireError>,
+    /// The requests that have not been granted, with the next one last.
+    pending: Vec<SegmentRequest>,
+    guards: Vec<OwnedLockGuard<PathType>>,
+    wait: WaitLimit<Instant>,
+}
+
+impl PathRequest {
+    rm_core::wait_methods!();
+    rm_core::option_methods!();
+
+    /// Adds the request to a lock transaction, which enables deadlock detection.
+    pub fn transaction(self, of: &LockTransaction) -> Self {
+        self.each(|request| request.transaction(of))
+    }
+
+    /// Blocks the current thread until the request completes. This needs no async runtime.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as awaiting the request.
+    ///
+    /// # Panics
+    ///
+    /// Panics under the same conditions as [`Request::blocking`](crate::Request::blocking).
+    #[track_caller]
+    pub fn blocking(self) -> Result<PathGuard, AcquireError> {
+        if let Some(request) = self.pending.last() {
+            request.assert_may_block();
+        }
+        block_on(self)
+    }
+
+    const fn wait_mut(&mut self) -> Option<&mut WaitLimit<Instant>> {
+        Some(&mut self.wait)
+    }
+
+    /// Applies `set` to the options of the first request, and copies the result to the others.
+    fn with_options(self, set: impl FnOnce(&mut Options)) -> Self {
+        let (mut set, mut common) = (Some(set), Options::default());
+        self.each(|request| {
+            request.with_options(|options| match set.take() {
+                Some(set) => {
+                    set(options);
+                    common.clone_from(options);
+                }
+                None => options.clone_from(&common),
+            })
+        })
+    }
+
+    fn each(mut self, change: impl FnMut(SegmentRequest) -> SegmentRequest) -> Self {
+        self.pending = self.pending.into_iter().map(change).collect();
+        self
+    }
+
+    fn poll_pending(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), AcquireError>> {
+        self.invalid.take().map_or(Ok(()), Err)?;
+        assert!(
+            !self.pending.is_empty(),
+            "a finished future is not polled again"
+        );
+        self.wait
+            .start(|timeout| Instant::now().checked_add(timeout));
+        while let Some(mut request) = self.pending.pop() {
+            if let WaitLimit::Until(deadline) = self.wait {
+                request = request.deadline(deadline);
+            }
+            let Poll::Ready(guard) = Pin::new(&mut request).poll(cx) else {
+                self.pending.push(request);
+                return Poll::Pending;
+            };
+            self.guards.push(guard?);
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Future for PathRequest {
+    type Output = Result<PathGuard, AcquireError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let outcome = ready!(self.poll_pending(cx));
+        self.pending.clear();
+        let guards: Vec<_> = self.guards.drain(..).rev().collect();
+        outcome?;
+        // An ancestor may have been lost while a later request was waiting.
+        if let Some(why) = guards[1..].iter().find_map(OwnedLockGuard::why_lost) {
+            return Poll::Ready(Err(AcquireError::SessionLost(why)));
+        }
+        Poll::Ready(Ok(PathGuard { guards }))
+    }
+}
+
+/// An RAII guard for a path and everything below it. It does not borrow the lock's handle.
+///
+/// The guard is lost if the lock on the path or on any ancestor is lost.
+#[derive(Debug)]
+#[must_use = "dropping the guard releases the lock"]
+pub struct PathGuard {
+    /// The guards of the path and its ancestors, from the bottom up, which is the order of release.
+    guards: Vec<OwnedLockGuard<PathType>>,
+}
+
+impl PathGuard {
+    /// Returns the fencing token of the path itself. Tokens of different paths are not comparable.
+    /// To fence against holders of an ancestor, also check the tokens of [`guards`](Self::guards).
+    #[must_use]
+    pub fn fence(&self) -> u64 {
+        self.guards[0].fence()
+    }
+
+    /// Returns the guard of the path itself, followed by those of its ancestors from the bottom up.
+    pub fn guards(&self) -> &[OwnedLockGuard<PathType>] {
+        &self.guards
+    }
+
+    /// Returns `true` if the guard is still valid according to this node's clock.
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        self.why_lost().is_none()
+    }
+
+    /// Returns the reason why the guard was lost, or `None` if it is still valid.
+    #[must_use]
+    pub fn why_lost(&self) -> Option<LostReason> {
+        self.guards.iter().find_map(OwnedLockGuard::why_lost)
+    }
+
+    /// Returns how long the guard remains valid if no lease is renewed, or `None` if no lease
+    /// limits it.
+    #[must_use]
+    pub fn valid_for(&self) -> Option<Duration> {
+        self.guards
+            .iter()
+            .filter_map(OwnedLockGuard::valid_for)
+            .min()
+    }
+
+    /// Returns `true` if this node knows of a request that is blocked by this guard.
+    #[must_use]
+    pub fn is_wanted(&self) -> bool {
+        self.guards.iter().any(OwnedLockGuard::is_wanted)
+    }
+
+    /// Waits until another request is blocked by this guard, and describes that request. This
+    /// method is cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the guard is lost.
+    pub async fn wanted(&self) -> Result<Waiter, LostReason> {
+        first_ready(&self.guards, OwnedLockGuard::wanted).await
+    }
+
+    /// Waits until the guard is lost, and returns the reason. This method is cancel safe.
+    pub async fn lost(&self) -> LostReason {
+        first_ready(&self.guards, OwnedLockGuard::lost).await
+    }
+
+    /// Returns a future that completes with the reason when the guard is lost, or with `None` when
+    /// it is released. The future does not borrow the guard.
+    pub fn loss_signal(&self) -> LossSignal {
+        LossSignal::any(self.guards.iter().map(OwnedLockGuard::loss_signal))
+    }
+
+    /// Releases the guard and reports whether it was still valid. This method never waits.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if the guard has been lost.
+    pub async fn release(self) -> Result<(), LostReason> {
+        self.why_lost().map_or(Ok(()), Err)
+    }
+}
+
+/// Starts `event` on each guard, and returns the first output.
+async fn first_ready<'a, G, F: Future>(guards: &'a [G], event: fn(&'a G) -> F) -> F::Output {
+    let mut events: Vec<_> = guards.iter().map(event).map(Box::pin).collect();
+    core::future::poll_fn(|cx| {
+        let mut polls = events.iter_mut().map(|event| event.as_mut().poll(cx));
+        polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+    })
+    .await
+}
