@@ -5,9 +5,7 @@ mod seats;
 
 use std::error::Error;
 
-use rm_core::id::ResourceKey;
-use rm_core::runtime::{Acquire, AcquireError, Ask, Handle, WaitMode};
-use rm_net::Client;
+use rm_net::{AcquireError, Client};
 use seats::{Seats, Train};
 
 #[tokio::main(flavor = "current_thread")]
@@ -18,22 +16,18 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .register(Train { seats: 40 })
         .connect()
         .await?;
-    let train: Handle<Train> = client.domain().resource(&ResourceKey::new(b"IC 104")?)?;
+    let train = client.resource::<Train>("IC 104");
 
-    let window_and_aisle = Acquire::new(&*train, Ask::new(Seats(0b11))).await?;
+    let window_and_aisle = train.acquire(Seats(0b11)).await?;
     println!("seats 1 and 2, token {}", window_and_aisle.fence());
 
-    let try_only = Ask {
-        patience: WaitMode::Try,
-        ..Ask::new(Seats(0b110))
-    };
-    match Acquire::new(&*train, try_only).await {
+    match train.try_acquire(Seats(0b110)).await {
         Err(AcquireError::Busy { holders }) => println!("seat 2 is {}", holders[0]),
         other => println!("{other:?}"),
     }
 
     drop(window_and_aisle);
-    let three = Acquire::new(&*train, Ask::new(Seats(0b111))).await?;
+    let three = train.acquire(Seats(0b111)).await?;
     println!("seats 1 to 3, token {}", three.fence());
     drop(three);
     client.close().await;

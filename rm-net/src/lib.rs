@@ -13,6 +13,10 @@
 //! which storage can use to reject writes from a holder whose lease has expired (see
 //! [`fenced_file`]).
 //!
+//! This crate re-exports every type that its API uses. The common ones are at the top level, and
+//! the others are in [`rwlock`], [`types`] and [`framework`]. To define a lock with your own modes,
+//! see [`lock_type!`].
+//!
 //! By default, connections are allowed only within one machine. See [`Transport`] for TLS.
 //!
 //! # Examples
@@ -44,6 +48,11 @@ pub use rm_cli as cli;
 #[cfg(all(feature = "cli", unix))]
 #[doc(inline)]
 pub use rm_cli::Daemon;
+pub use rm_core as framework;
+pub use rm_core::lock_type;
+pub use rm_core::runtime::{AcquireError, Holder, LockTransaction, LossSignal, Waiter};
+#[cfg(feature = "verify")]
+pub use rm_core::testing::verify;
 #[cfg(feature = "dlm")]
 pub use rm_dlm as dlm;
 #[doc(hidden)]
@@ -75,5 +84,16 @@ pub use rm_node::{
 #[cfg(feature = "tls")]
 #[doc(inline)]
 pub use rm_node::{CertificateRole, CertificateView, TlsConfig, TlsError, TlsFiles};
+pub use rm_rwlock as rwlock;
+pub use rm_rwlock::all::{AllGuards, LockAllError, Named};
+pub use rm_rwlock::guarded::Guarded;
+pub use rm_rwlock::{
+    LostReason, OwnedReadGuard, OwnedUpgradableGuard, OwnedWriteGuard, ReadGuard, RwLock,
+    UpgradableGuard, Value, WriteError, WriteGuard,
+};
+pub use rm_types as types;
+pub use rm_types::{
+    ByteRange, IdRange, Lock, LockGuard, OwnedLockGuard, PathGuard, PathLock, Semaphore, Sequence,
+};
 #[doc(hidden)]
 pub use rm_wire::{self as wire, frame};

@@ -2,4 +2,5 @@
 
 mod features;
 mod released;
+mod requests;
 mod traits;

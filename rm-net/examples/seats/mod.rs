@@ -13,40 +13,16 @@ impl Credit for Seats {
         Self(0)
     }
 
-    fn is_empty(&self) -> bool {
-        self.0 == 0
-    }
-
     fn join(&self, other: &Self) -> Option<Self> {
         (self.0 & other.0 == 0).then_some(Self(self.0 | other.0))
-    }
-
-    fn covers(&self, part: &Self) -> bool {
-        part.0 & !self.0 == 0
-    }
-
-    fn meet(&self, other: &Self) -> Self {
-        Self(self.0 & other.0)
-    }
-
-    fn sup(&self, other: &Self) -> Self {
-        Self(self.0 | other.0)
     }
 
     fn less(&self, other: &Self) -> Self {
         Self(self.0 & !other.0)
     }
 
-    fn raise(&self, other: &Self, capital: &Self) -> Self {
-        Self((self.0 | other.0) & capital.0)
-    }
-
     fn restrict(&self, to: &Self) -> Self {
         self.meet(to)
-    }
-
-    fn conflicts(&self, other: &Self, _capital: &Self) -> bool {
-        self.0 & other.0 != 0
     }
 
     fn slice(&self, parts: u32) -> Self {

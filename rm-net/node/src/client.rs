@@ -7,10 +7,10 @@ use rm_core::inspect::{Answer, Query};
 use rm_core::runtime::{Domain, Totals};
 use tokio::sync::watch;
 
-pub use self::builder::ClientBuilder;
+pub use self::builder::{ClientBuilder, ConnectRequest};
 use crate::context::NodeContext;
 use crate::context::locks::lock_constructors;
-use crate::error::{ConnectError, InspectError};
+use crate::error::InspectError;
 #[cfg(feature = "txn")]
 use crate::objects::ObjectClient;
 #[cfg(feature = "txn")]
@@ -110,8 +110,8 @@ impl Client {
     /// # Errors
     ///
     /// Fails if no server responds within 5 s, or if the server refuses the connection.
-    pub async fn connect(endpoint: &str) -> Result<Self, ConnectError> {
-        Self::builder().endpoint(endpoint).connect().await
+    pub fn connect(endpoint: &str) -> ConnectRequest {
+        Self::builder().endpoint(endpoint).connect()
     }
 
     /// Returns a builder for setting the client's name, multiple endpoints and other options.

@@ -7,8 +7,6 @@ use rm_test_support::built::example;
 use rm_test_support::process::Listening;
 
 // The tutorial on custom resource types quotes the following imports as one block.
-use rm_core::id::ResourceKey;
-use rm_core::runtime::{Acquire, Ask, Held};
 use rm_core::testing::script::Language;
 use rm_net::Node;
 use rm_types::id_range::Count;
@@ -39,22 +37,16 @@ fn only_the_requested_seat_is_recalled() {
 #[tokio::test]
 async fn the_type_works_alone_in_one_process() {
     let node = Node::builder().register(Train { seats: 40 }).standalone();
-    let key = ResourceKey::new(b"IC 104").expect("a name");
-    let train = node.domain().resource::<Train>(&key).expect("room");
-    let mine = Acquire::new(&*train, Ask::new(Seats(0b11)))
-        .await
-        .expect("free");
+    let train = node.resource::<Train>("IC 104");
+    let mine = train.acquire(Seats(0b11)).await.expect("free");
     assert!(mine.is_valid());
 }
 
 #[tokio::test]
 async fn request_for_any_gpus_reports_which_were_granted() {
     let node = Node::builder().register(Pool { gpus: 4 }).standalone();
-    let key = ResourceKey::new(b"rack-7").expect("a name");
-    let rack = node.domain().resource::<Pool>(&key).expect("room");
-    let two = Acquire::new(&*rack, Ask::new(Count(2)))
-        .await
-        .expect("free");
+    let rack = node.resource::<Pool>("rack-7");
+    let two = rack.acquire(Count(2)).await.expect("free");
     assert_eq!(two.credit().iter().collect::<Vec<_>>(), [0, 1]);
 }
 
@@ -63,11 +55,10 @@ async fn unused_journal_is_available_in_every_mode() {
     let journal = Journal { users: 100 };
     let cut = journal.cut();
     let node = Node::builder().register(journal).standalone();
-    let key = ResourceKey::new(b"orders").expect("a name");
-    let journal = node.domain().resource::<Journal>(&key).expect("room");
+    let journal = node.resource::<Journal>("orders");
     for mode in [READ, APPEND, cut, READ] {
-        drop(Acquire::new(&*journal, Ask::new(mode)).await.expect("free"));
-        assert!(Held::try_cached(&*journal, &APPEND, None, None).is_some());
+        drop(journal.acquire(mode).await.expect("free"));
+        assert!(journal.try_acquire_cached(APPEND).is_some());
     }
 }
 

@@ -37,3 +37,11 @@ fn instances_share_one_rate_limit() {
     let said = example_output("rate_limit");
     assert!(said.contains("120 calls of three instances"), "{said}");
 }
+
+#[test]
+fn writer_of_a_path_blocks_readers_of_its_ancestors() {
+    assert_eq!(
+        example_output("paths"),
+        "busy: held by web\nholding users in IS\n"
+    );
+}

@@ -4,6 +4,8 @@ mod custom_types;
 mod deadlocks;
 mod dlm;
 mod examples;
+#[cfg(target_os = "linux")]
+mod signals;
 mod type_mismatch;
 mod types;
 

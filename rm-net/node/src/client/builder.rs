@@ -1,8 +1,11 @@
 //! The builder that configures and connects a client.
 
+use std::fmt;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use rm_core::id::BadName;
@@ -264,7 +267,14 @@ impl ClientBuilder {
     ///
     /// Fails if a setting is invalid, the state file cannot be used, the background thread cannot be
     /// started, no server responds in time, or the server refuses the connection.
-    pub async fn connect(mut self) -> Result<Client, ConnectError> {
+    pub fn connect(self) -> ConnectRequest {
+        ConnectRequest {
+            has_thread: matches!(self.threads, Threads::Own),
+            connecting: Box::pin(self.establish()),
+        }
+    }
+
+    async fn establish(mut self) -> Result<Client, ConnectError> {
         let default_name = || format!("{}/{}", host_name(), std::process::id());
         let name = self.name.take().unwrap_or_else(default_name);
         BadName::check(name.as_bytes())?;
@@ -395,5 +405,43 @@ impl ClientBuilder {
             None => maintenance::run_for_client(context),
         }
         domain
+    }
+}
+
+/// A request to connect a client. Await it or call [`blocking`](Self::blocking). Dropping the
+/// request closes the connection.
+#[must_use = "a request does nothing unless awaited"]
+pub struct ConnectRequest {
+    has_thread: bool,
+    connecting: Pin<Box<dyn Future<Output = Result<Client, ConnectError>> + Send>>,
+}
+
+impl ConnectRequest {
+    /// Blocks the current thread until the client is connected. This needs no async runtime.
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as awaiting the request, and after
+    /// [`without_thread`](ClientBuilder::without_thread).
+    pub fn blocking(self) -> Result<Client, ConnectError> {
+        if !self.has_thread {
+            let why = "`blocking` cannot be combined with `without_thread`; await the request";
+            return Err(ConnectError::NoThread { why: why.into() });
+        }
+        rm_core::runtime::block_on(self)
+    }
+}
+
+impl Future for ConnectRequest {
+    type Output = Result<Client, ConnectError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.connecting.as_mut().poll(cx)
+    }
+}
+
+impl fmt::Debug for ConnectRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConnectRequest").finish_non_exhaustive()
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Client;
 use crate::objects::operation::{OperationRequest, PendingBegins};
 use crate::objects::{
-    BadObject, CommitError, Object, ObjectClient, Snapshot, Transaction, TransactionId,
+    BadObject, CommitError, Object, ObjectClient, ObjectTransaction, Snapshot, TransactionId,
     TransactionOutcome,
 };
 use crate::sys::executor::Executor;
@@ -22,9 +22,9 @@ impl Client {
     }
 
     /// Creates a transaction that atomically changes objects on one or more servers. See
-    /// [`Transaction`].
-    pub fn transaction(&self) -> Transaction {
-        Transaction::new(self.object_client()).confirmed_by(self)
+    /// [`ObjectTransaction`].
+    pub fn transaction(&self) -> ObjectTransaction {
+        ObjectTransaction::new(self.object_client()).confirmed_by(self)
     }
 
     pub(crate) fn object_client(&self) -> Arc<ObjectClient> {

@@ -11,6 +11,23 @@ macro_rules! lock_constructors {
             ::rm_rwlock::RwLock::new(&self.domain, name)
         }
 
+        /// Returns a handle to the resource of type `T` called `name`. If the name is invalid, or
+        /// `T` was not passed to the builder's `register` method, the first request fails.
+        #[must_use]
+        pub fn resource<T: ::rm_core::resource::ResourceType>(
+            &self,
+            name: impl AsRef<[u8]>,
+        ) -> ::rm_types::Lock<T> {
+            ::rm_types::Lock::new(&self.domain, name)
+        }
+
+        /// Returns a handle to the lock on `path` and everything below it. An invalid path is
+        /// reported by the first request.
+        #[must_use]
+        pub fn path_lock(&self, path: impl AsRef<[u8]>) -> ::rm_types::PathLock {
+            ::rm_types::PathLock::new(&self.domain, path)
+        }
+
         /// Acquires several locks, either all of them or none. The locks are deduplicated and
         /// acquired in name order. See [`rm_rwlock::all`].
         #[track_caller]
@@ -33,7 +50,7 @@ macro_rules! lock_constructors {
 
         /// Creates a lock transaction, which enables deadlock detection for the requests that join
         /// it. The requests may be of any resource type. In a deadlock, one request fails instead
-        /// of waiting forever. See [`Transaction`](::rm_core::runtime::Transaction).
+        /// of waiting forever. See [`LockTransaction`](::rm_core::runtime::LockTransaction).
         ///
         /// ```
         /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -46,7 +63,7 @@ macro_rules! lock_constructors {
         /// # }).unwrap();
         /// ```
         #[must_use]
-        pub fn lock_transaction(&self) -> ::rm_core::runtime::Transaction {
+        pub fn lock_transaction(&self) -> ::rm_core::runtime::LockTransaction {
             self.domain.transaction()
         }
 

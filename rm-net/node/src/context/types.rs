@@ -13,7 +13,7 @@ use rm_core::runtime::Domain;
 #[cfg(feature = "dlm")]
 use rm_dlm::{CounterType, DlmType};
 use rm_rwlock::RwLockType;
-use rm_types::{ByteRangeType, IdRangeType, SemaphoreType, SequenceType};
+use rm_types::{ByteRangeType, IdRangeType, PathType, SemaphoreType, SequenceType};
 
 /// The type ID that represents objects in access rules.
 #[cfg(feature = "txn")]
@@ -91,6 +91,7 @@ impl Default for TypeList {
             ),
             (IdRangeType::ID, IdRangeType::NAME, IdRangeType::register),
             (SequenceType::ID, SequenceType::NAME, SequenceType::register),
+            (PathType::ID, PathType::NAME, PathType::register),
             #[cfg(feature = "dlm")]
             (DlmType::ID, DlmType::NAME, DlmType::register),
             #[cfg(feature = "dlm")]

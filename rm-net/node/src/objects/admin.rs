@@ -17,7 +17,7 @@ use super::client::ObjectClient;
 use super::wire::pb::request::Question;
 use super::wire::pb::response::Answer;
 use super::wire::{self, pb};
-use super::{CommitError, Hold, Object, Snapshot, Transaction, fencing};
+use super::{CommitError, Hold, Object, ObjectTransaction, Snapshot, fencing};
 use crate::Client;
 use crate::sys::executor::{Executor, Threads};
 use crate::transport::Transport;
@@ -106,8 +106,8 @@ impl ObjectAdmin {
 
     /// Starts an object transaction. If a lock fences the transaction, the client verifies that the
     /// lock is still held only if the `Hold` [names the lock service](Hold::issued_by) to ask.
-    pub fn transaction(&self) -> Transaction {
-        Transaction::new(Arc::clone(&self.client))
+    pub fn transaction(&self) -> ObjectTransaction {
+        ObjectTransaction::new(Arc::clone(&self.client))
     }
 
     /// Creates a request that reads `objects` at a single point in time.

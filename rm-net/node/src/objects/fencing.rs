@@ -19,7 +19,8 @@ const CHECK_MIN: Duration = Duration::from_secs(1);
 
 /// One acquisition of a lock, identified by the lock's type, the lock's name and the fencing token.
 ///
-/// Any process can use these three values to [fence](super::Transaction::under_hold) a transaction.
+/// Any process can use these three values to [fence](super::ObjectTransaction::under_hold) a
+/// transaction.
 #[derive(Clone, Debug)]
 pub struct Hold {
     type_id: TypeId,

@@ -139,7 +139,7 @@ impl Client {
                 "no RW lock or six-mode lock was given, and other locks have no marks".into();
             return Err(CommitError::Invalid { text });
         }
-        let raise = holds.fold(raise, super::Transaction::under_hold);
+        let raise = holds.fold(raise, super::ObjectTransaction::under_hold);
         raise.await.map(drop)
     }
 }

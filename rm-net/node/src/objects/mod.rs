@@ -62,7 +62,7 @@ pub use self::marks::Mark;
 #[cfg(feature = "objects")]
 pub use self::server::{Change, Participant, Rejected};
 pub use self::snapshot::Snapshot;
-pub use self::transaction::{Committed, Transaction};
+pub use self::transaction::{Committed, ObjectTransaction};
 
 /// The key prefix under which each lock's high-water mark (its highest fencing token) is stored.
 /// Clients cannot name an object with this prefix.
@@ -114,8 +114,8 @@ pub enum BadObject {
 pub struct Seen {
     /// The name of the object.
     pub object: Object,
-    /// The object's version, for use with [`Transaction::expect`]. It is 0 if the object does not
-    /// exist.
+    /// The object's version, for use with [`ObjectTransaction::expect`]. It is 0 if the object does
+    /// not exist.
     pub version: Version,
     /// The object's value, or `None` if the object does not exist.
     pub value: Option<Vec<u8>>,
@@ -180,3 +180,7 @@ impl fmt::Debug for Object {
         write!(f, "{self}")
     }
 }
+
+/// The former name of [`ObjectTransaction`]. A re-export would appear in compiler messages.
+#[doc(hidden)]
+pub type Transaction = ObjectTransaction;

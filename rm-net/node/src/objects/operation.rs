@@ -138,9 +138,9 @@ impl Operation {
     }
 
     /// Returns each entity with its fencing token, or an empty list if the operation has ended.
-    /// [`Transaction::under_operation`] uses these tokens.
+    /// [`ObjectTransaction::under_operation`] uses these tokens.
     ///
-    /// [`Transaction::under_operation`]: super::Transaction::under_operation
+    /// [`ObjectTransaction::under_operation`]: super::ObjectTransaction::under_operation
     #[must_use]
     pub fn tokens(&self) -> Vec<(Vec<u8>, u64)> {
         if !self.is_valid() {

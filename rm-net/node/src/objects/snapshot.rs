@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::future::IntoFuture;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rm_txn::{ReadRound, ServerId};
 use tokio::task::JoinSet;
@@ -11,7 +12,7 @@ use tokio::time::timeout;
 
 use super::client::ObjectClient;
 use super::error::CommitError;
-use super::transaction::{TIMEOUT, Transaction, TransactionEnd};
+use super::transaction::{ObjectTransaction, TIMEOUT, TransactionEnd};
 use super::wire::pb::request::Question;
 use super::wire::pb::response::Answer;
 use super::wire::{self, pb};
@@ -50,11 +51,28 @@ type Rounds = BTreeMap<ServerId, ReadRound>;
 pub struct Snapshot {
     client: Arc<ObjectClient>,
     objects: Vec<Object>,
+    timeout: Duration,
 }
 
 impl Snapshot {
     pub(crate) const fn new(client: Arc<ObjectClient>, objects: Vec<Object>) -> Self {
-        Self { client, objects }
+        Self {
+            client,
+            objects,
+            timeout: TIMEOUT.saturating_mul(2),
+        }
+    }
+
+    /// Sets how long the read may take before it fails with [`CommitError::Timeout`]. The default
+    /// is 10 s.
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Sets the timeout to the time that remains until `deadline`.
+    pub fn deadline(self, deadline: std::time::Instant) -> Self {
+        self.timeout(deadline.saturating_duration_since(std::time::Instant::now()))
     }
 
     /// Performs the read, blocking the current thread until it completes. Does not require an async
@@ -87,8 +105,8 @@ impl Snapshot {
             former = rounds;
         }
         // The objects keep changing, so read them under locks in a transaction.
-        let new = Transaction::new(Arc::clone(&self.client)).label("snapshot");
-        let reading = self.objects.iter().fold(new, Transaction::read);
+        let new = ObjectTransaction::new(Arc::clone(&self.client)).label("snapshot");
+        let reading = self.objects.iter().fold(new, ObjectTransaction::read);
         match Box::pin(reading.run()).await? {
             TransactionEnd::Read(seen) => {
                 let seen = seen.into_iter().map(|seen| (seen.object.clone(), seen));
@@ -177,7 +195,7 @@ impl IntoFuture for Snapshot {
         Box::pin(async move {
             let executor = self.client.executor.clone();
             let looked = executor
-                .run(async { timeout(TIMEOUT * 2, self.read_consistent()).await })
+                .run(async { timeout(self.timeout, self.read_consistent()).await })
                 .await;
             match looked {
                 Ok(Ok(seen)) => seen,

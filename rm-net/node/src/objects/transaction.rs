@@ -58,7 +58,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(10 * 60);
 /// which happened, save the [`id`](Self::id) first and query the outcome afterwards.
 #[derive(Debug)]
 #[must_use = "it does nothing until it is awaited"]
-pub struct Transaction {
+pub struct ObjectTransaction {
     client: Arc<ObjectClient>,
     id: TransactionId,
     steps: BTreeMap<Arc<str>, Vec<Step>>,
@@ -82,8 +82,8 @@ pub struct Transaction {
 // These impls are explicit because the `lock_client` field would otherwise remove the auto traits,
 // and existing programs may rely on them. A transaction's only shared state is in its clients,
 // whose mutexes ignore poisoning.
-impl UnwindSafe for Transaction {}
-impl RefUnwindSafe for Transaction {}
+impl UnwindSafe for ObjectTransaction {}
+impl RefUnwindSafe for ObjectTransaction {}
 
 /// The result of a committed transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +102,7 @@ pub(super) enum TransactionEnd {
     Read(Vec<Seen>),
 }
 
-impl Transaction {
+impl ObjectTransaction {
     pub(crate) fn new(client: Arc<ObjectClient>) -> Self {
         Self {
             id: client.fresh_id(),
@@ -278,10 +278,15 @@ impl Transaction {
         self
     }
 
+    /// Sets the timeout to the time that remains until `deadline`.
+    pub fn deadline(self, deadline: std::time::Instant) -> Self {
+        self.timeout(deadline.saturating_duration_since(std::time::Instant::now()))
+    }
+
     /// Sets a label that operators see while the transaction is in flight. It is truncated to 128
     /// bytes.
-    pub fn label(mut self, label: &str) -> Self {
-        self.label = wire::cut(label, wire::LABEL_BYTES_MAX).into();
+    pub fn label(mut self, label: impl AsRef<str>) -> Self {
+        self.label = wire::cut(label.as_ref(), wire::LABEL_BYTES_MAX).into();
         self
     }
 
@@ -412,7 +417,7 @@ impl Transaction {
     }
 }
 
-impl IntoFuture for Transaction {
+impl IntoFuture for ObjectTransaction {
     type Output = Result<Committed, CommitError>;
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 

@@ -259,10 +259,9 @@ fn refused(error: &io::Error) -> io::Error {
 /// Starts a single-threaded runtime, whose thread drives I/O and timers and runs all tasks.
 fn start_one() -> io::Result<Handle> {
     let (tell, told) = mpsc::sync_channel(1);
-    let thread = thread::Builder::new().name("rm-net".into());
     // Build the runtime on the new thread. Otherwise a failed spawn would drop it here, which
     // panics inside another runtime.
-    thread.spawn(move || {
+    rm_process::spawn_thread("rm-net", move || {
         IS_FOR_CLIENTS.set(true);
         let runtime = for_sessions(Builder::new_current_thread())
             .thread_name("rm-net-blocking")
@@ -291,10 +290,12 @@ pub(crate) fn yield_cpu() {
 fn start_many() -> io::Result<Handle> {
     // Reserve one extra thread for blocking disk I/O.
     let count = available(cpus() + 1)? - 1;
-    let runtime = for_sessions(Builder::new_multi_thread())
-        .worker_threads(count)
-        .thread_name("rm-serve")
-        .build()?;
+    let runtime = rm_process::with_signals_blocked(|| {
+        for_sessions(Builder::new_multi_thread())
+            .worker_threads(count)
+            .thread_name("rm-serve")
+            .build()
+    })?;
     let handle = runtime.handle().clone();
     // The runtime lives until the process exits.
     std::mem::forget(runtime);
@@ -304,6 +305,8 @@ fn start_many() -> io::Result<Handle> {
 /// Enables I/O and timers, and enables busy polling if there is more than one CPU.
 fn for_sessions(mut builder: Builder) -> Builder {
     builder.enable_io().enable_time();
+    // An application thread can cause a blocking thread to start, which inherits its signal mask.
+    builder.on_thread_start(rm_process::block_signals);
     if cpus() > 1 {
         builder.on_thread_park(busy_poll::before_sleep);
     }

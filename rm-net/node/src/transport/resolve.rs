@@ -3,8 +3,8 @@
 //! The system resolver blocks, so each lookup runs on its own thread. If no thread can be started,
 //! the lookup runs on the current thread, whereas tokio's lookup would panic.
 
+use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::{io, thread};
 
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
@@ -18,8 +18,7 @@ pub(super) async fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
     }
     let text = address.as_str().to_owned();
     let (tell, told) = oneshot::channel();
-    let thread = thread::Builder::new().name("rm-resolve".into());
-    let asked = thread.spawn(move || {
+    let asked = rm_process::spawn_thread("rm-resolve", move || {
         // The caller may have stopped waiting.
         let _ = tell.send(look_up(&text));
     });

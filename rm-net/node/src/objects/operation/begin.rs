@@ -97,10 +97,20 @@ impl OperationRequest {
         self
     }
 
-    /// Waits up to `wait` for entities that are in use, instead of failing immediately.
-    pub const fn wait(mut self, wait: Duration) -> Self {
-        self.wait = Some(wait);
+    /// Waits up to `timeout` for entities that are in use, instead of failing immediately.
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.wait = Some(timeout);
         self
+    }
+
+    #[doc(hidden)]
+    pub const fn wait(self, timeout: Duration) -> Self {
+        self.timeout(timeout)
+    }
+
+    /// Sets the timeout to the time that remains until `deadline`.
+    pub fn deadline(self, deadline: std::time::Instant) -> Self {
+        self.timeout(deadline.saturating_duration_since(std::time::Instant::now()))
     }
 
     /// Uses the journal at the object server `node`.
@@ -134,6 +144,21 @@ impl OperationRequest {
     /// See [`BeginError`].
     pub async fn begin(self) -> Result<Operation, BeginError> {
         self.prepare().await?.record().await
+    }
+
+    /// Begins the operation, blocking the current thread. This needs no async runtime.
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as [`begin`](Self::begin).
+    ///
+    /// # Panics
+    ///
+    /// Panics if called in a task of the runtime that drives the client (see `without_thread`).
+    #[track_caller]
+    pub fn blocking(self) -> Result<Operation, BeginError> {
+        self.client.domain().assert_may_block();
+        rm_core::runtime::block_on(self.begin())
     }
 
     /// Locks the entities and checks the journal, without writing anything. Cancel safe.

@@ -11,7 +11,7 @@ use rm_txn::TransactionId;
 
 use super::OperationId;
 use super::slot::{CellWrite, JournalSlot};
-use crate::objects::{CommitError, ObjectClient, Snapshot, Transaction, TransactionOutcome};
+use crate::objects::{CommitError, ObjectClient, ObjectTransaction, Snapshot, TransactionOutcome};
 
 const LOG_TARGET: &str = "rm_net::objects::operation::journal";
 
@@ -110,7 +110,7 @@ impl OperationJournal {
         tokens: &EntityTokens,
         change: &(impl Fn(&JournalSlot) -> Result<Vec<CellWrite>, CommitError> + Sync),
     ) -> Result<(), CommitError> {
-        let mut transaction = Transaction::new(Arc::clone(&self.client)).label(&self.label);
+        let mut transaction = ObjectTransaction::new(Arc::clone(&self.client)).label(&self.label);
         let mut is_empty = true;
         for slot in self.read(batch).await? {
             for write in change(&slot)? {

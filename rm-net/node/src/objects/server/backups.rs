@@ -12,7 +12,6 @@
 use std::collections::HashMap;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -133,23 +132,21 @@ impl DatabaseReader {
         };
         // If the thread cannot be spawned, the reader is dropped, which answers the request with an
         // error.
-        let _ = thread::Builder::new()
-            .name("rm-backup".into())
-            .spawn(move || {
-                let result = match keys {
-                    Some(keys) => reader.summarize(keys),
-                    None => reader.back_up(),
-                };
-                if let Err(ReadFailure(code, text)) = result {
-                    tracing::warn!(target: LOG_TARGET, caller = %reader.who, "a backup or summary has failed: {text}");
-                    // If no request is waiting for an answer, report the failure in the answer to
-                    // the next request.
-                    let next = || Some(reader.steps.recv_timeout(PAUSE_MAX).ok()?.1);
-                    if let Some(reply) = reader.reply.take().or_else(next) {
-                        reply.fail(code, text);
-                    }
+        let _ = rm_process::spawn_thread("rm-backup", move || {
+            let result = match keys {
+                Some(keys) => reader.summarize(keys),
+                None => reader.back_up(),
+            };
+            if let Err(ReadFailure(code, text)) = result {
+                tracing::warn!(target: LOG_TARGET, caller = %reader.who, "a backup or summary has failed: {text}");
+                // If no request is waiting for an answer, report the failure in the answer to
+                // the next request.
+                let next = || Some(reader.steps.recv_timeout(PAUSE_MAX).ok()?.1);
+                if let Some(reply) = reader.reply.take().or_else(next) {
+                    reply.fail(code, text);
                 }
-            });
+            }
+        });
     }
 
     fn answer(&mut self, reply: Reply) {

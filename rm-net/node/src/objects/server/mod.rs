@@ -7,10 +7,10 @@
 //! database      the SQLite file, with one synced write per batch        database
 //! ```
 
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
-use std::{io, thread};
 
 use rm_core::session::packet::Welcome;
 use rm_process::FixedPath;
@@ -234,9 +234,7 @@ impl ObjectServerHandle {
         });
         let mut driver = ObjectDriver::new(log, Arc::downgrade(&server)).map_err(unusable)?;
         driver.set_suspension(suspension.as_deref());
-        thread::Builder::new()
-            .name("rm-objects".into())
-            .spawn(move || driver.run(&inbox))
+        rm_process::spawn_thread("rm-objects", move || driver.run(&inbox))
             .map_err(StartError::NoThread)?;
         server.greet();
         let executor = &context.executor;

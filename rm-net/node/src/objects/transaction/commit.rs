@@ -10,7 +10,7 @@ use std::time::Duration;
 use rm_txn::{Operation, ServerId, TransactionId};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Committed, Transaction, TransactionEnd};
+use super::{Committed, ObjectTransaction, TransactionEnd};
 use crate::objects::client::ObjectServerLink;
 use crate::objects::error::CommitError;
 use crate::objects::fencing;
@@ -27,7 +27,7 @@ const GRACE: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs `transaction` until its outcome is known or its timeout expires.
-pub(super) async fn commit(transaction: Transaction) -> Result<TransactionEnd, CommitError> {
+pub(super) async fn commit(transaction: ObjectTransaction) -> Result<TransactionEnd, CommitError> {
     let mut commit = CommitProgress {
         node: transaction.coordinator_node(),
         until: Instant::now() + transaction.timeout,
@@ -53,7 +53,7 @@ type TryResult = Result<Result<TransactionEnd, CommitError>, CommitError>;
 
 /// The client's state while it submits one transaction, possibly over several connections.
 struct CommitProgress<'a> {
-    transaction: &'a Transaction,
+    transaction: &'a ObjectTransaction,
     node: Arc<str>,
     until: Instant,
     /// The identity of the server that received the first request.
