@@ -10,10 +10,8 @@ use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use rm_core::id::{ResourceKey, TypeId};
-use rm_core::resource::ResourceType as _;
+use rm_core::id::ResourceKey;
 use rm_dlm::Mode;
-use rm_rwlock::RwLockType;
 
 pub(crate) use self::counter::CounterArgs;
 #[cfg(target_os = "linux")]
@@ -284,6 +282,9 @@ pub(crate) struct LsArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct ShowArgs {
+    /// Show only this resource type: a name that 'rmctl ls' shows, or a numeric type ID
+    #[arg(long = "type", value_name = "TYPE")]
+    pub(crate) resource_type: Option<String>,
     /// Name of the lock or other resource. A semaphore's #UNITS suffix is optional
     #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
     pub(crate) name: ResourceKey,
@@ -301,10 +302,10 @@ pub(crate) struct ReleaseArgs {
     /// Reason to record in the audit log and send to the holders
     #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
     pub(crate) reason: String,
-    /// Resource type: rw-lock, dlm, byte-range, semaphore or a numeric type ID. Write a semaphore's
-    /// name as NAME#UNITS
-    #[arg(long = "type", value_name = "TYPE", default_value = RwLockType::NAME, value_parser = parse_type)]
-    pub(crate) type_id: TypeId,
+    /// Resource type: a name that 'rmctl ls' shows, or a numeric type ID. The default is rw-lock.
+    /// Write a semaphore's name as NAME#UNITS
+    #[arg(long = "type", value_name = "TYPE")]
+    pub(crate) resource_type: Option<String>,
     /// Name of the lock
     #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
     pub(crate) name: ResourceKey,

@@ -14,7 +14,7 @@ use rm_core::id::{BadName, ResourceKey, TypeId};
 use rm_core::resource::ResourceType as _;
 use rm_dlm::DlmType;
 use rm_rwlock::RwLockType;
-use rm_types::{ByteRangeType, SemaphoreType};
+use rm_types::{ByteRangeType, PathType, SemaphoreType};
 
 use super::help::group_commands;
 use crate::io::exit::Exit;
@@ -105,11 +105,12 @@ pub(super) fn parse_address(text: &str) -> Result<String, Infallible> {
 }
 
 /// The resource types that can be selected by name. Other types are selected by numeric ID.
-const TYPES: [(TypeId, &str); 4] = [
+const TYPES: [(TypeId, &str); 5] = [
     (RwLockType::ID, RwLockType::NAME),
     (DlmType::ID, DlmType::NAME),
     (ByteRangeType::ID, ByteRangeType::NAME),
     (SemaphoreType::ID, SemaphoreType::NAME),
+    (PathType::ID, PathType::NAME),
 ];
 
 /// Parses a resource type from its name or numeric ID.
@@ -117,7 +118,7 @@ pub(crate) fn parse_type(text: &str) -> Result<TypeId, &'static str> {
     let named = TYPES.iter().find(|(_, name)| *name == text);
     let number = || text.parse().ok().map(TypeId);
     let found = named.map(|(id, _)| *id).or_else(number);
-    found.ok_or("expected rw-lock, dlm, byte-range, semaphore or a numeric type ID")
+    found.ok_or("expected rw-lock, dlm, byte-range, semaphore, path or a numeric type ID")
 }
 
 /// Formats a resource type in the form that [`parse_type`] accepts.

@@ -139,7 +139,7 @@ pub(crate) enum MarkCommand {
         /// Reason to record in the audit log
         #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
         reason: String,
-        /// Resource type: rw-lock, dlm, byte-range, semaphore or a numeric type ID
+        /// Resource type: rw-lock, dlm, byte-range, semaphore, path or a numeric type ID
         #[arg(long = "type", value_name = "TYPE", default_value = RwLockType::NAME, value_parser = parse_type)]
         type_id: TypeId,
         /// Name of the lock

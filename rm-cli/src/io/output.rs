@@ -196,8 +196,11 @@ pub(crate) fn escape_text(text: &str) -> String {
 /// PW" for a six-mode lock.
 pub(crate) fn describe_mode(mode: &str) -> String {
     let mode = escape_text(mode);
-    if mode.chars().all(|letter| letter.is_ascii_uppercase()) {
+    if mode.chars().next().is_none_or(char::is_uppercase) {
         format!("in {mode}")
+    } else if mode.contains(' ') && mode.contains(|it: char| it.is_ascii_digit()) {
+        // A custom type without named modes reports its own name and an amount.
+        format!("for {mode}")
     } else {
         format!("to {mode}")
     }

@@ -5,14 +5,19 @@
 use std::time::Duration;
 
 use rm_core::command::{Action, Force, LoanEnd, Outcome, Released};
+use rm_core::id::TypeId;
+use rm_core::inspect::Summary;
+use rm_core::resource::ResourceType as _;
+use rm_rwlock::RwLockType;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::args::ReleaseArgs;
+use crate::args::{ReleaseArgs, parse_type};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, duration, escape_text, hex, millis, plural, readable};
 use crate::remote::contact;
 use crate::remote::endpoints::addresses;
+use crate::remote::servers::Servers;
 
 /// The output of `release`.
 #[derive(JsonSchema, Serialize)]
@@ -54,7 +59,7 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let force = if args.now { Force::Now } else { Force::Polite };
     let action = Action::Release {
-        type_id: args.type_id,
+        type_id: resolve_type(endpoints, args, output).await?,
         key: args.name.clone(),
         force,
     };
@@ -68,7 +73,15 @@ pub(crate) async fn run(
     else {
         return Err(contact::not_understood());
     };
-    let is_free = own_holds == 0 && loans.iter().all(|loan| is_over(loan.end));
+    let mut others = Vec::new();
+    if args.resource_type.is_none() && loans.is_empty() && own_holds == 0 {
+        // The lookup may fail, because an operator needs no permission to inspect locks.
+        others = resources_named(endpoints, args, output)
+            .await
+            .unwrap_or_default();
+        others.retain(|it| it.type_id != RwLockType::ID && (it.holds > 0 || it.debtors > 0));
+    }
+    let is_free = others.is_empty() && own_holds == 0 && loans.iter().all(|loan| is_over(loan.end));
     let line = ReleaseLine {
         name: readable(args.name.as_bytes()),
         name_hex: hex(args.name.as_bytes()),
@@ -82,8 +95,61 @@ pub(crate) async fn run(
         omitted,
         own_holds,
     };
-    output.print(&line, || describe(&line.name, &loans, omitted, own_holds))?;
+    output.print(&line, || match others[..] {
+        [] => describe(&line.name, &loans, omitted, own_holds),
+        _ => format!(
+            "{}: nothing was revoked; {}",
+            line.name,
+            suggest_types(&others)
+        ),
+    })?;
     Ok(if is_free { Exit::OK } else { Exit::NOT_DONE })
+}
+
+/// Returns the ID of the type to release. The name of a custom type is looked up at the servers.
+async fn resolve_type(
+    endpoints: &[String],
+    args: &ReleaseArgs,
+    output: Output,
+) -> Result<TypeId, Failure> {
+    let wanted = args.resource_type.as_deref().unwrap_or(RwLockType::NAME);
+    if let Ok(type_id) = parse_type(wanted) {
+        return Ok(type_id);
+    }
+    let resources = resources_named(endpoints, args, output).await?;
+    if let Some(resource) = resources.iter().find(|it| it.type_name == wanted) {
+        return Ok(resource.type_id);
+    }
+    let (name, wanted) = (readable(args.name.as_bytes()), escape_text(wanted));
+    let error = format!("cannot release {name}: it is not in use with the type '{wanted}'");
+    Err(Failure::new(Exit::USAGE, error).hint(match resources[..] {
+        [] => "run 'rmctl ls' to list the resources in use and their types".into(),
+        _ => suggest_types(&resources),
+    }))
+}
+
+/// Returns the resources of all types that have the name to release.
+async fn resources_named(
+    endpoints: &[String],
+    args: &ReleaseArgs,
+    output: Output,
+) -> Result<Vec<Summary>, Failure> {
+    let mut servers = Servers::open(endpoints, output).await?;
+    let resources = servers.called(&args.name).await;
+    servers.close().await;
+    resources
+}
+
+fn suggest_types(resources: &[Summary]) -> String {
+    let arguments = |it: &Summary| {
+        let name = readable(it.key.as_bytes());
+        format!("'--type {} {name}'", escape_text(&it.type_name))
+    };
+    let choices: Vec<_> = resources.iter().map(arguments).collect();
+    format!(
+        "another type of lock with this name is in use: select it with {}",
+        choices.join(" or ")
+    )
 }
 
 const fn is_over(end: LoanEnd) -> bool {

@@ -20,6 +20,9 @@ pub(crate) async fn run(
     servers.warn_of_caveats(output).await;
     servers.close().await;
     let mut views = views?;
+    if let Some(wanted) = &args.resource_type {
+        views.retain(|view| view.type_name == *wanted || wanted.parse() == Ok(view.type_id.0));
+    }
     if views.is_empty() {
         views.push(unknown(&args.name));
     }

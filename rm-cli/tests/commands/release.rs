@@ -1,7 +1,14 @@
 //! Tests of `rmctl release` with real processes: revocation, notification of holders, the next
 //! grant and the audit log.
 
-use rm_test_support::cli::{Daemon, objects};
+use std::process::Output;
+
+use rm_core::credit::Units;
+use rm_core::id::{ResourceKey, TypeId};
+use rm_core::resource::ResourceType;
+use rm_core::runtime::block_on;
+use rm_net::{Client, Node};
+use rm_test_support::cli::{Daemon, objects, rmctl};
 use rm_test_support::process::{Lines, Running, TIMEOUT, code, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -265,5 +272,80 @@ fn draining_unknown_server_lists_the_members() {
         stderr(&output).contains("the members are: solo"),
         "{}",
         stderr(&output)
+    );
+}
+
+/// A custom type that names no modes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Quota;
+
+impl ResourceType for Quota {
+    type Credit = (Units, Units);
+    type Level = (Units, Units);
+    const ID: TypeId = TypeId(7_000);
+    const NAME: &'static str = "quota";
+
+    fn capital(&self, _: &ResourceKey) -> Self::Credit {
+        (Units(8), Units(100_000))
+    }
+}
+
+/// Runs `rmctl` while a client holds the quota `tenant`. Also returns whether the hold survived.
+fn run_with_held_quota(command: &str) -> (Output, bool) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = Node::builder()
+        .register(Quota)
+        .listen("127.0.0.1:0")
+        .data_dir(dir.path());
+    let server = block_on(server.start()).expect("starts");
+    let address = server.local_addr().expect("it listens").to_string();
+    let client = Client::builder().register(Quota).endpoint(&address);
+    let tenant = client
+        .connect()
+        .blocking()
+        .expect("connects")
+        .resource::<Quota>("tenant");
+    let guard = tenant
+        .acquire((Units(2), Units(70_000)))
+        .blocking()
+        .expect("free");
+    let output = rmctl(&["--endpoints", &address])
+        .args(command.split(' '))
+        .output();
+    (output.expect("rmctl runs"), guard.is_valid())
+}
+
+#[test]
+fn custom_type_is_released_by_its_name() {
+    let (output, is_held) = run_with_held_quota("release --force --reason r --type quota tenant");
+    assert_eq!((code(&output), is_held), (Some(0), false), "{output:?}");
+}
+
+#[test]
+fn release_without_a_type_fails_if_another_type_has_the_name() {
+    let (output, is_held) = run_with_held_quota("release --force --reason r tenant");
+    assert_eq!((code(&output), is_held), (Some(1), true), "{output:?}");
+    assert!(
+        stdout(&output).contains("--type quota tenant"),
+        "{output:?}"
+    );
+}
+
+#[test]
+fn misspelled_type_is_rejected_with_a_suggestion() {
+    let (output, is_held) = run_with_held_quota("release --force --reason r --type quote tenant");
+    assert_eq!((code(&output), is_held), (Some(64), true), "{output:?}");
+    assert!(
+        stderr(&output).contains("--type quota tenant"),
+        "{output:?}"
+    );
+}
+
+#[test]
+fn amount_of_a_custom_type_is_shown() {
+    let (output, _) = run_with_held_quota("show --type quota tenant");
+    assert!(
+        stdout(&output).contains("holds it for quota (2, 70000)"),
+        "{output:?}"
     );
 }

@@ -4,7 +4,7 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType as _;
 use rm_dlm::{CounterType, DlmType};
 use rm_rwlock::RwLockType;
-use rm_types::{ByteRangeType, IdRangeType, SemaphoreType, SequenceType};
+use rm_types::{ByteRangeType, IdRangeType, PathType, SemaphoreType, SequenceType};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -21,7 +21,7 @@ use self::paths::Path;
 
 /// The resource types built into every server. A name that no server reports could have any of
 /// these types.
-const TYPES: [TypeId; 7] = [
+const TYPES: [TypeId; 8] = [
     RwLockType::ID,
     SemaphoreType::ID,
     ByteRangeType::ID,
@@ -29,6 +29,7 @@ const TYPES: [TypeId; 7] = [
     SequenceType::ID,
     DlmType::ID,
     CounterType::ID,
+    PathType::ID,
 ];
 
 /// One line of `why` output.

@@ -8,7 +8,6 @@ use rm_rwlock::RwLockType;
 
 use super::graph::{Graph, GraphHolder, GraphWait, Has};
 use super::paths::Path;
-use crate::args::describe_type;
 use crate::io::output::{
     BAD, PLAIN, describe_mode, duration, escape_text, is_invisible, plural, readable,
 };
@@ -432,7 +431,7 @@ pub(crate) fn advice(graph: &Graph, paths: &[Path]) -> Vec<String> {
         let kind = if graph.type_id == RwLockType::ID {
             String::new()
         } else {
-            format!(" --type {}", describe_type(graph.type_id))
+            format!(" --type {}", shell_word(graph.type_name.as_bytes()))
         };
         lines.push(format!(
             "revoke the lock: rmctl release --force{kind} --reason TEXT {name} (its holders \
