@@ -226,7 +226,13 @@ fn again(name: &str, said: &str) -> String {
     {
         let steps = steps::shortest(name, said).unwrap_or_default();
         let command = again::command("loom", name);
-        format!("{steps}the search is deterministic; to reproduce, run: {command}\n")
+        let hint = if said.contains("deadlock; threads") {
+            "timeouts and deadlock detection do not run in this kind of model; to check \
+             application code, use `rm_loom::app::Model`\n"
+        } else {
+            ""
+        };
+        format!("{steps}{hint}the search is deterministic; to reproduce, run: {command}\n")
     }
     #[cfg(all(rm_shuttle, not(rm_loom)))]
     random::again(name, said)

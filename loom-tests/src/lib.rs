@@ -1,9 +1,13 @@
-//! A test kit for model-checking lock types with loom and shuttle.
+//! A test kit for model-checking application code and lock types with loom and shuttle.
 //!
 //! A model is a small concurrent program. Loom runs it once for each interleaving of its threads,
 //! up to a preemption bound. Shuttle runs random schedules and scales to more threads.
 //!
-//! This crate is empty unless it is compiled with `--cfg rm_loom` or `--cfg rm_shuttle`.
+//! To check **application code** that takes locks, use `app::Model` in an ordinary test. See
+//! docs/tutorial/model-checking.md for a guide.
+//!
+//! The other modules check **lock implementations**, and the rest of this page describes them. They
+//! replace `app` when the crate is compiled with `--cfg rm_loom` or `--cfg rm_shuttle`.
 //! `cargo xtask loom` and `cargo xtask shuttle` set these flags and the bounds. The usual
 //! `--cfg loom` flag is not used because it disables parts of tokio.
 //!
@@ -59,18 +63,32 @@
 //! memory-ordering bugs. It only samples schedules, so a passing run is not a proof. Use it to find
 //! logic bugs that need more threads than loom can handle.
 
-#![cfg(any(rm_loom, rm_shuttle))]
+#[cfg(not(any(rm_loom, rm_shuttle)))]
+pub mod app;
 
+#[cfg(any(rm_loom, rm_shuttle))]
 pub mod by_hand;
+#[cfg(any(rm_loom, rm_shuttle))]
 pub mod check;
+#[cfg(any(rm_loom, rm_shuttle))]
 pub mod engine;
+#[cfg(any(rm_loom, rm_shuttle))]
 pub mod local;
+#[cfg(any(rm_loom, rm_shuttle))]
 pub mod lock;
+#[cfg(any(rm_loom, rm_shuttle))]
 pub mod matrix;
+#[cfg(any(rm_loom, rm_shuttle))]
 pub mod node;
+#[cfg(any(rm_loom, rm_shuttle))]
 pub mod pair;
+#[cfg(any(rm_loom, rm_shuttle))]
 pub mod rw;
+#[cfg(any(rm_loom, rm_shuttle))]
 pub mod scenarios;
+#[cfg(any(rm_loom, rm_shuttle))]
 pub mod subject;
+#[cfg(any(rm_loom, rm_shuttle))]
 pub mod suite;
+#[cfg(any(rm_loom, rm_shuttle))]
 pub mod witness;

@@ -2,7 +2,10 @@
 //! make.
 
 use core::fmt;
+use core::marker::PhantomData;
 
+use rm_core::id::ResourceKey;
+use rm_core::modes::ConflictTable;
 use rm_core::resource::ResourceType;
 use rm_core::runtime::FastPath;
 
@@ -48,6 +51,29 @@ pub trait Subject: Clone + fmt::Debug + Send + Sync + 'static {
     /// path, because all its local holders share one hold.
     fn has_conversion(from: Self::Mode, to: Self::Mode) -> bool {
         from != to && Self::fast_path(from) != Some(FastPath::Shared)
+    }
+}
+
+/// The subject for a type from [`lock_type!`](rm_core::lock_type), with all of its modes.
+#[derive(Clone, Copy, Debug)]
+pub struct AllModes<T>(PhantomData<T>);
+
+impl<T: ConflictTable> Subject for AllModes<T> {
+    type Type = T;
+    type Mode = T::Mode;
+    const MODES: &'static [T::Mode] = T::MODES;
+
+    fn resource_type() -> T {
+        T::default()
+    }
+
+    fn level(mode: T::Mode, _: &T::Credit) -> T::Level {
+        mode.into()
+    }
+
+    fn fast_path(mode: T::Mode) -> Option<FastPath> {
+        let key = ResourceKey::new(Self::KEY.as_bytes()).ok()?;
+        T::fast_path_for(&mode.into(), &T::default().capital(&key))
     }
 }
 

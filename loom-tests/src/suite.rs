@@ -18,6 +18,12 @@ use crate::scenarios::{conversion, lock, pair, shut_down};
 /// rm_loom::models! { mod train for resource Train }
 /// ```
 ///
+/// For a type from [`lock_type!`](rm_core::lock_type), generate the two-thread models:
+///
+/// ```text
+/// rm_loom::models! { mod journal for table Journal }
+/// ```
+///
 /// For a custom lock, list the features that it supports:
 ///
 /// ```text
@@ -30,6 +36,13 @@ use crate::scenarios::{conversion, lock, pair, shut_down};
 /// Put `#![cfg(any(rm_loom, rm_shuttle))]` on the test crate that invokes this macro.
 #[macro_export]
 macro_rules! models {
+    (mod $name:ident for table $table:ty) => {
+        $crate::models! {
+            mod $name for
+            lock $crate::local::Local<$crate::subject::AllModes<$table>>,
+            pair $crate::pair::Joined<$crate::subject::AllModes<$table>>
+        }
+    };
     (mod $name:ident for resource $subject:ty) => {
         $crate::models! {
             mod $name for

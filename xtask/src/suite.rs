@@ -17,8 +17,7 @@ use crate::workspace::Workspace;
 use crate::{chaos, explore, fuzz, loom, mutants, packages, proto, test_programs};
 
 /// The packages that `cargo xtask test` builds. This excludes the packages that pull in browsers,
-/// databases and telemetry. It also excludes the loom models, which are empty without their `cfg`
-/// flags.
+/// databases and telemetry. It also excludes the loom models, which need their `cfg` flags.
 ///
 /// Cargo rebuilds a crate for each feature set, and the features depend on the selected packages.
 /// Every step therefore uses this selection where possible.

@@ -56,7 +56,9 @@ pub(super) fn begin_case(case: usize) {
             tell();
             former(info);
         }));
-        if env::var(TRACE_VARIABLE).is_ok() {
+        // Every run that counts executions needs the subscriber, because its presence affects which
+        // code path a request takes.
+        if env::var(PREEMPTIONS_VARIABLE).is_ok() {
             let listening = tracing::subscriber::set_global_default(StepRecorder);
             listening
                 .expect("no other tracing subscriber should be installed in a model's process");
@@ -141,8 +143,13 @@ impl Subscriber for StepRecorder {
         Interest::sometimes()
     }
 
-    fn enabled(&self, _: &Metadata<'_>) -> bool {
-        IS_TRACING.load(Ordering::Relaxed)
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        // Enabling the library's own spans would change its code path, so the traced execution
+        // would differ from the one that failed.
+        let is_step = ["loom", "rm_loom", "rm_core::sync"]
+            .iter()
+            .any(|target| metadata.target().starts_with(target));
+        is_step && IS_TRACING.load(Ordering::Relaxed)
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {

@@ -193,3 +193,25 @@ fn deadlocked_model_fails_with_reason() {
 fn model_name_must_match_test_name() {
     check("misnamed", Bound::Full, small_model);
 }
+
+/// Tracing must not change the code path of a request, or the trace ends before the second thread.
+#[cfg(rm_loom)]
+#[test]
+#[should_panic(expected = "thread 1 locks a mutex")]
+fn trace_of_a_lock_order_deadlock_shows_both_threads() {
+    check(
+        "harness::trace_of_a_lock_order_deadlock_shows_both_threads",
+        Bound::Given,
+        || {
+            let node = rm_loom::rw::RwNode::root();
+            let [a, b] = ["a", "b"].map(|name| rm_rwlock::RwLock::new(node.domain(), name));
+            let both = |locks: [rm_rwlock::RwLock; 2]| {
+                drop(locks.map(|lock| rm_loom::engine::block_on(lock.write_owned())))
+            };
+            let reversed = [b.clone(), a.clone()];
+            let thread = thread::spawn(move || both(reversed));
+            both([a, b]);
+            join(thread);
+        },
+    );
+}

@@ -4,6 +4,7 @@
 #![cfg(any(rm_loom, rm_shuttle))]
 
 mod byte_range;
+mod conflict_table;
 mod deadline;
 mod fast_path;
 mod harness;

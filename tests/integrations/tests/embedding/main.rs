@@ -1,4 +1,4 @@
-//! Tests of locks together with SQLite and `tower`, and of the examples.
+//! Tests of locks together with SQLite, loom and `tower`, and of the examples.
 //!
 //! The tests of metrics and traces are separate targets, because recorders and subscribers affect
 //! the whole process.
@@ -6,4 +6,7 @@
 mod examples;
 mod fencing;
 mod fencing_sql;
+mod lock_type;
+mod model_tutorial;
+mod models;
 mod tower;

@@ -1,0 +1,127 @@
+//! Tests of what `rm_loom::app` explores and how it reports mistakes in a model.
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use rm_loom::app::sync::atomic::{AtomicU32, Ordering};
+use rm_loom::app::{Model, World};
+use rm_net::{Guarded, RwLock};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn assert_fails(expected: &str, scenario: fn(&World)) {
+    let failure = Model::new().try_check(scenario).expect_err(expected);
+    assert!(failure.message.contains(expected), "{failure}");
+    assert!(failure.trace.lines().count() < 70, "{failure}");
+}
+
+#[test]
+fn deadline_ends_a_deadlock_on_one_node() {
+    Model::new().check(|world| {
+        for names in [["a", "b"], ["b", "a"]] {
+            world.node("web").spawn(async move |node| {
+                let [first, second] = names.map(|name| node.rw_lock(name));
+                let _first = first.write().await?;
+                let _second = second.write().deadline(Instant::now() + SECOND).await?;
+                Ok(())
+            });
+        }
+    });
+}
+
+#[test]
+fn timeout_can_expire_while_the_holder_is_running() {
+    assert_fails("Timeout", |world| {
+        for name in ["a", "b"] {
+            world.node(name).spawn(async |node| {
+                drop(
+                    node.rw_lock("x")
+                        .write()
+                        .timeout(SECOND)
+                        .await
+                        .expect("granted"),
+                );
+                Ok(())
+            });
+        }
+    });
+}
+
+#[test]
+fn race_on_a_loom_atomic_under_a_read_lock_is_found() {
+    assert_fails("lost", |world| {
+        let count = Rc::new(AtomicU32::new(0));
+        for count in [Rc::clone(&count), Rc::clone(&count)] {
+            world.node("web").spawn(async move |node| {
+                let _reader = node.rw_lock("x").read_owned().await?;
+                count.store(count.load(Ordering::SeqCst) + 1, Ordering::SeqCst);
+                Ok(())
+            });
+        }
+        world.finally(move || assert_eq!(count.load(Ordering::SeqCst), 2, "lost"));
+    });
+}
+
+#[test]
+fn process_local_lock_serializes_three_tasks() {
+    Model::new().preemptions(1).check(|world| {
+        let count = Guarded::new(RwLock::default(), 0);
+        for count in vec![count.clone(); 3] {
+            world.node("web").spawn(async move |_| {
+                *count.write().await? += 1;
+                Ok(())
+            });
+        }
+        world.finally(move || assert_eq!(count.try_read_cached().as_deref(), Some(&3)));
+    });
+}
+
+#[test]
+fn polling_loop_that_sleeps_terminates() {
+    Model::new().check(|world| {
+        for name in ["a", "b"] {
+            world.node(name).spawn(async |node| {
+                while node.path_lock("x").try_write().await.is_err() {
+                    node.sleep(SECOND).await;
+                }
+                Ok(())
+            });
+        }
+    });
+}
+
+#[test]
+fn endless_loop_is_reported() {
+    assert_fails("still running", |world| {
+        world.node("web").spawn(async |node| {
+            loop {
+                drop(node.rw_lock("x").read().await?);
+            }
+        });
+    });
+}
+
+#[test]
+fn task_that_never_succeeds_is_reported() {
+    assert_fails("in every execution", |world| {
+        world
+            .node("web")
+            .spawn(async |node| Ok(node.rw_lock("").read().await.map(drop)?));
+    });
+}
+
+#[test]
+fn blocking_call_is_reported() {
+    assert_fails("await the request", |world| {
+        world
+            .node("web")
+            .spawn(async |node| Ok(node.rw_lock("x").read().blocking().map(drop)?));
+    });
+}
+
+#[test]
+fn fourth_task_is_reported() {
+    assert_fails("at most 3 tasks", |world| {
+        (0..4).for_each(|_| world.node("web").spawn(async |_| Ok(())));
+    });
+}
