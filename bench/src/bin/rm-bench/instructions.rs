@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use rm_bench::table;
 use tempfile::TempDir;
 
-use crate::subject::{NAMES, WATCHED, named};
+use crate::subject::{NAMES, TABLE, WATCHED, named};
 use crate::workload::Workload;
 
 /// The argument that makes this program run only one loop.
@@ -48,6 +48,9 @@ const CEILINGS: [(Workload, Cost); 2] = [
     ),
 ];
 
+/// Maximum instruction count of a lock from a conflict table, relative to the read-write lock.
+const TABLE_RATIO_MAX: f64 = 1.5;
+
 /// The cost of one operation, on average.
 #[derive(Clone, Copy, Debug)]
 struct Cost {
@@ -63,7 +66,7 @@ struct Cost {
 /// Fails if valgrind fails.
 pub(crate) fn run() -> Result<(), String> {
     let scale = Scale::new()?;
-    let columns = || NAMES.into_iter().chain([WATCHED]);
+    let columns = || NAMES.into_iter().chain([WATCHED, TABLE]);
     let title = "instructions (of these, atomic exchanges)";
     table::print_header(&table::row(title, columns()));
     for workload in WORKLOADS {
@@ -101,6 +104,16 @@ pub(crate) fn check() -> Result<(), String> {
             return Err(format!(
                 "a cached {what} exceeds its cost limit; optimize it, or raise the limit in \
                  bench/src/bin/rm-bench/instructions.rs and explain why"
+            ));
+        }
+        let table = scale.weigh(TABLE, workload)?.instructions;
+        let ratio = table / cost.instructions;
+        println!(
+            "  from a conflict table: {table:.1}, ratio {ratio:.2} (at most {TABLE_RATIO_MAX})"
+        );
+        if ratio > TABLE_RATIO_MAX {
+            return Err(format!(
+                "a cached {what} of a lock from a conflict table exceeds its cost limit"
             ));
         }
     }

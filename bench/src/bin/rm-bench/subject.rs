@@ -70,11 +70,15 @@ pub(crate) const NAMES: [&str; 5] = ["ours", "tokio", "async-lock", "parking_lot
 /// variant must run in a separate process, because the subscriber is global.
 pub(crate) const WATCHED: &str = "ours-watched";
 
+/// The name of our lock type from a conflict table. It reads in mode S and writes in mode X.
+pub(crate) const TABLE: &str = "ours-table";
+
 /// Creates the lock called `name`.
 pub(crate) fn named(name: &str) -> Option<Box<dyn Lock>> {
     Some(match name {
         "ours" => Box::new(Ours::new(None)),
         WATCHED => Box::new(Ours::new(Some(Counts::listen()))),
+        TABLE => Box::new(FromTable::new()),
         "tokio" => Box::new(tokio::sync::RwLock::new(())),
         "async-lock" => Box::new(async_lock::RwLock::new(())),
         "parking_lot" => Box::new(parking_lot::RwLock::new(())),
@@ -86,18 +90,22 @@ pub(crate) fn named(name: &str) -> Option<Box<dyn Lock>> {
 /// A lock on a standalone node, configured as the network crate would configure it.
 struct Ours(RwLock);
 
+fn standalone(observer: Option<Arc<Counts>>) -> Domain {
+    let settings = DomainSettings::new("bench", Settings::default());
+    let role = Role::Root {
+        epoch: 1,
+        grace: false,
+    };
+    let host = Arc::new(Alone {
+        start: Instant::now(),
+        observer,
+    });
+    Domain::new(settings, role, host)
+}
+
 impl Ours {
     fn new(observer: Option<Arc<Counts>>) -> Self {
-        let settings = DomainSettings::new("bench", Settings::default());
-        let role = Role::Root {
-            epoch: 1,
-            grace: false,
-        };
-        let host = Arc::new(Alone {
-            start: Instant::now(),
-            observer,
-        });
-        let domain = Domain::new(settings, role, host).with_type(RwLockType::default());
+        let domain = standalone(observer).with_type(RwLockType::default());
         Self(RwLock::new(&domain, "bench"))
     }
 }
@@ -123,6 +131,49 @@ impl Subject for Ours {
     async fn upgrade(&self) {
         let reader = self.0.upgradable_read().await.expect("granted");
         drop(reader.upgrade().await.expect("no other holder exists"));
+    }
+}
+
+rm_core::lock_type! {
+    /// Multiple-granularity locks.
+    struct Intention { id: 6_000, name: "intention" }
+    enum Mode {
+        IS: read, conflicts [X];
+        IX: write, conflicts [S, SIX, X];
+        S: read, conflicts [IX, SIX, X];
+        SIX: write, conflicts [IX, S, SIX, X];
+        X: write, conflicts [IS, IX, S, SIX, X];
+    }
+}
+
+/// A lock from a conflict table, on a standalone node.
+struct FromTable(rm_types::Lock<Intention>);
+
+impl FromTable {
+    fn new() -> Self {
+        Self(rm_types::Lock::new(
+            &standalone(None).with_type(Intention),
+            "bench",
+        ))
+    }
+}
+
+impl Subject for FromTable {
+    async fn read(&self) {
+        drop(self.0.acquire(Mode::S).await.expect("granted"));
+    }
+
+    async fn write(&self) {
+        drop(self.0.acquire(Mode::X).await.expect("granted"));
+    }
+
+    async fn read_by_mutex(&self) {
+        let resource = self.0.resource().expect("the name is valid");
+        drop(
+            Acquire::new(&**resource, Ask::new(Mode::S.into()))
+                .await
+                .expect("granted"),
+        );
     }
 }
 
