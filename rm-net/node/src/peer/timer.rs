@@ -1,6 +1,6 @@
 //! A session timer that is reset only when necessary.
 //!
-//! Every packet moves the session's next tick slightly. Resetting a runtime timer takes a lock and
+//! Every packet moves the session's next tick slightly. Resetting a runtime timer reads clocks and
 //! may wake another thread. An early tick is harmless, so the timer is allowed to fire early
 //! instead.
 
@@ -8,11 +8,13 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use rm_core::time::Time;
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
 /// How early the timer may fire. A timer that would fire any earlier is reset, so that an idle
 /// session wakes only for its lease renewals.
 const EARLY_MAX: Duration = Duration::from_millis(500);
+/// The duration that stands for a deadline that never comes.
+const SLEEP_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// A timer that may fire early but never late.
 pub(super) struct Alarm {
@@ -42,7 +44,9 @@ impl Alarm {
             .at
             .is_none_or(|at| due < at || due.since(at) > EARLY_MAX)
         {
-            self.sleep.set(sleep(due.since(clock())));
+            // Unlike replacing the timer, postponing it does not lock the runtime's timer wheel.
+            let left = due.since(clock()).min(SLEEP_MAX);
+            self.sleep.as_mut().reset(Instant::now() + left);
             self.at = Some(due);
         }
         self.sleep.as_mut().await;

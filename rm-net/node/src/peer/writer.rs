@@ -142,6 +142,8 @@ impl Peer {
                 };
             }
             match connection.stream.try_write(&output.bytes) {
+                // Clearing lets the next packet reuse the same memory.
+                Ok(count) if count == output.bytes.len() => output.bytes.clear(),
                 Ok(count) => output.bytes.advance(count),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Wrote::Blocked,
                 Err(_) => return Wrote::Closed,
