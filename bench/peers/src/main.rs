@@ -17,6 +17,7 @@
 //! it is measured and idle otherwise.
 
 mod contest;
+mod crashes;
 mod etcd;
 mod exclusion;
 mod machine;
@@ -77,6 +78,12 @@ struct Options {
     /// Measure transactions instead of locks: rmd, PostgreSQL and etcd, for `--seconds` each
     #[arg(long, conflicts_with_all = ["only", "workloads", "json"])]
     transactions: bool,
+    /// Measure the wait for a lock whose holder is killed: rmd, PostgreSQL, Redis and etcd
+    #[arg(long, conflicts_with_all = ["workloads", "json", "transactions"])]
+    crashes: bool,
+    /// Run as the holder that --crashes kills, with this JSON description
+    #[arg(long, hide = true)]
+    holder: Option<String>,
     /// Seed for the random workloads
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -124,6 +131,12 @@ fn start(options: &Options) -> Result<(), String> {
 
 /// Runs the benchmark. Dropping this future stops the servers.
 async fn run(options: &Options) -> Result<(), String> {
+    if let Some(holder) = &options.holder {
+        return crashes::hold(holder).await;
+    }
+    if options.crashes {
+        return crashes::run(&options.only, options.rounds).await;
+    }
     if options.transactions {
         return transactions::run(options.seconds, options.rounds).await;
     }

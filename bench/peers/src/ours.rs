@@ -1,7 +1,7 @@
 //! The benchmark client for this project's lock service: a TCP client of `rmd`. Releasing a lock is
 //! a local operation, because the client keeps the lock's credit cached.
 
-use rm_net::Client;
+use rm_net::{Client, ClientBuilder};
 use rm_rwlock::{ReadGuard, RwLock, WriteGuard};
 
 use crate::peer::{Mode, Peer, failed};
@@ -27,8 +27,11 @@ impl Ours {
 
     /// Connects a client that runs on the caller's runtime, as the Redis and PostgreSQL clients do.
     pub(crate) async fn without_thread(address: &str) -> Result<Self, String> {
-        let client = Client::builder().endpoint(address).without_thread();
-        let client = client.connect().await.map_err(failed("rmd"))?;
+        Self::of(Client::builder().endpoint(address).without_thread()).await
+    }
+
+    pub(crate) async fn of(builder: ClientBuilder) -> Result<Self, String> {
+        let client = builder.connect().await.map_err(failed("rmd"))?;
         Ok(Self { client })
     }
 }

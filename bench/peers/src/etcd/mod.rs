@@ -16,10 +16,11 @@ mod session;
 mod wire;
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 
-use self::session::Session;
+use self::session::{Session, TTL};
 use self::wire::{
     ASCENDING, BY_CHANGE, BY_CREATION, CREATION, Compare, DESCENDING, Operation, PutRequest,
     RangeRequest, Request, Transaction, TransactionResponse,
@@ -35,8 +36,12 @@ pub(crate) struct Etcd {
 
 impl Etcd {
     pub(crate) async fn connect(address: &str) -> Result<Self, String> {
+        Self::with_ttl(address, TTL).await
+    }
+
+    pub(crate) async fn with_ttl(address: &str, ttl: Duration) -> Result<Self, String> {
         Ok(Self {
-            session: Session::connect(address).await?,
+            session: Session::connect(address, ttl).await?,
             requests: AtomicU64::new(0),
         })
     }
@@ -101,7 +106,7 @@ pub(crate) struct EtcdExclusive {
 
 impl EtcdExclusive {
     pub(crate) async fn connect(address: &str) -> Result<Self, String> {
-        let session = Session::connect(address).await?;
+        let session = Session::connect(address, TTL).await?;
         Ok(Self { session })
     }
 
@@ -178,7 +183,7 @@ pub(crate) struct EtcdPairs {
 
 impl EtcdPairs {
     pub(crate) async fn connect(address: &str) -> Result<Self, String> {
-        let session = Session::connect(address).await?;
+        let session = Session::connect(address, TTL).await?;
         Ok(Self { session })
     }
 

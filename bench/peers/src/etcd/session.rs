@@ -21,10 +21,8 @@ use super::wire::{
 };
 use crate::peer::failed;
 
-/// The Go library's default lease TTL, in seconds.
-const TTL: i64 = 60;
-/// The Go library renews a lease three times per TTL.
-const KEEP_ALIVE: Duration = Duration::from_secs(20);
+/// The Go library's default lease TTL.
+pub(super) const TTL: Duration = Duration::from_secs(60);
 
 const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
 const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
@@ -43,15 +41,17 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) async fn connect(address: &str) -> Result<Self, String> {
+    pub(super) async fn connect(address: &str, ttl: Duration) -> Result<Self, String> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
         let endpoint = endpoint.map_err(failed("etcd"))?.tcp_nodelay(true);
         let channel = endpoint.connect().await.map_err(failed("etcd"))?;
-        let request = LeaseGrantRequest { ttl: TTL };
+        let request = LeaseGrantRequest {
+            ttl: ttl.as_secs().cast_signed(),
+        };
         let granted: LeaseGrantResponse = call(&channel, GRANT, request).await?;
         let broken = std::sync::Arc::<Mutex<Option<String>>>::default();
         let told = std::sync::Arc::clone(&broken);
-        let kept = keep(channel.clone(), granted.id);
+        let kept = keep(channel.clone(), granted.id, ttl);
         let keeper = tokio::spawn(async move {
             let Err(why) = kept.await;
             *told.lock().unwrap_or_else(PoisonError::into_inner) = Some(why);
@@ -118,10 +118,14 @@ impl Drop for Session {
     }
 }
 
-/// Renews the lease until a renewal fails.
-async fn keep(channel: Channel, id: i64) -> Result<std::convert::Infallible, String> {
+/// Renews the lease three times per TTL, as the Go library does, until a renewal fails.
+async fn keep(
+    channel: Channel,
+    id: i64,
+    ttl: Duration,
+) -> Result<std::convert::Infallible, String> {
     loop {
-        tokio::time::sleep(KEEP_ALIVE).await;
+        tokio::time::sleep(ttl / 3).await;
         let request = tokio_stream::once(KeepAliveRequest { id });
         let answers = stream::<_, KeepAliveResponse>(&channel, KEEP, request).await;
         let answer = answers.map_err(failed("etcd"))?.message().await;
