@@ -15,7 +15,7 @@ use rm_node::{Client, ClientBuilder};
 
 use super::endpoints::{addresses, transport};
 use super::servers::find_suspension;
-use super::wait_limit::WaitLimit;
+use super::wait_limit::CommandWait;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, duration};
 
@@ -72,7 +72,7 @@ impl SessionOptions {
     pub(crate) async fn connect(
         &self,
         endpoints: &[String],
-        limit: WaitLimit,
+        limit: CommandWait,
         output: Output,
     ) -> Result<Client, Failure> {
         let is_brief = limit.left().is_some_and(|left| left <= CONNECT_TIMEOUT_MIN);

@@ -23,12 +23,12 @@ const MISCONFIGURED: [&str; 5] = [
 
 /// The value of `--wait`, if any, and the time at which the wait began.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct WaitLimit {
+pub(crate) struct CommandWait {
     started: Instant,
     wait: Option<Duration>,
 }
 
-impl WaitLimit {
+impl CommandWait {
     pub(crate) fn start(wait: Option<Duration>) -> Self {
         let started = Instant::now();
         Self { started, wait }

@@ -16,7 +16,7 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, duration, hex, readable};
 use crate::io::signals::{ENDING, Signals};
 use crate::remote::connect::SessionOptions;
-use crate::remote::wait_limit::WaitLimit;
+use crate::remote::wait_limit::CommandWait;
 
 /// How long to wait for the server to acknowledge the new value.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let name = args.name.as_bytes();
-    let limit = WaitLimit::start(args.wait);
+    let limit = CommandWait::start(args.wait);
     let client = SessionOptions::named()
         .connect(endpoints, limit, output)
         .await?;

@@ -16,7 +16,7 @@ use crate::io::output::{Output, hex, readable};
 use crate::io::signals::{ENDING, Signals};
 use crate::io::stdin;
 use crate::remote::connect::{Reclaim, SessionOptions};
-use crate::remote::wait_limit::WaitLimit;
+use crate::remote::wait_limit::CommandWait;
 
 /// An event printed by `hold`.
 #[derive(JsonSchema, Serialize)]
@@ -63,7 +63,7 @@ pub(crate) async fn run(
     let mut signals =
         signals.map_err(|error| Failure::system("cannot listen for signals", &error))?;
     let names = acquire::in_order(&args.names)?;
-    let limit = WaitLimit::of(&args.wanted);
+    let limit = CommandWait::of(&args.wanted);
     let session = SessionOptions {
         name: None,
         lease: args.wanted.session.lease,

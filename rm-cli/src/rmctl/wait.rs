@@ -15,7 +15,7 @@ use super::poller::ChangePoller;
 use crate::args::WaitArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, duration, hex, millis, readable};
-use crate::remote::wait_limit::WaitLimit;
+use crate::remote::wait_limit::CommandWait;
 use crate::report::why::graph::Graph;
 use crate::report::why::render;
 
@@ -38,7 +38,7 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let began = Instant::now();
-    let limit = WaitLimit::start(args.wait);
+    let limit = CommandWait::start(args.wait);
     let mut poller = ChangePoller::new(endpoints, &args.name, output);
     loop {
         let graphs = match poller.poll().await {

@@ -24,7 +24,7 @@ use super::{environment, files, six_modes};
 use crate::args::ModeArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output};
-use crate::remote::wait_limit::WaitLimit;
+use crate::remote::wait_limit::CommandWait;
 
 /// A try request that fails after this long without naming a blocker has received no answer.
 const UNANSWERED_AFTER: Duration = Duration::from_millis(900);
@@ -87,7 +87,7 @@ pub(crate) async fn take(
     endpoints: &[String],
     names: &[ResourceKey],
     wanted: &ModeArgs,
-    limit: WaitLimit,
+    limit: CommandWait,
     output: Output,
 ) -> Result<Taken, Failure> {
     let attempt = || {

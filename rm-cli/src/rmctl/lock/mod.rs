@@ -27,7 +27,7 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 use crate::io::signals::Signals;
 use crate::remote::connect::SessionOptions;
-use crate::remote::wait_limit::WaitLimit;
+use crate::remote::wait_limit::CommandWait;
 
 pub(crate) mod acquire;
 mod causes;
@@ -91,7 +91,7 @@ pub(crate) async fn run(
         )
         .await;
     }
-    let limit = WaitLimit::of(&args.wanted);
+    let limit = CommandWait::of(&args.wanted);
     let session = SessionOptions {
         name: None,
         lease: args.wanted.session.lease,

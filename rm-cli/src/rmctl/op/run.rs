@@ -18,7 +18,7 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, escape_text};
 use crate::remote::connect::SessionOptions;
 use crate::remote::servers::past_agent;
-use crate::remote::wait_limit::WaitLimit;
+use crate::remote::wait_limit::CommandWait;
 use crate::rmctl::lock::acquire::{Taken, Working};
 use crate::rmctl::lock::child::{self, Supervision};
 use crate::rmctl::lock::wait_for_termination;
@@ -50,7 +50,7 @@ pub(super) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let mut supervision = Supervision::new()?;
-    let limit = WaitLimit::start(args.wait);
+    let limit = CommandWait::start(args.wait);
     let connecting = async {
         // The host agent stores no objects, so a journal needs its upstream servers.
         let endpoints = match &args.journal {
@@ -87,7 +87,7 @@ struct OperationRun<'a> {
     endpoints: &'a [String],
     client: &'a Client,
     args: &'a RunArgs,
-    limit: WaitLimit,
+    limit: CommandWait,
     output: Output,
 }
 

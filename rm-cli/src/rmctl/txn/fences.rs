@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::io::exit::{Exit, Failure};
 use crate::remote::connect::connect_as;
-use crate::remote::wait_limit::WaitLimit;
+use crate::remote::wait_limit::CommandWait;
 use crate::rmctl::lock::environment::{CallHolds, NamedTokens, innermost_locks, innermost_type};
 
 /// Minimum time to wait for a lock service to respond.
@@ -71,7 +71,7 @@ impl InheritedFences {
         endpoints: &[String],
         wait: Duration,
     ) -> Result<Self, Failure> {
-        let connecting = WaitLimit::start(Some(wait)).retry(|| Self::connect(endpoints));
+        let connecting = CommandWait::start(Some(wait)).retry(|| Self::connect(endpoints));
         let connected = timeout(wait.max(CHECK_WAIT), connecting).await;
         connected.unwrap_or_else(|_| {
             let text = "nothing was done: the lock service did not answer in time".into();

@@ -16,7 +16,7 @@ use crate::args::GetArgs;
 use crate::io::escape::escape;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output, duration, escape_text, hex, readable, table};
-use crate::remote::wait_limit::WaitLimit;
+use crate::remote::wait_limit::CommandWait;
 
 /// The line that `--raw --escaped` prints for an absent object. No actual value has this encoding.
 const ABSENT: &str = r"\N";
@@ -61,7 +61,7 @@ pub(super) async fn run(
     };
     let objects = args.objects.iter().map(|name| syntax.object(name));
     let objects = objects.collect::<Result<Vec<_>, _>>()?;
-    let limit = WaitLimit::start(args.wait);
+    let limit = CommandWait::start(args.wait);
     let admin = limit.retry(|| object_admin(endpoints)).await?;
     let seen = limit
         .retry(|| read(&admin, &objects, limit.for_request()))

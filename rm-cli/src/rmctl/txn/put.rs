@@ -25,7 +25,7 @@ use crate::args::PutArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, escape_text};
 use crate::io::signals::{ENDING, Signals};
-use crate::remote::wait_limit::WaitLimit;
+use crate::remote::wait_limit::CommandWait;
 
 /// How long an interrupted command waits for the coordinator to report the outcome.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(2);
@@ -151,7 +151,7 @@ pub(super) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let steps = PutSteps::of(args)?;
-    let limit = WaitLimit::start((!args.nonblock).then_some(args.wait));
+    let limit = CommandWait::start((!args.nonblock).then_some(args.wait));
     let fences = match args.fenced {
         true => InheritedFences::connect_within(endpoints, args.wait).await?,
         false => InheritedFences::default(),
@@ -178,7 +178,7 @@ async fn commit(
     args: &PutArgs,
     steps: &PutSteps,
     fences: &InheritedFences,
-    limit: WaitLimit,
+    limit: CommandWait,
 ) -> Result<CommittedLine, Failure> {
     let first = steps
         .changed()
