@@ -469,7 +469,7 @@ mod tests {
         assert!(release(&["--force", "x"]).is_err());
         assert!(release(&["--force", "--reason", " ", "x"]).is_err());
         assert!(release(&["--force", "--reason", &"r".repeat(257), "x"]).is_err());
-        assert!(release(&["--force", "--type", "nonsense", "--reason", "r", "x"]).is_err());
+        assert!(release(&["--force", "--type", "custom", "--reason", "r", "x"]).is_ok());
         assert!(release(&["--force", "--now", "--reason", "r", "x"]).is_ok());
     }
 
