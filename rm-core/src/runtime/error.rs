@@ -112,9 +112,12 @@ pub enum AcquireError {
         /// The number of older requests that were waiting at this node.
         ahead: u32,
     },
-    /// There is no session with the server, and none was established within the request's time
-    /// limit.
-    #[error("no connection to the server: is it running, and is the address right?")]
+    /// No server could decide the request within its time limit. The server is unreachable,
+    /// unresponsive, suspended or recovering.
+    #[error(
+        "no connection to a server that can grant the lock: is it running, and is the address \
+         right?"
+    )]
     Unavailable,
     /// The request was chosen as the victim of a deadlock, in one of two situations:
     ///

@@ -18,6 +18,7 @@ mod eviction;
 mod fast_path;
 mod holds;
 mod member_reports;
+mod orphans;
 mod relay_sim;
 #[cfg(feature = "testing")]
 mod scripts;

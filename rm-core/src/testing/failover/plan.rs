@@ -74,6 +74,11 @@ pub(super) struct Plan<T: ResourceType> {
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
+/// A send window that fills quickly.
+const SMALL: Window = Window {
+    items: 6,
+    bytes: 1 << 12,
+};
 
 impl<T: ResourceType> Plan<T> {
     pub(super) fn new(
@@ -89,13 +94,9 @@ impl<T: ResourceType> Plan<T> {
         } else {
             3 + random.below(2) as usize
         };
-        let small = Window {
-            items: 6,
-            bytes: 1 << 12,
-        };
         let has_small = random.one_in(4) && !is_calm;
         let windows = Windows {
-            window: if has_small { small } else { Window::default() },
+            window: if has_small { SMALL } else { Window::default() },
             batch: Window {
                 items: 1 + random.below(8) as usize,
                 bytes: 1 << 16,

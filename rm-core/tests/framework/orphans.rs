@@ -1,0 +1,67 @@
+//! Tests of a loan whose claim at a new root has not been answered.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rm_core::error::LostReason;
+use rm_core::fake::FakeHost;
+use rm_core::id::PeerId;
+use rm_core::runtime::{Domain, LeaseDeadline, Role};
+use rm_core::time::Time;
+use rm_core::view::{Member, MemberState, View};
+
+use crate::single_node::{CREDITOR, Hold, LEASE, READ, domain, hold, lend_all, lock};
+
+const NEW_ROOT: PeerId = PeerId(7);
+/// The deadline of the session with the new root, which precedes that of the loan.
+const EARLIER: Time = Time::from_nanos(50);
+
+/// Makes `peer` the only member of the view of `epoch`.
+fn move_to(domain: &Domain, epoch: u32, peer: PeerId, deadline: Time) -> Arc<LeaseDeadline> {
+    let member = Member {
+        name: b"root".to_vec(),
+        reg: epoch.into(),
+        address: "root".into(),
+        state: MemberState::Full,
+        weight: 1,
+    };
+    let (root, lease) = (member.id(), Arc::new(LeaseDeadline::until(deadline)));
+    let view = View::new(epoch, Duration::from_secs(15), vec![member]);
+    domain.adopt(&Arc::new(view.expect("a valid view")));
+    domain.on_root_up(root, peer, Arc::clone(&lease));
+    lease
+}
+
+fn claiming() -> (Domain, Arc<FakeHost>, Hold, Arc<LeaseDeadline>) {
+    let (domain, host) = domain(Role::Debtor);
+    move_to(&domain, 1, CREDITOR, LEASE);
+    lend_all(&domain);
+    let held = hold(&lock(&domain), READ);
+    let lease = move_to(&domain, 2, NEW_ROOT, EARLIER);
+    (domain, host, held, lease)
+}
+
+#[test]
+fn the_expiry_of_the_new_session_does_not_shorten_a_hold() {
+    let (domain, host, held, lease) = claiming();
+    host.clock.set(EARLIER);
+    domain.on_creditor_down(NEW_ROOT, LostReason::LeaseExpired);
+    assert!(held.is_valid());
+    assert_eq!(lease.claims_valid_until(), LEASE);
+    host.clock.set(LEASE);
+    assert!(!held.is_valid());
+}
+
+#[test]
+fn a_final_close_invalidates_an_unconfirmed_hold() {
+    let (domain, _, held, _) = claiming();
+    domain.end_leases();
+    assert!(!held.is_valid());
+}
+
+#[test]
+fn no_lease_starts_after_a_final_close() {
+    let (domain, ..) = claiming();
+    domain.end_leases();
+    assert_eq!(move_to(&domain, 3, PeerId(8), LEASE).deadline(), None);
+}
