@@ -44,6 +44,13 @@ impl Exit {
     /// The command was not found.
     pub(crate) const NOT_FOUND: Self = Self(127);
 
+    /// Returns `true` if a command failed or was ended by a signal.
+    pub(crate) fn is_aborted(done: &Result<Self, Failure>) -> bool {
+        !done
+            .as_ref()
+            .is_ok_and(|exit| exit.0 <= Self::signaled(0).0)
+    }
+
     /// Returns the code that shells use for termination by a signal: 128 plus the signal number.
     pub(crate) fn signaled(signal: i32) -> Self {
         Self(u8::try_from(signal).map_or(u8::MAX, |signal| 128_u8.saturating_add(signal)))

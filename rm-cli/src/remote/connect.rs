@@ -24,6 +24,9 @@ const CONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// Maximum duration of one connection attempt.
 const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
+/// Timeout for each attempt to disconnect after a failure or a signal.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// How long to wait for a session before querying the servers for the cause of the delay.
 const DIAGNOSE_AFTER: Duration = Duration::from_secs(1);
 /// Timeout for the query that asks the servers why connecting is slow.
@@ -173,6 +176,24 @@ async fn connect(
             Err(Failure::new(Exit::UNAVAILABLE, error).hint(hint))
         }
         (connected, _) => Ok(connected?),
+    }
+}
+
+/// Closes the client. After a failure or a signal, gives up early on a server that does not respond,
+/// so that the command ends soon after its time limit.
+pub(crate) async fn disconnect(client: &Client, is_aborted: bool) {
+    if !is_aborted {
+        return client.close().await;
+    }
+    // Canceling the first attempt ends the wait for unreachable servers. The second attempt lets the
+    // other sessions disconnect.
+    for _ in 0..2 {
+        if tokio::time::timeout(ABORT_TIMEOUT, client.close())
+            .await
+            .is_ok()
+        {
+            return;
+        }
     }
 }
 

@@ -15,7 +15,7 @@ use crate::args::CounterArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, duration, hex, readable};
 use crate::io::signals::{ENDING, Signals};
-use crate::remote::connect::SessionOptions;
+use crate::remote::connect::{SessionOptions, disconnect};
 use crate::remote::wait_limit::CommandWait;
 
 /// How long to wait for the server to acknowledge the new value.
@@ -60,7 +60,7 @@ pub(crate) async fn run(
         // If the flush fails, the value is still returned to the server on disconnect.
         let _ = counter.timeout(FLUSH_MAX).flush().await;
     }
-    client.close().await;
+    disconnect(&client, counted.is_err()).await;
     let number = counted?;
     let line = CounterLine {
         name: readable(name),

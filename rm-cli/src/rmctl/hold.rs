@@ -15,7 +15,7 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, hex, readable};
 use crate::io::signals::{ENDING, Signals};
 use crate::io::stdin;
-use crate::remote::connect::{Reclaim, SessionOptions};
+use crate::remote::connect::{Reclaim, SessionOptions, disconnect};
 use crate::remote::wait_limit::CommandWait;
 
 /// An event printed by `hold`.
@@ -79,7 +79,7 @@ pub(crate) async fn run(
     };
     let taking = acquire::take(&client, endpoints, &names, &args.wanted, limit, output);
     let done = hold(&client, taking, args, &mut signals, output).await;
-    client.close().await;
+    disconnect(&client, Exit::is_aborted(&done)).await;
     done
 }
 

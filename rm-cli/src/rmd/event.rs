@@ -138,8 +138,8 @@ impl ServeEvent {
             }
             Self::Stopped { clean: true, .. } => "stopped: all credit was returned".into(),
             Self::Stopped { loans, .. } => format!(
-                "stopped with outstanding loans: {loans}; after a restart, the server grants \
-                 no locks until all client leases have expired"
+                "stopped with outstanding loans: {loans}; their holders keep them if the next \
+                 server continues in time, and otherwise until their leases expire"
             ),
         }
     }

@@ -1,10 +1,13 @@
 //! Tests of the host agent as a real process: discovery, caching, crashes and restarts.
 
 use std::process::Stdio;
+use std::time::{Duration, Instant};
 
 use rm_test_support::cli::agent::{Agent, agent};
 use rm_test_support::cli::{Daemon, RMD, rmctl};
-use rm_test_support::process::{Lines, Listening, Running, code, finish, program, send, stderr};
+use rm_test_support::process::{
+    Lines, Listening, Running, TIMEOUT, code, finish, program, send, stderr, stdout,
+};
 use rustix::process::Signal;
 
 #[test]
@@ -180,4 +183,53 @@ fn the_server_logs_the_locks_of_an_expired_lease() {
     holder.signal(Signal::KILL);
     let event = log.find("lease has expired").expect("logged");
     assert!(event.contains("nightly"), "{event}");
+}
+
+/// Waits until the server has a waiting request for `x`.
+fn wait_for_waiter(server: &Daemon) {
+    let started = Instant::now();
+    while !stdout(&server.run(&["show", "x"])).contains("the-waiter") {
+        assert!(started.elapsed() < TIMEOUT, "the request does not arrive");
+    }
+}
+
+#[test]
+fn a_request_keeps_waiting_when_its_agent_crashes_and_restarts() {
+    let server = Daemon::start_with_lease("600s");
+    let mut agent = Agent::of(&server, "600s");
+    let _holder = server.hold(&["x"], "cat");
+    let waiter = [
+        "lock",
+        "-w",
+        "5",
+        "--label",
+        "the-waiter",
+        "x",
+        "--",
+        "true",
+    ];
+    let mut waiter = Running::start(agent.rmctl(&waiter));
+    wait_for_waiter(&server);
+    agent.kill();
+    agent.start_again(&server, "600s", &[]);
+    assert_eq!(
+        waiter.end().code(),
+        Some(1),
+        "it times out and is not refused"
+    );
+}
+
+#[test]
+fn a_signal_ends_the_wait_although_the_agent_is_dead() {
+    let server = Daemon::start_with_lease("600s");
+    let mut agent = Agent::of(&server, "600s");
+    let _holder = server.hold(&["x"], "cat");
+    let mut waiter =
+        Running::start(agent.rmctl(&["lock", "--label", "the-waiter", "x", "--", "true"]));
+    wait_for_waiter(&server);
+    agent.kill();
+    let signaled = Instant::now();
+    waiter.signal(Signal::TERM);
+    assert_eq!(waiter.end().code(), Some(143));
+    assert!(signaled.elapsed() < Duration::from_secs(5));
 }

@@ -157,6 +157,7 @@ impl<T: ResourceType> Owner<T> {
             deadline,
             note,
         } = want;
+        self.drop_moved_want(from, order, fx);
         let place = self.waiting.find(order);
         let is_foreign = place.is_ok_and(|index| self.waiting[index].asker.debtor() != Some(from));
         let is_over_limit =

@@ -9,7 +9,8 @@ use super::walk::{Asking, Walk};
 use super::{Owner, RecallStep, Spare};
 use crate::effect::Effects;
 use crate::error::LostReason;
-use crate::id::{Class, Order, Stamp};
+use crate::id::{Class, Order, PeerId, Stamp};
+use crate::message::Refusal;
 use crate::resource::ResourceType;
 use crate::time::Time;
 
@@ -58,6 +59,18 @@ impl<T: ResourceType> Owner<T> {
                 note: None,
             };
             walk.ask(self, &asking, Clone::clone);
+        }
+    }
+
+    /// Denies the want `order` if it came from an unresponsive debtor other than `from`. A request
+    /// keeps its order when its client moves from a failed relay to another one.
+    pub(super) fn drop_moved_want(&mut self, from: PeerId, order: Order, fx: &mut Effects<T>) {
+        let place = self.waiting.find(order).ok();
+        let former = place.and_then(|index| self.waiting[index].asker.debtor());
+        if former.is_some_and(|peer| peer != from && self.debtors[peer].unresponsive)
+            && let Some(stale) = self.waiting.take(order)
+        {
+            self.deny(&stale, Refusal::Refused, fx);
         }
     }
 

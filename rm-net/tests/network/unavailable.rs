@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rm_net::Node;
+use rm_net::{Client, Node};
 use rm_rwlock::AcquireError;
 use rm_test_support::net::{Cluster, connect};
 use rm_test_support::proxy::{Cable, Proxy};
@@ -45,4 +45,20 @@ async fn a_dead_server_behind_a_relay_is_unavailable() {
 #[tokio::test]
 async fn an_unresponsive_server_behind_a_relay_is_unavailable() {
     assert_unavailable(Cable::Held, true).await;
+}
+
+#[tokio::test]
+async fn an_unresponsive_first_endpoint_does_not_hide_the_next() {
+    let cluster = Cluster::new(Duration::from_secs(600)).await;
+    let proxy = Proxy::to(&cluster.endpoint).await;
+    proxy.set(Cable::Held);
+    let client = Client::builder()
+        .endpoint(&proxy.endpoint)
+        .endpoint(&cluster.endpoint);
+    // One attempt at the first endpoint would take three seconds.
+    let client = client
+        .connect_timeout(Duration::from_millis(2_900))
+        .connect()
+        .await;
+    assert!(client.expect("connected").is_connected());
 }

@@ -26,7 +26,7 @@ use crate::args::LockArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 use crate::io::signals::Signals;
-use crate::remote::connect::SessionOptions;
+use crate::remote::connect::{SessionOptions, disconnect};
 use crate::remote::wait_limit::CommandWait;
 
 pub(crate) mod acquire;
@@ -113,7 +113,7 @@ pub(crate) async fn run(
     );
     let done = run_over(&client, taking, &target, args, &mut supervision, output).await;
     // Return the locks immediately, even if the command failed.
-    client.close().await;
+    disconnect(&client, Exit::is_aborted(&done)).await;
     done
 }
 

@@ -241,6 +241,27 @@ impl ClusterSessions {
         }
     }
 
+    /// Returns the index of the endpoint after the first that is quickest to return a view. Never
+    /// completes if none of them does.
+    pub(crate) async fn responsive_endpoint(self: &Arc<Self>) -> usize {
+        let mut queries = JoinSet::new();
+        for index in 1..self.endpoints.len() {
+            let cluster = Arc::clone(self);
+            queries.spawn(async move {
+                let endpoint = &cluster.endpoints[index];
+                let view = ask_for_view(&cluster.context, &cluster.transport, endpoint);
+                let view = tokio::time::timeout(ATTEMPT, view).await;
+                matches!(view, Ok(Ok(Some(_)))).then_some(index)
+            });
+        }
+        while let Some(answer) = queries.join_next().await {
+            if let Ok(Some(index)) = answer {
+                return index;
+            }
+        }
+        std::future::pending().await
+    }
+
     /// Checks that all endpoints that respond promptly belong to the same cluster.
     ///
     /// Two views without a common node belong to different clusters, because a cluster does not

@@ -16,6 +16,7 @@
 //! a new root may still confirm. If the relay stops or loses its only creditor, it asks all debtors
 //! to disconnect. A broken connection alone does not affect the debtors.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -50,6 +51,8 @@ const LOG_TARGET: &str = "rm_net::supervisor";
 
 /// Timeout for one connection attempt, and for the server's `Welcome` packet that follows.
 pub(crate) const ATTEMPT: Duration = Duration::from_secs(3);
+/// How long the first of several endpoints may stay silent before the others are probed.
+const HEAD_START: Duration = Duration::from_millis(400);
 /// Initial pause between attempts. Each further pause is twice as long.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Maximum pause between attempts.
@@ -186,9 +189,14 @@ impl Supervisor {
         let mut refused = None;
         while !stopping.is_cancelled() && !self.has_left() {
             let endpoint = self.endpoints[turn % self.endpoints.len()].clone();
+            let mut overtaken = pin!(self.overtaken(turn));
             turn += 1;
             let dialed = tokio::select! {
                 dialed = self.dial(&endpoint) => dialed,
+                index = &mut overtaken => {
+                    turn = index;
+                    continue;
+                }
                 () = stopping.cancelled() => break,
             };
             let (outcome, refusal) = match dialed {
@@ -197,7 +205,18 @@ impl Supervisor {
                     let (peer, first) = (self.next_peer(&endpoint), self.pending(stream));
                     let events = ClientHandler::new(&mut self, &peer, &endpoint);
                     self.context.peers.add(&peer);
-                    self.session(&peer, Some(first), events, &mut backoff).await
+                    let mut session = pin!(self.session(&peer, Some(first), events, &mut backoff));
+                    tokio::select! {
+                        ended = &mut session => ended,
+                        index = overtaken => {
+                            if peer.lease().is_none() {
+                                turn = index;
+                                peer.bye("another server answered first", |_| {});
+                                peer.hang_up();
+                            }
+                            session.await
+                        }
+                    }
                 }
                 Err((why, refusal)) => {
                     self.note(why);
@@ -220,6 +239,22 @@ impl Supervisor {
                 });
             }
             self.pause_after(outcome, &mut backoff).await;
+        }
+    }
+
+    /// Completes with the index of a responsive endpoint if the very first attempt is slow, so that
+    /// a member that hangs or is switched off does not use up a short connection timeout.
+    fn overtaken(&self, turn: usize) -> impl Future<Output = usize> + use<> {
+        let is_first = turn == 0 && self.member.is_none() && self.endpoints.len() > 1;
+        let cluster = Arc::clone(&self.cluster);
+        async move {
+            if is_first {
+                tokio::time::sleep(HEAD_START).await;
+                if !cluster.context().has_session() {
+                    return cluster.responsive_endpoint().await;
+                }
+            }
+            std::future::pending().await
         }
     }
 
