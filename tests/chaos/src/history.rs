@@ -88,7 +88,8 @@ pub(crate) struct Hold {
     pub(crate) wanted: Option<Nanos>,
     /// The times at which the command under `rmctl lock` reported that it was running.
     pub(crate) running: Vec<Nanos>,
-    /// The time at which the command under `rmctl lock` finished.
+    /// The time at which the command under `rmctl lock` finished, or at which the shell closed the
+    /// input of `rmctl hold`.
     pub(crate) finished: Option<Nanos>,
 }
 

@@ -61,7 +61,9 @@ pub(crate) fn judge_losses(turns: &[Turn], heartbeats: &Heartbeats) -> Findings 
             let beats = command_beats(turn, hold, granted, heartbeats);
             (beats, "its command was still running")
         } else {
-            let told = hold.ended().unwrap_or(Nanos::MAX);
+            // A shell can be killed after it has asked for the release and before `rmctl hold`
+            // confirms the release.
+            let told = hold.ended().or(hold.finished).unwrap_or(Nanos::MAX);
             let beats = heartbeats.between(&turn.process, granted, told);
             (beats, "it had not been notified of its loss")
         };

@@ -128,7 +128,8 @@ pub(crate) enum Event {
     Wanted,
     /// The command under `rmctl lock` is running.
     Running,
-    /// The command under `rmctl lock` has run to completion.
+    /// The command under `rmctl lock` has run to completion, or the shell has closed the input of
+    /// `rmctl hold`.
     Finished,
     /// `rmctl` exited with this code. A negative code is the negated number of the signal that
     /// killed it.

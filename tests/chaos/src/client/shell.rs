@@ -41,7 +41,8 @@ impl Worker {
         let mut child = rmctl.spawn().expect("this program can be started");
         let mut stdin = child.stdin.take();
         let mut lines = BufReader::new(child.stdout.take().expect("piped above")).lines();
-        // Until the lock is granted, `rmctl` enforces the timeout.
+        // The planned end of the hold, while the lock is held. Until the lock is granted, `rmctl`
+        // enforces the timeout.
         let mut until = None;
         // The time up to which the shell relied on the lock.
         let mut closed = None;
@@ -55,7 +56,11 @@ impl Worker {
             let line = tokio::select! {
                 line = lines.next_line() => line.expect("rmctl prints text"),
                 () = done, if stdin.is_some() => {
-                    closed = Some(now());
+                    let at = now();
+                    if until.is_some() {
+                        self.record(at, turn, Event::Finished);
+                    }
+                    closed = Some(at);
                     stdin = None;
                     continue;
                 }
@@ -77,6 +82,7 @@ impl Worker {
                 Some("lost") => {
                     let cause = "Reported".to_owned();
                     self.record(now(), turn, Event::Lost { cause });
+                    until = None;
                 }
                 Some("released") => {
                     let at = closed.expect("rmctl releases only when its input is closed");

@@ -93,6 +93,17 @@ fn killed_holder_needs_no_notification() {
 }
 
 #[test]
+fn an_unconfirmed_release_counts_from_the_time_of_the_request() {
+    let requested = |rest| judge(&holder("rmctl-hold", rest), 100..300, SUCCESSOR);
+    assert_good(&requested("40 finished"));
+    assert_found(&requested("70 finished"), "had not been notified");
+    assert_found(
+        &requested("40 finished; 70 lost Reported"),
+        "had not been notified",
+    );
+}
+
+#[test]
 fn predecessor_with_late_grant_record_is_not_a_successor() {
     let predecessor = "0 asked x write; 50 granted 1; 50 lost LeaseExpired";
     assert_good(&judge(&holder("lost", "90 released"), ALWAYS, predecessor));
