@@ -135,5 +135,9 @@ fn models(workspace: &Workspace, engine: &str, profile: &str, which: &[&str]) ->
         "--no-fail-fast",
     ];
     let args = [&test, which, &["--", "--show-output"]].concat();
-    Cargo::new(workspace, args).flags(&format!("--cfg rm_{engine}"), &workspace.target(engine))
+    let cfg = format!("--cfg rm_{engine}");
+    Cargo::new(workspace, args)
+        // The flag selects both dependencies and modules, so doctests need the flag too.
+        .env("RUSTDOCFLAGS", &cfg)
+        .flags(&cfg, &workspace.target(engine))
 }
