@@ -40,7 +40,7 @@ use tokio::time::sleep;
 use self::behavior::{Behavior, CARELESS_HOLDERS, Care, Turn, behaviors};
 use crate::heartbeat;
 use crate::locks::lock_name;
-use crate::record::{Event, Interface, Mode, Recorder, now, variant};
+use crate::record::{Event, Interface, Mode, Nanos, Recorder, now, variant};
 use crate::register::{Answer, Register};
 
 /// Number of private locks that a process reads once and keeps cached. After a fault, the process
@@ -241,6 +241,16 @@ fn with_crash_options(mut builder: ClientBuilder, args: &ClientArgs) -> ClientBu
     }
 }
 
+/// Awaits `future`, and also returns the time at which its last poll began.
+async fn with_poll_time<F: IntoFuture>(future: F) -> (F::Output, Nanos) {
+    let mut future = std::pin::pin!(future.into_future());
+    std::future::poll_fn(|cx| {
+        let at = now();
+        future.as_mut().poll(cx).map(|output| (output, at))
+    })
+    .await
+}
+
 impl Worker {
     async fn work(mut self) {
         while !*self.stopped.borrow() {
@@ -272,11 +282,15 @@ impl Worker {
         let stop = stop_requested(self.stopped.clone());
         match turn.mode {
             Mode::Read => tokio::select! {
-                answer = lock.read().timeout(turn.timeout) => self.use_guard(turn, answer).await,
+                answer = with_poll_time(lock.read().timeout(turn.timeout)) => {
+                    self.use_guard(turn, answer).await;
+                }
                 () = stop => self.give_up(turn),
             },
             Mode::Write => tokio::select! {
-                answer = lock.write().timeout(turn.timeout) => self.use_guard(turn, answer).await,
+                answer = with_poll_time(lock.write().timeout(turn.timeout)) => {
+                    self.use_guard(turn, answer).await;
+                }
                 () = stop => self.give_up(turn),
             },
         }
@@ -288,8 +302,11 @@ impl Worker {
     }
 
     /// Handles the result of an acquire. If the lock was granted, uses and then releases it.
-    async fn use_guard<M, R>(&self, turn: Turn, answer: Result<Guard<M, R>, AcquireError>)
-    where
+    async fn use_guard<M, R>(
+        &self,
+        turn: Turn,
+        (answer, polled): (Result<Guard<M, R>, AcquireError>, Nanos),
+    ) where
         M: GuardMode,
         R: ResourceRef<RwLockType>,
     {
@@ -301,7 +318,12 @@ impl Worker {
             }
         };
         let token = guard.fence();
-        self.record(now(), turn, Event::Granted { token });
+        // A pause may expire the guard before this process reads the clock again. The library
+        // checks the lease during the last poll, so the hold had not ended when that poll began.
+        let received = now();
+        let is_valid = guard.is_valid() || self.shared.args.ignore_loss;
+        let at = if is_valid { received } else { polled };
+        self.record(at, turn, Event::Granted { token });
         if !self.check(turn, &guard) {
             return self.lost(turn, &guard).await;
         }
