@@ -21,6 +21,7 @@ mod rw_handles;
 mod rw_lock;
 mod seats;
 mod semaphore;
+mod shared_reader;
 mod shutdown;
 mod table;
 mod wakers;

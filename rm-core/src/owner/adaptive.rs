@@ -58,6 +58,8 @@ pub(super) struct Learned {
 /// A debtor's strategy for unused credit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Habit {
+    /// Keep the credit cached. It was requested once and has never been recalled.
+    FirstUse,
     /// Keep the credit cached. `unused` counts consecutive recalls that found it unused.
     Cache { unused: u8 },
     /// Return the credit when the last hold is released. `times` counts how often this has happened
@@ -105,7 +107,7 @@ impl Learned {
     const fn note_release(&mut self) -> bool {
         self.habit = match self.habit {
             Habit::Return { times } if times < RETURNS_MAX => Habit::Return { times: times + 1 },
-            Habit::Cache { .. } | Habit::Return { .. } => Habit::Cache {
+            Habit::Cache { .. } | Habit::FirstUse | Habit::Return { .. } => Habit::Cache {
                 unused: UNUSED_MAX - 1,
             },
         };
@@ -120,12 +122,35 @@ impl Learned {
                 Habit::Cache { unused: unused + 1 }
             }
             Habit::Cache { .. } => Habit::Return { times: 0 },
-            Habit::Return { times } => Habit::Return { times },
+            habit @ (Habit::FirstUse | Habit::Return { .. }) => habit,
         };
     }
 }
 
 impl<T: ResourceType> Owner<T> {
+    /// Returns `true` if this owner is a debtor without state whose policy may stop caching.
+    pub(crate) fn may_learn_from_first_use(&self) -> bool {
+        matches!(self.policy, Policy::Adaptive(_))
+            && T::LENDING == Lending::Loaned
+            && self.settings.caches
+            && !self.is_root()
+            && self.is_idle()
+    }
+
+    /// Starts tracking whether the credit for the next request is used a second time.
+    pub(crate) const fn begin_first_use(&mut self) {
+        self.learned.habit = Habit::FirstUse;
+    }
+
+    /// Stops that tracking. Returns `true` if the credit is idle and was used only once.
+    pub(crate) fn end_first_use(&mut self) -> bool {
+        if self.learned.habit != Habit::FirstUse {
+            return false;
+        }
+        self.learned.habit = Habit::Cache { unused: 0 };
+        !self.learned.was_used && self.is_unused()
+    }
+
     /// Records a cache hit if idle cached credit can satisfy a new request.
     pub(super) fn note_use(&mut self, ask: &T::Level) {
         // The root has no creditor to recall its credit, so it does not track cache hits.

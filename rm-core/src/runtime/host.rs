@@ -38,6 +38,12 @@ pub trait Host: Send + Sync + 'static {
     /// Signals that messages are queued for a peer and should be sent soon.
     fn flush(&self, to: PeerId);
 
+    /// Like [`flush`](Self::flush), but no request is waiting for the messages. The host may send
+    /// them together with later ones.
+    fn flush_later(&self, to: PeerId) {
+        self.flush(to);
+    }
+
     /// Returns `true` if the peer's send queue has capacity for many more messages. Jobs that send
     /// messages for a large number of resources wait until it has.
     fn has_room(&self, to: PeerId) -> bool {

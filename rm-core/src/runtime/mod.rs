@@ -84,6 +84,8 @@ pub use self::context::shutdown_report::{
 };
 pub use self::context::transaction::LockTransaction;
 #[doc(hidden)]
+pub use self::domain::prefetch::Prefetch;
+#[doc(hidden)]
 pub use self::domain::relay::SavedDomain;
 pub use self::domain::shutdown::GracefulShutdown;
 pub use self::domain::{Domain, Handle, WeakDomain};

@@ -19,7 +19,7 @@
 //! * The answer to a renewal is sent before any credit message, so credit never arrives before the
 //!   lease that covers it.
 //! * Nothing is lent over a new connection until the debtor has proved that it receives packets. A
-//!   `Hello` does not prove that.
+//!   `Hello` does not prove that. The only exception is a request in the `Hello` itself.
 //! * No credit message is sent while the debtor may have an idle lease. The answer to an ordinary
 //!   renewal must precede it on the same connection.
 
@@ -33,7 +33,7 @@ use crate::time::Time;
 use super::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects, TerminationReason};
 use super::lease::{BadLease, CreditorLease, LeaseTerms};
 use super::link::{Data, SessionLink, SessionSide, earliest, link_accessors};
-use super::packet::{Body, Hello, Item, RefuseCode, WIRE_VERSION, Welcome};
+use super::packet::{Body, EarlyData, Hello, Item, RefuseCode, WIRE_VERSION, Welcome};
 use super::saved::SavedSession;
 use super::sequence::{CannotResume, Window, WindowFull};
 
@@ -160,6 +160,18 @@ impl CreditorSession {
             termination: None,
             idle: IdleGrant::default(),
         }
+    }
+
+    /// Handles the early data from the hello of a new session. Call this before the first
+    /// [`transmit`](Self::transmit), or not at all.
+    pub fn on_early_data(&mut self, now: Time, early: EarlyData, fx: &mut SessionEffects) {
+        let EarlyData { sent, items } = early;
+        self.lease.on_renew(now);
+        self.answer = Some(sent);
+        self.idle.holds_messages = true;
+        let (ack, first) = (0, 1);
+        self.on_packet(now, Body::Data { ack, first, items }, fx);
+        self.welcome.next_expected = self.link.next_expected();
     }
 
     /// Returns the state with which another process can continue the session, or `None` if the

@@ -290,7 +290,7 @@ impl DebtorSession {
             return;
         }
         // Flush the queue only if the lease is valid and the session is not resuming. Before the
-        // first renewal is answered, nothing has been borrowed. While resuming, it is unknown which
+        // first renewal is answered, no credit has been received. While resuming, it is unknown which
         // messages the creditor has received.
         if self.deadline().is_some() && self.resuming().is_none() {
             self.link.part(words.clone());
@@ -321,6 +321,9 @@ impl DebtorSession {
             DebtorState::Connecting { hello, said, .. } => {
                 let first = !*said;
                 *said = true;
+                if let Some(early) = hello.options.early.as_mut().filter(|_| first) {
+                    early.sent = now.as_nanos();
+                }
                 first.then(|| Body::Hello(hello.clone()))
             }
             DebtorState::Live(live) => {

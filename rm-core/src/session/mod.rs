@@ -124,6 +124,7 @@ mod either;
 mod link;
 mod registry;
 mod saved;
+mod shared_reader;
 #[cfg(test)]
 mod testing;
 mod ticket;
@@ -143,4 +144,5 @@ pub use link::{ACK_DELAY, ACK_EVERY};
 pub use registry::{Admission, CreditorSessions, check_stamp, check_version};
 pub use saved::{SavedSequences, SavedSession};
 pub use sequence::{CannotResume, Incoming, Outgoing, Window, WindowFull};
+pub use shared_reader::SharedReader;
 pub use ticket::{TICKET_BYTES, Ticket, check_ticket};

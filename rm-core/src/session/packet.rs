@@ -226,7 +226,25 @@ pub struct HelloOptions {
     pub lease: Option<Duration>,
     /// Up to [`PREDECESSORS_MAX`] incarnations that the debtor has proved to have ended.
     pub predecessors: Vec<Predecessor>,
+    /// The first renewal and messages of a new session.
+    pub early: Option<EarlyData>,
 }
+
+/// The data that a debtor would otherwise send after the [`Welcome`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
+pub struct EarlyData {
+    /// The send time of the hello, which the creditor answers as a renewal.
+    pub sent: u64,
+    /// The session's first messages, at most [`EARLY_ITEMS_MAX`]. The `Welcome` acknowledges them.
+    pub items: Vec<Item>,
+}
+
+/// Maximum number of messages in a [`Hello`].
+pub const EARLY_ITEMS_MAX: usize = 8;
 
 /// Maximum number of predecessors in a [`Hello`].
 pub const PREDECESSORS_MAX: usize = 16;

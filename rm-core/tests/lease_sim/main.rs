@@ -262,8 +262,7 @@ impl World {
             window: Window::default(),
             patience: Duration::from_secs(10),
         };
-        self.debtor =
-            Some(DebtorSession::connect(local, config).with_options(self.hello_options()));
+        self.debtor = Some(self.prepare(DebtorSession::connect(local, config)));
         self.debtor_transmits();
         Ok(())
     }
@@ -357,7 +356,15 @@ impl World {
             Admission::Gone { .. } => return self.is_gone(connection),
             Admission::Refused(refusal) => return Err(refusal.to_string()),
         }
-        let session = CreditorSession::accept(local, &creditor_config(), hello);
+        let mut session = CreditorSession::accept(local, &creditor_config(), hello);
+        if let Some(early) = hello
+            .options
+            .early
+            .clone()
+            .filter(|_| !self.random.one_in(4))
+        {
+            session.on_early_data(local, early, &mut fx);
+        }
         self.received.insert(n, local);
         self.creditors.insert(n, session);
         self.used.insert(n, connection);

@@ -16,14 +16,26 @@ pub(crate) struct Options {
     pub(crate) idles: bool,
     /// Whether either side may save its session and continue it in a new process.
     pub(crate) restarts: bool,
+    /// Whether a hello carries the first renewal and messages. Some creditors ignore them.
+    pub(crate) early_data: bool,
 }
 
 impl World {
-    pub(crate) fn hello_options(&self) -> HelloOptions {
-        HelloOptions {
+    /// Applies the options to a new session.
+    pub(crate) fn prepare(&mut self, session: DebtorSession) -> DebtorSession {
+        let mut session = session.with_options(HelloOptions {
             lease: self.options.lease,
             ..HelloOptions::default()
+        });
+        if !self.options.early_data {
+            return session;
         }
+        let said = self.said.entry(self.sessions - 1).or_default();
+        for _ in 0..self.random.below(12) {
+            said[0] += 1;
+            session.push(super::talk::upward(said[0])).expect("room");
+        }
+        session.with_early_data()
     }
 
     pub(crate) fn new_connection(&self) -> Connection {

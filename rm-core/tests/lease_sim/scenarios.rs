@@ -48,11 +48,22 @@ fn idle_lease_never_covers_a_message() {
             Options {
                 idles: true,
                 restarts: true,
-                lease: None,
+                ..Options::default()
             },
         );
         assert!(runs.map(|world| world.idle_renewals).sum::<u32>() > 0);
     }
+}
+
+#[test]
+fn early_data_keeps_leases_safe_and_items_in_order() {
+    let options = Options {
+        early_data: true,
+        ..Options::default()
+    };
+    assert!(runs(Faults::None, options).all(|world| world.sessions == 1));
+    let reconnected = runs(Faults::All, options).filter(|world| world.sessions > 1);
+    assert!(reconnected.count() > 0);
 }
 
 #[test]

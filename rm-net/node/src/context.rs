@@ -254,11 +254,17 @@ impl NodeContext {
         let Some(peer) = self.peers.get(to) else {
             return;
         };
-        // A client without a cache may exit as soon as a release completes.
-        if self.client.get().is_some_and(|client| !client.caches) {
-            peer.write_last();
-        } else {
-            peer.flush();
+        match self.client.get() {
+            Some(client) => peer.flush_for_client(&self.executor, client.caches),
+            None => peer.flush(),
+        }
+    }
+
+    /// Lets the direct readers check for recalls while a task yields.
+    #[cold]
+    fn read_soon(&self) {
+        if self.node_state.direct_reads.get().is_some() && self.executor.process().is_current() {
+            self.peers.all().iter().for_each(|peer| peer.read_soon());
         }
     }
 
@@ -395,6 +401,12 @@ impl Host for NodeContext {
         }
     }
 
+    fn flush_later(&self, to: PeerId) {
+        if let Some(peer) = self.peers.get(to) {
+            peer.flush_later();
+        }
+    }
+
     fn look(&self, to: PeerId, probe: Probe) {
         if let Some(peer) = self.peers.get(to) {
             peer.say(Body::Look(Box::new(probe)));
@@ -472,6 +484,7 @@ impl Host for NodeContext {
             // Wake the task directly. The runtime defers its own wakeup until the task yields its
             // thread, which a blocking caller never does.
             cx.waker().wake_by_ref();
+            self.read_soon();
             return Poll::Pending;
         }
         YIELDED.set(false);

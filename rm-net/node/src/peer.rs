@@ -15,10 +15,10 @@
 //! also be taken while the output lock is held. A resource lock is never taken while either of
 //! those is held, and no lock is held across `.await`.
 //!
-//! **Ordering.** Only the session's own task delivers its messages and events. As a result, nothing
-//! is delivered after the session has ended, and nothing from one connection is delivered after
-//! something from the next. To end a session, other tasks ask the session's task
-//! ([`Peer::supersede`]).
+//! **Ordering.** Only the session's own task delivers its messages and events, except that a
+//! [`direct_reader`] may deliver messages while that task waits. As a result, nothing is delivered
+//! after the session has ended, and nothing from one connection is delivered after something from
+//! the next. To end a session, other tasks ask the session's task ([`Peer::supersede`]).
 //!
 //! **Fairness.** If a peer sends continuously, the task yields to timers and other tasks after a
 //! bounded number of reads.
@@ -34,28 +34,28 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
 
-use bytes::BytesMut;
 use rm_core::access::Identity;
 use rm_core::id::{Incarnation, PeerId};
+use rm_core::message::Message;
 use rm_core::runtime::{LeaseDeadline, Quota};
 use rm_core::session::packet::{Body, Item, Packet};
-use rm_core::session::{DebtorSession, Session, SessionEffect, SessionEffects, Window, WindowFull};
+use rm_core::session::{DebtorSession, Session, SessionEffects, Window, WindowFull};
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
-use rm_wire::frame::PacketCodec;
 use tokio::sync::{Notify, Semaphore};
-use tokio_util::codec::Decoder as _;
 use tokio_util::sync::CancellationToken;
 
 use crate::peer::connection::{Connection, PendingConnection};
 use crate::peer::node_state::SharedNodeState;
-use crate::sys::busy_poll;
 use crate::sys::clock::read_lease_clock;
 
 pub(crate) mod connection;
 pub(crate) mod connection_limiter;
+pub(crate) mod direct_reader;
 mod ending;
 pub(crate) mod node_state;
+mod reading;
+mod request_pattern;
 pub(crate) mod role;
 pub(crate) mod self_connections;
 mod session_task;
@@ -119,6 +119,8 @@ pub(crate) struct Peer {
     /// Set if the most recent grants arrived as a large batch and no lease renewal response has
     /// arrived since. Writes are coalesced while this is set.
     had_batch: AtomicBool,
+    /// Set if the most recently queued message returns credit.
+    ends_with_return: AtomicBool,
     lease: OnceLock<Arc<LeaseDeadline>>,
     /// Set if the send window overflowed. A message was then dropped, so the session is unusable.
     overrun: OnceLock<WindowFull>,
@@ -166,6 +168,7 @@ impl Peer {
             aside: Mutex::default(),
             is_reading: AtomicBool::new(false),
             had_batch: AtomicBool::new(false),
+            ends_with_return: AtomicBool::new(false),
             lease: OnceLock::new(),
             overrun: OnceLock::new(),
             is_superseded: AtomicBool::new(false),
@@ -191,6 +194,9 @@ impl Peer {
 
     /// Appends a credit message to the send queue.
     pub(crate) fn queue(&self, item: Item) {
+        let is_return = matches!(item.message, Message::Return { .. });
+        // Relaxed: the flag only selects which task writes.
+        self.ends_with_return.store(is_return, Ordering::Relaxed);
         let session = &mut self.state().session;
         if let Err(full) = session.push(item) {
             let _ = self.overrun.set(full);
@@ -237,70 +243,6 @@ impl Peer {
         drop(aside);
         self.flush();
         has_room
-    }
-
-    /// Processes all packets in `input`, then writes the responses.
-    ///
-    /// If a packet belongs to a cluster view that this node has not adopted yet, processing stops.
-    /// That packet is stored in `held`, and all later packets remain in `input`.
-    fn on_input(
-        &self,
-        connection: &Arc<Connection>,
-        (codec, input, held): (&mut PacketCodec, &mut BytesMut, &mut Option<Box<Packet>>),
-        handler: &mut dyn Handler,
-    ) -> ProtocolResult {
-        // Relaxed: see `flush`.
-        self.is_reading.store(true, Ordering::Relaxed);
-        let mut fx = SessionEffects::new();
-        let mut conduct = Ok(());
-        loop {
-            let next = match held.take() {
-                Some(packet) => Ok(Some(*packet)),
-                None => codec.decode(input),
-            };
-            let packet = match next {
-                Ok(Some(packet)) => packet,
-                Ok(None) => break,
-                Err(error) => {
-                    conduct = Err(error.to_string());
-                    break;
-                }
-            };
-            if self.node_state.has_to_adopt(packet.epoch)
-                && !is_before_views(&packet, self.is_creditor())
-            {
-                *held = Some(Box::new(packet));
-                break;
-            }
-            let now = read_lease_clock();
-            handler.on_head(now, &packet);
-            if is_out_of_band(&packet.body) {
-                conduct = handler.on_out_of_band(packet.body).and(conduct);
-                continue;
-            }
-            if let Body::Data { items, .. } = &packet.body {
-                busy_poll::note_messages(connection, items.len());
-            }
-            self.note_batch(&packet.body);
-            self.input(|state| {
-                state.session.on_packet(now, packet.body, &mut fx);
-            });
-            let stands = |effect: &_| {
-                matches!(
-                    effect,
-                    SessionEffect::Established(_) | SessionEffect::Resumed
-                )
-            };
-            if fx.as_slice().iter().any(stands) {
-                codec.on_session();
-            }
-            if !fx.is_empty() {
-                conduct = handler.on_effects(now, &mut fx).and(conduct);
-            }
-        }
-        self.is_reading.store(false, Ordering::Relaxed);
-        self.write_now();
-        conduct
     }
 
     fn on_tick(&self, handler: &mut dyn Handler) {
@@ -449,10 +391,15 @@ pub(crate) trait Handler: Send {
     /// uses that connection.
     fn on_connection(&mut self) {}
 
+    /// Returns `false` if `packet` must be left to another handler.
+    fn accepts(&self, _packet: &Packet) -> bool {
+        true
+    }
+
     /// Called with the epoch and the clock readings of a packet, before its body is processed.
     fn on_head(&mut self, now: Time, packet: &Packet);
 
-    /// Processes an [out-of-band](is_out_of_band) packet.
+    /// Processes an out-of-band packet, which bypasses the session's state machine.
     fn on_out_of_band(&mut self, body: Body) -> ProtocolResult;
 
     /// Drains and processes the effects of one input.
@@ -469,34 +416,6 @@ pub(crate) trait Handler: Send {
 /// from a packet, so they cannot be protocol violations, and the result is ignored.
 fn tell(handler: &mut dyn Handler) -> impl FnOnce(Time, &mut SessionEffects) {
     move |now, fx| drop(handler.on_effects(now, fx))
-}
-
-/// Returns `true` if a packet is out-of-band, which means that it is for the node and bypasses the
-/// session's state machine.
-const fn is_out_of_band(body: &Body) -> bool {
-    matches!(
-        body,
-        Body::Command { .. }
-            | Body::Inspect { .. }
-            | Body::CheckHold { .. }
-            | Body::Inspected { .. }
-            | Body::Look(_)
-            | Body::Report(_)
-            | Body::ReportAck { .. }
-            | Body::View(_)
-    )
-}
-
-/// Returns `true` if a packet can be processed before this node has adopted the cluster view for
-/// the packet's epoch. This applies to the view itself and to packets that precede any view. A
-/// debtor's `Bye` must wait, because it does not apply to resources that the new view has moved
-/// away from this node.
-const fn is_before_views(packet: &Packet, is_creditor: bool) -> bool {
-    match packet.body {
-        Body::View(_) | Body::Welcome(_) | Body::Gone { .. } | Body::Refuse { .. } => true,
-        Body::Bye { .. } => !is_creditor,
-        _ => false,
-    }
 }
 
 #[cfg(test)]

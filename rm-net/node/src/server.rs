@@ -262,7 +262,8 @@ impl Server {
     }
 
     /// Runs a session over this connection and any later ones, until the session is terminated.
-    async fn run(self: Arc<Self>, mut pending: PendingConnection, hello: Hello, id: PeerId) {
+    async fn run(self: Arc<Self>, mut pending: PendingConnection, mut hello: Hello, id: PeerId) {
+        let early = hello.options.early.take();
         let session = CreditorSession::accept(self.context.now(), &self.config, &hello);
         let incarnation = session.party();
         let name = String::from_utf8_lossy(&hello.name).into_owned();
@@ -286,6 +287,9 @@ impl Server {
         pending.hello = Some(hello);
         if !self.sessions().is_newest(incarnation, id) {
             peer.supersede();
+        }
+        if let Some(early) = early {
+            peer.on_early_data(early, &mut self.handler(&peer));
         }
         self.drive(&peer, Some(pending)).await;
     }
@@ -315,18 +319,21 @@ impl Server {
         Some(peer)
     }
 
+    const fn handler<'a>(self: &'a Arc<Self>, peer: &'a Arc<Peer>) -> ServerHandler<'a> {
+        ServerHandler {
+            server: self,
+            peer,
+            exit_watch: None,
+        }
+    }
+
     /// Runs a registered session until it is terminated.
     pub(crate) async fn drive(
         self: &Arc<Self>,
         peer: &Arc<Peer>,
         first: Option<PendingConnection>,
     ) {
-        let mut events = ServerHandler {
-            server: self,
-            peer,
-            exit_watch: None,
-        };
-        peer.run(first, &mut events).await;
+        peer.run(first, &mut self.handler(peer)).await;
         self.context.peers.remove(peer.id);
         peer.over.cancel();
     }

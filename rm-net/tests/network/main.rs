@@ -3,6 +3,8 @@
 mod batches;
 #[cfg(target_os = "linux")]
 mod client_crashes;
+mod first_use;
+mod handshake;
 mod idle_clients;
 mod operators;
 mod sessions;

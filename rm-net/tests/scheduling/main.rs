@@ -1,5 +1,6 @@
 //! Tests of fairness in real time, and of the use of locks from different threads and runtimes.
 
+mod direct_reads;
 mod fairness;
 mod porting;
 mod threads;

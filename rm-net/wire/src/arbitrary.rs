@@ -21,7 +21,7 @@ use rm_core::message::{
     Unclaimed, Want,
 };
 use rm_core::session::packet::{
-    Body, Capital, Hello, HelloOptions, Item, Packet, Predecessor, RefuseCode, Welcome,
+    Body, Capital, EarlyData, Hello, HelloOptions, Item, Packet, Predecessor, RefuseCode, Welcome,
 };
 use rm_core::session::{TICKET_BYTES, Ticket};
 use rm_core::trace::TraceContext;
@@ -290,9 +290,13 @@ fn hello_options() -> impl Strategy<Value = HelloOptions> {
         node: NodeId(node),
         ticket: Ticket(ticket),
     });
-    (0..100_u64, vec(predecessor, 0..3)).prop_map(|(seconds, predecessors)| HelloOptions {
-        lease: (seconds > 0).then(|| Duration::from_secs(seconds)),
-        predecessors,
+    let early = proptest::option::of((any::<u64>(), vec(item().boxed(), 0..2)));
+    (0..100_u64, vec(predecessor, 0..3), early).prop_map(|(seconds, predecessors, early)| {
+        HelloOptions {
+            early: early.map(|(sent, items)| EarlyData { sent, items }),
+            lease: (seconds > 0).then(|| Duration::from_secs(seconds)),
+            predecessors,
+        }
     })
 }
 

@@ -92,6 +92,19 @@ pub struct Hello {
     /// Earlier incarnations that the debtor has proved to have ended, at most 16.
     #[prost(message, repeated, tag = "10")]
     pub predecessors: ::prost::alloc::vec::Vec<Predecessor>,
+    /// Only in the first hello of a session. A creditor may ignore it.
+    #[prost(message, optional, tag = "11")]
+    pub early: ::core::option::Option<EarlyData>,
+}
+/// The first renewal and the first items of a session.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EarlyData {
+    /// The send time of the hello, which the creditor answers like `Renew.sent`.
+    #[prost(uint64, tag = "1")]
+    pub sent: u64,
+    /// At most 8 items, numbered from 1. `Welcome.next_expected` acknowledges all of them or none.
+    #[prost(message, repeated, tag = "2")]
+    pub items: ::prost::alloc::vec::Vec<Item>,
 }
 /// An incarnation that has ended. The creditor reclaims its credit immediately.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

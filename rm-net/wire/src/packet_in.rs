@@ -7,7 +7,8 @@ use core::time::Duration;
 use rm_core::credit::Opaque;
 use rm_core::id::{Boot, NodeId, Stamp, TypeId};
 use rm_core::session::packet::{
-    Body, Capital, Hello, HelloOptions, Packet, Predecessor, RefuseCode, WIRE_VERSION, Welcome,
+    Body, Capital, EarlyData, Hello, HelloOptions, Packet, Predecessor, RefuseCode, WIRE_VERSION,
+    Welcome,
 };
 use rm_core::session::{TICKET_BYTES, Ticket};
 
@@ -127,7 +128,12 @@ fn options(hello: &pb::Hello) -> Result<HelloOptions, WireError> {
             ticket: exact_ticket("Predecessor.ticket", &it.ticket)?,
         })
     });
+    let early = hello.early.clone().map(|pb::EarlyData { sent, items }| {
+        let items: Result<_, _> = items.into_iter().map(item).collect();
+        items.map(|items| EarlyData { sent, items })
+    });
     Ok(HelloOptions {
+        early: early.transpose()?,
         lease: (hello.lease_nanos > 0).then(|| Duration::from_nanos(hello.lease_nanos)),
         predecessors: predecessors.collect::<Result<_, WireError>>()?,
     })

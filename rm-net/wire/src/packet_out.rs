@@ -85,7 +85,15 @@ fn hello(hello: &Hello) -> Result<pb::Hello, WireError> {
         node: it.node.0,
         ticket: bytes(&it.ticket.0),
     });
+    let early = hello.options.early.as_ref().map(|early| {
+        let items: Result<_, _> = early.items.iter().map(item).collect();
+        items.map(|items| pb::EarlyData {
+            sent: early.sent,
+            items,
+        })
+    });
     Ok(pb::Hello {
+        early: early.transpose()?,
         version: hello.version,
         name: bytes(&hello.name),
         boot: hello.boot.0,

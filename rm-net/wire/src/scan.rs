@@ -4,7 +4,7 @@
 use rm_core::command::RELEASED_MAX;
 use rm_core::deadlock::PATH_MAX;
 use rm_core::inspect::WARNINGS_MAX;
-use rm_core::session::packet::{CAPITALS_MAX, PREDECESSORS_MAX};
+use rm_core::session::packet::{CAPITALS_MAX, EARLY_ITEMS_MAX, PREDECESSORS_MAX};
 
 use super::WireError;
 use super::limits::{
@@ -29,7 +29,9 @@ const PROBE: &[Field] = &[Field::new("Look.path", 2, PATH_MAX, &[])];
 const HELLO: &[Field] = &[
     Field::new("Hello.capitals", 8, CAPITALS_MAX, &[]),
     Field::new("Hello.predecessors", 10, PREDECESSORS_MAX, &[]),
+    Field::new("Hello.early", 11, 1, EARLY),
 ];
+const EARLY: &[Field] = &[Field::new("EarlyData.items", 2, EARLY_ITEMS_MAX, ITEM)];
 const MEMBERS: &[Field] = &[Field::new("View.members", 4, MEMBERS_MAX, &[])];
 const REPORT: &[Field] = &[
     Field::new("Report.past", 5, PAST_MAX, PAST),

@@ -7,6 +7,7 @@
 
 pub(super) mod eviction;
 pub(super) mod release_reasons;
+pub(super) mod reuse;
 pub(super) mod shutdown_report;
 pub(super) mod timers;
 pub(super) mod transaction;
@@ -92,6 +93,8 @@ pub(super) struct DomainContext {
     pub(super) plain_notes: Mutex<SmallVec<[Arc<Note>; 4]>>,
     /// The resources with the most credit transfers.
     pub(super) hot_keys: HotKeys,
+    /// The record of whether caching after a first use pays off.
+    pub(super) reuse: reuse::ReuseHistories,
     /// The reasons for forced releases of this node's resources.
     pub(super) reasons: Reasons,
     /// Debtors that are unresponsive and may not be receiving this node's messages.

@@ -14,6 +14,7 @@ mod failover;
 mod forced_release;
 mod inspect;
 mod messages;
+pub(super) mod prefetch;
 mod reconnect;
 pub(super) mod relay;
 mod sessions;
@@ -215,6 +216,7 @@ impl Domain {
             tally: DomainCounters::default(),
             plain_notes: Mutex::default(),
             hot_keys: HotKeys::default(),
+            reuse: Default::default(),
             reasons: Reasons::default(),
             unresponsive: UnresponsiveDebtors::default(),
             announced_capitals: AnnouncedCapitals::default(),

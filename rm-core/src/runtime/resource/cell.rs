@@ -139,7 +139,8 @@ impl<T: ResourceType> Resource<T> {
     /// caller, its state is compacted to save memory, because the caller may be holding a large
     /// number of locks.
     pub(super) fn unlock_granted(&self, inner: LockedLedger<'_, T>) {
-        let is_first = (inner.asked_acquires, inner.cached_acquires) == (1, 0);
+        let is_first =
+            (inner.asked_acquires, inner.cached_acquires) == (1, 0) && !self.returns_on_release();
         let compact = is_first.then(|| inner.compacted()).flatten();
         match compact.filter(|compact| compact.hold.is_some()) {
             Some(compact) => drop(self.replace(inner, compact)),

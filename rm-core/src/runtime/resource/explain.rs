@@ -12,6 +12,8 @@ use crate::runtime::routing::mismatch;
 
 /// How long a creditor must leave a request unacknowledged before it counts as unavailable.
 const SILENCE_MIN: Duration = Duration::from_millis(900);
+/// How long after the start of a request a packet still counts as sent before that request.
+const TRANSIT_TIME: Duration = Duration::from_millis(100);
 
 impl<T: ResourceType> Resource<T> {
     /// Converts a denial into an `AcquireError` that lists the blockers.
@@ -65,7 +67,9 @@ impl<T: ResourceType> Resource<T> {
 
     /// Returns `true` if the creditor is disconnected, or has sent nothing during `waited`.
     fn is_unanswered(&self, owner: &Owner<T>, waited: Duration) -> bool {
-        let is_silent = |peer| self.context.host.silence_of(peer) >= waited.max(SILENCE_MIN);
+        // A packet may still have been in flight when the request began.
+        let silence = waited.saturating_sub(TRANSIT_TIME).max(SILENCE_MIN);
+        let is_silent = |peer| self.context.host.silence_of(peer) >= silence;
         !owner.is_root() && owner.creditor().is_none_or(is_silent)
     }
 

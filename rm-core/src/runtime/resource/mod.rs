@@ -30,6 +30,7 @@ mod value;
 
 use core::fmt;
 use core::ops::Deref;
+use core::sync::atomic::AtomicBool as UnmodelledBool;
 use core::task::{Poll, Waker};
 use core::time::Duration;
 use std::borrow::Cow;
@@ -97,6 +98,8 @@ pub struct Resource<T: ResourceType> {
     inner: Mutex<ResourceCell<T>>,
     /// Whether the resource has been used since the eviction sweep last examined it.
     used: AtomicBool,
+    /// Whether the credit is returned after its first use. It is a hint, so loom does not model it.
+    returns_on_release: UnmodelledBool,
     /// Whether this resource's total credit differs from the type's default, which is that of the
     /// resource named `any`. If so, requests and claims sent to the creditor state the amount.
     has_own_capital: bool,
@@ -163,6 +166,7 @@ impl<T: ResourceType> Resource<T> {
             modes: SelectedModes::new(),
             inner: Mutex::new(ResourceCell::Awake(Box::new(inner))),
             used: AtomicBool::new(true),
+            returns_on_release: false.into(),
             has_own_capital,
             own: own.clone(),
         })
@@ -223,6 +227,8 @@ impl<T: ResourceType> Resource<T> {
             transition.released_by = note.filter(|note| note.trace().is_some()).cloned();
             inner.end(now, token);
             self.leave(transition);
+        } else if self.returns_on_release() {
+            self.return_after_first_use();
         }
         if let (Some(observer), Some((mode, since))) = (&self.context.observer, ending_hold) {
             let subject = Subject {

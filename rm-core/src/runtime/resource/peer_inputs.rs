@@ -75,6 +75,9 @@ impl<T: ResourceType> Resource<T> {
             // changes only while the debtor is waiting for it.
             inner.set_unresponsive(now, from, is_unresponsive);
         }
+        if matches!(decoded, Message::Recall { .. }) {
+            self.note_unused(inner);
+        }
         let result = inner.owner.on_message(now, origin, decoded, &mut inner.fx);
         if is_unresponsive {
             // Mark the debtor as unresponsive again, because the resource may not have known the

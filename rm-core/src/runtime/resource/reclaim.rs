@@ -1,11 +1,13 @@
-//! The per-resource operations of the periodic eviction sweep.
+//! The return of unused credit, by the periodic eviction sweep or after a first use.
 
 use std::sync::Arc;
 
 use super::{ClockPrecision, Resource, ResourceState};
 use crate::owner::Owner;
+use crate::policy::Decision;
 use crate::resource::ResourceType;
 use crate::runtime::context::eviction::{Age, Occupancy, Use};
+use crate::runtime::context::reuse::FirstUse;
 use crate::runtime::routing::routes::CreditorLink;
 use crate::sync::Ordering;
 
@@ -53,11 +55,62 @@ impl<T: ResourceType> Resource<T> {
         )
     }
 
+    /// Decides whether the credit for a new local request is cached or returned on release.
+    pub(super) fn plan_caching(&self, inner: &mut ResourceState<T>) {
+        inner.owner.end_first_use();
+        let is_first = (inner.asked_acquires, inner.cached_acquires) == (0, 0);
+        let mut returns = false;
+        if (is_first || self.returns_on_release()) && inner.owner.may_learn_from_first_use() {
+            match self.context.reuse.on_request(T::ID, &self.key) {
+                FirstUse::Cache if is_first => inner.owner.begin_first_use(),
+                FirstUse::Return => returns = is_first,
+                FirstUse::Cache | FirstUse::Repeated => {}
+            }
+        }
+        // Relaxed: returning idle credit is always allowed, and never required.
+        self.returns_on_release.store(returns, Ordering::Relaxed);
+    }
+
+    pub(super) fn returns_on_release(&self) -> bool {
+        // Relaxed: see `plan_caching`.
+        self.returns_on_release.load(Ordering::Relaxed)
+    }
+
+    /// Records that the resource's credit is being recalled or evicted.
+    pub(super) fn note_unused(&self, inner: &mut ResourceState<T>) {
+        if inner.owner.end_first_use() {
+            self.context.reuse.on_unused(T::ID);
+        }
+    }
+
+    /// Returns the credit of a resource that was used once. The caller does not write the message.
+    #[cold]
+    pub(super) fn return_after_first_use(&self) {
+        let mut transition = self.enter(ClockPrecision::Exact);
+        let (inner, now) = (&mut *transition.inner, transition.now);
+        let mut creditor = None;
+        if inner.cached_acquires == 0 && inner.slots.is_empty() && inner.owner.is_quiet() {
+            creditor = inner.owner.creditor();
+            inner.fx.decided(Decision::ReturnedUnasked);
+            inner.owner.return_spare(now, &mut inner.fx);
+            self.apply(&mut transition);
+            transition
+                .after
+                .flush
+                .retain(|peer| Some(*peer) != creditor);
+        }
+        self.leave(transition);
+        if let Some(creditor) = creditor {
+            self.context.host.flush_later(creditor);
+        }
+    }
+
     /// Queues the messages that return unused credit to the creditor. The caller flushes the send
     /// queue once for many resources.
     pub(in crate::runtime) fn return_unused(&self) {
         let mut transition = self.enter(ClockPrecision::Exact);
         let (inner, now) = (&mut *transition.inner, transition.now);
+        self.note_unused(inner);
         inner.owner.return_spare(now, &mut inner.fx);
         self.apply(&mut transition);
         transition.after.flush.clear();

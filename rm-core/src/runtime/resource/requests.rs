@@ -83,6 +83,7 @@ impl<T: ResourceType> Resource<T> {
     ) -> Started {
         let now = transition.now;
         let inner = &mut *transition.inner;
+        self.plan_caching(inner);
         let token = inner.slots.insert(SlotState::Waiting);
         inner.slots.wait(token, waker);
         if let Some(transaction) = transaction {

@@ -8,10 +8,16 @@ use super::{DebtorConfig, DebtorSession, DebtorState, Live};
 use crate::session::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects};
 use crate::session::lease::{BadLease, DebtorLease, LeaseTerms};
 use crate::session::link::{SessionLink, SessionSide, unexpected};
-use crate::session::packet::{Hello, HelloOptions, WIRE_VERSION, Welcome};
+use crate::session::packet::{
+    Body, EARLY_ITEMS_MAX, EarlyData, Hello, HelloOptions, WIRE_VERSION, Welcome,
+};
 use crate::session::saved::SavedSession;
 use crate::session::sequence::Window;
 use crate::time::Time;
+
+/// Maximum size of the variable-length parts of a hello that includes messages. It keeps the hello
+/// below the size limit for a connection's first packet.
+const HELLO_BYTES_MAX: usize = 2_800;
 
 impl DebtorSession {
     /// Creates a session for a new connection. The first packet to transmit is the hello.
@@ -46,6 +52,33 @@ impl DebtorSession {
     pub fn with_options(mut self, options: HelloOptions) -> Self {
         if let DebtorState::Connecting { hello, .. } = &mut self.state {
             hello.options = options;
+        }
+        self
+    }
+
+    /// Makes the hello count as the first renewal, which saves a round trip. The hello also carries
+    /// as many of the queued messages as fit. If the creditor ignores them, they are sent again.
+    #[must_use]
+    pub fn with_early_data(mut self) -> Self {
+        if let DebtorState::Connecting {
+            hello, said: false, ..
+        } = &mut self.state
+        {
+            let capitals = hello.capitals.iter().map(|it| it.amount.0.len() + 16);
+            let room = Window {
+                items: EARLY_ITEMS_MAX,
+                bytes: HELLO_BYTES_MAX.saturating_sub(capitals.sum()),
+            };
+            let items = match self.link.next_data(room) {
+                // A batch may consist of one message that exceeds the limit.
+                Some(Body::Data { items, .. })
+                    if items.iter().all(|it| it.weight() <= room.bytes) =>
+                {
+                    items
+                }
+                _ => Vec::new(),
+            };
+            hello.options.early = Some(EarlyData { sent: 0, items });
         }
         self
     }
@@ -111,8 +144,19 @@ impl DebtorSession {
         match check_welcome(hello, &welcome) {
             Err(why) => self.end(EndReason::Misbehaved(why), fx),
             Ok(terms) => {
-                let lease = DebtorLease::new(now, terms).with_timeout(now, *timeout);
-                let live = Live::new(hello.clone(), welcome.clone(), terms, lease, *timeout);
+                let mut lease = DebtorLease::new(now, terms).with_timeout(now, *timeout);
+                let mut hello = hello.clone();
+                if let Some(early) = hello.options.early.take() {
+                    let sent = Time::from_nanos(early.sent);
+                    // After a slow admission, little of this lease would remain. Wait for the next
+                    // renewal instead, unless a grant may precede its answer.
+                    if now.since(sent) < terms.length() / 4 || welcome.next_expected > 1 {
+                        lease.on_renew_sent(sent);
+                    }
+                    let resumed = self.link.resume(welcome.next_expected);
+                    debug_assert!(resumed.is_ok(), "the welcome was checked");
+                }
+                let live = Live::new(hello, welcome.clone(), terms, lease, *timeout);
                 self.state = DebtorState::Live(live);
                 fx.push(SessionEffect::Established(welcome));
             }
@@ -155,7 +199,8 @@ fn check_welcome(hello: &Hello, welcome: &Welcome) -> Result<LeaseTerms, Misbeha
         return Err(Misbehaviour::Version { theirs });
     }
     let other_reg = hello.reg != 0 && hello.reg != welcome.reg;
-    if other_reg || welcome.next_expected != 1 {
+    let early = hello.options.early.as_ref().map_or(0, |it| it.items.len());
+    if other_reg || ![1, 1 + early as u64].contains(&welcome.next_expected) {
         return Err(Misbehaviour::WrongSession);
     }
     Ok(LeaseTerms::new(welcome.lease)?)

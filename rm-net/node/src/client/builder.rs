@@ -8,11 +8,12 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use rm_core::id::BadName;
+use rm_core::id::{BadName, ResourceKey};
 use rm_core::resource::ResourceType;
-use rm_core::runtime::{Domain, Role};
+use rm_core::runtime::{Domain, Prefetch, Role};
 use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
-use rm_core::session::packet::{HelloOptions, Predecessor};
+use rm_core::session::packet::{EARLY_ITEMS_MAX, HelloOptions, Predecessor};
+use rm_rwlock::{RwCredit, RwLockType};
 
 use super::{Client, DEFAULT_ENDPOINT};
 use crate::context::client_options::ClientOptions;
@@ -25,6 +26,7 @@ use crate::error::ConnectError;
 use crate::objects::ObjectClient;
 #[cfg(feature = "txn")]
 use crate::objects::operation::PendingBegins;
+use crate::peer::direct_reader::DirectReads;
 use crate::sys::executor::{Executor, Threads};
 use crate::sys::process_identity::host_name;
 #[cfg(feature = "tls")]
@@ -72,6 +74,8 @@ pub struct ClientBuilder {
     cache_for: Option<Duration>,
     exit_proof: Option<ExitProof>,
     state_file: Option<PathBuf>,
+    direct_reads: Option<DirectReads>,
+    prefetches: Vec<Prefetch>,
 }
 
 impl ClientBuilder {
@@ -88,6 +92,8 @@ impl ClientBuilder {
             cache_for: None,
             exit_proof: Some(ExitProof::OwnProcess),
             state_file: None,
+            direct_reads: Some(DirectReads::Detected),
+            prefetches: Vec::new(),
         }
     }
 
@@ -260,6 +266,48 @@ impl ClientBuilder {
         self
     }
 
+    /// Sets whether a task on the caller's tokio runtime reads the server's answers, which saves a
+    /// thread wakeup per request. The background thread takes over if that runtime is blocked.
+    ///
+    /// By default, the client does so if the runtime has an I/O driver. To find out, it briefly wraps
+    /// the panic hook, once per runtime. A program built with `panic = "abort"` cannot run that
+    /// check, so there the default is `false`.
+    ///
+    /// Passing `true` skips the check. Every runtime that makes requests must then have an I/O
+    /// driver, as those of `#[tokio::main]` do, or the task panics.
+    #[must_use]
+    pub fn read_on_runtime(mut self, is_enabled: bool) -> Self {
+        self.direct_reads = is_enabled.then_some(DirectReads::Always);
+        self
+    }
+
+    /// Requests the credit for a write lock while connecting. If the lock is free, connecting and
+    /// acquiring it take one round trip in total.
+    ///
+    /// A prefetch only fills the cache: it acquires nothing and waits for no holder. The client
+    /// ignores an invalid name, any prefetch after the eighth, and all prefetches if it does not
+    /// cache. In a cluster, a prefetch succeeds only if the first endpoint serves that lock.
+    #[must_use]
+    pub fn prefetch_write(self, name: impl AsRef<[u8]>) -> Self {
+        self.prefetch::<RwLockType>(name, &RwLockType::default().write())
+    }
+
+    /// Like [`prefetch_write`](Self::prefetch_write), but for a read lock.
+    #[must_use]
+    pub fn prefetch_read(self, name: impl AsRef<[u8]>) -> Self {
+        self.prefetch::<RwLockType>(name, &RwCredit::READ)
+    }
+
+    /// Like [`prefetch_write`](Self::prefetch_write), but for `level` of a resource of any type.
+    #[must_use]
+    pub fn prefetch<T: ResourceType>(mut self, name: impl AsRef<[u8]>, level: &T::Level) -> Self {
+        let key = ResourceKey::new(name.as_ref());
+        self.prefetches
+            .extend(key.map(|key| Prefetch::new::<T>(key, level)));
+        self.prefetches.truncate(EARLY_ITEMS_MAX);
+        self
+    }
+
     /// Connects to the server. This method is cancel safe: dropping the future closes the
     /// connection.
     ///
@@ -291,6 +339,9 @@ impl ClientBuilder {
         })?;
         let context = NodeContext::new(&name, executor);
         let _ = context.client.set(self.options(&context).await?);
+        if let Some(reads) = self.direct_reads.filter(|_| self.threads == Threads::Own) {
+            let _ = context.node_state.direct_reads.set(reads);
+        }
         self.transport
             .spawn_reloader(&context.executor, &context.ended);
         let domain = self.start_domain(&context);
@@ -353,7 +404,9 @@ impl ClientBuilder {
             hello: HelloOptions {
                 lease: self.lease,
                 predecessors: predecessors.unwrap_or_default(),
+                early: None,
             },
+            prefetches: Mutex::new(self.prefetches.clone()),
             caches: self.caches(),
             exit_proof: Arc::new(Mutex::new(self.exit_proof.clone())),
             state_file: Mutex::new(state_file),

@@ -1,7 +1,9 @@
-//! The options with which a client limits how long its crash blocks other clients.
+//! The options of a client's sessions.
 
 use std::sync::Mutex;
 
+use rm_core::runtime::{Domain, Prefetch};
+use rm_core::session::DebtorSession;
 use rm_core::session::packet::HelloOptions;
 use rm_process::Unpoisoned as _;
 
@@ -17,9 +19,26 @@ pub(crate) struct ClientOptions {
     pub(crate) caches: bool,
     pub(crate) exit_proof: OfferedProof,
     pub(crate) state_file: Mutex<Option<ClientStateFile>>,
+    /// The credit to request with the hello of the first session.
+    pub(crate) prefetches: Mutex<Vec<Prefetch>>,
 }
 
 impl ClientOptions {
+    /// Applies the options to a new session.
+    pub(crate) fn prepare(&self, session: DebtorSession, domain: Option<Domain>) -> DebtorSession {
+        let prefetches = std::mem::take(&mut *self.prefetches.lock().unpoisoned());
+        let messages = prefetches.into_iter().filter(|_| self.caches);
+        let messages = messages.filter_map(|it| it.into_messages(domain.as_ref()?));
+        let (requests, withdrawals): (Vec<_>, Vec<_>) = messages.unzip();
+        let queue = |mut session: DebtorSession, items: Vec<_>| {
+            // The window of a new session has room for these few messages.
+            let _ = items.into_iter().try_for_each(|item| session.push(item));
+            session
+        };
+        let session = queue(session.with_options(self.hello.clone()), requests);
+        queue(session.with_early_data(), withdrawals)
+    }
+
     /// Stops offering any proof of this process's exit. Returns `true` if a creditor may keep such
     /// a proof until its session is resumed.
     pub(super) fn withdraw_exit_proofs(&self, peers: &PeerTable) -> bool {

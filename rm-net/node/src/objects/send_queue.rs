@@ -350,7 +350,12 @@ mod tests {
     fn connected(max: usize) -> (SendQueue, Inlet, Arc<Stream>, UnixStream) {
         let (near, far) = UnixStream::pair().expect("a pair");
         let (send_queue, inlet) = send_queue(max);
-        (send_queue, inlet, Arc::new(Stream::unix(near)), far)
+        (
+            send_queue,
+            inlet,
+            Arc::new(Stream::unix(near).expect("a stream")),
+            far,
+        )
     }
 
     async fn next(far: &mut UnixStream, input: &mut BytesMut) -> u64 {

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use tokio_util::codec::Encoder as _;
 
 use crate::peer::connection_limiter::ConnectionPermit;
+use crate::peer::direct_reader::{DirectReader, DirectReads};
 use crate::peer::self_connections::{MadeConnection, SelfConnections};
 use crate::transport::Stream;
 
@@ -101,6 +102,7 @@ pub(crate) struct Connection {
     pub(crate) output: Mutex<WriteBuffer>,
     /// Notified when there is data to write.
     pub(crate) work: Notify,
+    pub(super) direct: Option<Box<DirectReader>>,
     /// The connection permit, held as long as the stream is open.
     _room: Option<ConnectionPermit>,
 }
@@ -110,6 +112,7 @@ impl Connection {
         number: u64,
         stream: Stream,
         (room, call): (Option<ConnectionPermit>, Option<MadeConnection>),
+        direct_reads: Option<DirectReads>,
     ) -> Self {
         let mut codec = PacketCodec::new();
         codec.on_session();
@@ -123,6 +126,7 @@ impl Connection {
                 told: 0,
             }),
             work: Notify::new(),
+            direct: direct_reads.map(DirectReader::new),
             _room: room,
         }
     }

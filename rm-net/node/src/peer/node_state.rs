@@ -15,11 +15,14 @@ use rm_core::view::View;
 use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
 
+use super::direct_reader::DirectReads;
 use crate::sys::clock::{read_lease_clock, recent_stamp};
 
 /// The state of a node, shared by all of its sessions.
 pub(crate) struct SharedNodeState {
     pub(crate) domain: OnceLock<WeakDomain>,
+    /// Set if this node is a client that may read on the application's runtime.
+    pub(crate) direct_reads: OnceLock<DirectReads>,
     /// The epoch sent in the header of each packet to a creditor.
     epoch: AtomicU32,
     /// The epoch of the newest adopted view, or `None` if this node does not use views.
@@ -43,6 +46,7 @@ impl Default for SharedNodeState {
     fn default() -> Self {
         Self {
             domain: OnceLock::new(),
+            direct_reads: OnceLock::new(),
             epoch: AtomicU32::new(0),
             adopted: watch::Sender::new(None),
             view: RwLock::default(),
@@ -73,6 +77,12 @@ impl SharedNodeState {
     /// their view is adopted.
     pub(crate) fn set_adopted(&self, epoch: u32) {
         self.adopted.send_replace(Some(epoch));
+    }
+
+    /// Makes packets wait for their view, even before the first view has been adopted.
+    pub(crate) fn expect_views(&self) {
+        self.adopted
+            .send_modify(|adopted| *adopted = adopted.or(Some(0)));
     }
 
     /// Returns `true` if a packet from `epoch` must wait for its view to be adopted.

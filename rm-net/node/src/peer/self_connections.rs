@@ -67,8 +67,8 @@ mod tests {
             let called = tokio::net::TcpStream::connect(address).await;
             let (accepted, _) = listener.accept().await.expect("accepted");
             (
-                Stream::tcp(called.expect("connected")),
-                Stream::tcp(accepted),
+                Stream::tcp(called.expect("connected")).expect("a stream"),
+                Stream::tcp(accepted).expect("a stream"),
             )
         };
         let connections = Arc::new(SelfConnections::default());

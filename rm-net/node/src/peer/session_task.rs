@@ -16,8 +16,8 @@ use rm_core::session::packet::{Body, Packet, RefuseCode};
 use rm_core::session::{EndReason, SessionEffects};
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
-use rm_wire::frame::PacketCodec;
 
+use super::reading::{READ_BYTES, ReadFailure, Reading};
 use super::timer::Alarm;
 use super::{Handler, NextConnection, Peer, tell};
 use crate::peer::connection::{Connection, PendingConnection};
@@ -26,9 +26,6 @@ use crate::sys::clock::{read_lease_clock, recent};
 use crate::sys::executor::AbortOnDrop;
 
 const LOG_TARGET: &str = "rm_net::peer::session_task";
-
-/// Maximum number of bytes per read.
-const READ_BYTES: usize = 64 << 10;
 
 /// The timeout for writing a `Bye` to a debtor. The same timeout then applies to waiting for the
 /// debtor to receive it.
@@ -49,16 +46,6 @@ const NAP: Duration = Duration::from_millis(250);
 /// much the peer sends.
 const READS_IN_A_ROW: u32 = 16;
 
-/// The read state of a connection, owned by the session's task.
-pub(crate) struct Reading {
-    connection: Arc<Connection>,
-    codec: PacketCodec,
-    input: BytesMut,
-    /// A packet that belongs to a cluster view that this node has not adopted yet. Reading pauses
-    /// until the view is adopted.
-    held: Option<Box<Packet>>,
-}
-
 /// The reason why a session stopped using a connection.
 enum Close {
     /// The session no longer needs the connection, or the connection broke.
@@ -66,7 +53,7 @@ enum Close {
     /// The peer violated the protocol.
     Offense(String),
     /// The session continues over a newer connection.
-    Replaced(Reading),
+    Replaced(Box<Reading>),
 }
 
 impl Peer {
@@ -128,7 +115,7 @@ impl Peer {
     }
 
     /// Makes `pending` the session's connection, using the session's current connection number.
-    fn install(&self, pending: PendingConnection) -> Reading {
+    fn install(&self, pending: PendingConnection) -> Box<Reading> {
         let PendingConnection {
             stream,
             // This is the same as the session's identity, because only that identity may resume the
@@ -147,20 +134,16 @@ impl Peer {
         // Discard the out-of-band packets of the previous connection. The queries that they belong
         // to have timed out or soon will.
         self.aside().clear();
-        let connection = Arc::new(Connection::new(number, stream, (room, call)));
+        let direct_reads = self.node_state.direct_reads.get().copied();
+        let connection = Arc::new(Connection::new(number, stream, (room, call), direct_reads));
         let place = self.connection.write();
         *place.unpoisoned() = Some(Arc::clone(&connection));
-        Reading {
-            connection,
-            codec,
-            input,
-            held: None,
-        }
+        Reading::new(connection, codec, input)
     }
 
     /// Resumes the session over the offered connection, if there is one and the session can be
     /// resumed.
-    fn take_over(&self, handler: &mut dyn Handler) -> Option<Reading> {
+    fn take_over(&self, handler: &mut dyn Handler) -> Option<Box<Reading>> {
         let pending = self.take_pending()?;
         let mut fx = SessionEffects::new();
         let mut resumed = Ok(());
@@ -188,14 +171,14 @@ impl Peer {
     /// replaced it, if any.
     async fn run_connection(
         self: &Arc<Self>,
-        mut reading: Reading,
+        reading: Box<Reading>,
         handler: &mut dyn Handler,
-    ) -> Option<Reading> {
+    ) -> Option<Box<Reading>> {
         let connection = Arc::clone(&reading.connection);
         let writer = Arc::clone(self).run_writer(Arc::clone(&connection));
         let mut writer = AbortOnDrop::new(tokio::spawn(writer));
         handler.on_connection();
-        let close = self.converse(&mut reading, &mut writer, handler).await;
+        let close = self.converse(reading, &mut writer, handler).await;
         match close {
             Close::Replaced(later) => {
                 connection.close();
@@ -221,7 +204,7 @@ impl Peer {
         }
         if !self.can_resume() {
             tokio::select! {
-                () = self.part(&mut writer, &mut reading) => {}
+                () = self.part(&mut writer, &connection) => {}
                 () = self.superseded() => {}
             }
             self.on_disconnect(handler);
@@ -237,65 +220,93 @@ impl Peer {
     /// [`run_connection`](Self::run_connection).
     async fn converse(
         &self,
-        reading: &mut Reading,
+        mut reading: Box<Reading>,
         writer: &mut AbortOnDrop<()>,
         handler: &mut dyn Handler,
     ) -> Close {
+        let connection = Arc::clone(&reading.connection);
         // Reuse `alarm` and `changed` across iterations, so that a packet costs neither a new timer
         // nor a new waiter registration.
         let mut alarm = Alarm::new();
         let mut changed = pin!(self.changed.notified());
-        let mut reads = 0;
+        let (mut reads, mut is_tick_due) = (0, false);
         loop {
-            if let Some(close) = self.check_requests(handler) {
+            if let Some(close) = self.process(&mut reading, handler) {
                 return close;
             }
-            let Reading {
-                connection,
-                codec,
-                input,
-                held,
-            } = reading;
-            if let Err(why) = self.on_input(connection, (codec, input, held), handler) {
-                return Close::Offense(why);
+            if std::mem::take(&mut is_tick_due) || reads == READS_IN_A_ROW {
+                self.on_tick(handler);
             }
             if reads == READS_IN_A_ROW {
                 reads = 0;
-                self.on_tick(handler);
                 tokio::task::yield_now().await;
             }
             if !self.is_open() {
                 return Close::Over;
             }
-            tokio::select! {
+            let (held, due) = (reading.held.as_ref().map(|it| it.epoch), self.next_wakeup());
+            reading.wakes_at = due;
+            let mut place = Some(reading);
+            let loan = connection.direct.as_ref().map(|it| it.lend(&mut place));
+            let event = tokio::select! {
                 biased;
                 // Poll this first, so that the other branches are skipped when data is available.
                 // Requests from other tasks are still checked before each input, and timers after
                 // `READS_IN_A_ROW` reads.
-                ready = connection.stream.readable(), if held.is_none() => {
-                    match ready.and_then(|()| connection.stream.try_read_buf(input, READ_BYTES)) {
-                        Ok(0) => return Close::Over,
-                        Ok(_) => reads += 1,
-                        // Count this as a read too, because a peer can keep TLS busy with records
-                        // that carry no data.
-                        Err(error) if error.kind() == io::ErrorKind::WouldBlock => reads += 1,
-                        Err(error) => {
-                            handler.on_broken(&error);
-                            return Close::Over;
-                        }
-                    }
+                ready = wait_for_input(&connection), if held.is_none() => {
+                    ready.map(|()| true).map_err(ReadFailure::Broken)
                 }
                 () = &mut changed => {
                     changed.set(self.changed.notified());
                     alarm.unset();
+                    Ok(false)
                 }
-                () = adopted(&self.node_state, held.as_deref()), if held.is_some() => {}
+                () = self.node_state.adopted(held.unwrap_or(0)), if held.is_some() => Ok(false),
                 // The writer task ends when the connection does.
-                () = writer.ended() => return Close::Over,
+                () = writer.ended() => Err(ReadFailure::Closed),
                 // Poll this last. No other branch is ready, so the run of consecutive reads has
                 // ended.
-                () = async { reads = 0; self.tick_due(&mut alarm).await } => self.on_tick(handler),
+                () = async { reads = 0; alarm.rings(read_lease_clock, due).await } => {
+                    is_tick_due = true;
+                    Ok(false)
+                }
+            };
+            drop(loan);
+            reading = place.expect("the read state returns when the loan ends");
+            let is_unwatched = connection
+                .direct
+                .as_ref()
+                .is_some_and(|it| it.is_exclusive());
+            match event {
+                Ok(is_ready) if (is_ready || is_unwatched) && !reading.is_paused() => {
+                    // Count an empty read too, because a peer can keep TLS busy with records that
+                    // carry no data.
+                    reading.fill();
+                    reads += 1;
+                }
+                Ok(_) => {}
+                Err(failure) => reading.failure = reading.failure.take().or(Some(failure)),
             }
+        }
+    }
+
+    /// Handles everything that has been read. If the connection must be closed, returns the reason.
+    fn process(&self, reading: &mut Reading, handler: &mut dyn Handler) -> Option<Close> {
+        if let Some(mut deferred) = reading.deferred.take()
+            && let Err(why) = handler.on_effects(read_lease_clock(), &mut deferred)
+        {
+            return Some(Close::Offense(why));
+        }
+        match reading.failure.take() {
+            Some(ReadFailure::Closed) => Some(Close::Over),
+            Some(ReadFailure::Broken(error)) => {
+                handler.on_broken(&error);
+                Some(Close::Over)
+            }
+            Some(ReadFailure::Offense(why)) => Some(Close::Offense(why)),
+            None => self
+                .check_requests(handler)
+                .or_else(|| self.on_input(reading, handler).err().map(Close::Offense)),
         }
     }
 
@@ -340,7 +351,7 @@ impl Peer {
 
     /// Runs the session without a connection until it gets a new one. Returns `None` if the session
     /// is terminated first.
-    async fn wait_for_connection(&self, handler: &mut dyn Handler) -> Option<Reading> {
+    async fn wait_for_connection(&self, handler: &mut dyn Handler) -> Option<Box<Reading>> {
         while !self.is_terminated() {
             if self.has_exited() {
                 self.on_exited(handler);
@@ -361,7 +372,7 @@ impl Peer {
             let mut alarm = Alarm::new();
             tokio::select! {
                 () = self.changed.notified() => {}
-                () = self.tick_due(&mut alarm) => self.on_tick(handler),
+                () = alarm.rings(read_lease_clock, self.next_wakeup()) => self.on_tick(handler),
             }
         }
         None
@@ -369,7 +380,7 @@ impl Peer {
 
     /// Waits until the final packets are written and the peer has received them. The wait is short,
     /// unless the peer is a creditor that is still processing earlier messages.
-    async fn part(&self, writer: &mut AbortOnDrop<()>, reading: &mut Reading) {
+    async fn part(&self, writer: &mut AbortOnDrop<()>, connection: &Connection) {
         let (step, most) = if self.is_creditor() {
             (DISCONNECT_TIMEOUT, 2 * DISCONNECT_TIMEOUT)
         } else if self.state().is_bye_early {
@@ -377,14 +388,13 @@ impl Peer {
         } else {
             (BYE_TIMEOUT, DISCONNECT_MAX)
         };
-        let connection = Arc::clone(&reading.connection);
         let disconnecting = async {
             loop {
-                let unwritten = self.unwritten(&connection);
+                let unwritten = self.unwritten(connection);
                 if tokio::time::timeout(step, writer.ended()).await.is_ok() {
-                    return wait_for_peer_close(reading, step).await;
+                    return wait_for_peer_close(connection, step).await;
                 }
-                if self.unwritten(&connection) == unwritten {
+                if self.unwritten(connection) == unwritten {
                     return;
                 }
             }
@@ -400,11 +410,11 @@ impl Peer {
         (self.state().session.in_flight(), bytes)
     }
 
-    /// Waits until the session's next timer is due.
+    /// Returns the time at which the session's next timer is due.
     ///
     /// Timers stop while the machine is suspended. The [suspend detector](crate::sys::suspend)
     /// wakes the session when the machine resumes.
-    async fn tick_due(&self, alarm: &mut Alarm) {
+    fn next_wakeup(&self) -> Time {
         let (next, is_busy) = {
             let session = &self.state().session;
             (session.next_tick(), session.has_unacknowledged())
@@ -416,24 +426,22 @@ impl Peer {
         } else {
             Time::MAX
         };
-        let due = next.map_or(latest, |next| next.min(latest));
-        alarm.rings(read_lease_clock, due).await;
+        next.map_or(latest, |next| next.min(latest))
     }
 }
 
-/// Waits until this node has adopted the view that the packet in `held` is waiting for.
-async fn adopted(node_state: &SharedNodeState, held: Option<&Packet>) {
-    if let Some(packet) = held {
-        node_state.adopted(packet.epoch).await;
+/// Waits until the session's task should read from `connection`. Cancel safe.
+async fn wait_for_input(connection: &Connection) -> io::Result<()> {
+    match &connection.direct {
+        Some(direct) => direct.wait_for_input(connection).await,
+        None => connection.stream.readable().await,
     }
 }
 
 /// Waits until the peer closes its end, which confirms that it received the final packets. Gives up
 /// if the peer sends nothing for `step`.
-async fn wait_for_peer_close(reading: &mut Reading, step: Duration) {
-    let Reading {
-        connection, input, ..
-    } = reading;
+async fn wait_for_peer_close(connection: &Connection, step: Duration) {
+    let input = &mut BytesMut::new();
     connection.stream.finish();
     loop {
         input.clear();

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use bytes::BytesMut;
 use rm_core::id::Boot;
 use rm_core::session::packet::{Hello, WIRE_VERSION};
 use rm_core::session::{CreditorConfig, CreditorSession, LeaseTerms};
+use rm_wire::frame::PacketCodec;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpStream};
+use tokio_util::codec::Decoder as _;
 
 use super::*;
 use crate::context::NodeContext;

@@ -15,12 +15,13 @@ use rm_core::message::Message;
 use rm_core::session::packet::{Body, Item, Packet};
 use rm_core::session::{Membership, Session};
 use rm_process::Unpoisoned as _;
+use tokio::runtime::Handle;
 use tokio_util::codec::Encoder as _;
 
 use super::Peer;
 use crate::peer::connection::{Connection, WriteBuffer};
 use crate::sys::clock::{read_lease_clock, stamp_now};
-use crate::sys::executor;
+use crate::sys::executor::{self, Executor};
 
 const LOG_TARGET: &str = "rm_net::peer::writing";
 
@@ -61,6 +62,33 @@ impl Peer {
             connection.work.notify_one();
         } else {
             self.write_or_wake(&connection);
+        }
+    }
+
+    /// Writes what a client's own request or release has queued. `home` runs the client's sessions.
+    pub(crate) fn flush_for_client(self: &Arc<Self>, home: &Executor, caches: bool) {
+        let runtime = Handle::try_current().ok();
+        // Relaxed: these flags only select which task reads and writes.
+        let is_return = self.ends_with_return.load(Ordering::Relaxed);
+        let is_application = !self.is_reading.load(Ordering::Relaxed)
+            && !runtime.as_ref().is_some_and(|it| home.is_on(it));
+        if !caches {
+            // A client without a cache may exit as soon as a release completes.
+            self.write_last();
+        } else if !(is_application && is_return && self.defer_return(runtime.as_ref(), true)) {
+            self.flush();
+        }
+        if is_application && !is_return {
+            self.expect_answer(runtime.as_ref());
+        }
+    }
+
+    /// Leaves queued returns that no node is waiting for to another task.
+    pub(crate) fn flush_later(&self) {
+        if !self.defer_return(Handle::try_current().ok().as_ref(), false)
+            && let Some(connection) = self.connection()
+        {
+            connection.work.notify_one();
         }
     }
 

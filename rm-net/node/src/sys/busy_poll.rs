@@ -48,13 +48,13 @@ const WASTE_RATIO: u32 = 100;
 /// Maximum surplus and maximum deficit of a budget.
 const BALANCE_MAX: Duration = Duration::from_millis(5);
 
-static IS_ON: AtomicBool = AtomicBool::new(true);
+static IS_ON: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
     static POLLER: RefCell<Poller> = const { RefCell::new(Poller::new()) };
 }
 
-/// Enables or disables busy polling for all clients and nodes in this process. It is enabled by
+/// Enables or disables busy polling for all clients and nodes in this process. It is disabled by
 /// default.
 ///
 /// After receiving a message about a lock, a background thread polls for the next one for up to 100
@@ -71,6 +71,10 @@ pub fn set_busy_poll(is_on: bool) {
 /// Records that this thread has read `count` credit messages (such as lock requests or grants) from
 /// `socket`.
 pub(crate) fn note_messages(socket: &Arc<impl AsFd + 'static>, count: usize) {
+    // Relaxed: see `set_busy_poll`.
+    if !IS_ON.load(Ordering::Relaxed) {
+        return;
+    }
     // Ignore the error, which means that the thread is exiting and no longer polls.
     let _ = POLLER.try_with(|poller| poller.borrow_mut().note(socket, count));
 }

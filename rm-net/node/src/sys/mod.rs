@@ -6,5 +6,6 @@ pub(crate) mod busy_poll;
 pub mod clock;
 pub(crate) mod durable;
 pub(crate) mod executor;
+pub(crate) mod io_driver;
 pub(crate) mod process_identity;
 pub(crate) mod suspend;

@@ -18,17 +18,18 @@ use rm_process::{ProcessBound, Unpoisoned as _};
 use rustix::fs::{FileType, fstat};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+    SendAncillaryMessage, recvmsg,
 };
 use rustix::process::{Resource, getrlimit};
-use tokio::io::Interest;
 use tokio::net::UnixStream;
 use tokio::net::unix::pipe::Receiver;
 
+use super::socket::Socket;
+
 #[cfg(target_os = "linux")]
-const FLAGS: (SendFlags, RecvFlags) = (SendFlags::NOSIGNAL, RecvFlags::CMSG_CLOEXEC);
+const RECV_FLAGS: RecvFlags = RecvFlags::CMSG_CLOEXEC;
 #[cfg(not(target_os = "linux"))]
-const FLAGS: (SendFlags, RecvFlags) = (SendFlags::empty(), RecvFlags::empty());
+const RECV_FLAGS: RecvFlags = RecvFlags::empty();
 
 /// The descriptor that a client passes to its creditor.
 #[derive(Clone, Debug)]
@@ -87,19 +88,24 @@ impl ExitWatch {
 /// A Unix stream whose first bytes can carry an [`ExitProof`].
 #[derive(Debug)]
 pub(super) struct UnixConnection {
-    stream: UnixStream,
+    stream: Socket,
+    /// The identity of the user at the other end.
+    #[cfg(feature = "objects")]
+    pub(super) identity: rm_core::access::Identity,
     /// The proof to send with the first write.
     offered: Mutex<Option<OfferedProof>>,
     received: Mutex<Option<ExitWatch>>,
 }
 
 impl UnixConnection {
-    pub(super) fn new(stream: UnixStream) -> Self {
-        Self {
-            stream,
+    pub(super) fn new(stream: UnixStream) -> io::Result<Self> {
+        Ok(Self {
+            #[cfg(feature = "objects")]
+            identity: super::unix::identity(&stream).unwrap_or_default(),
+            stream: Socket::unix(stream)?,
             offered: Mutex::default(),
             received: Mutex::default(),
-        }
+        })
     }
 
     pub(super) fn offer(&self, proof: &OfferedProof) {
@@ -121,7 +127,7 @@ impl UnixConnection {
             control.push(SendAncillaryMessage::ScmRights(&descriptors));
             // A new socket has buffer space. If the system forbids passing descriptors, continue
             // without the proof.
-            if let Ok(count) = sendmsg(self, &[IoSlice::new(bytes)], &mut control, FLAGS.0) {
+            if let Ok(count) = self.try_write_message(&[IoSlice::new(bytes)], &mut control) {
                 return Ok(count);
             }
         }
@@ -130,31 +136,37 @@ impl UnixConnection {
 
     /// Reads the connection's first byte, and keeps any descriptor that it carries.
     pub(super) async fn read_first(&self, input: &mut BytesMut) -> io::Result<()> {
-        let receive = || {
+        let mut receive = || {
             let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
             let (mut control, mut byte) = (RecvAncillaryBuffer::new(&mut space), [0]);
             let read = recvmsg(
                 self,
                 &mut [IoSliceMut::new(&mut byte)],
                 &mut control,
-                FLAGS.1,
+                RECV_FLAGS,
             )?;
             input.extend_from_slice(&byte[..read.bytes]);
-            Ok(control.drain().find_map(|message| match message {
+            let descriptor = control.drain().find_map(|message| match message {
                 RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
                 _ => None,
-            }))
+            });
+            *self.received.lock().unpoisoned() = descriptor.and_then(ExitWatch::new);
+            Ok(read.bytes)
         };
-        let descriptor = self.stream.async_io(Interest::READABLE, receive).await?;
-        *self.received.lock().unpoisoned() = descriptor.and_then(ExitWatch::new);
-        Ok(())
+        loop {
+            self.readable().await?;
+            match self.try_read_with(1, &mut receive) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                read => return read.map(drop),
+            }
+        }
     }
 }
 
 impl Deref for UnixConnection {
-    type Target = UnixStream;
+    type Target = Socket;
 
-    fn deref(&self) -> &UnixStream {
+    fn deref(&self) -> &Socket {
         &self.stream
     }
 }

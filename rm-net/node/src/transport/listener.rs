@@ -228,13 +228,15 @@ impl Caller {
         match self.socket {
             Socket::Unix(stream) => {
                 let identity = unix::identity(&stream).map_err(failed)?;
-                Ok((Stream::unix(stream), identity))
+                Ok((Stream::unix(stream).map_err(failed)?, identity))
             }
             #[cfg(feature = "tls")]
             Socket::Tcp(stream) if self.transport.answers_by_tls() => {
                 open_tls(stream, &self.transport).await
             }
-            Socket::Tcp(stream) => Ok((Stream::tcp(stream), Identity::anonymous())),
+            Socket::Tcp(stream) => {
+                Ok((Stream::tcp(stream).map_err(failed)?, Identity::anonymous()))
+            }
         }
     }
 }
@@ -258,7 +260,7 @@ async fn open_tls(
              and a client certificate with --tls-cert and --tls-key";
             return Err(Unopened {
                 why: why.into(),
-                stream: Some(Stream::tcp(stream)),
+                stream: Stream::tcp(stream).ok(),
             });
         }
         _ => {}

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! resolve   host name resolution
+//! socket    a socket and its registration with a poller
 //! stream    a connection of any kind, with non-blocking I/O from any thread
 //! listener  listening sockets, and the identity of callers
 //! unix      Unix socket files, their permissions and their ownership
@@ -37,6 +38,7 @@ pub(crate) mod agent;
 pub(crate) mod exit_proof;
 mod listener;
 mod resolve;
+pub(crate) mod socket;
 mod stream;
 #[cfg(feature = "tls")]
 mod tls;
@@ -150,7 +152,7 @@ fn is_denied(error: &io::Error) -> bool {
 async fn dial_unix(path: impl AsRef<Path>) -> Result<Stream, DialError> {
     match UnixStream::connect(path).await {
         Err(error) if is_denied(&error) => Err(DialError::Socket(error)),
-        connected => Ok(Stream::unix(connected?)),
+        connected => Ok(Stream::unix(connected?)?),
     }
 }
 
@@ -230,7 +232,7 @@ impl Transport {
             return Ok(Stream::tls(stream));
         }
         if self.plain == Plain::Anywhere {
-            return Ok(Stream::tcp(resolve::connect(address).await?));
+            return Ok(Stream::tcp(resolve::connect(address).await?)?);
         }
         let mut last = None;
         for socket in resolve::resolve(address).await? {
@@ -238,7 +240,7 @@ impl Transport {
                 return Err(DialError::Plain);
             }
             match TcpStream::connect(socket).await {
-                Ok(stream) => return Ok(Stream::tcp(stream)),
+                Ok(stream) => return Ok(Stream::tcp(stream)?),
                 Err(error) => last = Some(error),
             }
         }

@@ -1,6 +1,6 @@
 //! A connection over TCP, TLS or a Unix socket.
 //!
-//! Any thread may write to a stream, and one task reads from it. Readers and writers attempt the
+//! Any thread may write to a stream, and one task at a time reads from it. Both attempt the
 //! I/O first and wait only if the socket is not ready.
 //!
 //! **Invariant.** If input remains buffered in the stream after [`Stream::try_read_buf`], then
@@ -22,10 +22,10 @@ use bytes::BytesMut;
 use rm_core::access::Identity;
 use rm_process::ProcessBound;
 use rustix::net::{Shutdown, shutdown};
-use tokio::io::Interest;
 use tokio::net::{TcpStream, UnixStream};
 
 use super::exit_proof::{ExitWatch, OfferedProof, UnixConnection};
+use super::socket::Socket;
 #[cfg(feature = "tls")]
 use super::tls::TlsStream;
 use crate::error::INHERITED;
@@ -39,7 +39,7 @@ pub(crate) struct Stream(ProcessBound<StreamKind>);
 
 #[derive(Debug)]
 enum StreamKind {
-    Tcp(TcpStream),
+    Tcp(Socket),
     Unix(Box<UnixConnection>),
     #[cfg(feature = "tls")]
     Tls(Box<TlsStream>),
@@ -47,14 +47,23 @@ enum StreamKind {
 
 impl Stream {
     /// Wraps a plaintext TCP stream.
-    pub(crate) fn tcp(stream: TcpStream) -> Self {
-        let _ = stream.set_nodelay(true);
-        Self(ProcessBound::new(StreamKind::Tcp(stream)))
+    pub(crate) fn tcp(stream: TcpStream) -> io::Result<Self> {
+        let socket = Socket::tcp(stream)?;
+        Ok(Self(ProcessBound::new(StreamKind::Tcp(socket))))
     }
 
-    pub(crate) fn unix(stream: UnixStream) -> Self {
-        let stream = Box::new(UnixConnection::new(stream));
-        Self(ProcessBound::new(StreamKind::Unix(stream)))
+    pub(crate) fn unix(stream: UnixStream) -> io::Result<Self> {
+        let stream = Box::new(UnixConnection::new(stream)?);
+        Ok(Self(ProcessBound::new(StreamKind::Unix(stream))))
+    }
+
+    pub(crate) fn socket(&self) -> &Socket {
+        match &*self.0 {
+            StreamKind::Tcp(socket) => socket,
+            StreamKind::Unix(stream) => stream,
+            #[cfg(feature = "tls")]
+            StreamKind::Tls(stream) => stream.socket(),
+        }
     }
 
     #[cfg(feature = "tls")]
@@ -110,15 +119,9 @@ impl Stream {
     /// Returns the local and remote addresses, or `None` if they are unavailable, as for a Unix
     /// socket.
     pub(crate) fn ends(&self) -> Option<(SocketAddr, SocketAddr)> {
-        let socket = match &*self.0 {
-            StreamKind::Tcp(stream) => stream,
-            StreamKind::Unix(_) => return None,
-            #[cfg(feature = "tls")]
-            StreamKind::Tls(stream) => stream.socket(),
-        };
         // A dual-stack listener reports IPv4 addresses as IPv4-mapped IPv6 addresses.
         let plain = |end: SocketAddr| SocketAddr::new(end.ip().to_canonical(), end.port());
-        let ends = (socket.local_addr().ok()?, socket.peer_addr().ok()?);
+        let ends = self.socket().ends()?;
         Some((plain(ends.0), plain(ends.1)))
     }
 
@@ -143,7 +146,7 @@ impl Stream {
     pub(crate) fn server_identity(&self) -> Identity {
         match &*self.0 {
             StreamKind::Tcp(_) => Identity::anonymous(),
-            StreamKind::Unix(stream) => super::unix::identity(stream).unwrap_or_default(),
+            StreamKind::Unix(stream) => stream.identity.clone(),
             #[cfg(feature = "tls")]
             StreamKind::Tls(stream) => stream.identity().unwrap_or_default(),
         }
@@ -172,26 +175,15 @@ impl Stream {
 
     /// Waits until the stream may be writable. Cancel safe.
     pub(crate) async fn writable(&self) -> io::Result<()> {
-        match self.usable()? {
-            StreamKind::Tcp(stream) => stream.writable().await,
-            StreamKind::Unix(stream) => stream.writable().await,
-            #[cfg(feature = "tls")]
-            StreamKind::Tls(stream) => stream.socket().writable().await,
-        }
+        self.usable()?;
+        self.socket().writable().await
     }
 
     /// Reads up to `room` available bytes without blocking. With TLS, the read may exceed `room` by
     /// the rest of one record. Returns 0 at the end of the stream.
     pub(crate) fn try_read_buf(&self, input: &mut BytesMut, room: usize) -> io::Result<usize> {
         match self.usable()? {
-            StreamKind::Tcp(stream) => {
-                let try_io = |read: Read<'_>| stream.try_io(Interest::READABLE, read);
-                drain(stream, try_io, input, room)
-            }
-            StreamKind::Unix(stream) => {
-                let try_io = |read: Read<'_>| stream.try_io(Interest::READABLE, read);
-                drain(stream, try_io, input, room)
-            }
+            StreamKind::Tcp(_) | StreamKind::Unix(_) => drain(self.socket(), input, room),
             #[cfg(feature = "tls")]
             StreamKind::Tls(stream) => stream.try_read_buf(input, room),
         }
@@ -288,29 +280,13 @@ impl Drop for Stream {
 
 impl AsFd for Stream {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        match &*self.0 {
-            StreamKind::Tcp(stream) => stream.as_fd(),
-            StreamKind::Unix(stream) => stream.as_fd(),
-            #[cfg(feature = "tls")]
-            StreamKind::Tls(stream) => stream.socket().as_fd(),
-        }
+        self.socket().as_fd()
     }
 }
 
-/// A closure that performs one read and returns `WouldBlock` if no data remains in the socket.
-type Read<'a> = &'a mut dyn FnMut() -> io::Result<()>;
-
-/// Reads up to `room` bytes from a socket.
-///
-/// A short read means that the socket is empty. Reporting `WouldBlock` to `try_io` in that case
-/// clears the runtime's readiness flag and avoids a useless second read. The read uses a
-/// thread-local buffer, so `input` grows only by the number of bytes received.
-fn drain(
-    socket: &impl AsFd,
-    try_io: impl FnOnce(Read<'_>) -> io::Result<()>,
-    input: &mut BytesMut,
-    room: usize,
-) -> io::Result<usize> {
+/// Reads up to `room` bytes from a socket. The read uses a thread-local buffer, so `input` grows only
+/// by the number of bytes received.
+fn drain(socket: &Socket, input: &mut BytesMut, room: usize) -> io::Result<usize> {
     thread_local! {
         static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
     }
@@ -319,22 +295,12 @@ fn drain(
     if buffer.len() < room {
         buffer = vec![0; room];
     }
-    let mut count = 0;
-    let tried = try_io(&mut || {
-        let read = || rustix::io::read(socket, &mut buffer[..room]);
-        count = rustix::io::retry_on_intr(read)?;
-        if count == 0 || count == room {
-            Ok(())
-        } else {
-            Err(io::ErrorKind::WouldBlock.into())
-        }
-    });
-    input.extend_from_slice(&buffer[..count]);
-    let _ = BUFFER.try_with(|place| place.set(buffer));
-    match tried {
-        Err(_) if count > 0 => Ok(count),
-        tried => tried.map(|()| count),
+    let read = socket.try_read(&mut buffer[..room]);
+    if let Ok(count) = read {
+        input.extend_from_slice(&buffer[..count]);
     }
+    let _ = BUFFER.try_with(|place| place.set(buffer));
+    read
 }
 
 #[cfg(test)]
@@ -347,7 +313,7 @@ mod tests {
     async fn read_allocates_only_for_received_bytes() {
         let (mut theirs, ours) = UnixStream::pair().expect("sockets");
         theirs.write_all(b"hello").await.expect("written");
-        let (stream, mut input) = (Stream::unix(ours), BytesMut::new());
+        let (stream, mut input) = (Stream::unix(ours).expect("a stream"), BytesMut::new());
         stream.readable().await.expect("readable");
         stream.try_read_buf(&mut input, 64 << 10).expect("read");
         assert_eq!(&input[..], b"hello");

@@ -346,7 +346,7 @@ impl Supervisor {
         };
         let session = DebtorSession::connect(context.now(), config);
         let session = Session::Debtor(match context.client.get() {
-            Some(client) => session.with_options(client.hello.clone()),
+            Some(client) => client.prepare(session, context.domain()),
             None if self.server.is_some() => session.for_relay(),
             None => session,
         });

@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::files::{Stamp, Validity, stamp};
 use super::DialError;
+use super::socket::Socket;
 
 mod diagnosis;
 mod files;
@@ -360,7 +361,7 @@ impl TlsConfig {
             return Err(DialError::Tls(diagnosis::OTHER_PROTOCOL.into()));
         }
         Ok(TlsStream::new(
-            socket,
+            Socket::tcp(socket)?,
             tls.into(),
             diagnosis::TlsSide::Client,
             loaded,
@@ -384,6 +385,7 @@ impl TlsConfig {
             Some(certificate) => files::identity(certificate)?,
             None => Identity::anonymous(),
         };
+        let socket = Socket::tcp(socket).map_err(|error| error.to_string())?;
         let stream = TlsStream::new(socket, tls.into(), diagnosis::TlsSide::Server, loaded);
         Ok((stream, identity))
     }

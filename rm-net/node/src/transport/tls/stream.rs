@@ -20,10 +20,10 @@ use bytes::{BufMut as _, BytesMut};
 use rm_process::Unpoisoned as _;
 use rustls::Connection;
 use thiserror::Error;
-use tokio::net::TcpStream;
 
 use super::diagnosis::{self, TlsSide};
 use super::{Loaded, files};
+use crate::transport::socket::Socket;
 
 /// Maximum number of bytes taken from the socket per read call. Limiting only the plaintext would
 /// not bound the work, since records yield less plaintext than their size, and some yield none.
@@ -32,7 +32,7 @@ const READ_BYTES: usize = 64 << 10;
 /// A TLS connection that has completed its handshake.
 #[derive(Debug)]
 pub(crate) struct TlsStream {
-    socket: TcpStream,
+    socket: Socket,
     tls: Mutex<Connection>,
     pub(super) side: TlsSide,
     /// The configuration that was used for the handshake.
@@ -48,7 +48,7 @@ pub(crate) struct TlsProblem(pub(crate) String);
 
 impl TlsStream {
     pub(super) const fn new(
-        socket: TcpStream,
+        socket: Socket,
         tls: Connection,
         side: TlsSide,
         loaded: Arc<Loaded>,
@@ -63,7 +63,7 @@ impl TlsStream {
         }
     }
 
-    pub(in crate::transport) const fn socket(&self) -> &TcpStream {
+    pub(in crate::transport) const fn socket(&self) -> &Socket {
         &self.socket
     }
 
@@ -165,7 +165,7 @@ impl TlsStream {
 }
 
 /// Writes all pending records to the socket.
-fn push(tls: &mut Connection, socket: &TcpStream) -> io::Result<()> {
+fn push(tls: &mut Connection, socket: &Socket) -> io::Result<()> {
     while tls.wants_write() {
         if tls.write_tls(&mut Wire(socket))? == 0 {
             return Err(io::ErrorKind::WriteZero.into());
@@ -175,7 +175,7 @@ fn push(tls: &mut Connection, socket: &TcpStream) -> io::Result<()> {
 }
 
 /// Adapts the socket to the `Read` and `Write` traits that rustls uses.
-struct Wire<'a>(&'a TcpStream);
+struct Wire<'a>(&'a Socket);
 
 impl Read for Wire<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
@@ -189,7 +189,7 @@ impl Write for Wire<'_> {
     }
 
     fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.0.try_write_vectored(parts)
+        self.0.try_write_message(parts, &mut Default::default())
     }
 
     fn flush(&mut self) -> io::Result<()> {

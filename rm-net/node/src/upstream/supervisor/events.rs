@@ -278,6 +278,7 @@ impl ClientHandler {
             }
         }
         if self.member.is_some() {
+            self.context.node_state.expect_views();
             self.cluster.on_view(view);
         }
     }

@@ -1,0 +1,64 @@
+//! Requests for credit that a debtor sends with its hello, before any caller waits for the credit.
+//!
+//! To the creditor, a prefetch is a `try` request that is withdrawn after one round trip. The debtor
+//! keeps no state for it. A grant is cached, like the late grant of any canceled request.
+
+use core::time::Duration;
+
+use super::Domain;
+use crate::credit::Opaque;
+use crate::id::{Class, ResourceKey, TypeId, Version};
+use crate::message::{Message, Want};
+use crate::resource::ResourceType;
+use crate::session::packet::Item;
+
+/// Credit to request while connecting.
+#[derive(Clone, Debug)]
+pub struct Prefetch {
+    type_id: TypeId,
+    key: ResourceKey,
+    level: Opaque,
+}
+
+impl Prefetch {
+    /// Describes a request for `level` of the resource `key`.
+    #[must_use]
+    pub fn new<T: ResourceType>(key: ResourceKey, level: &T::Level) -> Self {
+        let (type_id, level) = (T::ID, Opaque::of_level::<T::Credit, _>(level));
+        Self {
+            type_id,
+            key,
+            level,
+        }
+    }
+
+    /// Returns the request and its withdrawal, or `None` if `domain` lacks the resource type.
+    #[must_use]
+    pub fn into_messages(self, domain: &Domain) -> Option<(Item, Item)> {
+        let Self {
+            type_id,
+            key,
+            level,
+        } = self;
+        let table = domain.table(type_id)?;
+        let order = domain.context().next_order(Class::New, Duration::ZERO);
+        let item = |message, capital| Item {
+            type_id,
+            key: key.clone(),
+            message,
+            let_go: None,
+            capital,
+        };
+        let want = Want {
+            order,
+            version: Version(1),
+            level,
+            try_only: true,
+            deadline: None,
+            note: Some(domain.context().plain_note("")),
+        };
+        let capital = table.has_own_capital(&key).then(|| table.capital_of(&key));
+        let request = item(Message::Want(want), capital.map(Box::new));
+        Some((request, item(Message::Unwant { order }, None)))
+    }
+}

@@ -1,0 +1,356 @@
+//! The direct reader, a task that reads a client's credit messages on the application's runtime.
+//!
+//! Without it, a grant wakes the background thread, which then wakes the application's thread.
+//!
+//! ```text
+//! shared      both runtimes watch the socket, and the first to wake reads
+//! exclusive   only the application's runtime watches it, while requests follow each other closely
+//! ```
+//!
+//! **Watchdog.** In exclusive mode, the session's task reads the socket once per
+//! [`WATCHDOG_INTERVAL`]. It returns to shared mode if the direct reader has read nothing in that
+//! time. A blocked runtime therefore delays a recall by at most one interval. Timers, renewals and
+//! all packets except credit messages remain with the session's task.
+//!
+//! **Ordering.** The direct reader works only while the session's task has lent it the read state.
+//! See [`SharedReader`].
+
+use std::future::poll_fn;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use rm_core::id::PeerId;
+use rm_core::session::packet::{Body, Packet};
+use rm_core::session::{SessionEffect, SessionEffects, SharedReader};
+use rm_core::time::Time;
+use rm_process::{Process, Unpoisoned as _};
+use tokio::runtime::{Handle, Id};
+
+use super::connection::Connection;
+use super::node_state::SharedNodeState;
+use super::reading::{ReadFailure, Reading};
+use super::request_pattern::RequestPattern;
+use super::{Handler, Peer, ProtocolResult};
+use crate::sys::clock::read_lease_clock;
+use crate::sys::executor::AbortOnDrop;
+use crate::sys::io_driver::has_io_driver;
+use crate::transport::socket::Registration;
+
+/// How often the session's task reads the socket in exclusive mode.
+pub(super) const WATCHDOG_INTERVAL: Duration = Duration::from_millis(4);
+
+/// The runtimes on which a client may read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DirectReads {
+    /// Runtimes that are found to have an I/O driver.
+    Detected,
+    /// All runtimes. The application guarantees that they have an I/O driver.
+    Always,
+}
+
+/// The direct reader of one connection.
+pub(super) struct DirectReader {
+    reads: DirectReads,
+    state: SharedReader<Box<Reading>>,
+    control: Mutex<Control>,
+    /// Whether the direct reader has received input since the watchdog's last check. All accesses
+    /// are relaxed, because the flag only selects which task reads.
+    has_progressed: AtomicBool,
+}
+
+#[derive(Default)]
+struct Control {
+    pattern: RequestPattern<Id>,
+    /// The reader's runtime and its task.
+    task: Option<(Id, AbortOnDrop<()>)>,
+    waker: Option<Waker>,
+    due: Work,
+    is_exclusive: bool,
+}
+
+/// The work that the reader performs when it next runs.
+#[derive(Clone, Copy, Default)]
+struct Work {
+    read: bool,
+    write: bool,
+    /// The reader enters exclusive mode itself, which proves that its runtime is running.
+    enter_exclusive: bool,
+}
+
+/// A guard that takes the read state back, even if the session's task is canceled.
+pub(super) struct Loan<'a> {
+    reader: &'a DirectReader,
+    place: &'a mut Option<Box<Reading>>,
+}
+
+impl Drop for Loan<'_> {
+    fn drop(&mut self) {
+        *self.place = self.reader.state.take_back();
+    }
+}
+
+impl DirectReader {
+    pub(super) fn new(reads: DirectReads) -> Box<Self> {
+        Box::new(Self {
+            reads,
+            state: SharedReader::default(),
+            control: Mutex::default(),
+            has_progressed: AtomicBool::new(false),
+        })
+    }
+
+    fn control(&self) -> MutexGuard<'_, Control> {
+        self.control.lock().unpoisoned()
+    }
+
+    pub(super) fn is_exclusive(&self) -> bool {
+        self.control().is_exclusive
+    }
+
+    /// Lends the read state in `place` until the guard is dropped.
+    pub(super) fn lend<'a>(&'a self, place: &'a mut Option<Box<Reading>>) -> Loan<'a> {
+        place.take().into_iter().for_each(|it| self.state.lend(it));
+        Loan {
+            reader: self,
+            place,
+        }
+    }
+
+    /// Waits until the session's task should read. Cancel safe.
+    pub(super) async fn wait_for_input(&self, connection: &Connection) -> io::Result<()> {
+        let watched = async {
+            if !self.is_exclusive() {
+                return connection.stream.readable().await;
+            }
+            let socket = connection.stream.socket();
+            socket.deregister();
+            if !socket.may_have_input() {
+                tokio::time::sleep(WATCHDOG_INTERVAL).await;
+                if !self.has_progressed.swap(false, Ordering::Relaxed) {
+                    self.control().is_exclusive = false;
+                }
+            }
+            Ok(())
+        };
+        tokio::select! {
+            biased;
+            () = poll_fn(|cx| self.state.poll_needed(cx)) => Ok(()),
+            ready = watched => ready,
+        }
+    }
+
+    /// Makes the session's task read and check the mode.
+    fn wake_session(&self) {
+        self.state.read(|_| false);
+    }
+}
+
+/// Records work for the reader, and wakes it after unlocking.
+fn schedule(mut control: MutexGuard<'_, Control>, add: impl FnOnce(&mut Work)) {
+    add(&mut control.due);
+    let waker = control.waker.take();
+    drop(control);
+    waker.into_iter().for_each(Waker::wake);
+}
+
+impl Control {
+    fn runs_on(&self, runtime: Option<Id>) -> bool {
+        runtime.is_some() && self.task.as_ref().map(|(id, _)| *id) == runtime
+    }
+}
+
+impl Peer {
+    /// Prepares to read the answer to a request that this thread has just sent.
+    pub(super) fn expect_answer(self: &Arc<Self>, runtime: Option<&Handle>) {
+        let Some(connection) = self.connection() else {
+            return;
+        };
+        let Some(direct) = &connection.direct else {
+            return;
+        };
+        let id = runtime.map(Handle::id);
+        let mut control = direct.control();
+        control.pattern.on_request(id, read_lease_clock());
+        if control.runs_on(id) {
+            if !control.is_exclusive && control.pattern.is_frequent() {
+                schedule(control, |due| due.enter_exclusive = true);
+            }
+            return;
+        }
+        // This request must not depend on another runtime.
+        let was_exclusive = std::mem::take(&mut control.is_exclusive);
+        let is_settled = control.pattern.has_settled(control.task.is_some());
+        drop(control);
+        if was_exclusive {
+            self.changed.notify_one();
+        }
+        if let Some(runtime) = runtime.filter(|_| is_settled)
+            && (direct.reads == DirectReads::Always || has_io_driver(runtime))
+        {
+            let reader = run(Arc::downgrade(self), Arc::downgrade(&connection));
+            let reader = Process::current().confine(reader);
+            let task = AbortOnDrop::new(runtime.spawn(async {
+                reader.await;
+            }));
+            let former = direct.control().task.replace((runtime.id(), task));
+            drop(former);
+        }
+    }
+
+    /// Leaves a queued return to the direct reader, which runs when the current task yields. The
+    /// return then shares a packet with the task's next request. Returns `false` if the caller must
+    /// write the return.
+    ///
+    /// If another node waits for the return, it is deferred only if the previous returns were
+    /// promptly followed by a request.
+    pub(super) fn defer_return(&self, runtime: Option<&Handle>, is_awaited: bool) -> bool {
+        let connection = self.connection();
+        let Some(direct) = connection.as_ref().and_then(|it| it.direct.as_ref()) else {
+            return false;
+        };
+        let mut control = direct.control();
+        let may_wait = !is_awaited || control.pattern.on_return(read_lease_clock());
+        let defers = may_wait && control.is_exclusive && control.runs_on(runtime.map(Handle::id));
+        if defers {
+            schedule(control, |due| due.write = true);
+        }
+        defers
+    }
+
+    /// Makes the direct reader check for input. A runtime that always has a task to run polls its
+    /// sockets rarely.
+    pub(crate) fn read_soon(&self) {
+        let connection = self.connection();
+        let direct = connection.as_ref().and_then(|it| it.direct.as_ref());
+        if let Some(control) = direct.map(|it| it.control()).filter(|it| it.is_exclusive) {
+            schedule(control, |due| due.read = true);
+        }
+    }
+
+    /// Performs the direct reader's work. Returns `Ready` if the reader should stop.
+    fn poll_direct(
+        &self,
+        direct: &DirectReader,
+        registration: &Registration,
+        cx: &mut Context<'_>,
+    ) -> Poll<()> {
+        let (due, is_exclusive, is_idle) = {
+            let mut control = direct.control();
+            if !control
+                .waker
+                .as_ref()
+                .is_some_and(|it| it.will_wake(cx.waker()))
+            {
+                control.waker = Some(cx.waker().clone());
+            }
+            let due = std::mem::take(&mut control.due);
+            control.is_exclusive |= due.enter_exclusive;
+            let is_idle = !control.is_exclusive && control.pattern.is_idle(read_lease_clock());
+            (due, control.is_exclusive, is_idle)
+        };
+        if due.enter_exclusive {
+            direct.wake_session();
+        }
+        if due.write && self.as_debtor(|session| session.has_unsent()) == Some(true) {
+            self.write_now();
+        }
+        let mut should_read = due.read;
+        while let Poll::Ready(event) = registration.poll_read_ready(cx) {
+            match event {
+                Ok(mut event) if !event.ready().is_read_closed() && !is_idle => event.clear_ready(),
+                _ => return Poll::Ready(()),
+            }
+            should_read = true;
+        }
+        if should_read {
+            direct.state.read(|reading| {
+                // In exclusive mode, the watchdog updates the session's timer often enough.
+                self.read_directly(direct, reading)
+                    && (is_exclusive || self.state().session.next_tick() >= Some(reading.wakes_at))
+            });
+        }
+        Poll::Pending
+    }
+
+    /// Reads and delivers credit messages. Returns `true` if no work remains for the session's task.
+    fn read_directly(&self, direct: &DirectReader, reading: &mut Reading) -> bool {
+        if reading.is_paused() {
+            return false;
+        }
+        if reading.fill() {
+            direct.has_progressed.store(true, Ordering::Relaxed);
+            let mut handler = DirectHandler {
+                node_state: &self.node_state,
+                peer: self.id,
+                deferred: SessionEffects::new(),
+            };
+            if let Err(why) = self.on_input(reading, &mut handler) {
+                reading.failure = Some(ReadFailure::Offense(why));
+            }
+            reading.deferred = (!handler.deferred.is_empty()).then(|| Box::new(handler.deferred));
+        }
+        !reading.is_paused() && !reading.connection.stream.socket().may_have_input()
+    }
+}
+
+/// Runs the direct reader. It holds only weak references, because its runtime may never run again.
+async fn run(peer: Weak<Peer>, connection: Weak<Connection>) -> Option<()> {
+    let registration = connection.upgrade()?.stream.socket().register().ok()?;
+    let poll = |cx: &mut Context<'_>| {
+        let (peer, connection) = (peer.upgrade()?, connection.upgrade()?);
+        let direct = connection.direct.as_ref()?;
+        let poll = peer.poll_direct(direct, &registration, cx);
+        if poll.is_ready() {
+            let former = std::mem::take(&mut *direct.control());
+            drop(former);
+            direct.wake_session();
+        }
+        Some(poll)
+    };
+    poll_fn(|cx| poll(cx).unwrap_or(Poll::Ready(()))).await;
+    Some(())
+}
+
+/// A handler that delivers credit messages, and leaves everything else to the session's task.
+struct DirectHandler<'a> {
+    node_state: &'a SharedNodeState,
+    peer: PeerId,
+    deferred: SessionEffects,
+}
+
+impl Handler for DirectHandler<'_> {
+    fn accepts(&self, packet: &Packet) -> bool {
+        matches!(packet.body, Body::Data { .. })
+            && packet.epoch <= self.node_state.epoch()
+            && self.deferred.is_empty()
+    }
+
+    fn on_head(&mut self, _: Time, packet: &Packet) {
+        self.node_state.observe(packet.stamp);
+    }
+
+    fn on_out_of_band(&mut self, _: Body) -> ProtocolResult {
+        Ok(())
+    }
+
+    fn on_effects(&mut self, _: Time, fx: &mut SessionEffects) -> ProtocolResult {
+        let is_delivery = |effect: &_| matches!(effect, SessionEffect::Deliver(_));
+        if !fx.as_slice().iter().all(is_delivery) {
+            std::mem::swap(&mut self.deferred, fx);
+            return Ok(());
+        }
+        let domain = self.node_state.domain();
+        let mut conduct = Ok(());
+        for effect in fx.drain() {
+            if let (Some(domain), SessionEffect::Deliver(item)) = (&domain, effect) {
+                conduct = domain.deliver(self.peer, item).and(conduct);
+            }
+        }
+        conduct.map_err(|violation| violation.to_string())
+    }
+
+    fn on_broken(&mut self, _: &io::Error) {}
+}

@@ -1,0 +1,196 @@
+//! Reads a connection's packets and feeds them to the session.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::BytesMut;
+use rm_core::session::packet::{Body, EarlyData, Packet};
+use rm_core::session::{EndReason, Session, SessionEffect, SessionEffects};
+use rm_core::time::Time;
+use rm_wire::frame::PacketCodec;
+use tokio_util::codec::Decoder as _;
+
+use super::connection::Connection;
+use super::{Handler, Peer, ProtocolResult, tell};
+use crate::sys::busy_poll;
+use crate::sys::clock::read_lease_clock;
+
+/// Maximum number of bytes per read.
+pub(super) const READ_BYTES: usize = 64 << 10;
+
+/// The read state of a connection. The session's task owns it, and lends it to the direct reader.
+pub(super) struct Reading {
+    pub(super) connection: Arc<Connection>,
+    codec: PacketCodec,
+    input: BytesMut,
+    /// The next packet, if it waits for a cluster view or for the session's task.
+    pub(super) held: Option<Box<Packet>>,
+    /// Effects that the direct reader has left to the session's task. They precede `held`.
+    pub(super) deferred: Option<Box<SessionEffects>>,
+    pub(super) failure: Option<ReadFailure>,
+    /// The time at which the session's task next runs its timers.
+    pub(super) wakes_at: Time,
+}
+
+/// The reason why a connection cannot be read any further.
+pub(super) enum ReadFailure {
+    Closed,
+    Broken(io::Error),
+    /// The peer violated the protocol.
+    Offense(String),
+}
+
+impl Reading {
+    pub(super) fn new(
+        connection: Arc<Connection>,
+        codec: PacketCodec,
+        input: BytesMut,
+    ) -> Box<Self> {
+        Box::new(Self {
+            connection,
+            codec,
+            input,
+            held: None,
+            deferred: None,
+            failure: None,
+            wakes_at: Time::MAX,
+        })
+    }
+
+    /// Returns `true` if earlier input must be handled before the socket is read again.
+    pub(super) const fn is_paused(&self) -> bool {
+        self.held.is_some() || self.deferred.is_some() || self.failure.is_some()
+    }
+
+    /// Reads from the socket without blocking. Returns `true` if any data has arrived.
+    pub(super) fn fill(&mut self) -> bool {
+        match self
+            .connection
+            .stream
+            .try_read_buf(&mut self.input, READ_BYTES)
+        {
+            Ok(0) => self.failure = Some(ReadFailure::Closed),
+            Ok(_) => return true,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) => self.failure = Some(ReadFailure::Broken(error)),
+        }
+        false
+    }
+}
+
+impl Peer {
+    /// Processes the early data from a debtor's hello, before the session runs.
+    pub(crate) fn on_early_data(&self, early: EarlyData, handler: &mut dyn Handler) {
+        if self.is_dismissed() || self.is_superseded() {
+            return;
+        }
+        let (now, mut fx) = (read_lease_clock(), SessionEffects::new());
+        if let Session::Creditor(session) = &mut self.state().session {
+            session.on_early_data(now, early, &mut fx);
+        }
+        if let Err(why) = handler.on_effects(now, &mut fx) {
+            self.act(tell(handler), |session, now, fx| {
+                session.abandon(now, EndReason::Wronged { why }, fx);
+            });
+        }
+    }
+
+    /// Processes all received packets, then writes the responses.
+    ///
+    /// Processing stops at a packet that the handler does not accept, or that belongs to a cluster
+    /// view that this node has not adopted yet.
+    pub(super) fn on_input(
+        &self,
+        reading: &mut Reading,
+        handler: &mut dyn Handler,
+    ) -> ProtocolResult {
+        let Reading {
+            connection,
+            codec,
+            input,
+            held,
+            ..
+        } = reading;
+        // Relaxed: see `flush`.
+        self.is_reading.store(true, Ordering::Relaxed);
+        let mut fx = SessionEffects::new();
+        let mut conduct = Ok(());
+        loop {
+            let next = match held.take() {
+                Some(packet) => Ok(Some(*packet)),
+                None => codec.decode(input),
+            };
+            let packet = match next {
+                Ok(Some(packet)) => packet,
+                Ok(None) => break,
+                Err(error) => {
+                    conduct = Err(error.to_string());
+                    break;
+                }
+            };
+            let needs_view = self.node_state.has_to_adopt(packet.epoch)
+                && !is_before_views(&packet, self.is_creditor());
+            if needs_view || !handler.accepts(&packet) {
+                *held = Some(Box::new(packet));
+                break;
+            }
+            let now = read_lease_clock();
+            handler.on_head(now, &packet);
+            if is_out_of_band(&packet.body) {
+                conduct = handler.on_out_of_band(packet.body).and(conduct);
+                continue;
+            }
+            if let Body::Data { items, .. } = &packet.body {
+                busy_poll::note_messages(connection, items.len());
+            }
+            self.note_batch(&packet.body);
+            self.input(|state| {
+                state.session.on_packet(now, packet.body, &mut fx);
+            });
+            let stands = |effect: &_| {
+                matches!(
+                    effect,
+                    SessionEffect::Established(_) | SessionEffect::Resumed
+                )
+            };
+            if fx.as_slice().iter().any(stands) {
+                codec.on_session();
+            }
+            if !fx.is_empty() {
+                conduct = handler.on_effects(now, &mut fx).and(conduct);
+            }
+        }
+        self.is_reading.store(false, Ordering::Relaxed);
+        self.write_now();
+        conduct
+    }
+}
+
+/// Returns `true` if a packet is out-of-band, which means that it is for the node and bypasses the
+/// session's state machine.
+const fn is_out_of_band(body: &Body) -> bool {
+    matches!(
+        body,
+        Body::Command { .. }
+            | Body::Inspect { .. }
+            | Body::CheckHold { .. }
+            | Body::Inspected { .. }
+            | Body::Look(_)
+            | Body::Report(_)
+            | Body::ReportAck { .. }
+            | Body::View(_)
+    )
+}
+
+/// Returns `true` if a packet can be processed before this node has adopted the cluster view for
+/// the packet's epoch. This applies to the view itself and to packets that precede any view. A
+/// debtor's `Bye` must wait, because it does not apply to resources that the new view has moved
+/// away from this node.
+const fn is_before_views(packet: &Packet, is_creditor: bool) -> bool {
+    match packet.body {
+        Body::View(_) | Body::Welcome(_) | Body::Gone { .. } | Body::Refuse { .. } => true,
+        Body::Bye { .. } => !is_creditor,
+        _ => false,
+    }
+}

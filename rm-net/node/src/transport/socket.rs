@@ -1,0 +1,196 @@
+//! A connected socket, and its registration with a runtime's poller.
+//!
+//! Unlike tokio's streams, a [`Socket`] performs I/O regardless of what its runtime has observed.
+//! Another runtime can therefore read it, and its own runtime can stop watching it meanwhile.
+//!
+//! The socket is watched for writability only while a write is blocked. Otherwise a Unix socket
+//! would wake its runtime whenever the peer reads.
+
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use rm_process::Unpoisoned as _;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::retry_on_intr;
+use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::net::{TcpStream, UnixStream};
+use tokio::runtime::Handle;
+
+#[cfg(not(target_vendor = "apple"))]
+const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL;
+/// Apple's systems suppress `SIGPIPE` with a socket option, which tokio sets.
+#[cfg(target_vendor = "apple")]
+const SEND_FLAGS: SendFlags = SendFlags::empty();
+
+/// How often to retry a blocked write if no descriptor is available for watching the socket.
+const WRITE_RETRY: Duration = Duration::from_millis(5);
+
+/// The registration of a socket with one runtime.
+pub(crate) type Registration = AsyncFd<Arc<OwnedFd>>;
+
+/// A connected, non-blocking socket. Any thread may write. One thread at a time may read.
+#[derive(Debug)]
+pub(crate) struct Socket {
+    descriptor: Arc<OwnedFd>,
+    /// The runtime in which the socket was opened.
+    runtime: Handle,
+    /// The registration for input with `runtime`, which is created on demand.
+    registration: Mutex<Option<Registration>>,
+    /// Whether input may remain for which the poller reports no further event. All accesses are
+    /// relaxed, because the callers order their reads.
+    may_have_input: AtomicBool,
+}
+
+impl Socket {
+    pub(super) fn tcp(stream: TcpStream) -> io::Result<Self> {
+        let _ = stream.set_nodelay(true);
+        Ok(Self::new(stream.into_std()?.into()))
+    }
+
+    pub(super) fn unix(stream: UnixStream) -> io::Result<Self> {
+        Ok(Self::new(stream.into_std()?.into()))
+    }
+
+    fn new(descriptor: OwnedFd) -> Self {
+        Self {
+            descriptor: Arc::new(descriptor),
+            runtime: Handle::current(),
+            registration: Mutex::default(),
+            may_have_input: AtomicBool::new(true),
+        }
+    }
+
+    /// Returns the local and remote addresses of a TCP socket.
+    pub(super) fn ends(&self) -> Option<(SocketAddr, SocketAddr)> {
+        let local = rustix::net::getsockname(self).ok()?;
+        let remote = rustix::net::getpeername(self).ok()??;
+        Some((local.try_into().ok()?, remote.try_into().ok()?))
+    }
+
+    /// Registers the socket for input with the current runtime.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the current runtime has no I/O driver.
+    pub(crate) fn register(&self) -> io::Result<Registration> {
+        register(Arc::clone(&self.descriptor), Interest::READABLE)
+    }
+
+    /// Stops input from waking the socket's own runtime, until [`readable`](Self::readable) is next
+    /// called.
+    pub(crate) fn deregister(&self) {
+        *self.registration.lock().unpoisoned() = None;
+    }
+
+    /// Returns `true` if the last read may have left input in the socket.
+    pub(crate) fn may_have_input(&self) -> bool {
+        self.may_have_input.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the socket may be readable. Only one task may wait at a time. Cancel safe.
+    pub(super) async fn readable(&self) -> io::Result<()> {
+        poll_fn(|cx| self.poll_readable(cx)).await
+    }
+
+    fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if !self.may_have_input() {
+            let mut place = self.registration.lock().unpoisoned();
+            let registration = match &mut *place {
+                Some(registration) => registration,
+                none => {
+                    let _context = self.runtime.enter();
+                    none.insert(self.register()?)
+                }
+            };
+            ready!(registration.poll_read_ready(cx))?.clear_ready();
+            self.may_have_input.store(true, Ordering::Relaxed);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Waits until the socket may be writable. Cancel safe.
+    pub(super) async fn writable(&self) -> io::Result<()> {
+        let immediately = Some(&Timespec::default());
+        if poll(&mut [PollFd::new(self, PollFlags::OUT)], immediately) != Ok(0) {
+            return Ok(());
+        }
+        // A poller accepts each descriptor only once.
+        let registered = {
+            let _context = self.runtime.enter();
+            match self.descriptor.try_clone() {
+                Ok(copy) => Ok(register(Arc::new(copy), Interest::WRITABLE)?),
+                Err(_) => Err(Box::pin(tokio::time::sleep(WRITE_RETRY))),
+            }
+        };
+        match registered {
+            Ok(registration) => registration.writable().await?.retain_ready(),
+            Err(pause) => pause.await,
+        }
+        Ok(())
+    }
+
+    /// Reads without blocking. Returns 0 at the end of the stream.
+    pub(super) fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.try_read_with(buffer.len(), || {
+            rustix::net::recv(self, &mut *buffer, RecvFlags::empty()).map(|(count, _)| count)
+        })
+    }
+
+    /// Calls `read`, which reads up to `room` bytes from this socket. A short read shows that the
+    /// socket is empty, which saves a second read.
+    pub(super) fn try_read_with(
+        &self,
+        room: usize,
+        read: impl FnMut() -> rustix::io::Result<usize>,
+    ) -> io::Result<usize> {
+        // Clear the flag first, so that an event during the read is not erased.
+        self.may_have_input.store(false, Ordering::Relaxed);
+        let read = retry_on_intr(read);
+        let is_empty = match read {
+            Ok(count) => (1..room).contains(&count),
+            Err(error) => error == rustix::io::Errno::WOULDBLOCK,
+        };
+        if !is_empty {
+            self.may_have_input.store(true, Ordering::Relaxed);
+        }
+        Ok(read?)
+    }
+
+    /// Writes a prefix of `bytes` without blocking.
+    pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+        Ok(retry_on_intr(|| {
+            rustix::net::send(self, bytes, SEND_FLAGS)
+        })?)
+    }
+
+    /// Writes a prefix of `parts` and the `control` messages without blocking.
+    pub(super) fn try_write_message(
+        &self,
+        parts: &[IoSlice<'_>],
+        control: &mut SendAncillaryBuffer<'_, '_, '_>,
+    ) -> io::Result<usize> {
+        let send = || rustix::net::sendmsg(self, parts, control, SEND_FLAGS);
+        Ok(retry_on_intr(send)?)
+    }
+}
+
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.descriptor.as_fd()
+    }
+}
+
+#[expect(unsafe_code, reason = "the poller takes a raw descriptor")]
+fn register(descriptor: Arc<OwnedFd>, interest: Interest) -> io::Result<Registration> {
+    // SAFETY: The registration owns a reference to the descriptor, which therefore stays open and
+    // unchanged. No code replaces that reference.
+    Ok(unsafe { AsyncFd::register_with_interest(descriptor, interest) }?)
+}

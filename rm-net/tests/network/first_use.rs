@@ -1,0 +1,55 @@
+//! Tests that a client learns whether to cache locks that it uses once.
+
+use std::time::Duration;
+
+use rm_net::Client;
+use rm_test_support::net::Cluster;
+
+const LOCKS: u64 = 200;
+
+async fn use_lock(client: &Client, name: &str) {
+    drop(client.rw_lock(name).write().await.expect("free"));
+}
+
+/// Returns a client that has used each of many locks `uses` times before another client took it.
+async fn after_handovers(uses: usize) -> (Cluster, Client) {
+    let cluster = Cluster::new(Duration::from_secs(60)).await;
+    let (first, second) = (
+        cluster.client("first").await,
+        cluster.client("second").await,
+    );
+    for name in (0..LOCKS).map(|number| format!("order/{number}")) {
+        for _ in 0..uses {
+            use_lock(&first, &name).await;
+        }
+        use_lock(&second, &name).await;
+    }
+    second.close().await;
+    (cluster, first)
+}
+
+#[tokio::test]
+async fn credit_is_returned_without_a_recall_once_caching_has_proved_useless() {
+    let (cluster, client) = after_handovers(1).await;
+    use_lock(&client, "new").await;
+    cluster
+        .until("no loan remains", |server| {
+            server.domain().totals().loans == 0
+        })
+        .await;
+}
+
+#[tokio::test]
+async fn second_use_of_a_returned_lock_is_cached() {
+    let (_cluster, client) = after_handovers(1).await;
+    for _ in 0..10 {
+        use_lock(&client, "new").await;
+    }
+    assert_eq!(client.totals().asked_acquires, LOCKS + 2);
+}
+
+#[tokio::test]
+async fn locks_that_are_reused_need_no_extra_request() {
+    let (_cluster, client) = after_handovers(2).await;
+    assert_eq!(client.totals().asked_acquires, LOCKS);
+}

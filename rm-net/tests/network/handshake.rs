@@ -1,0 +1,108 @@
+//! Tests of the renewal and the requests that a client sends with its hello.
+
+use std::time::Duration;
+
+use rm_core::message::Message;
+use rm_core::session::packet::Body;
+use rm_net::{Client, ClientBuilder, Node};
+use rm_test_support::net::{Cluster, Raw, all, grant, item, until, welcome, within};
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+
+const LEASE: Duration = Duration::from_secs(60);
+
+/// Starts connecting a client, and returns the other end of its connection.
+async fn intercept(builder: ClientBuilder) -> (JoinHandle<Client>, Raw) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let builder = builder.endpoint(listener.local_addr().expect("bound").to_string());
+    let client = tokio::spawn(async { builder.connect().await.expect("connected") });
+    (
+        client,
+        Raw::over(listener.accept().await.expect("accepted").0),
+    )
+}
+
+/// Acquires a prefetched lock over a link that passes only the client's first packet.
+async fn assert_one_packet_suffices(endpoint: &str) {
+    let (client, mut near) = intercept(Client::builder().prefetch_write("x")).await;
+    let mut far = Raw::connect(endpoint).await;
+    far.say(near.hear().await.expect("a hello")).await;
+    tokio::spawn(async move { tokio::io::copy(&mut far.stream, &mut near.stream).await });
+    let lock = client.await.expect("no panic").rw_lock("x");
+    assert!(
+        within("the grant", lock.write().into_future())
+            .await
+            .is_ok_and(|it| it.is_valid())
+    );
+}
+
+#[tokio::test]
+async fn server_grants_a_prefetched_lock_in_one_round_trip() {
+    let cluster = Cluster::new(LEASE).await;
+    assert_one_packet_suffices(&cluster.endpoint).await;
+}
+
+#[tokio::test]
+async fn relay_grants_a_prefetched_lock_in_one_round_trip() {
+    let cluster = Cluster::new(LEASE).await;
+    let relay = Node::builder().name("relay").listen("127.0.0.1:0");
+    let relay = relay
+        .creditor(&cluster.endpoint)
+        .start()
+        .await
+        .expect("started");
+    drop(relay.rw_lock("other").write().await.expect("free"));
+    assert_one_packet_suffices(&relay.local_addr().expect("it listens").to_string()).await;
+}
+
+#[tokio::test]
+async fn server_that_ignores_early_data_receives_it_again() {
+    let (client, mut server) = intercept(Client::builder().prefetch_write("x")).await;
+    server.hear().await.expect("a hello");
+    server.say(welcome(LEASE)).await;
+    let Some(Body::Renew { sent, .. }) = server.hear().await else {
+        panic!("a renewal must follow the welcome");
+    };
+    server
+        .say(Body::RenewAck {
+            sent,
+            length: LEASE,
+        })
+        .await;
+    let granted = server.hear_item("the request", |message| match message {
+        Message::Want(want) => Some(grant(want, all(), 2, 1_000)),
+        _ => None,
+    });
+    let granted = granted.await;
+    server.items(1, vec![item(b"x", granted)]).await;
+    let lock = client.await.expect("no panic").rw_lock("x");
+    until("the credit is cached", || lock.try_write_cached().is_some()).await;
+}
+
+#[tokio::test]
+async fn prefetch_of_a_held_lock_leaves_no_waiter() {
+    let cluster = Cluster::new(LEASE).await;
+    let holder = cluster.client("holder").await;
+    let _guard = holder.rw_lock("x").write_owned().await.expect("free");
+    let builder = Client::builder().endpoint(&cluster.endpoint);
+    let client = builder
+        .prefetch_write("x")
+        .connect()
+        .await
+        .expect("connected");
+    assert!(client.rw_lock("x").try_write().await.is_err());
+    assert_eq!(cluster.server.domain().totals().waiting, 0);
+}
+
+#[tokio::test]
+async fn longest_names_do_not_overflow_the_hello() {
+    let cluster = Cluster::new(LEASE).await;
+    let builder = Client::builder()
+        .endpoint(&cluster.endpoint)
+        .name("n".repeat(255));
+    let builder = (0..20).fold(builder, |builder, n| builder.prefetch_read([n; 255]));
+    let _client = builder.connect().await.expect("connected");
+    cluster
+        .until("eight loans", |server| server.domain().totals().loans == 8)
+        .await;
+}
