@@ -19,7 +19,8 @@
 //! * The answer to a renewal is sent before any credit message, so credit never arrives before the
 //!   lease that covers it.
 //! * Nothing is lent over a new connection until the debtor has proved that it receives packets. A
-//!   `Hello` does not prove that. The only exception is a request in the `Hello` itself.
+//!   `Hello` does not prove that. Early data is exempt, because a debtor that receives nothing
+//!   sends no further requests.
 //! * No credit message is sent while the debtor may have an idle lease. The answer to an ordinary
 //!   renewal must precede it on the same connection.
 
@@ -169,6 +170,7 @@ impl CreditorSession {
         self.lease.on_renew(now);
         self.answer = Some(sent);
         self.idle.holds_messages = true;
+        self.on_proof(now, fx);
         let (ack, first) = (0, 1);
         self.on_packet(now, Body::Data { ack, first, items }, fx);
         self.welcome.next_expected = self.link.next_expected();
