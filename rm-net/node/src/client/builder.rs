@@ -31,7 +31,7 @@ use crate::sys::executor::{Executor, Threads};
 use crate::sys::process_identity::host_name;
 #[cfg(feature = "tls")]
 use crate::transport::TlsConfig;
-use crate::transport::agent::find_agent;
+use crate::transport::agent::discover_endpoints;
 use crate::transport::exit_proof::ExitProof;
 use crate::transport::{Address, Transport};
 use crate::upstream::cluster_sessions::ClusterSessions;
@@ -129,14 +129,9 @@ impl ClientBuilder {
     /// have created is ignored.
     #[must_use]
     pub fn discover(mut self) -> Self {
-        let listed = std::env::var_os("RM_ENDPOINTS").unwrap_or_default();
-        let listed = listed.to_string_lossy();
-        let listed = listed.split(',').map(str::trim).filter(|it| !it.is_empty());
-        let listed: Vec<_> = listed.map(str::to_owned).collect();
-        if !listed.is_empty() {
-            self.endpoints = listed;
-        } else if let Some(agent) = find_agent() {
-            self.endpoints = vec![agent];
+        let found = discover_endpoints();
+        if !found.is_empty() {
+            self.endpoints = found;
         }
         self
     }

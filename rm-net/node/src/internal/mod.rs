@@ -36,7 +36,7 @@ pub use crate::address::is_loopback;
 pub use crate::sys::durable::sync_dir;
 pub use crate::sys::executor::available;
 pub use crate::sys::process_identity::host_name;
-pub use crate::transport::agent::{default_agent_socket, find_agent};
+pub use crate::transport::agent::{default_agent_socket, discover_endpoints, find_agent};
 pub use crate::transport::unix::{SocketFile, check_directory, place};
 
 /// Returns the counters in a newly started server's status report. Tests check that each counter

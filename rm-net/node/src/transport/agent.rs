@@ -37,6 +37,19 @@ pub fn default_agent_socket() -> PathBuf {
     own_socket(getuid().as_raw(), |name| env::var_os(name))
 }
 
+/// Returns the addresses in `RM_ENDPOINTS`, or else the address of a trusted agent if there is one.
+#[must_use]
+pub fn discover_endpoints() -> Vec<String> {
+    let listed = env::var_os("RM_ENDPOINTS").unwrap_or_default();
+    let listed = listed.to_string_lossy();
+    let listed = listed.split(',').map(str::trim).filter(|it| !it.is_empty());
+    let mut found: Vec<_> = listed.map(str::to_owned).collect();
+    if found.is_empty() {
+        found.extend(find_agent());
+    }
+    found
+}
+
 /// Returns the address of a trusted agent on this machine, if there is one. The user's agent takes
 /// precedence over the system agent.
 #[must_use]
