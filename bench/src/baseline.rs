@@ -2,7 +2,7 @@
 //! a bare round trip over loopback.
 
 use std::io::{self, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
@@ -68,6 +68,11 @@ impl CpuTimes {
 
 /// Returns the median round-trip time to an echo thread over loopback.
 pub fn echo() -> io::Result<Duration> {
+    round_trip(&echo_server()?.to_string(), b"hello", ROUND_TRIPS)
+}
+
+/// Starts a thread that echoes one loopback connection, and returns its address.
+pub fn echo_server() -> io::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
     std::thread::spawn(move || {
@@ -82,21 +87,21 @@ pub fn echo() -> io::Result<Duration> {
             }
         }
     });
-    round_trip(&address.to_string(), b"hello")
+    Ok(address)
 }
 
 /// Returns the median round-trip time of a `PING` to the Redis server at `address`.
 pub fn ping(address: &str) -> io::Result<Duration> {
-    round_trip(address, b"PING\r\n")
+    round_trip(address, b"PING\r\n", ROUND_TRIPS)
 }
 
-/// Returns the median time from sending `message` to receiving a response.
-fn round_trip(address: &str, message: &[u8]) -> io::Result<Duration> {
+/// Returns the median time from sending `message` to receiving a response, over `count` trips.
+pub fn round_trip(address: &str, message: &[u8], count: usize) -> io::Result<Duration> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
-    let mut took = Vec::with_capacity(ROUND_TRIPS);
+    let mut took = Vec::with_capacity(count);
     let mut answer = [0; 64];
-    for _ in 0..ROUND_TRIPS {
+    for _ in 0..count {
         let began = Instant::now();
         stream.write_all(message)?;
         if stream.read(&mut answer)? == 0 {

@@ -4,6 +4,7 @@
 //! each one. The comparison with other lock services is a separate package, in `peers`.
 
 pub mod baseline;
+pub mod delay;
 pub mod profile;
 pub mod stats;
 pub mod table;

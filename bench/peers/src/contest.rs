@@ -1,20 +1,26 @@
 //! The benchmark's contestants. Each consists of a recipe (a way to build a lock on a service), a
-//! server and clients. The [`Contestant`] trait lets one loop run them all.
+//! server and clients.
 
-use std::fmt;
 use std::mem;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::time::Duration;
+use std::net::Ipv4Addr;
+use std::time::{Duration, Instant};
+
+use rm_bench::baseline::process_cpu_time;
+use rm_bench::delay::delayed;
+use serde::{Deserialize, Serialize};
 
 use crate::ALLOCATOR;
+use crate::clients::{Clients, connect};
 use crate::etcd::{Etcd, EtcdExclusive};
+use crate::helper::{Helper, Role};
 use crate::ours::Ours;
-use crate::peer::{Modes, Peer};
+use crate::peer::{Modes, failed};
 use crate::postgres::Postgres;
 use crate::redis::{Redis, RedisExclusive};
 use crate::server::{Data, Product, Server};
-use crate::workload::{CLIENTS, Round, Sample, Workload, hold};
+use crate::setting::Link;
+use crate::workload::processes::Counter;
+use crate::workload::{CLIENTS, Round, Sample, Workload};
 use crate::zookeeper::ZooKeeper;
 
 /// Interval between measurements of the memory that a client retains. The measurement is repeated
@@ -22,10 +28,13 @@ use crate::zookeeper::ZooKeeper;
 const SETTLE: Duration = Duration::from_secs(2);
 /// Maximum number of times to repeat the measurement of a client's retained memory.
 const SETTLING: u32 = 20;
+/// The round-trip time of the link on which round trips are counted. It must exceed the total
+/// processing time of a connection and a grant.
+const SLOW_ROUND_TRIP: Duration = Duration::from_millis(100);
 
 /// A way to build a lock on one of the compared services. The variants are in the order of the
 /// result table's columns.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) enum Recipe {
     Ours,
     OursWithoutThread,
@@ -92,7 +101,7 @@ impl Recipe {
         }
     }
 
-    pub(crate) const fn modes(self) -> Modes {
+    const fn modes(self) -> Modes {
         match self {
             Self::EtcdExclusive | Self::RedisExclusive => Modes::WriteOnly,
             Self::Ours
@@ -104,41 +113,50 @@ impl Recipe {
         }
     }
 
-    /// Starts a server and connects clients to it.
-    pub(crate) async fn enter(self) -> Result<Box<dyn Contestant>, String> {
-        match self {
-            Self::Ours => enter(self, async |server| Ours::connect(&server.address()).await).await,
-            Self::OursWithoutThread => {
-                enter(self, async |server| {
-                    Ours::without_thread(&server.address()).await
-                })
-                .await
-            }
-            Self::Etcd | Self::EtcdInMemory => {
-                enter(self, async |server| Etcd::connect(&server.address()).await).await
-            }
-            Self::EtcdExclusive => {
-                let connect =
-                    async |server: &Server| EtcdExclusive::connect(&server.address()).await;
-                enter(self, connect).await
-            }
-            Self::Redis => enter(self, async |server| Redis::connect(server.port()).await).await,
-            Self::RedisExclusive => {
-                enter(self, async |server| {
-                    RedisExclusive::connect(server.port()).await
-                })
-                .await
-            }
-            Self::ZooKeeper | Self::ZooKeeperInMemory => {
-                enter(self, async |server| {
-                    ZooKeeper::connect(&server.address()).await
-                })
-                .await
-            }
-            Self::Postgres => {
-                enter(self, async |server| Postgres::connect(server.port()).await).await
-            }
+    /// Returns `true` if the recipe takes part in `workload`.
+    pub(crate) fn supports(self, workload: Workload) -> bool {
+        if workload == Workload::FirstGrant {
+            // The other clients are not written to connect in as few round trips as possible.
+            return matches!(
+                self,
+                Self::Ours | Self::OursWithoutThread | Self::RedisExclusive
+            );
         }
+        workload.suits(self.modes())
+    }
+
+    /// Connects `count` clients to a loopback port.
+    pub(crate) async fn connect(self, port: u16, count: usize) -> Result<Box<dyn Clients>, String> {
+        let address = &format!("127.0.0.1:{port}");
+        match self {
+            Self::Ours => connect(count, || Ours::connect(address)).await,
+            Self::OursWithoutThread => connect(count, || Ours::without_thread(address)).await,
+            Self::Etcd | Self::EtcdInMemory => connect(count, || Etcd::connect(address)).await,
+            Self::EtcdExclusive => connect(count, || EtcdExclusive::connect(address)).await,
+            Self::Redis => connect(count, || Redis::connect(port)).await,
+            Self::RedisExclusive => connect(count, || RedisExclusive::connect(port)).await,
+            Self::ZooKeeper | Self::ZooKeeperInMemory => {
+                connect(count, || ZooKeeper::connect(address)).await
+            }
+            Self::Postgres => connect(count, || Postgres::connect(port)).await,
+        }
+    }
+
+    /// Starts a server and connects clients to it over `link`.
+    pub(crate) async fn enter(self, link: Link) -> Result<Contestant, String> {
+        let connect = async |server: &Server| {
+            let (proxy, port) = link.open(server.port())?;
+            Ok((self.connect(port, CLIENTS).await?, proxy, port))
+        };
+        let (server, (clients, _proxy, port)) =
+            Server::start(self.product(), self.data(), &[], connect).await?;
+        Ok(Contestant {
+            recipe: self,
+            clients,
+            port,
+            _proxy,
+            server,
+        })
     }
 }
 
@@ -166,86 +184,84 @@ impl Footprint {
     }
 }
 
-type Turn<'a, T> = Pin<Box<dyn Future<Output = Result<T, String>> + 'a>>;
-
 /// A lock implementation under test, with its running server and connected clients.
-pub(crate) trait Contestant: fmt::Debug {
-    fn recipe(&self) -> Recipe;
-
-    fn server(&self) -> &Server;
-
-    /// Runs one round of a workload that the recipe supports.
-    fn run(&self, workload: Workload, round: Round) -> Turn<'_, Sample>;
-
-    /// Acquires `locks` locks and measures the memory that they use.
-    fn hold(&self, locks: usize) -> Turn<'_, Footprint>;
-}
-
 #[derive(Debug)]
-struct Entrant<P> {
-    recipe: Recipe,
-    // Declared before `server`, so that the clients disconnect before the server stops.
-    clients: Vec<Arc<P>>,
-    server: Server,
+pub(crate) struct Contestant {
+    pub(crate) recipe: Recipe,
+    // Declared before the proxy and the server, so that the clients disconnect first.
+    clients: Box<dyn Clients>,
+    /// The port to which clients connect.
+    port: u16,
+    _proxy: Option<Helper>,
+    pub(crate) server: Server,
 }
 
-async fn enter<P: Peer>(
-    recipe: Recipe,
-    connect: impl AsyncFn(&Server) -> Result<P, String>,
-) -> Result<Box<dyn Contestant>, String> {
-    let (server, first) = Server::start(recipe.product(), recipe.data(), &[], &connect).await?;
-    let mut clients = vec![Arc::new(first)];
-    while clients.len() < CLIENTS {
-        clients.push(Arc::new(connect(&server).await?));
-    }
-    Ok(Box::new(Entrant {
-        recipe,
-        clients,
-        server,
-    }))
-}
-
-impl<P: Peer> Contestant for Entrant<P> {
-    fn recipe(&self) -> Recipe {
-        self.recipe
+impl Contestant {
+    /// Runs one round of a workload that the recipe supports.
+    pub(crate) async fn run(&self, workload: Workload, round: Round) -> Result<Sample, String> {
+        if workload == Workload::PingPongProcesses {
+            return self.ping_pong_processes(round);
+        }
+        if workload == Workload::FirstGrant {
+            return self.first_grant(round).await;
+        }
+        // In this order, the cost of reading the server's time is not charged to the clients.
+        let before = self.server.cpu_time() + process_cpu_time();
+        let mut sample = self.clients.run(workload, round).await?;
+        sample.cpu_time = (process_cpu_time() + self.server.cpu_time()).checked_sub(before);
+        Ok(sample)
     }
 
-    fn server(&self) -> &Server {
-        &self.server
+    fn ping_pong_processes(&self, round: Round) -> Result<Sample, String> {
+        let counter = Counter::new(round)?;
+        let role = Role::Writer {
+            recipe: self.recipe,
+            port: self.port,
+            writer: counter.writer(),
+        };
+        let (mut one, ()) = Helper::start(&role)?;
+        let (mut other, ()) = Helper::start(&role)?;
+        one.resume()?;
+        other.resume()?;
+        counter.sample(&[one.receive()?, other.receive()?])
     }
 
-    fn run(&self, workload: Workload, round: Round) -> Turn<'_, Sample> {
-        Box::pin(async move {
-            let before = self.server.cpu_time();
-            let mut sample = workload.run(&self.clients, round).await?;
-            sample.cpu_time = self.server.cpu_time().saturating_sub(before);
-            Ok(sample)
+    /// Counts the round trips from a new client's TCP connection to its first grant.
+    async fn first_grant(&self, round: Round) -> Result<Sample, String> {
+        let server = (Ipv4Addr::LOCALHOST, self.server.port()).into();
+        let proxy =
+            delayed(server, SLOW_ROUND_TRIP / 2).map_err(failed("cannot start the proxy"))?;
+        let began = Instant::now();
+        let client = self.recipe.connect(proxy.port(), 1).await?;
+        let took = client.write_once(format!("grant-{}", round.number)).await? - began;
+        Ok(Sample {
+            nanos: took.as_nanos() as f64,
+            operations: 1,
+            round_trips: Some(took.div_duration_f64(SLOW_ROUND_TRIP) as u32),
+            ..Sample::default()
         })
     }
 
-    fn hold(&self, locks: usize) -> Turn<'_, Footprint> {
-        Box::pin(async move {
-            let server = self.server.memory()?;
-            let before = ALLOCATOR.allocated();
-            let more = || ALLOCATOR.allocated().saturating_sub(before) as u64;
-            let (server, client) = hold(&*self.clients[0], locks, || {
-                Ok((self.server.memory()?.saturating_sub(server), more()))
-            })
-            .await?;
-            let mut kept = more();
-            for _ in 0..SETTLING {
-                tokio::time::sleep(SETTLE).await;
-                let now = more();
-                if mem::replace(&mut kept, now) <= now {
-                    break;
-                }
+    /// Acquires `locks` locks and measures the memory that they use.
+    pub(crate) async fn hold(&self, locks: usize) -> Result<Footprint, String> {
+        let server = self.server.memory()?;
+        let before = ALLOCATOR.allocated();
+        let more = || ALLOCATOR.allocated().saturating_sub(before) as u64;
+        let measure = || Ok((self.server.memory()?.saturating_sub(server), more()));
+        let (server, client) = self.clients.hold(locks, &measure).await?;
+        let mut kept = more();
+        for _ in 0..SETTLING {
+            tokio::time::sleep(SETTLE).await;
+            let now = more();
+            if mem::replace(&mut kept, now) <= now {
+                break;
             }
-            Ok(Footprint {
-                locks,
-                server,
-                client,
-                kept,
-            })
+        }
+        Ok(Footprint {
+            locks,
+            server,
+            client,
+            kept,
         })
     }
 }

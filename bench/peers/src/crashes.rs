@@ -3,10 +3,8 @@
 //! The holder is a second instance of this program. It is killed just after it has acquired the
 //! lock, which is the worst case for a lease. All services with a lease use the same duration.
 
-use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
 use std::pin::pin;
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rm_bench::{stats, table};
@@ -15,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::etcd::Etcd;
+use crate::helper::{Helper, Role};
 use crate::machine::Machine;
 use crate::ours::Ours;
 use crate::peer::{Mode, Peer, failed};
@@ -58,7 +57,7 @@ const SETUPS: [(Setup, Product, &str); 8] = [
 
 /// The description of a client that acquires one lock.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-struct Locker {
+pub(crate) struct Locker {
     setup: Setup,
     port: u16,
     /// The directory of the Unix socket and the state file.
@@ -126,13 +125,8 @@ impl Locker {
     }
 }
 
-/// Runs the holder. It keeps the lock until it is killed or its standard input is closed.
-pub(crate) async fn hold(description: &str) -> Result<(), String> {
-    let locker: Locker = serde_json::from_str(description).map_err(failed("invalid --holder"))?;
-    let held = || {
-        println!("held");
-        drop(std::io::stdin().lines().next());
-    };
+/// Runs the holder, which keeps the lock until `held` returns.
+pub(crate) async fn hold(locker: &Locker, held: impl FnOnce()) -> Result<(), String> {
     locker.with_lock(held).await
 }
 
@@ -204,17 +198,7 @@ async fn measure(setup: Setup, product: Product, rounds: u32) -> Result<Vec<Stri
 
 /// Starts a holder and kills it. Returns the time from the signal to the next grant.
 async fn wait_after_kill(locker: &Locker) -> Result<Duration, String> {
-    let description = serde_json::to_string(locker).map_err(failed("invalid directory"))?;
-    let mut holder = Command::new("/proc/self/exe")
-        .args(["--holder", &description])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .map_err(failed("cannot start the holder"))?;
-    let mut lines = BufReader::new(holder.stdout.take().expect("piped")).lines();
-    if lines.next().is_none() {
-        return Err("the holder did not acquire the lock".into());
-    }
+    let (holder, ()) = Helper::start(&Role::Holder(locker.clone()))?;
     let waiter = locker.direct();
     let mut granted = pin!(waiter.with_lock(Instant::now));
     // A restarted service connects only after its predecessor has died.
@@ -224,8 +208,7 @@ async fn wait_after_kill(locker: &Locker) -> Result<Duration, String> {
         return early.and(Err("the lock was granted while its holder was alive".into()));
     }
     let killed = Instant::now();
-    let ended = holder.kill().and_then(|()| holder.wait());
-    ended.map_err(failed("cannot kill the holder"))?;
+    drop(holder);
     let granted = timeout(4 * LEASE, granted).await;
     Ok(granted.map_err(failed("the lock was not granted"))?? - killed)
 }

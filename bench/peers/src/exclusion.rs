@@ -1,6 +1,6 @@
 //! A mutual exclusion check. Holders record each entry and exit, and a conflicting entry fails.
 //!
-//! Each lock has one atomic word that holds the reader count and a writer bit. All clients run in
+//! Each lock has one atomic word that holds the reader count and a writer bit. The clients run in
 //! this process, so they share the words regardless of the lock service. Entry and exit cost one
 //! atomic operation each, which is included in the measurements of every peer.
 

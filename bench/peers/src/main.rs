@@ -4,29 +4,35 @@
 //! ```text
 //! cargo xtask peers                          whatever is installed
 //! cargo xtask peers --only redis --seconds 1
+//! cargo xtask peers --runs 5 --chart peers.svg
 //! ```
 //!
 //! docs/reference/performance.md has the results, the recipes and their sources. The `peer` module
 //! defines the client interface, which `ours`, `etcd`, `redis`, `zookeeper` and `postgres`
 //! implement with one or two recipes each. `workload` defines the workloads, and `exclusion` checks
 //! mutual exclusion. `server` starts the servers, `contest` combines these parts, and `results`
-//! prints the results.
+//! prints the results. `setting` adds CPU load or network latency, and `ratios` summarizes several
+//! runs.
 //!
 //! The compared services (the *peers*) take turns round by round, so that background load affects
 //! them equally. The median round is reported. All servers stay up throughout, so each is warm when
 //! it is measured and idle otherwise.
 
+mod clients;
 mod contest;
 mod crashes;
 mod etcd;
 mod exclusion;
+mod helper;
 mod machine;
 mod ours;
 mod peer;
 mod postgres;
+mod ratios;
 mod redis;
 mod results;
 mod server;
+mod setting;
 #[cfg(test)]
 mod tests;
 mod transactions;
@@ -34,17 +40,20 @@ mod workload;
 mod zookeeper;
 
 use std::alloc::System;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use cap::Cap;
-use clap::{Parser, ValueEnum as _};
+use clap::{Parser, ValueEnum};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::contest::{Contestant, Footprint, Recipe};
 use crate::machine::Machine;
+use crate::ratios::{Summary, rivals};
 use crate::results::{Entry, Results, Series};
 use crate::server::Product;
+use crate::setting::{Link, Setting};
 use crate::workload::{Round, Workload};
 
 /// An allocator that counts the clients' allocations. Counting costs a few nanoseconds per
@@ -52,8 +61,9 @@ use crate::workload::{Round, Workload};
 #[global_allocator]
 static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
 
-/// Number of unmeasured warm-up rounds per workload.
-const WARM_UP: u32 = 1;
+/// Length of our client's Zipf warm-up, in rounds. The cache needs several thousand operations per
+/// client to reach its steady state.
+const CACHE_WARM_UP: u32 = 10;
 
 /// Compare this lock service with the other lock services installed on this machine.
 #[derive(Debug, Parser)]
@@ -65,9 +75,20 @@ struct Options {
     /// Run these workloads only
     #[arg(long, value_enum, value_delimiter = ',', value_name = "WORKLOAD")]
     workloads: Vec<Workload>,
-    /// Total seconds that each peer runs each workload, over all rounds
-    #[arg(long, default_value_t = 5.0, value_name = "N", value_parser = seconds)]
-    seconds: f64,
+    /// Run in these settings [default: idle, or all with --runs]
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "SETTING")]
+    #[arg(conflicts_with_all = ["transactions", "crashes"])]
+    settings: Vec<Setting>,
+    /// Run N times with new servers, and print one table of ratios to Redis and PostgreSQL
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=25))]
+    #[arg(conflicts_with_all = ["transactions", "crashes", "json", "locks"])]
+    runs: Option<u32>,
+    /// Write an SVG chart of the ratios to this file
+    #[arg(long, value_name = "FILE", requires = "runs")]
+    chart: Option<PathBuf>,
+    /// Total seconds that each peer runs each workload in a run [default: 5, or 1 with --runs]
+    #[arg(long, value_name = "N", value_parser = seconds)]
+    seconds: Option<f64>,
     /// Number of rounds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     rounds: u32,
@@ -81,15 +102,59 @@ struct Options {
     /// Measure the wait for a lock whose holder is killed: rmd, PostgreSQL, Redis and etcd
     #[arg(long, conflicts_with_all = ["workloads", "json", "transactions"])]
     crashes: bool,
-    /// Run as the holder that --crashes kills, with this JSON description
+    /// Run as a helper process, with this role in JSON
     #[arg(long, hide = true)]
-    holder: Option<String>,
+    helper: Option<String>,
     /// Seed for the random workloads
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Print one JSON object
+    /// Print one JSON object for each setting
     #[arg(long)]
     json: bool,
+}
+
+impl Options {
+    fn seconds(&self) -> f64 {
+        self.seconds
+            .unwrap_or(if self.runs.is_some() { 1.0 } else { 5.0 })
+    }
+
+    fn settings(&self) -> Vec<Setting> {
+        match self.runs {
+            Some(_) => selected(&self.settings, Setting::value_variants()),
+            None => selected(&self.settings, &[Setting::Idle]),
+        }
+    }
+
+    fn workloads(&self) -> Vec<Workload> {
+        match self.runs {
+            Some(_) => selected(&self.workloads, &ratios::WORKLOADS),
+            None => selected(&self.workloads, Workload::value_variants()),
+        }
+    }
+
+    /// Returns `true` if the output needs the figures of `recipe` for `workload`.
+    fn needs(&self, recipe: Recipe, workload: Workload) -> bool {
+        match self.runs {
+            Some(_) => recipe == Recipe::Ours || rivals(workload).contains(&recipe),
+            None => recipe.supports(workload),
+        }
+    }
+
+    fn round(&self, number: u64) -> Round {
+        Round {
+            duration: Duration::from_secs_f64(self.seconds() / f64::from(self.rounds)),
+            number,
+            seed: self.seed,
+        }
+    }
+}
+
+/// Returns the chosen values, or the defaults if there are none, in the order of their declaration.
+fn selected<T: ValueEnum + PartialEq>(chosen: &[T], defaults: &[T]) -> Vec<T> {
+    let chosen = if chosen.is_empty() { defaults } else { chosen };
+    let all = T::value_variants().iter();
+    all.filter(|it| chosen.contains(it)).cloned().collect()
 }
 
 /// Parses a duration in seconds and checks that it is within a practical range.
@@ -117,6 +182,9 @@ fn start(options: &Options) -> Result<(), String> {
         .enable_all()
         .build()
         .map_err(peer::failed("cannot start the runtime"))?;
+    if let Some(role) = &options.helper {
+        return runtime.block_on(helper::run(role));
+    }
     // Servers are killed when the thread that started them exits, so start them on the main thread.
     runtime.block_on(async {
         let mut terminated = signal(SignalKind::terminate())
@@ -131,44 +199,103 @@ fn start(options: &Options) -> Result<(), String> {
 
 /// Runs the benchmark. Dropping this future stops the servers.
 async fn run(options: &Options) -> Result<(), String> {
-    if let Some(holder) = &options.holder {
-        return crashes::hold(holder).await;
-    }
     if options.crashes {
         return crashes::run(&options.only, options.rounds).await;
     }
     if options.transactions {
-        return transactions::run(options.seconds, options.rounds).await;
+        return transactions::run(options.seconds(), options.rounds).await;
+    }
+    let recipes = recipes(options);
+    if let Some(runs) = options.runs {
+        return summarize(&recipes, runs, options).await;
+    }
+    for setting in options.settings() {
+        report(&recipes, setting, options).await?;
+    }
+    Ok(())
+}
+
+/// Runs every setting `runs` times, and prints the ratios.
+async fn summarize(recipes: &[Recipe], runs: u32, options: &Options) -> Result<(), String> {
+    for workload in options.workloads() {
+        if !rivals(workload).iter().any(|it| recipes.contains(it)) {
+            let (title, rival) = (workload.title(), rivals(workload)[0].title());
+            return Err(format!(
+                "cannot compare \"{title}\" without {rival}; install and select that service, \
+                 or choose other --workloads"
+            ));
+        }
     }
     let mut machine = Machine::inspect()?;
-    let contestants = gather(options).await?;
+    let settings = options.settings().into_iter().map(|it| (it, Vec::new()));
+    let mut summary = Summary {
+        settings: settings.collect(),
+    };
+    let mut entrants = String::new();
+    for run in 1..=runs {
+        for (setting, all) in &mut summary.settings {
+            eprintln!("run {run} of {runs}: {}", setting.title());
+            let results = measure(recipes, *setting, options, &mut machine).await?;
+            entrants = results.entrants();
+            all.push(results);
+        }
+    }
+    machine.recheck()?;
+    println!("{machine}\n{entrants}\n");
+    println!("Ours divided by the peer: median (range) over {runs} run(s), then both medians.\n");
+    println!("{}", summary.table());
+    if let Some(path) = &options.chart {
+        std::fs::write(path, summary.chart())
+            .map_err(|why| format!("cannot write the chart to {}: {why}", path.display()))?;
+    }
+    Ok(())
+}
+
+/// Starts new servers, and runs the selected workloads in one setting.
+async fn measure(
+    recipes: &[Recipe],
+    setting: Setting,
+    options: &Options,
+    machine: &mut Machine,
+) -> Result<Results, String> {
+    let link = setting.link()?;
     let mut results = Results::default();
-    for contestant in &contestants {
-        let server = contestant.server();
-        results.recipes.push(contestant.recipe());
+    let mut contestants = Vec::new();
+    for &recipe in recipes {
+        let name = recipe.title();
+        eprintln!("starting {name}");
+        let contestant = recipe.enter(link).await.map_err(peer::failed(name))?;
+        warm_up(&contestant, options)
+            .await
+            .map_err(peer::failed(name))?;
+        let server = &contestant.server;
+        if recipe == Recipe::Redis {
+            machine.measure_redis(&server.address())?;
+        }
+        results.recipes.push(recipe);
         results.entries.push(Entry {
-            name: contestant.recipe().title(),
+            name,
             version: server.version()?,
             settings: server.settings(),
         });
+        contestants.push(contestant);
     }
-    let redis = contestants
-        .iter()
-        .find(|it| it.recipe().product() == Product::Redis);
-    if let Some(redis) = redis {
-        machine.measure_redis(&redis.server().address())?;
-    }
-    warm_up(&contestants, options).await?;
-    let is_asked =
-        |workload: &&Workload| options.workloads.is_empty() || options.workloads.contains(workload);
-    for &workload in Workload::value_variants().iter().filter(is_asked) {
+    let _busy_loops = setting.load()?;
+    results.round_trip = link.round_trip()?;
+    for workload in options.workloads() {
         eprintln!("{}", workload.title());
         let series = rounds(&contestants, workload, options).await?;
         results.series.extend(series);
     }
-    if options.locks > 0 {
+    Ok(results)
+}
+
+/// Runs one setting once, and prints the figures of every recipe.
+async fn report(recipes: &[Recipe], setting: Setting, options: &Options) -> Result<(), String> {
+    let mut machine = Machine::inspect()?;
+    let mut results = measure(recipes, setting, options, &mut machine).await?;
+    if options.locks > 0 && setting == Setting::Idle {
         eprintln!("memory of {} locks held", options.locks);
-        drop(contestants);
         for &recipe in &results.recipes {
             match footprint(recipe, options.locks as usize).await {
                 Ok(footprint) => results.footprints.push((recipe, footprint)),
@@ -180,9 +307,16 @@ async fn run(options: &Options) -> Result<(), String> {
     }
     machine.recheck()?;
     if options.json {
-        println!("{}", results.json(&machine.json()));
+        let mut json = results.json(&machine.json());
+        json["setting"] = setting.title().into();
+        println!("{json}");
     } else {
-        println!("{machine}\n{}\n\n{}", results.entrants(), results.table());
+        println!(
+            "{}: bare round trip {:.1?}",
+            setting.title(),
+            results.round_trip
+        );
+        println!("{machine}\n{}\n\n{}\n", results.entrants(), results.table());
     }
     Ok(())
 }
@@ -190,75 +324,69 @@ async fn run(options: &Options) -> Result<(), String> {
 /// Measures memory use on a fresh server. A server that has held many locks before would reuse
 /// memory that it already allocated.
 async fn footprint(recipe: Recipe, locks: usize) -> Result<Footprint, String> {
-    recipe.enter().await?.hold(locks).await
+    recipe.enter(Link::Direct).await?.hold(locks).await
 }
 
-/// Starts every selected service that is installed, and prints installation hints for the missing
-/// ones.
-async fn gather(options: &Options) -> Result<Vec<Box<dyn Contestant>>, String> {
-    let is_asked = |product: Product| {
-        product == Product::Rmd || options.only.is_empty() || options.only.contains(&product)
-    };
-    for &product in Product::value_variants() {
-        if is_asked(product) && !product.is_installed() {
-            let name = format!("{product:?}").to_lowercase();
-            eprintln!("not installed: {name}. {}", product.install());
-        }
+/// Returns the selected recipes whose service is installed, and prints installation hints for the
+/// missing services.
+fn recipes(options: &Options) -> Vec<Recipe> {
+    let workloads = options.workloads();
+    let mut recipes = Vec::from(Recipe::ALL);
+    if options.runs.is_some() {
+        recipes.retain(|&recipe| workloads.iter().any(|&it| options.needs(recipe, it)));
     }
-    let takes_part = |recipe: &Recipe| {
-        let product = recipe.product();
-        product == Product::Rmd || (is_asked(product) && product.is_installed())
-    };
-    let mut contestants = Vec::new();
-    for recipe in Recipe::ALL.into_iter().filter(takes_part) {
-        eprintln!("starting {}", recipe.title());
-        let contestant = recipe.enter().await;
-        contestants.push(contestant.map_err(|why| format!("{}: {why}", recipe.title()))?);
+    let mut products = selected(&options.only, Product::value_variants());
+    products.retain(|&product| recipes.iter().any(|it| it.product() == product));
+    for product in products.extract_if(.., |it| !it.is_installed()) {
+        let name = format!("{product:?}").to_lowercase();
+        eprintln!("not installed: {name}. {}", product.install());
     }
-    Ok(contestants)
+    recipes.retain(|it| it.product() == Product::Rmd || products.contains(&it.product()));
+    recipes
 }
 
-/// Runs a large number of lock operations once, so that ZooKeeper's JVM finishes JIT compilation.
-async fn warm_up(contestants: &[Box<dyn Contestant>], options: &Options) -> Result<(), String> {
-    let round = Round {
-        duration: Duration::from_secs_f64(options.seconds),
-        number: u64::MAX,
-        seed: options.seed,
-    };
-    for contestant in contestants {
-        let title = contestant.recipe().title();
-        let warm = contestant.run(Workload::FirstUseMany, round).await;
-        warm.map_err(|why| format!("{title}: warm-up: {why}"))?;
+/// Runs a large number of lock operations once. ZooKeeper runs longer, so that its JVM finishes JIT
+/// compilation.
+async fn warm_up(contestant: &Contestant, options: &Options) -> Result<(), String> {
+    let mut round = options.round(u64::MAX);
+    if contestant.recipe.product() == Product::Zookeeper {
+        round.duration *= options.rounds;
     }
-    Ok(())
+    let warm = contestant.run(Workload::FirstUseMany, round).await;
+    warm.map(drop).map_err(peer::failed("warm-up"))
 }
 
-/// Runs all rounds of a workload, alternating between the contestants that support it.
+/// Runs all rounds of a workload, alternating between the contestants. Round 0 is a warm-up.
 async fn rounds(
-    contestants: &[Box<dyn Contestant>],
+    contestants: &[Contestant],
     workload: Workload,
     options: &Options,
 ) -> Result<Vec<Series>, String> {
-    let suited = contestants.iter().map(Box::as_ref);
-    let suited = suited.filter(|it| workload.suits(it.recipe().modes()));
-    let suited: Vec<&dyn Contestant> = suited.collect();
-    let new = |contestant: &&dyn Contestant| Series {
-        recipe: contestant.recipe(),
+    let suited = contestants
+        .iter()
+        .filter(|it| options.needs(it.recipe, workload));
+    let new = |contestant: &Contestant| Series {
+        recipe: contestant.recipe,
         workload,
         samples: Vec::new(),
     };
-    let mut all: Vec<Series> = suited.iter().map(new).collect();
-    for number in 0..WARM_UP + options.rounds {
-        let round = Round {
-            duration: Duration::from_secs_f64(options.seconds / f64::from(options.rounds)),
-            number: number.into(),
-            seed: options.seed,
-        };
-        for (contestant, series) in suited.iter().zip(&mut all) {
+    let mut all: Vec<Series> = suited.clone().map(new).collect();
+    // A count needs neither a warm-up nor repetition.
+    let numbers = if workload == Workload::FirstGrant {
+        1..=1
+    } else {
+        0..=options.rounds
+    };
+    for number in numbers {
+        for (contestant, series) in suited.clone().zip(&mut all) {
+            let mut round = options.round(number.into());
+            if (number, workload, series.recipe.product()) == (0, Workload::Zipf, Product::Rmd) {
+                round.duration *= CACHE_WARM_UP;
+            }
             let sample = contestant.run(workload, round).await;
-            let title = contestant.recipe().title();
+            let title = series.recipe.title();
             let sample = sample.map_err(|why| format!("{title}: {}: {why}", workload.title()))?;
-            if number >= WARM_UP {
+            if number > 0 {
                 series.samples.push(sample);
             }
         }

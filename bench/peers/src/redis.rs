@@ -102,12 +102,10 @@ impl Session {
         // longer.
         let config = AsyncConnectionConfig::new().set_response_timeout(None);
         let connection = client.get_multiplexed_async_connection_with_config(&config);
-        let mut connection = connection.await.map_err(failed("redis"))?;
-        let mut id = redis::cmd("CLIENT");
-        let id = id.arg("ID").query_async(&mut connection).await;
+        let connection = connection.await.map_err(failed("redis"))?;
         Ok(Self {
             connection,
-            id: id.map_err(failed("redis"))?,
+            id: fastrand::u64(..),
             ttl_millis: TIME_TO_LIVE,
             holds: AtomicU64::new(0),
         })
@@ -142,9 +140,13 @@ impl Session {
 }
 
 /// Creates a client with Nagle's algorithm disabled. The library enables it by default.
+///
+/// The client does not announce its library, so its first command needs only one round trip.
 fn open(port: u16) -> Result<Client, String> {
     let info = ("127.0.0.1", port).into_connection_info();
     let info = info.map_err(failed("redis"))?;
+    let info =
+        info.set_redis_settings(redis::RedisConnectionInfo::default().set_skip_set_lib_name());
     let settings = TcpSettings::default().set_nodelay(true);
     Client::open(info.set_tcp_settings(settings)).map_err(failed("redis"))
 }

@@ -1,12 +1,52 @@
 //! Benchmark results, formatted as a Markdown table or a JSON object.
 
+use std::time::Duration;
+
 use rm_bench::stats::median;
 use rm_bench::table::{header, row};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::contest::{Footprint, Recipe};
-use crate::workload::{Sample, Workload};
+use crate::workload::{Latencies, Sample, Workload};
+
+/// A figure that is reported for a workload.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Measure {
+    Time,
+    MedianLatency,
+    TailLatency,
+    CpuTime,
+    RoundTrips,
+}
+
+impl Measure {
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Time,
+        Self::MedianLatency,
+        Self::TailLatency,
+        Self::CpuTime,
+        Self::RoundTrips,
+    ];
+
+    pub(crate) const fn title(self) -> &'static str {
+        match self {
+            Self::Time => "time",
+            Self::MedianLatency => "acquire p50",
+            Self::TailLatency => "acquire p99",
+            Self::CpuTime => "CPU time",
+            Self::RoundTrips => "round trips",
+        }
+    }
+
+    pub(crate) fn format(self, figure: f64) -> String {
+        if self == Self::RoundTrips {
+            figure.to_string()
+        } else {
+            time(figure)
+        }
+    }
+}
 
 /// The samples from all rounds of one workload with one recipe.
 #[derive(Clone, Debug)]
@@ -27,6 +67,8 @@ pub(crate) struct Entry {
 /// All results of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Results {
+    /// The bare round-trip time in the run's setting.
+    pub(crate) round_trip: Duration,
     pub(crate) recipes: Vec<Recipe>,
     pub(crate) entries: Vec<Entry>,
     pub(crate) series: Vec<Series>,
@@ -59,10 +101,25 @@ impl Series {
     }
 
     /// Returns the combined server and client CPU time per operation, in nanoseconds.
-    fn cpu_nanos(&self) -> f64 {
-        let each =
-            |sample: &Sample| sample.cpu_time.as_nanos() as f64 / sample.operations.max(1) as f64;
-        median(self.samples.iter().map(each).collect())
+    fn cpu_nanos(&self) -> Option<f64> {
+        let each = |sample: &Sample| {
+            Some(sample.cpu_time?.as_nanos() as f64 / sample.operations.max(1) as f64)
+        };
+        let rounds: Vec<_> = self.samples.iter().filter_map(each).collect();
+        (!rounds.is_empty()).then(|| median(rounds))
+    }
+
+    /// Returns a percentile of the acquire latencies of all rounds, in nanoseconds.
+    fn latency(&self, percent: u8) -> Option<f64> {
+        let mut all = Latencies::default();
+        for sample in &self.samples {
+            all.merge(&sample.latencies);
+        }
+        all.percentile(percent)
+    }
+
+    fn round_trips(&self) -> Option<u32> {
+        self.samples.iter().filter_map(|it| it.round_trips).min()
     }
 
     /// Formats the table cell, without the ratio to our own result.
@@ -82,7 +139,26 @@ impl Results {
         all.find(|series| series.recipe == recipe && series.workload == workload)
     }
 
-    fn workloads(&self) -> Vec<Workload> {
+    /// Returns a figure for the tables, or `None` if the tables omit it or it was not measured.
+    pub(crate) fn figure(
+        &self,
+        recipe: Recipe,
+        workload: Workload,
+        measure: Measure,
+    ) -> Option<f64> {
+        let series = self.of(recipe, workload)?;
+        match measure {
+            Measure::Time => (workload != Workload::FirstGrant).then(|| series.median()),
+            Measure::MedianLatency => series.latency(50),
+            Measure::TailLatency => series.latency(99),
+            Measure::CpuTime => series
+                .cpu_nanos()
+                .filter(|_| workload == Workload::FirstUse),
+            Measure::RoundTrips => series.round_trips().map(f64::from),
+        }
+    }
+
+    pub(crate) fn workloads(&self) -> Vec<Workload> {
         let mut all: Vec<Workload> = self.series.iter().map(|series| series.workload).collect();
         all.dedup();
         all
@@ -100,15 +176,8 @@ impl Results {
         let titles = self.recipes.iter().map(|recipe| recipe.title().to_owned());
         let mut lines = vec![header(&row("", titles))];
         for workload in self.workloads() {
-            let cells = self.recipes.iter().map(|&recipe| {
-                let Some(series) = self.of(recipe, workload) else {
-                    return "–".to_owned();
-                };
-                with_ratio(series.cell(), recipe, self.ratio(series))
-            });
-            lines.push(row(workload.title(), cells));
+            lines.extend(Measure::ALL.iter().filter_map(|&it| self.row(workload, it)));
         }
-        lines.extend(self.cpu_time());
         if !self.footprints.is_empty() {
             let server = |footprint: Footprint| footprint.server_each();
             let client = |footprint: Footprint| footprint.client_each();
@@ -120,19 +189,27 @@ impl Results {
         lines.join("\n")
     }
 
-    /// Formats the table row that shows the total CPU time for acquiring a lock for the first time.
-    /// The row matters because a service that polls trades CPU time for latency.
-    fn cpu_time(&self) -> Option<String> {
-        let of = |recipe| self.of(recipe, Workload::FirstUse);
-        let ours = of(Recipe::Ours)?.cpu_nanos();
-        let cells = self.recipes.iter().map(|&recipe| match of(recipe) {
-            None => "–".to_owned(),
-            Some(series) => {
-                let nanos = series.cpu_nanos();
-                with_ratio(time(nanos), recipe, Some(nanos / ours))
-            }
-        });
-        Some(row("processor time of a first use, one by one", cells))
+    /// Formats a table row, or returns `None` if the workload does not have the measure.
+    fn row(&self, workload: Workload, measure: Measure) -> Option<String> {
+        let ours = self.figure(Recipe::Ours, workload, measure)?;
+        let cell = |recipe| {
+            let figure = self.figure(recipe, workload, measure)?;
+            let text = if measure == Measure::Time {
+                self.of(recipe, workload)?.cell()
+            } else {
+                measure.format(figure)
+            };
+            Some(with_ratio(text, recipe, Some(figure / ours)))
+        };
+        let cells = self
+            .recipes
+            .iter()
+            .map(|&it| cell(it).unwrap_or_else(|| "–".into()));
+        let mut title = workload.title().to_owned();
+        if measure != Measure::Time {
+            title = format!("{title}: {}", measure.title());
+        }
+        Some(row(&title, cells))
     }
 
     fn memory(&self, title: &str, each: impl Fn(Footprint) -> f64) -> String {
@@ -168,6 +245,9 @@ impl Results {
                 "workload": series.workload.title(),
                 "median_ns": series.median(),
                 "ratio": self.ratio(series),
+                "acquire_p50_ns": series.latency(50),
+                "acquire_p99_ns": series.latency(99),
+                "round_trips": series.round_trips(),
                 "rounds_ns": rounds,
                 "operations": operations,
                 "processor_ns": series.cpu_nanos(),
@@ -186,6 +266,7 @@ impl Results {
         });
         json!({
             "machine": machine,
+            "round_trip_ns": self.round_trip.as_nanos() as u64,
             "peers": self.entries,
             "figures": series.collect::<Vec<_>>(),
             "memory": memory.collect::<Vec<_>>(),
@@ -228,8 +309,6 @@ pub(crate) fn time(nanos: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     fn series(recipe: Recipe, workload: Workload, nanos: &[f64]) -> Series {
@@ -278,7 +357,7 @@ mod tests {
         let used = |recipe, milliseconds| {
             let mut series = series(recipe, Workload::FirstUse, &[1.0]);
             series.samples[0].operations = 1_000;
-            series.samples[0].cpu_time = Duration::from_millis(milliseconds);
+            series.samples[0].cpu_time = Some(Duration::from_millis(milliseconds));
             series
         };
         let table = results(vec![used(Recipe::Ours, 100), used(Recipe::Redis, 50)]).table();

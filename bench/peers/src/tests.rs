@@ -11,6 +11,8 @@ use rm_net::Node;
 use crate::contest::Recipe;
 use crate::ours::Ours;
 use crate::peer::{Mode, Peer};
+use crate::setting::Link;
+use crate::workload::processes::Counter;
 use crate::workload::{CLIENTS, Round, Workload};
 use clap::ValueEnum as _;
 
@@ -30,9 +32,10 @@ async fn all_workloads(recipe: Recipe) {
         );
         return;
     }
-    let contestant = recipe.enter().await.expect("the server starts");
+    let contestant = recipe.enter(Link::Direct).await.expect("the server starts");
     for &workload in Workload::value_variants() {
-        if workload.suits(recipe.modes()) {
+        // The test binary cannot run as a helper process.
+        if recipe.supports(workload) && workload != Workload::PingPongProcesses {
             let sample = contestant.run(workload, ROUND).await;
             let sample = sample.unwrap_or_else(|why| panic!("{}: {why}", workload.title()));
             assert!(sample.operations > 0, "{}", workload.title());
@@ -92,10 +95,18 @@ async fn our_lock_passes_all_workloads() {
         clients.push(Arc::new(Ours::connect(&address).await.expect("connected")));
     }
     for &workload in Workload::value_variants() {
+        if matches!(workload, Workload::PingPongProcesses | Workload::FirstGrant) {
+            continue;
+        }
         let sample = workload.run(&clients, ROUND).await;
         let sample = sample.unwrap_or_else(|why| panic!("{}: {why}", workload.title()));
         assert!(sample.operations > 0, "{}", workload.title());
     }
+    let counter = Counter::new(ROUND).expect("a file");
+    let write = |client: usize| counter.writer().run(Arc::clone(&clients[client]));
+    let (one, other) = tokio::try_join!(write(0), write(1)).expect("both writers finish");
+    let sample = counter.sample(&[one, other]).expect("no lost increment");
+    assert!(sample.latencies.count() >= 2);
     server.stop().await;
 }
 
@@ -125,5 +136,31 @@ async fn broken_lock_is_detected() {
     let clients: Vec<_> = (0..CLIENTS).map(|_| Arc::new(Broken)).collect();
     let found = Workload::Starve.run(&clients, ROUND).await;
     let why = found.expect_err("the writer overlaps with readers");
+    assert!(why.contains("exclusion violated"), "{why}");
+}
+
+#[tokio::test]
+async fn reacquiring_a_lock_is_not_a_handover() {
+    let counter = Counter::new(ROUND).expect("a file");
+    let writes = counter
+        .writer()
+        .run(Arc::new(Broken))
+        .await
+        .expect("the writer finishes");
+    let sample = counter.sample(&[writes]).expect("no lost increment");
+    assert_eq!(sample.latencies.count(), 1);
+}
+
+#[tokio::test]
+async fn lost_increments_are_detected() {
+    let [written, unchanged] = [ROUND; 2].map(|it| Counter::new(it).expect("a file"));
+    let writes = written
+        .writer()
+        .run(Arc::new(Broken))
+        .await
+        .expect("the writer finishes");
+    let why = unchanged
+        .sample(&[writes])
+        .expect_err("the counter is zero");
     assert!(why.contains("exclusion violated"), "{why}");
 }

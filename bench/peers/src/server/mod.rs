@@ -261,10 +261,9 @@ impl Server {
         self.process.memory()
     }
 
-    /// Returns the total CPU time used by the server and by this process, which runs the clients.
+    /// Returns the CPU time that the server has used.
     pub(crate) fn cpu_time(&self) -> Duration {
-        let clients = process::cpu_time(std::process::id());
-        self.process.cpu_time() + clients.unwrap_or_default()
+        self.process.cpu_time()
     }
 
     /// Returns the server's version number.

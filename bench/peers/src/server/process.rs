@@ -178,11 +178,19 @@ fn parent(process: u32) -> Option<u32> {
     stat(process, 4)
 }
 
-/// Returns the user and system CPU time of a process.
-pub(super) fn cpu_time(process: u32) -> Option<Duration> {
-    /// The unit in which Linux reports CPU time.
-    const TICK: Duration = Duration::from_millis(10);
-    Some(TICK * (stat(process, 14)? + stat(process, 15)?))
+/// Returns the CPU time of the live threads of a process. The scheduler counts nanoseconds, whereas
+/// the 10 ms ticks in `/proc/PID/stat` are too coarse for a short round.
+fn cpu_time(process: u32) -> Option<Duration> {
+    let threads = fs::read_dir(format!("/proc/{process}/task"))
+        .ok()?
+        .flatten();
+    let times = threads.filter_map(|thread| {
+        let text = fs::read_to_string(thread.path().join("schedstat")).ok()?;
+        text.split_whitespace().next()?.parse().ok()
+    });
+    times
+        .map(Duration::from_nanos)
+        .reduce(|sum, time| sum + time)
 }
 
 /// Reads a field of `/proc/PID/stat`, numbered as in proc(5).

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::task::coop::consume_budget;
 
 use super::timer::LoopTimer;
-use super::{Round, Sample, average};
+use super::{Latencies, Round, Sample, average};
 use crate::peer::{Mode, Peer};
 
 /// Number of locks per batch. The first client uses each lock of a batch, and then the second
@@ -26,12 +26,16 @@ pub(super) async fn first_use<P: Peer>(
     for task in 0..at_a_time {
         let client = Arc::clone(client);
         tasks.spawn(async move {
+            let mut latencies = Latencies::default();
             let mut timer = LoopTimer::new(round.duration);
             for number in 0_u64.. {
-                let lock = client.lock(&format!("first-{}-{task}-{number}", round.number));
-                use_once(&*client, &lock).await?;
+                let lock = client.lock(&format!(
+                    "first{at_a_time}-{}-{task}-{number}",
+                    round.number
+                ));
+                latencies.record(use_once(&*client, &lock).await?);
                 if let Some(lap) = timer.turned() {
-                    return Ok(lap);
+                    return Ok((lap, latencies));
                 }
                 consume_budget().await;
             }
@@ -64,7 +68,8 @@ pub(super) async fn elsewhere<P: Peer>(
             }
             let began = Instant::now();
             for name in &names {
-                use_once(&*other, &other.lock(name)).await?;
+                let latency = use_once(&*other, &other.lock(name)).await?;
+                sample.latencies.record(latency);
             }
             took += began.elapsed();
             sample.operations += BATCH_SIZE;
@@ -75,7 +80,10 @@ pub(super) async fn elsewhere<P: Peer>(
     tokio::spawn(run).await.map_err(|error| error.to_string())?
 }
 
-async fn use_once<P: Peer>(client: &P, lock: &P::Lock) -> Result<(), String> {
+/// Acquires and releases a write lock, and returns the acquire latency.
+async fn use_once<P: Peer>(client: &P, lock: &P::Lock) -> Result<Duration, String> {
+    let asked = Instant::now();
     let guard = client.acquire(lock, Mode::Write).await?;
-    client.release(guard).await
+    let latency = asked.elapsed();
+    client.release(guard).await.map(|()| latency)
 }

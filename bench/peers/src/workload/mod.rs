@@ -1,8 +1,8 @@
 //! The workloads, which are identical for every service.
 //!
-//! All clients of a workload run concurrently in this process. Each has its own session and, unless
-//! noted, one task. The result is the time for one acquire and release, with an empty critical
-//! section.
+//! All clients of a workload run concurrently in this process, except in [`processes`]. Each has
+//! its own session and, unless noted, one task. The results are the time for one acquire and
+//! release, with an empty critical section, and the distribution of the acquire latency.
 //!
 //! For a single client on a single lock, the run is divided into time slices of 0.2 ms or one
 //! operation. The result is their median, because most slices are unaffected by background load.
@@ -14,13 +14,15 @@
 
 mod fresh;
 mod hold;
+mod latency;
 mod picks;
+pub(crate) mod processes;
 mod starve;
 mod timer;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use rm_bench::stats::median;
@@ -34,6 +36,7 @@ use crate::exclusion::ExclusionChecker;
 use crate::peer::{Mode, Modes, Peer};
 
 pub(crate) use self::hold::hold;
+pub(crate) use self::latency::Latencies;
 
 /// Number of clients that the largest workload needs.
 pub(crate) const CLIENTS: usize = 9;
@@ -51,6 +54,8 @@ pub(crate) enum Workload {
     Hot,
     /// Two clients repeatedly acquire the same write lock; time per handover
     PingPong,
+    /// Like ping-pong, but each client is a separate process
+    PingPongProcesses,
     /// A writer's wait while eight readers repeatedly hold the lock for 1 ms
     Starve,
     /// One client acquires previously unused write locks sequentially
@@ -59,6 +64,8 @@ pub(crate) enum Workload {
     FirstUseMany,
     /// One client sequentially acquires write locks last used by another client
     Elsewhere,
+    /// The round trips that a new client needs for its first grant
+    FirstGrant,
 }
 
 /// The result of one round of a workload.
@@ -67,8 +74,11 @@ pub(crate) struct Sample {
     /// The time for one acquire and release, or the median wait, in nanoseconds.
     pub(crate) nanos: f64,
     pub(crate) operations: u64,
-    /// Combined server and client CPU time for the round.
-    pub(crate) cpu_time: Duration,
+    /// Combined server and client CPU time for the round, if it was measured.
+    pub(crate) cpu_time: Option<Duration>,
+    pub(crate) latencies: Latencies,
+    /// The result of [`Workload::FirstGrant`].
+    pub(crate) round_trips: Option<u32>,
     /// The individual wait times, if the workload records them.
     pub(crate) waits: Vec<Duration>,
     /// Number of waits that exceeded the starvation timeout.
@@ -83,6 +93,13 @@ pub(crate) struct Round {
     pub(crate) seed: u64,
 }
 
+impl Round {
+    /// Returns the round's duration divided by `count`, in nanoseconds.
+    fn nanos_per(self, count: u64) -> f64 {
+        self.duration.as_nanos() as f64 / count.max(1) as f64
+    }
+}
+
 impl Workload {
     /// Returns the title of the workload's table row.
     pub(crate) const fn title(self) -> &'static str {
@@ -92,6 +109,8 @@ impl Workload {
             Self::Zipf => "Zipf over 1,000 locks, 4 clients, 95/5",
             Self::Hot => "one hot lock, 8 clients, 90/10",
             Self::PingPong => "two writers in turn, each change",
+            Self::PingPongProcesses => "two processes in turn, each change",
+            Self::FirstGrant => "first grant of a new client",
             Self::Starve => "a writer's wait under 8 readers",
             Self::FirstUse => "first use, one by one",
             Self::FirstUseMany => "first use, 64 at a time",
@@ -108,11 +127,12 @@ impl Workload {
             )
     }
 
-    /// Runs one round of the workload.
+    /// Runs one round of the workload on connected clients.
     ///
     /// # Errors
     ///
-    /// Fails if mutual exclusion was violated or the service returned an error.
+    /// Fails if mutual exclusion was violated or the service returned an error, or if the workload
+    /// needs new clients.
     pub(crate) async fn run<P: Peer>(
         self,
         clients: &[Arc<P>],
@@ -138,6 +158,9 @@ impl Workload {
             Self::FirstUse => fresh::first_use(&clients[0], 1, round).await,
             Self::FirstUseMany => fresh::first_use(&clients[0], 64, round).await,
             Self::Elsewhere => fresh::elsewhere(&clients[0], &clients[1], round).await,
+            Self::PingPongProcesses | Self::FirstGrant => {
+                Err("the workload needs new clients".into())
+            }
         }
     }
 }
@@ -148,9 +171,8 @@ struct Stage {
     checker: ExclusionChecker,
     start: Barrier,
     duration: Duration,
-    /// The last client that held the write lock. `changes` counts how often the holder has changed.
+    /// The last client that held the write lock.
     last: AtomicUsize,
-    changes: AtomicU64,
 }
 
 impl Stage {
@@ -160,12 +182,12 @@ impl Stage {
             start: Barrier::new(tasks),
             duration,
             last: AtomicUsize::new(usize::MAX),
-            changes: AtomicU64::new(0),
         }
     }
 }
 
-/// Runs one client that repeatedly acquires one lock in one mode.
+/// Runs one client that repeatedly acquires one lock in one mode. Latencies are not recorded,
+/// because reading the clock takes about as long as acquiring a cached lock.
 async fn again<P: Peer>(
     client: &Arc<P>,
     name: &str,
@@ -174,8 +196,8 @@ async fn again<P: Peer>(
 ) -> Result<Sample, String> {
     let stage = Arc::new(Stage::new(1, 1, round.duration));
     let picks = vec![Pick { lock: 0, mode }];
-    let visit = visit(Arc::clone(client), vec![client.lock(name)], picks, stage);
-    let lap = tokio::spawn(visit)
+    let visit = visit::<P, false>(Arc::clone(client), vec![client.lock(name)], picks, stage);
+    let (lap, _) = tokio::spawn(visit)
         .await
         .map_err(|error| error.to_string())??;
     Ok(Sample {
@@ -192,8 +214,9 @@ async fn crowd<P: Peer>(
     draw: impl Fn(u64) -> Vec<Pick>,
     round: Round,
 ) -> Result<Sample, String> {
-    let picks = |client: usize| draw(round.seed.wrapping_add(client as u64));
-    let picks: Vec<_> = (0..clients.len()).map(picks).collect();
+    // Replaying a short sequence would favor a cache, because most locks would never be written.
+    let mut seeds = fastrand::Rng::with_seed(round.seed ^ round.number.rotate_left(32));
+    let picks: Vec<_> = clients.iter().map(|_| draw(seeds.u64(..))).collect();
     let drawn = picks.iter().flatten();
     let locks = drawn.map(|pick| pick.lock).max().map_or(0, |last| last + 1);
     let stage = Arc::new(Stage::new(locks, clients.len(), round.duration));
@@ -201,33 +224,45 @@ async fn crowd<P: Peer>(
     for (client, picks) in clients.iter().zip(picks) {
         let names = (0..locks).map(|lock| client.lock(&format!("{kind}-{lock}")));
         let names = names.collect();
-        tasks.spawn(visit(Arc::clone(client), names, picks, Arc::clone(&stage)));
+        tasks.spawn(visit::<P, true>(
+            Arc::clone(client),
+            names,
+            picks,
+            Arc::clone(&stage),
+        ));
     }
     average(tasks).await
 }
 
-async fn visit<P: Peer>(
+/// Runs one client's sequence, and records the latencies if `TIMED` is `true`.
+async fn visit<P: Peer, const TIMED: bool>(
     client: Arc<P>,
     locks: Vec<P::Lock>,
     picks: Vec<Pick>,
     stage: Arc<Stage>,
-) -> Result<Lap, String> {
+) -> Result<(Lap, Latencies), String> {
+    let mut latencies = Latencies::default();
     stage.start.wait().await;
     let mut timer = LoopTimer::new(stage.duration);
     for &Pick { lock, mode } in picks.iter().cycle() {
+        let asked = TIMED.then(Instant::now);
         let guard = client.acquire(&locks[lock], mode).await?;
+        if let Some(asked) = asked {
+            latencies.record(asked.elapsed());
+        }
         stage.checker.enter(lock, mode)?;
         stage.checker.leave(lock, mode);
         client.release(guard).await?;
         if let Some(lap) = timer.turned() {
-            return Ok(lap);
+            return Ok((lap, latencies));
         }
         consume_budget().await;
     }
     Err("a client has an empty lock sequence".into())
 }
 
-/// Runs two writers and measures the time per handover between them.
+/// Runs two writers and measures the time per handover between them. Only an acquire that changes
+/// the holder counts toward the latencies.
 async fn ping_pong<P: Peer>(clients: &[Arc<P>], round: Round) -> Result<Sample, String> {
     let stage = Arc::new(Stage::new(1, clients.len(), round.duration));
     let mut tasks = JoinSet::new();
@@ -235,43 +270,46 @@ async fn ping_pong<P: Peer>(clients: &[Arc<P>], round: Round) -> Result<Sample, 
         let (client, stage) = (Arc::clone(client), Arc::clone(&stage));
         tasks.spawn(async move {
             let lock = client.lock("ping-pong");
+            let mut latencies = Latencies::default();
             stage.start.wait().await;
             let mut timer = LoopTimer::new(stage.duration);
             loop {
+                let asked = Instant::now();
                 let guard = client.acquire(&lock, Mode::Write).await?;
                 stage.checker.enter(0, Mode::Write)?;
-                // The lock orders these accesses, and the count is read only after all tasks have
-                // finished.
+                // The lock orders these accesses.
                 if stage.last.swap(number, Ordering::Relaxed) != number {
-                    stage.changes.fetch_add(1, Ordering::Relaxed);
+                    latencies.record(asked.elapsed());
                 }
                 stage.checker.leave(0, Mode::Write);
                 client.release(guard).await?;
                 if let Some(lap) = timer.turned() {
-                    return Ok(lap);
+                    return Ok((lap, latencies));
                 }
                 consume_budget().await;
             }
         });
     }
     let sample = average(tasks).await?;
-    let changes = stage.changes.load(Ordering::Relaxed);
     // Divide the length of the round, because all tasks ran for the whole round.
-    let nanos = round.duration.as_nanos() as f64 / changes.max(1) as f64;
+    let nanos = round.nanos_per(sample.latencies.count());
     Ok(Sample { nanos, ..sample })
 }
 
 /// Joins the tasks and returns the mean time per operation.
-async fn average(mut tasks: JoinSet<Result<Lap, String>>) -> Result<Sample, String> {
+async fn average(mut tasks: JoinSet<Result<(Lap, Latencies), String>>) -> Result<Sample, String> {
     let mut all = Lap::default();
+    let mut latencies = Latencies::default();
     while let Some(ended) = tasks.join_next().await {
-        let lap = ended.map_err(|error| error.to_string())??;
+        let (lap, recorded) = ended.map_err(|error| error.to_string())??;
+        latencies.merge(&recorded);
         all.turns += lap.turns;
         all.took += lap.took;
     }
     Ok(Sample {
         nanos: all.took.as_nanos() as f64 / all.turns.max(1) as f64,
         operations: all.turns,
+        latencies,
         ..Sample::default()
     })
 }

@@ -96,6 +96,7 @@ async fn write<P: Peer>(
         };
         let waited = ended.map_err(|error| error.to_string())??;
         sample.waits.push(waited);
+        sample.latencies.record(waited);
         sample.operations += 1;
     }
     Ok(sample)

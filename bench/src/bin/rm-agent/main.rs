@@ -2,13 +2,12 @@
 //! agent on their host.
 //!
 //! The connection methods alternate after every operation, so that background load affects them
-//! equally. The median of each is printed. The `delay` module simulates network latency.
+//! equally. The median of each is printed. `rm_bench::delay` simulates network latency.
 //!
 //! ```text
 //! cargo xtask bench agent
 //! ```
 
-mod delay;
 mod fixture;
 mod open_session;
 mod short_lived;

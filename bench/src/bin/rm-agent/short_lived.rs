@@ -4,11 +4,11 @@
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use rm_bench::delay::delayed;
 use rm_bench::stats::median_duration;
 use rm_net::Node;
 use rm_test_support::built::artifact;
 
-use crate::delay::delayed;
 use crate::fixture::{Fixture, Way};
 use crate::{line, median_cell};
 

@@ -16,7 +16,7 @@ const IN_FLIGHT_MAX: usize = 1024;
 const PIECE_BYTES: usize = 16 << 10;
 
 /// Starts a proxy to `server` and returns its address. The proxy runs until the process exits.
-pub(crate) fn delayed(server: SocketAddr, each_way: Duration) -> io::Result<SocketAddr> {
+pub fn delayed(server: SocketAddr, each_way: Duration) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
     thread::spawn(move || {
@@ -50,6 +50,9 @@ fn pass(mut from: TcpStream, mut to: TcpStream, delay: Duration) {
         }
     });
     thread::spawn(move || {
+        // By default, Linux may extend each sleep by 50 µs. A failure only reduces the precision.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::thread::set_current_timer_slack(Some(std::num::NonZeroU64::MIN));
         for (due, bytes) in in_flight {
             thread::sleep(due.saturating_duration_since(Instant::now()));
             if to.write_all(&bytes).is_err() {
