@@ -9,7 +9,7 @@ use clap::ValueEnum;
 
 use crate::ahead::{Ahead, Job};
 use crate::cargo::Cargo;
-use crate::checks::{alone, dependencies, layers, names, purity, sizes, wording};
+use crate::checks::{alone, dependencies, layers, names, purity, sizes, targets, wording};
 use crate::measure::bench;
 use crate::report::Report;
 use crate::stages::Stages;
@@ -111,6 +111,8 @@ pub(crate) enum Step {
     Mutants,
     /// Each library crate builds without warnings by itself, rm-net and rm-cli with each feature
     Alone,
+    /// The libraries and programs type-check for other platforms; needs their standard libraries
+    Targets,
     /// The documentation builds without warnings
     Doc,
     /// The browser, database, web framework and telemetry tests pass
@@ -216,6 +218,7 @@ impl Step {
             Self::Sample => loom::run_sample(workspace, report),
             Self::Mutants => mutants::check(workspace, &[]),
             Self::Alone => alone::run(workspace, report),
+            Self::Targets => targets::run(workspace, report),
             Self::Doc => Cargo::new(workspace, ["doc", "--workspace", "--no-deps"])
                 .env("RUSTDOCFLAGS", "-D warnings")
                 .run(report),

@@ -14,4 +14,5 @@ pub(crate) mod names;
 mod promises;
 pub(crate) mod purity;
 pub(crate) mod sizes;
+pub(crate) mod targets;
 pub(crate) mod wording;
