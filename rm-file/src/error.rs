@@ -12,14 +12,15 @@ use std::time::Duration;
 pub struct Holder {
     /// The process ID.
     pub pid: u32,
-    /// The program name, if the operating system reports it.
+    /// The program name, if the operating system reports it. A process chooses its own name, so
+    /// `Display` escapes control characters in the name.
     pub program: Option<String>,
 }
 
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.program {
-            Some(program) => write!(f, "{program} ({})", self.pid),
+            Some(program) => write!(f, "{} ({})", program.escape_debug(), self.pid),
             None => write!(f, "process {}", self.pid),
         }
     }
@@ -47,16 +48,17 @@ pub enum FileLockError {
         /// The holders that the operating system reports.
         holders: Vec<Holder>,
     },
-    /// The file is on a network file system.
+    /// The file is on a FUSE or network file system.
     #[error(
-        "'{}' is on a network file system, which can silently lose locks; use a cluster lock \
-         or a file on a local disk", path.display()
+        "'{}' is on a FUSE or network file system, which can silently lose locks; use a cluster \
+         lock or a file on a local disk", path.display()
     )]
     NetworkFileSystem {
         /// The file.
         path: PathBuf,
     },
-    /// The file is read-only, so it supports only shared locks.
+    /// The file is read-only, so it does not support an exclusive lock of the kind
+    /// [`Fcntl`](crate::LockKind::Fcntl).
     #[error("cannot lock '{}' exclusively: the file is read-only for this user; use a shared lock or \
      grant write permission", path.display())]
     ReadOnly {
@@ -81,11 +83,32 @@ pub enum FileLockError {
     },
 }
 
+impl FileLockError {
+    pub(crate) fn system(path: impl Into<PathBuf>, error: io::Error) -> Self {
+        Self::System {
+            path: path.into(),
+            source: Arc::new(error),
+        }
+    }
+}
+
 fn by(holders: &[Holder]) -> String {
     let names: Vec<_> = holders.iter().map(ToString::to_string).collect();
     if names.is_empty() {
         String::new()
     } else {
         format!(" by {}", names.join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn program_name_is_escaped() {
+        let program = Some("\x1b]0;a\n\u{202e}".into());
+        let holder = Holder { pid: 7, program };
+        assert_eq!(holder.to_string(), r"\u{1b}]0;a\n\u{202e} (7)");
     }
 }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use rm_process::FixedPath;
 use rustix::io::{FdFlags, fcntl_getfd, fcntl_setfd};
 
-use crate::system::{self, LockableFile, Mode};
+use crate::kind::Mode;
+use crate::system::LockableFile;
 
 /// A guard that keeps a file locked. The lock is released when the guard and all its
 /// [shares](Self::share) are dropped, or when the process exits.
@@ -54,7 +55,7 @@ impl FileGuard {
     /// inherited through `fork` is never valid.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        !self.0.file.is_inherited() && system::is_at(&self.0.file, self.0.path.resolved())
+        !self.0.file.is_inherited() && self.0.file.is_at(self.0.path.resolved())
     }
 
     /// Lets programs started after this call inherit the lock, so that the file stays locked if

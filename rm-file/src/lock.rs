@@ -1,21 +1,19 @@
 //! File lock handles and requests.
 
-use std::fs::File;
 use std::future::{Future, IntoFuture};
-use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use rm_process::{FixedPath, ProcessBound};
 
-use crate::error::{FileLockError, Holder};
+use crate::acquire::FileAttempt;
+use crate::error::FileLockError;
 use crate::guard::FileGuard;
-use crate::queue::{self, Head};
-use crate::system::{self, LockableFile, Mode};
-use crate::waiters::{self, FileWaiter};
+use crate::kind::{LockKind, Mode};
+use crate::processes;
+use crate::waiters::FileWaiter;
 
 /// A read-write lock on a file, shared by all processes and threads on this host. See the [crate
 /// documentation](crate) for an example.
@@ -25,12 +23,13 @@ use crate::waiters::{self, FileWaiter};
 #[derive(Clone, Debug)]
 pub struct FileLock {
     pub(crate) path: FixedPath,
-    any_file_system: bool,
+    pub(crate) kind: LockKind,
+    pub(crate) any_file_system: bool,
 }
 
 impl FileLock {
-    /// Creates a handle for the file at `path`. The file is created when it is first locked, but
-    /// its directory must already exist.
+    /// Creates a handle for the file or directory at `path`. A missing file is created when it is
+    /// first locked, but its directory must already exist.
     ///
     /// A relative path is resolved now. Changing the working directory later does not change which
     /// file is locked.
@@ -38,12 +37,20 @@ impl FileLock {
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self {
             path: FixedPath::new(path),
+            kind: LockKind::Both,
             any_file_system: false,
         }
     }
 
-    /// Allows locking files on network file systems. Such a lock can be lost silently if the file
-    /// server or the connection fails.
+    /// Selects the system calls that lock the file. The default is [`LockKind::Both`].
+    #[must_use]
+    pub const fn kind(mut self, kind: LockKind) -> Self {
+        self.kind = kind;
+        self
+    }
+
+    /// Allows locking files on FUSE and network file systems. Such a lock can be lost silently if
+    /// the file server or the connection fails.
     #[must_use]
     pub const fn any_file_system(mut self) -> Self {
         self.any_file_system = true;
@@ -83,58 +90,6 @@ impl FileLock {
             timeout: None,
         }
     }
-
-    /// Opens the file and checks that it can be locked in `mode`.
-    pub(crate) fn open(&self, mode: Mode) -> Result<File, FileLockError> {
-        let failed = |error| self.failed(error);
-        let path = || self.path().to_path_buf();
-        let (file, is_writable) = system::open(self.path.resolved()).map_err(failed)?;
-        if mode == Mode::Write && !is_writable {
-            return Err(FileLockError::ReadOnly { path: path() });
-        }
-        if !self.any_file_system && system::is_remote(&file).map_err(failed)? {
-            return Err(FileLockError::NetworkFileSystem { path: path() });
-        }
-        Ok(file)
-    }
-
-    /// Locks the file if it is available, ignoring the wait queue.
-    pub(crate) fn try_take(&self, mode: Mode) -> Result<Option<FileGuard>, FileLockError> {
-        loop {
-            let file = self.open(mode)?;
-            if !system::try_lock(&file, mode).map_err(|error| self.failed(error))? {
-                return Ok(None);
-            }
-            if let Some(guard) = self.hold(LockableFile::new(file), mode) {
-                return Ok(Some(guard));
-            }
-        }
-    }
-
-    /// Blocks in the kernel until the file is locked.
-    fn take(&self, mode: Mode) -> Result<FileGuard, FileLockError> {
-        loop {
-            let file = LockableFile::new(self.open(mode)?);
-            system::lock(&file, mode).map_err(|error| self.failed(error))?;
-            if let Some(guard) = self.hold(file, mode) {
-                return Ok(guard);
-            }
-        }
-    }
-
-    /// Wraps a locked file in a guard. Returns `None` if the path no longer refers to that file.
-    fn hold(&self, file: LockableFile, mode: Mode) -> Option<FileGuard> {
-        let is_there = system::is_at(&file, self.path.resolved());
-        let guard = FileGuard::new(file, self.path.clone(), mode);
-        is_there.then_some(guard)
-    }
-
-    pub(crate) fn failed(&self, error: io::Error) -> FileLockError {
-        FileLockError::System {
-            path: self.path().to_path_buf(),
-            source: Arc::new(error),
-        }
-    }
 }
 
 /// A request for a file lock. [Await](IntoFuture) it or call [`blocking`](Self::blocking).
@@ -165,56 +120,44 @@ impl FileRequest {
     /// Returns [`Busy`](FileLockError::Busy) or [`Timeout`](FileLockError::Timeout) if the lock is
     /// not available in time, and another [`FileLockError`] if the file cannot be locked.
     pub fn blocking(self) -> Result<FileGuard, FileLockError> {
-        match self.begin()? {
-            FirstAttempt::Done(done) => done,
-            FirstAttempt::Waits(Some(timeout)) => {
-                let by = Instant::now().checked_add(timeout);
-                let waiter = FileWaiter::new(self.clone())?;
-                waiter.block(by).unwrap_or_else(|| Err(self.is_late()))
+        if self.is_try() {
+            return self.finish();
+        }
+        match (self.first_attempt()?, self.timeout) {
+            (FileAttempt::Granted(guard), _) => Ok(guard),
+            (FileAttempt::Blocked(_), None) => self.wait(),
+            (FileAttempt::Blocked(file), Some(_)) => {
+                let waiter = FileWaiter::new(self.clone(), file)?;
+                waiter.block(self.expiry()).unwrap_or_else(|| self.finish())
             }
-            FirstAttempt::Waits(None) => {
-                let _head = Head::wait(self.lock.path.resolved());
-                self.lock.take(self.mode)
-            }
         }
     }
 
-    /// Makes one attempt to lock the file.
-    fn begin(&self) -> Result<FirstAttempt, FileLockError> {
-        if self.timeout == Some(Duration::ZERO) {
-            waiters::wait_for_helper_exit(self.lock.path.resolved());
-        }
-        if !queue::has_waiters(self.lock.path.resolved())
-            && let Some(guard) = self.lock.try_take(self.mode)?
-        {
-            return Ok(FirstAttempt::Done(Ok(guard)));
-        }
-        if self.timeout == Some(Duration::ZERO) {
-            return Ok(FirstAttempt::Done(Err(FileLockError::Busy {
-                path: self.lock.path().to_path_buf(),
-                holders: self.holders(),
-            })));
-        }
-        Ok(FirstAttempt::Waits(self.timeout))
+    fn is_try(&self) -> bool {
+        self.timeout == Some(Duration::ZERO)
     }
 
-    fn is_late(&self) -> FileLockError {
-        FileLockError::Timeout {
-            path: self.lock.path().to_path_buf(),
-            after: self.timeout.unwrap_or_default(),
-            holders: self.holders(),
-        }
+    /// Returns the time at which a wait that starts now times out.
+    fn expiry(&self) -> Option<Instant> {
+        Instant::now().checked_add(self.timeout?)
     }
 
-    fn holders(&self) -> Vec<Holder> {
-        let file = self.lock.open(Mode::Read);
-        file.map_or_else(|_| Vec::new(), |file| system::holders(&file))
+    /// Completes a request that has no time left.
+    fn finish(&self) -> Result<FileGuard, FileLockError> {
+        let holders = match self.last_attempt()? {
+            FileAttempt::Granted(guard) => return Ok(guard),
+            FileAttempt::Blocked(file) => processes::holders(file),
+        };
+        let path = self.lock.path().to_path_buf();
+        Err(match self.timeout.filter(|_| !self.is_try()) {
+            Some(after) => FileLockError::Timeout {
+                path,
+                after,
+                holders,
+            },
+            None => FileLockError::Busy { path, holders },
+        })
     }
-}
-
-enum FirstAttempt {
-    Done(Result<FileGuard, FileLockError>),
-    Waits(Option<Duration>),
 }
 
 impl IntoFuture for FileRequest {
@@ -232,7 +175,9 @@ impl IntoFuture for FileRequest {
 /// A future that acquires a file lock. It works with any async runtime.
 ///
 /// **Cancel safety.** Dropping the future cancels the request. If the lock has already been
-/// granted, it is released.
+/// granted, it is released. A lock call cannot be withdrawn from the kernel, so a background thread
+/// keeps waiting. The next request for the same lock reuses that thread. Otherwise the thread
+/// releases the lock as soon as it gets it.
 ///
 /// If the request is waiting when the process forks, it stays with the parent. The child's copy
 /// fails with [`FileLockError::Inherited`], and dropping that copy has no effect.
@@ -249,24 +194,25 @@ impl Future for Pending {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
         if this.waiter.is_none() {
-            match this.request.begin()? {
-                FirstAttempt::Done(done) => return Poll::Ready(done),
-                FirstAttempt::Waits(timeout) => {
-                    let mut waiter = FileWaiter::new(this.request.clone())?;
-                    if let Some(by) = timeout.and_then(|it| Instant::now().checked_add(it)) {
-                        waiter.end_at(by)?;
-                    }
-                    this.waiter = Some(ProcessBound::new(waiter));
-                }
+            if this.request.is_try() {
+                return Poll::Ready(this.request.finish());
             }
+            let mut waiter = match this.request.first_attempt()? {
+                FileAttempt::Granted(guard) => return Poll::Ready(Ok(guard)),
+                FileAttempt::Blocked(file) => FileWaiter::new(this.request.clone(), file)?,
+            };
+            if let Some(expiry) = this.request.expiry() {
+                waiter.end_at(expiry)?;
+            }
+            this.waiter = Some(ProcessBound::new(waiter));
         }
         let waiter = this.waiter.as_ref().expect("the waiter was created above");
         if ProcessBound::is_inherited(waiter) {
             let path = this.request.lock.path().to_path_buf();
             return Poll::Ready(Err(FileLockError::Inherited { path }));
         }
-        waiter
-            .poll(cx)
-            .map(|done| done.unwrap_or_else(|| Err(this.request.is_late())))
+        let outcome = ready!(waiter.poll(cx));
+        this.waiter = None;
+        Poll::Ready(outcome.unwrap_or_else(|| this.request.finish()))
     }
 }

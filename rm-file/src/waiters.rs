@@ -1,45 +1,47 @@
 //! Cancelable waits for file locks. A request can end before it is granted, because it times out or
 //! its future is dropped.
 //!
-//! A blocking lock call cannot be canceled, so a helper thread for each file waits on behalf of
-//! these requests. The thread joins the cross-process queue. At the head of the queue, it polls the
-//! lock for the oldest pending request. It exits when no requests remain. One timer thread, shared
-//! by all files, expires async requests that have a timeout.
+//! A helper thread for each file waits on behalf of these requests, oldest first. The thread is
+//! unparked when its current request ends, and exits when no requests remain. One timer thread,
+//! shared by all files, expires async requests that have a timeout.
 //!
 //! A forked child inherits none of these threads, so the statics in this module start out empty in
 //! the child.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::io;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll, Waker};
+use std::thread::Thread;
 use std::time::{Duration, Instant};
 
-use rm_process::{ProcessLocal, Unpoisoned as _};
+use rm_process::{ProcessLocal, Unpoisoned as _, spawn_thread};
 
 use crate::error::FileLockError;
 use crate::guard::FileGuard;
+use crate::kind::LockKind;
 use crate::lock::FileRequest;
-use crate::queue::Head;
-
-/// The minimum and maximum delay between lock attempts at the head of the queue.
-const PAUSES: (Duration, Duration) = (Duration::from_micros(50), Duration::from_millis(10));
+use crate::system::FileId;
 
 /// The pending requests for each file. A file has an entry while its helper thread runs.
-static FILES: ProcessLocal<Mutex<BTreeMap<PathBuf, FileQueue>>> = ProcessLocal::new(Mutex::default);
-/// Signaled when a helper thread leaves its file's queue or finds other waiters ahead of it.
+static FILES: ProcessLocal<Mutex<BTreeMap<FileKey, FileQueue>>> = ProcessLocal::new(Mutex::default);
+/// Signaled when a helper thread exits or gets a new request.
 static SETTLED: ProcessLocal<Condvar> = ProcessLocal::new(Condvar::new);
+/// The next request's sequence number. Accesses are relaxed, because `FILES` orders them.
+static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
 
-/// The maximum time that a new request waits for an idle helper thread to leave the queue.
+/// The maximum time that canceling a file's last request waits for the helper thread to exit.
 const LEAVING_MAX: Duration = Duration::from_millis(250);
 
+/// Locks of different kinds need not conflict, so each kind has its own helper thread.
+type FileKey = (FileId, LockKind);
+
 /// This process's requests for one file.
-#[derive(Default)]
 struct FileQueue {
-    slots: VecDeque<Arc<FileSlot>>,
-    /// Whether the helper thread is blocked in the kernel behind another waiter.
-    is_behind: bool,
+    /// The requests by sequence number.
+    slots: BTreeMap<u64, Arc<FileSlot>>,
+    helper: Thread,
 }
 
 /// The deadlines of pending requests.
@@ -52,6 +54,8 @@ type Done = Result<FileGuard, FileLockError>;
 #[derive(Debug)]
 pub(crate) struct FileWaiter {
     slot: Arc<FileSlot>,
+    key: FileKey,
+    number: u64,
     /// The request's key in the [deadline table](DEADLINES), if it has a timeout.
     ends: Option<(Instant, u64)>,
 }
@@ -61,6 +65,7 @@ struct FileSlot {
     request: FileRequest,
     state: Mutex<FileSlotState>,
     changed: Condvar,
+    helper: Thread,
 }
 
 #[derive(Debug, Default)]
@@ -70,7 +75,9 @@ enum FileSlotState {
     /// The request is pending and has a task to wake.
     Polled(Waker),
     Done(Done),
-    /// The request timed out, was canceled, or has delivered its result.
+    /// The caller has taken the result.
+    Delivered,
+    /// The request timed out or was canceled.
     Over,
 }
 
@@ -84,25 +91,37 @@ impl FileWaiter {
     /// # Errors
     ///
     /// Fails if the thread cannot be spawned.
-    pub(crate) fn new(request: FileRequest) -> Result<Self, FileLockError> {
-        let path = request.lock.path.resolved().to_path_buf();
+    pub(crate) fn new(request: FileRequest, file: FileId) -> Result<Self, FileLockError> {
+        let key = (file, request.lock.kind);
+        let mut files = lock(&FILES);
+        let queue = match files.entry(key) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                // The new thread cannot read the file's entry until this thread unlocks `FILES`.
+                let helper = spawn_thread("rm-file", move || serve(key));
+                let helper = helper.map_err(|error| request.failed(error))?;
+                entry.insert(FileQueue {
+                    slots: BTreeMap::new(),
+                    helper: helper.thread().clone(),
+                })
+            }
+        };
         let slot = Arc::new(FileSlot {
             request,
             state: Mutex::default(),
             changed: Condvar::new(),
+            helper: queue.helper.clone(),
         });
-        let mut files = lock(&FILES);
-        let is_new = !files.contains_key(&path);
-        if is_new {
-            let of = slot.request.lock.path.clone();
-            // The new thread cannot read the file's entry until this thread unlocks `FILES`.
-            start("rm-file", move || serve(of.resolved())).map_err(|error| slot.failed(error))?;
-        }
-        let waiting = files.entry(path).or_default();
-        waiting.slots.push_back(Arc::clone(&slot));
-        SETTLED.notify_all();
+        let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
+        queue.slots.insert(number, Arc::clone(&slot));
         drop(files);
-        Ok(Self { slot, ends: None })
+        SETTLED.notify_all();
+        Ok(Self {
+            slot,
+            key,
+            number,
+            ends: None,
+        })
     }
 
     /// Blocks until the request completes. Returns `None` on timeout.
@@ -110,7 +129,7 @@ impl FileWaiter {
         let mut state = lock(&self.slot.state);
         loop {
             if let FileSlotState::Done(done) = std::mem::take(&mut *state) {
-                *state = FileSlotState::Over;
+                *state = FileSlotState::Delivered;
                 return Some(done);
             }
             let left = by.map(|by| by.saturating_duration_since(Instant::now()));
@@ -129,10 +148,10 @@ impl FileWaiter {
         let former = std::mem::take(&mut *state);
         match former {
             FileSlotState::Done(done) => {
-                *state = FileSlotState::Over;
+                *state = FileSlotState::Delivered;
                 Poll::Ready(Some(done))
             }
-            FileSlotState::Over => {
+            FileSlotState::Delivered | FileSlotState::Over => {
                 *state = FileSlotState::Over;
                 Poll::Ready(None)
             }
@@ -153,14 +172,14 @@ impl FileWaiter {
     /// Fails if the timer thread cannot be spawned.
     pub(crate) fn end_at(&mut self, by: Instant) -> Result<(), FileLockError> {
         let mut deadlines = lock(&DEADLINES);
-        deadlines.count += 1;
-        let key = (by, deadlines.count);
+        let key = (by, self.number);
         deadlines.all.insert(key, Arc::downgrade(&self.slot));
         self.ends = Some(key);
         if deadlines.has_thread {
             EARLIER.notify_one();
         } else {
-            start("rm-file-timer", run_timer).map_err(|error| self.slot.failed(error))?;
+            spawn_thread("rm-file-timer", run_timer)
+                .map_err(|error| self.slot.request.failed(error))?;
             deadlines.has_thread = true;
         }
         Ok(())
@@ -170,8 +189,7 @@ impl FileWaiter {
 impl Drop for FileWaiter {
     fn drop(&mut self) {
         let state = std::mem::replace(&mut *lock(&self.slot.state), FileSlotState::Over);
-        // Wake the helper thread, which holds up other waiters until it notices the cancellation.
-        self.slot.changed.notify_all();
+        let is_canceled = !matches!(state, FileSlotState::Delivered);
         // If the lock was granted in the meantime, release it outside the mutex, because releasing
         // makes system calls.
         drop(state);
@@ -182,6 +200,20 @@ impl Drop for FileWaiter {
                 // Let the timer thread exit.
                 EARLIER.notify_one();
             }
+        }
+        let mut files = lock(&FILES);
+        if let Some(queue) = files.get_mut(&self.key) {
+            queue.slots.remove(&self.number);
+        }
+        if is_canceled {
+            self.slot.helper.unpark();
+            // Let an idle helper thread leave the cross-process queue. Otherwise the next request
+            // would mistake the thread for a waiter, and an exit would leave the queue file behind.
+            drop(SETTLED.wait_timeout_while(files, LEAVING_MAX, |files| {
+                files
+                    .get(&self.key)
+                    .is_some_and(|queue| queue.slots.is_empty())
+            }));
         }
     }
 }
@@ -194,23 +226,11 @@ impl FileSlot {
         )
     }
 
-    fn failed(&self, error: io::Error) -> FileLockError {
-        self.request.lock.failed(error)
-    }
-
-    /// Sleeps for `time`, or until the request ends.
-    fn rest(&self, time: Duration) {
-        let state = lock(&self.state);
-        if matches!(*state, FileSlotState::Waits | FileSlotState::Polled(_)) {
-            drop(self.changed.wait_timeout(state, time));
-        }
-    }
-
     /// Sets the request's outcome. If the request has already ended, drops the outcome, which
     /// releases any lock.
     fn end(&self, outcome: FileSlotState) {
         let mut state = lock(&self.state);
-        if matches!(*state, FileSlotState::Over | FileSlotState::Done(_)) {
+        if !matches!(*state, FileSlotState::Waits | FileSlotState::Polled(_)) {
             drop(state);
             drop(outcome);
             return;
@@ -225,84 +245,49 @@ impl FileSlot {
 }
 
 /// Serves the requests for a file until none remain.
-fn serve(path: &Path) {
-    let set_behind = |is_behind| {
-        if let Some(waiting) = lock(&FILES).get_mut(path) {
-            waiting.is_behind = is_behind;
-        }
-        SETTLED.notify_all();
-    };
-    while !ends(path) {
-        let head = Head::wait_with_callback(path, || set_behind(true));
-        set_behind(false);
-        let begun = Instant::now();
-        while let Some(slot) = first(path) {
-            let FileRequest { lock, mode, .. } = &slot.request;
-            if let Some(outcome) = lock.try_take(*mode).transpose() {
-                // Leave the queue first, so that the caller does not find it occupied if it locks
-                // the file again immediately.
-                drop(head);
+fn serve(key: FileKey) {
+    while !ends(key) {
+        let mut head = None;
+        while let Some(slot) = first(key) {
+            let outcome = slot.request.wait_unless(&|| !slot.waits(), &mut head);
+            if let Some(outcome) = outcome.transpose() {
+                // Leave the queue first, because the caller may exit or lock the file again.
+                head = None;
                 slot.end(FileSlotState::Done(outcome));
-                break;
             }
-            slot.rest(pause_after(begun.elapsed()));
         }
     }
-}
-
-/// Returns the delay before the next attempt. The delay grows with `waited`, so long waits use
-/// little CPU and short waits are barely prolonged.
-fn pause_after(waited: Duration) -> Duration {
-    (waited / 16).clamp(PAUSES.0, PAUSES.1)
 }
 
 /// Returns the oldest pending request for the file.
-fn first(path: &Path) -> Option<Arc<FileSlot>> {
+fn first(key: FileKey) -> Option<Arc<FileSlot>> {
     let mut files = lock(&FILES);
-    let waiting = &mut files.get_mut(path)?.slots;
-    while let Some(slot) = waiting.front() {
-        if slot.waits() {
-            return Some(Arc::clone(slot));
+    let slots = &mut files.get_mut(&key)?.slots;
+    loop {
+        let oldest = slots.first_entry()?;
+        if oldest.get().waits() {
+            return Some(Arc::clone(oldest.get()));
         }
-        waiting.pop_front();
+        oldest.remove();
     }
-    None
 }
 
 /// Returns `true` if no requests remain and the file's helper thread must exit. A later request
 /// starts a new thread.
-fn ends(path: &Path) -> bool {
+fn ends(key: FileKey) -> bool {
     let mut files = lock(&FILES);
-    let ends = files.get(path).is_none_or(FileQueue::is_over);
+    let ends = files.get(&key).is_none_or(|queue| queue.slots.is_empty());
     if ends {
-        files.remove(path);
+        files.remove(&key);
         SETTLED.notify_all();
     }
     ends
-}
-
-/// Waits for the file's helper thread to leave the queue if it has no requests left. Otherwise a
-/// new request would mistake the thread for a waiter.
-pub(crate) fn wait_for_helper_exit(path: &Path) {
-    let leaves = |waiting: &FileQueue| !waiting.is_behind && waiting.is_over();
-    drop(
-        SETTLED.wait_timeout_while(lock(&FILES), LEAVING_MAX, |files| {
-            files.get(path).is_some_and(leaves)
-        }),
-    );
-}
-
-impl FileQueue {
-    fn is_over(&self) -> bool {
-        !self.slots.iter().any(|slot| slot.waits())
-    }
 }
 
 /// Request deadlines, each keyed by its time and a unique sequence number.
 #[derive(Default)]
 struct Deadlines {
     all: BTreeMap<(Instant, u64), Weak<FileSlot>>,
-    count: u64,
     has_thread: bool,
 }
 
@@ -316,6 +301,7 @@ fn run_timer() {
             drop(deadlines);
             if let Some(slot) = slot {
                 slot.end(FileSlotState::Over);
+                slot.helper.unpark();
             }
             deadlines = lock(&DEADLINES);
         } else {
@@ -323,11 +309,6 @@ fn run_timer() {
         }
     }
     deadlines.has_thread = false;
-}
-
-fn start(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    rm_process::spawn_thread(name, work)?;
-    Ok(())
 }
 
 #[cfg(test)]
@@ -339,10 +320,15 @@ mod tests {
     use crate::FileLock;
 
     #[test]
-    fn retry_delay_grows_with_wait_time() {
-        let ms = Duration::from_millis;
-        assert!(pause_after(ms(16)) <= ms(1));
-        assert!(pause_after(ms(3_600_000)) >= ms(10));
+    fn canceled_request_behind_a_waiting_one_is_freed() {
+        let folder = tempfile::tempdir().expect("the directory should be accessible");
+        let request = FileLock::new(folder.path().join("job")).write();
+        let _guard = request.clone().blocking().expect("free");
+        let [_first, second] =
+            [(); 2].map(|()| FileWaiter::new(request.clone(), (0, 0)).expect("queued"));
+        let slot = Arc::downgrade(&second.slot);
+        drop(second);
+        assert_eq!(slot.strong_count(), 0);
     }
 
     #[test]

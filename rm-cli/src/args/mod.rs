@@ -20,6 +20,7 @@ pub(crate) use self::inspect::{
     CompletionsArgs, ManArgs, SchemaArgs, SchemaFormat, Sort, TopArgs, TreeArgs, Until, WaitArgs,
     WatchArgs, WhyArgs,
 };
+pub(crate) use self::lock::LockArgs;
 #[cfg(feature = "objects")]
 pub(crate) use self::objects::RestoreArgs;
 pub(crate) use self::objects::{BackupArgs, ObjectsArgs, ObjectsCommand, ServerCommandArgs};
@@ -41,6 +42,7 @@ mod counter;
 mod dlm;
 mod help;
 mod inspect;
+mod lock;
 mod objects;
 mod op;
 mod parse;
@@ -162,7 +164,7 @@ pub(crate) struct ModeArgs {
     #[arg(short, long, value_name = "MODE", conflicts_with_all = ["shared", "exclusive"])]
     pub(crate) mode: Option<Mode>,
     /// Fail immediately instead of waiting for a lock
-    #[arg(short, long, alias = "nb", conflicts_with = "wait")]
+    #[arg(short, long, aliases = ["nb", "nonblocking"], conflicts_with = "wait")]
     pub(crate) nonblock: bool,
     /// Maximum total time to wait for a server and all locks, such as 10, 0.5, 250ms or 2m
     #[arg(short, long, alias = "timeout", value_name = "SECS", value_parser = parse_duration)]
@@ -184,75 +186,6 @@ impl ModeArgs {
         self.nonblock || self.wait == Some(Duration::ZERO)
     }
 }
-
-#[derive(Args, Debug)]
-#[command(
-    after_help = LOCK_HELP,
-    override_usage = "rmctl lock [OPTIONS] <NAME>... -- <CMD>...\n       rmctl lock [OPTIONS] <NAME>... -c <TEXT>"
-)]
-pub(crate) struct LockArgs {
-    #[command(flatten)]
-    pub(crate) wanted: ModeArgs,
-    /// Treat the names as local files and lock them without a server. The locks interoperate with
-    /// flock and fcntl locks
-    #[arg(long, conflicts_with_all = ["mode", "label", "lease", "no_reclaim_on_exit"])]
-    pub(crate) file: bool,
-    /// What to do with the command when the lock is lost
-    #[arg(long, value_enum, default_value_t = OnLost::Kill)]
-    pub(crate) on_lost: OnLost,
-    /// Run TEXT with $SHELL, or with /bin/sh if SHELL is not set
-    #[arg(
-        short = 'c',
-        long = "command",
-        value_name = "TEXT",
-        conflicts_with = "command"
-    )]
-    pub(crate) text: Option<OsString>,
-    /// With --file, release the lock when rmctl dies, even though the command may briefly keep
-    /// running
-    #[arg(short = 'o', long, hide = true)]
-    pub(crate) close: bool,
-    /// Accepted for compatibility with flock; rmctl must keep running to renew the lease
-    #[arg(short = 'F', long, hide = true)]
-    pub(crate) no_fork: bool,
-    /// Names of the locks, 1 to 255 bytes each. Either all locks are acquired or none. If a name
-    /// starts with a dash, put -- before the list of names
-    #[arg(value_name = "NAME", value_parser = OsStringValueParser::new().try_map(name_of))]
-    pub(crate) names: Vec<ResourceKey>,
-    /// Command to run, and its arguments. It is executed directly, without a shell
-    #[arg(last = true, required_unless_present = "text", value_name = "CMD")]
-    pub(crate) command: Vec<OsString>,
-}
-
-const LOCK_HELP: &str = "\
-The command receives these environment variables:
-  RM_LOCK   the name of the lock
-  RM_MODE   read or write; with --mode, the two-letter mode, such as PW
-  RM_FENCE  the fencing token; pass it to your storage, which must reject lower
-            tokens
-  RM_HOLDS  the locks of this and all enclosing calls, for
-            'rmctl txn put --fenced'
-With several locks, RM_LOCK and RM_FENCE have one line per lock, both sorted by
-lock name.
-
-If the server is unreachable and the lock is about to be lost, the command's
-process group receives SIGTERM one eighth of a lease before the lease expires.
-It receives SIGKILL at expiry, before any other client can acquire the lock.
-If rmctl itself is killed, the process group is killed immediately. While rmctl
-is suspended it cannot send signals, so only the fencing token protects your
-data. Processes that outlive the command keep running without the lock.
-
-Exit status is that of the command, or one of:
-  1      a lock is busy (see -E)
-  64     invalid arguments
-  71     operating system error
-  75     no server is available
-  76     incompatible protocol
-  77     permission denied
-  113    a lock was lost
-  126    the command cannot be executed
-  127    the command was not found
-  128+N  the command was terminated by signal N";
 
 /// The action to take against the command when the lock is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -430,17 +363,6 @@ mod tests {
     }
 
     #[test]
-    fn names_have_1_to_255_bytes() {
-        let long = "x".repeat(255);
-        assert!(lock(&[&long, "--", "cmd"]).is_ok());
-        let longer = "x".repeat(256);
-        let error = lock(&[&longer, "--", "cmd"]).unwrap_err().to_string();
-        assert!(error.contains("256 bytes"), "{error}");
-        let error = lock(&["", "--", "cmd"]).unwrap_err().to_string();
-        assert!(error.contains("empty"), "{error}");
-    }
-
-    #[test]
     fn names_may_be_any_bytes() {
         let name = OsString::from_vec(vec![0xff, b'/', 0x80]);
         let all = ["rmctl", "lock"].map(OsString::from);
@@ -449,7 +371,7 @@ mod tests {
         let RmctlCommand::Lock(args) = rmctl.command else {
             panic!("not a lock")
         };
-        assert_eq!(args.names[0].as_bytes(), [0xff, b'/', 0x80]);
+        assert_eq!(args.names[0].as_encoded_bytes(), [0xff, b'/', 0x80]);
     }
 
     #[test]

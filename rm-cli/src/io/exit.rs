@@ -23,6 +23,8 @@ impl Exit {
     pub(crate) const NOT_DONE: Self = Self(1);
     /// The arguments are invalid.
     pub(crate) const USAGE: Self = Self(64);
+    /// The file descriptor to lock is not open, or has the wrong access mode.
+    pub(crate) const BAD_DESCRIPTOR: Self = Self(65);
     /// An operating system call failed, for example for a port, a process or a terminal.
     pub(crate) const SYSTEM: Self = Self(71);
     /// The data directory cannot be used.
@@ -69,6 +71,8 @@ pub(crate) struct Failure {
     pub(crate) exit: Exit,
     pub(crate) error: String,
     pub(crate) hint: Option<String>,
+    /// Whether other users of a lock caused the failure. `-E` lets `exit` have any value then.
+    pub(crate) is_conflict: bool,
 }
 
 impl Failure {
@@ -77,11 +81,18 @@ impl Failure {
             exit,
             error: error.to_string(),
             hint: None,
+            is_conflict: false,
         }
     }
 
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
+        self
+    }
+
+    /// Marks the failure as caused by other users of a lock.
+    pub(crate) const fn conflict(mut self) -> Self {
+        self.is_conflict = true;
         self
     }
 
@@ -104,7 +115,7 @@ impl Failure {
             AcquireError::BadName(_) => of_lock(Exit::USAGE),
             AcquireError::Busy { .. }
             | AcquireError::Timeout { .. }
-            | AcquireError::WouldDeadlock { .. } => of_lock(conflict).hint(
+            | AcquireError::WouldDeadlock { .. } => of_lock(conflict).conflict().hint(
                 "run 'rmctl show' with the lock's name to see its holders and waiters, or \
                  'rmctl status' to check whether the server has just started and is not \
                  granting locks yet",

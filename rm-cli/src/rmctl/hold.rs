@@ -62,7 +62,7 @@ pub(crate) async fn run(
     let signals = Signals::listen(&ENDING);
     let mut signals =
         signals.map_err(|error| Failure::system("cannot listen for signals", &error))?;
-    let names = acquire::in_order(&args.names)?;
+    let names = acquire::in_order(&args.names, |name| name.as_bytes())?;
     let limit = CommandWait::of(&args.wanted);
     let session = SessionOptions {
         name: None,

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use crate::args::{self, Rmctl, RmctlCommand};
+use crate::args::{self, LockArgs, Rmctl, RmctlCommand};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 use crate::io::runtime::{one_thread, threads};
@@ -52,10 +52,12 @@ pub fn rmctl() -> ExitCode {
 
 fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
     let endpoints = &args.endpoints;
-    // The demo runs its own local server without TLS.
+    // The demo runs its own local server without TLS, and file locks need no server.
     if !matches!(
         args.command,
-        RmctlCommand::Demo(_) | RmctlCommand::DemoClient(_)
+        RmctlCommand::Demo(_)
+            | RmctlCommand::DemoClient(_)
+            | RmctlCommand::Lock(LockArgs { file: true, .. })
     ) {
         #[cfg(feature = "tls")]
         endpoints::set_transport(args.tls.transport(None)?);
@@ -85,11 +87,7 @@ fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
             one_thread()?.block_on(old_servers::explain(endpoints, feature, command))
         }
         RmctlCommand::Increment(increment) => increment::run(&increment.file),
-        RmctlCommand::Lock(lock) => {
-            let command = lock::run(endpoints, &lock, output);
-            let feature = lock.wanted.mode.map(|_| "--mode");
-            one_thread()?.block_on(old_servers::explain(endpoints, feature, command))
-        }
+        RmctlCommand::Lock(lock) => lock::run(endpoints, &lock, output),
         RmctlCommand::Ls(ls) => one_thread()?.block_on(ls::run(endpoints, ls, output)),
         RmctlCommand::Members => one_thread()?.block_on(members::run(endpoints, output)),
         RmctlCommand::Release(release) => {

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use rm_test_support::cli::rmctl;
+use rm_test_support::cli::{Daemon, RMCTL, rmctl};
 use rm_test_support::process::{Running, code, finish, stderr, stdout};
 use tempfile::TempDir;
 
@@ -93,4 +93,65 @@ fn duplicate_file_is_locked_once() {
         let done = finish(lock(&flags, &path, &["true"]));
         assert_eq!(code(&done), Some(0), "{}", stderr(&done));
     }
+}
+
+#[test]
+fn hard_links_are_locked_once() {
+    let (folder, path) = file();
+    let link = folder.path().join("link");
+    std::fs::write(&path, "").expect("written");
+    std::fs::hard_link(&path, &link).expect("linked");
+    let flags = ["-n", link.to_str().expect("text")];
+    assert_eq!(code(&finish(lock(&flags, &path, &["true"]))), Some(0));
+}
+
+#[test]
+fn flags_select_which_kinds_of_lock_conflict() {
+    let (_folder, path) = file();
+    let name = path.to_str().expect("text");
+    for (held, wanted, exit) in [
+        ("-x", "-s --fcntl", 1),
+        ("-s", "--fcntl", 1),
+        ("-x", "--flock-only", 1),
+        ("--fcntl", "-s", 1),
+        ("--flock-only", "--fcntl", 0),
+        ("--fcntl", "--flock-only", 0),
+        ("--length=10", "--start=9", 1),
+        ("--length=10", "--start=10", 0),
+    ] {
+        let wanted: Vec<_> = wanted.split(' ').collect();
+        let inner = [
+            &[RMCTL.as_str(), "lock", "--file", "-n"][..],
+            &wanted,
+            &[name, "--", "true"],
+        ];
+        let done = finish(lock(&[held], &path, &inner.concat()));
+        assert_eq!(code(&done), Some(exit), "{held}, then {wanted:?}");
+    }
+}
+
+#[test]
+fn file_flags_are_rejected_for_distributed_locks() {
+    let daemon = Daemon::start();
+    for flag in ["--flock-only", "--fcntl", "--start=1", "--any-file-system"] {
+        for other in ["-x", "--label=a"] {
+            let done = daemon.run(&["lock", flag, other, "x", "--", "true"]);
+            assert_eq!(code(&done), Some(64), "{flag} {other}");
+        }
+    }
+}
+
+#[test]
+fn quiet_reports_an_error_that_has_the_conflict_exit_code() {
+    let (_folder, path) = file();
+    let failed = finish(lock(&["-q", "-E", "71"], &path.join("x"), &["true"]));
+    assert!(stderr(&failed).contains("job/x"), "{}", stderr(&failed));
+}
+
+#[test]
+fn quiet_also_hides_a_busy_distributed_lock() {
+    let daemon = Daemon::start();
+    let inner = ["lock", "-qn", "x", "--", "true"];
+    let busy = daemon.run(&[&["lock", "-q", "x", "--", &RMCTL][..], &inner].concat());
+    assert_eq!((code(&busy), stderr(&busy)), (Some(1), String::new()));
 }

@@ -5,6 +5,8 @@ mod counter;
 mod demo;
 mod doctor;
 mod files;
+#[cfg(target_os = "linux")]
+mod flock;
 mod json;
 #[cfg(target_os = "linux")]
 mod killed;

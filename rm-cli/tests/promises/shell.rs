@@ -130,8 +130,10 @@ async fn a_server_with_another_protocol_version_gives_exit_code_76() {
     assert_eq!(code(&output), Some(76), "{}", stderr(&output));
 }
 
-/// Counts the processes that hold or wait for the `flock` on a queue file.
-fn queue_length(queue: &Path) -> usize {
+/// Counts the processes that hold or wait for the `flock` on the queue file of a lock.
+fn queue_length(path: &Path) -> usize {
+    let file = path.metadata().expect("the lock file exists");
+    let queue = path.with_file_name(format!(".rm-queue-{}-{}", file.dev(), file.ino()));
     let Ok(file) = queue.metadata() else {
         return 0;
     };
@@ -144,7 +146,7 @@ fn queue_length(queue: &Path) -> usize {
 #[test]
 fn a_file_lock_goes_to_the_process_that_has_waited_longest() {
     let directory = tempfile::tempdir().expect("a directory");
-    let queue = directory.path().join("lock.wait");
+    let lock = directory.path().join("lock");
     let start = |flag: &str, script: &str| {
         let mut command = rmctl(&["lock", "--file", flag, "lock", "--", "sh", "-c", script]);
         command.current_dir(directory.path());
@@ -155,7 +157,7 @@ fn a_file_lock_goes_to_the_process_that_has_waited_longest() {
     let mut waiters = Vec::new();
     for (index, flag) in ["-x", "-s", "-x", "-x", "-s"].into_iter().enumerate() {
         waiters.push(start(flag, &format!("printf {index} >> order")));
-        wait_until("the request waits", || queue_length(&queue) == index + 1);
+        wait_until("the request waits", || queue_length(&lock) == index + 1);
     }
 
     holder.close_stdin();
@@ -208,12 +210,14 @@ fn a_file_on_nfs_is_refused() {
         return;
     }
     let directory = tempfile::tempdir().expect("a directory");
-    let mut command = on_nfs(&RMCTL);
-    command
-        .args(["lock", "--file"])
-        .arg(directory.path().join("lock"));
-    command.args(["--", "true"]);
-    let output = finish(command);
+    let lock = |flag| {
+        let mut command = on_nfs(&RMCTL);
+        command.args(["lock", "--file", flag, "lock", "--", "true"]);
+        command.current_dir(&directory);
+        finish(command)
+    };
+    assert_eq!(code(&lock("--any-file-system")), Some(0));
+    let output = lock("-x");
     assert_eq!(code(&output), Some(64));
     assert!(stderr(&output).contains("network file system"));
 }

@@ -1,6 +1,8 @@
 //! Tests of file locks in a process that forks.
 
 use std::fs::{self, File};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rm_file::{FileLock, FileLockError};
@@ -10,6 +12,12 @@ use tempfile::TempDir;
 use crate::harness::{
     IdleChild, TIMEOUT, in_child, isolated, pending, until, until_threads_sleep, wait,
 };
+
+/// Returns the path of the queue file for the lock file at `path`.
+pub(crate) fn queue_file(path: &Path) -> PathBuf {
+    let file = path.metadata().expect("the lock file exists");
+    path.with_file_name(format!(".rm-queue-{}-{}", file.dev(), file.ino()))
+}
 
 fn file_lock() -> (TempDir, FileLock) {
     let dir = tempfile::tempdir().expect("a directory");
@@ -46,7 +54,7 @@ fn a_pending_file_request_stays_with_the_parent() {
         let (dir, lock) = file_lock();
         let guard = lock.write().blocking().expect("free");
         let request = pending(lock.write().timeout(TIMEOUT));
-        let queue = dir.path().join("job.wait");
+        let queue = queue_file(&dir.path().join("job"));
         until("the request is queued", || queue.exists());
 
         let request = in_child(request, drop);
@@ -86,9 +94,11 @@ fn a_child_can_wait_for_a_file_that_its_parent_waits_for() {
 fn an_abandoned_queue_file_is_released_while_a_child_keeps_it_open() {
     isolated(|| {
         let (dir, lock) = file_lock();
-        let queue = dir.path().join("job.wait");
         let guard = lock.write().blocking().expect("free");
+        let queue = queue_file(&dir.path().join("job"));
         let head = File::create(&queue).expect("created");
+        head.set_permissions(fs::Permissions::from_mode(0o400))
+            .expect("own");
         let next = File::open(&queue).expect("opened");
         flock(&head, FlockOperation::LockExclusive).expect("free");
         let request = pending(lock.write());

@@ -59,7 +59,7 @@ fn file_locks_with_one_relative_path_in_two_directories_have_separate_queues() {
             (dir, guard, pending(lock.write()))
         });
         until("the first request is queued", || {
-            first.0.path().join("job.lock.wait").exists()
+            crate::files::queue_file(&first.0.path().join("job.lock")).exists()
         });
         let (_dir, guard, request) = second;
         drop(guard);

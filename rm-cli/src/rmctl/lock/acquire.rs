@@ -60,11 +60,14 @@ pub(crate) struct Working {
 
 /// Sorts and deduplicates the names. Fails if there are too many names, or if there are several and
 /// one of them contains a newline.
-pub(crate) fn in_order(names: &[ResourceKey]) -> Result<Vec<ResourceKey>, Failure> {
+pub(crate) fn in_order<N: Clone + Ord>(
+    names: &[N],
+    bytes: fn(&N) -> &[u8],
+) -> Result<Vec<N>, Failure> {
     let mut names = names.to_vec();
     names.sort_unstable();
     names.dedup();
-    let has_newline = |name: &ResourceKey| name.as_bytes().contains(&b'\n');
+    let has_newline = |name: &N| bytes(name).contains(&b'\n');
     if names.len() > 1 && names.iter().any(has_newline) {
         let error = "a name that contains a line break must be locked on its own, because RM_LOCK has \
          one line per name";
@@ -411,14 +414,14 @@ mod tests {
 
     #[test]
     fn names_are_sorted_and_deduplicated() {
-        let sorted = in_order(&keys(&["b", "a", "b"])).unwrap();
+        let sorted = in_order(&keys(&["b", "a", "b"]), ResourceKey::as_bytes).unwrap();
         assert_eq!(sorted, keys(&["a", "b"]));
     }
 
     #[test]
     fn a_line_break_in_one_of_several_names_is_refused() {
-        assert!(in_order(&keys(&["a\nb"])).is_ok());
-        let failure = in_order(&keys(&["a\nb", "c"])).unwrap_err();
+        assert!(in_order(&keys(&["a\nb"]), ResourceKey::as_bytes).is_ok());
+        let failure = in_order(&keys(&["a\nb", "c"]), ResourceKey::as_bytes).unwrap_err();
         assert_eq!(failure.exit, Exit::USAGE);
     }
 }

@@ -1,38 +1,38 @@
 //! File locks (`--file`), which need no server. Several files are locked in path order under one
 //! deadline.
 
-use std::collections::BTreeMap;
-use std::ffi::OsStr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use rm_core::id::ResourceKey;
 use rm_file::{FileGuard, FileLock, FileLockError, Mode};
 
 use crate::args::LockArgs;
 use crate::io::exit::{Exit, Failure};
+use crate::io::output::escape_text;
 
 /// A set of locked files.
 #[derive(Debug)]
 pub(crate) struct FileGuards {
-    held: Vec<(ResourceKey, FileGuard)>,
+    held: Vec<(OsString, FileGuard)>,
     mode: Mode,
 }
 
 impl FileGuards {
     /// Locks the named files. This function is cancel safe: dropping the future releases any locks
     /// acquired so far.
-    pub(crate) async fn take(names: &[ResourceKey], args: &LockArgs) -> Result<Self, Failure> {
-        let mode = if args.wanted.shared {
-            Mode::Read
-        } else {
-            Mode::Write
-        };
+    pub(crate) async fn take(names: &[OsString], args: &LockArgs) -> Result<Self, Failure> {
+        let mode = mode(args);
         let by = args.wanted.wait.map(|wait| Instant::now() + wait);
         let mut held = Vec::with_capacity(names.len());
         for name in in_order(names) {
-            let lock = FileLock::new(OsStr::from_bytes(name.as_bytes()));
+            let mut lock = FileLock::new(name).kind(args.files.kind());
+            if args.files.any_file_system {
+                lock = lock.any_file_system();
+            }
             let mut request = match mode {
                 Mode::Read => lock.read(),
                 Mode::Write => lock.write(),
@@ -69,28 +69,44 @@ impl FileGuards {
 
 /// Deduplicates the names and sorts them by canonical path, so that all processes use the same
 /// order regardless of their working directory.
-fn in_order(names: &[ResourceKey]) -> impl Iterator<Item = &ResourceKey> {
+fn in_order(names: &[OsString]) -> impl Iterator<Item = &OsString> {
     let files: BTreeMap<_, _> = names.iter().rev().map(|name| (place(name), name)).collect();
-    files.into_values()
+    // Hard links have different canonical paths, but share one lock.
+    let mut seen = BTreeSet::new();
+    files.into_values().filter(move |name| {
+        let file = Path::new(name).metadata().ok();
+        file.is_none_or(|file| seen.insert((file.dev(), file.ino())))
+    })
 }
 
 /// Returns the canonical path of a file, which need not exist.
-fn place(name: &ResourceKey) -> PathBuf {
-    let path = Path::new(".").join(OsStr::from_bytes(name.as_bytes()));
+fn place(name: &OsString) -> PathBuf {
+    let path = Path::new(".").join(name);
     let made_there = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
     let place = path.canonicalize().ok().or_else(made_there);
     // If the directory does not exist, locking the file reports the error.
     place.unwrap_or(path)
 }
 
-fn failure(error: &FileLockError, args: &LockArgs) -> Failure {
-    let exit = match error {
+/// Returns the mode that the flags select.
+pub(super) const fn mode(args: &LockArgs) -> Mode {
+    if args.wanted.shared {
+        Mode::Read
+    } else {
+        Mode::Write
+    }
+}
+
+pub(super) fn failure(error: &FileLockError, args: &LockArgs) -> Failure {
+    let failure = |exit| Failure::new(exit, escape_text(&error.to_string()));
+    match error {
         FileLockError::Busy { .. } | FileLockError::Timeout { .. } => {
-            Exit(args.wanted.conflict_exit_code)
+            failure(Exit(args.wanted.conflict_exit_code)).conflict()
         }
-        FileLockError::ReadOnly { .. } => Exit::DENIED,
-        FileLockError::NetworkFileSystem { .. } => Exit::USAGE,
-        _ => Exit::SYSTEM,
-    };
-    Failure::new(exit, error)
+        FileLockError::ReadOnly { .. } => failure(Exit::DENIED),
+        FileLockError::NetworkFileSystem { .. } => {
+            failure(Exit::USAGE).hint("to lock the file anyway, pass --any-file-system")
+        }
+        _ => failure(Exit::SYSTEM),
+    }
 }

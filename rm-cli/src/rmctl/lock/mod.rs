@@ -5,6 +5,7 @@
 //! acquire        acquires several locks, all or none
 //! six_modes      six-mode locks, for `--mode`
 //! files          file locks, for `--file`, which need no server
+//! descriptor     file locks on an inherited descriptor, without a command
 //! causes         explains why a lock is not granted
 //! exec           starts the command so that it dies when rmctl does
 //! watchdog       kills the command's remaining processes when rmctl is gone
@@ -16,22 +17,26 @@
 
 use std::env;
 use std::ffi::OsString;
-use std::process::ExitCode;
-use std::time::Duration;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitCode};
+use std::time::{Duration, Instant};
 
 use rm_node::Client;
 use rustix::process::Signal;
 
 use crate::args::LockArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::Output;
+use crate::io::output::{Output, duration, readable};
+use crate::io::runtime::one_thread;
 use crate::io::signals::Signals;
 use crate::remote::connect::{SessionOptions, disconnect};
+use crate::remote::old_servers;
 use crate::remote::wait_limit::CommandWait;
 
 pub(crate) mod acquire;
 mod causes;
 pub(crate) mod child;
+mod descriptor;
 pub(crate) mod environment;
 mod exec;
 mod files;
@@ -68,29 +73,90 @@ pub(crate) fn run_if_reexecuted() -> Option<ExitCode> {
     Some(Output::new(is_json).finish("rmctl", done))
 }
 
-pub(crate) async fn run(
-    endpoints: &[String],
+pub(crate) fn run(endpoints: &[String], args: &LockArgs, output: Output) -> Result<Exit, Failure> {
+    let done = if args.is_for_descriptor() {
+        run_for_descriptor(args, output)
+    } else {
+        let target = LockTarget::of(args, env::var_os("SHELL").as_deref())?;
+        if args.file {
+            one_thread()?.block_on(run_with_files(&target, args, output))
+        } else {
+            let command = run_with_server(endpoints, &target, args, output);
+            let feature = args.wanted.mode.map(|_| "--mode");
+            one_thread()?.block_on(old_servers::explain(endpoints, feature, command))
+        }
+    };
+    match done {
+        Err(failure) if args.quiet && failure.is_conflict => Ok(failure.exit),
+        done => done,
+    }
+}
+
+fn run_for_descriptor(args: &LockArgs, output: Output) -> Result<Exit, Failure> {
+    let started = Instant::now();
+    descriptor::apply(args)?;
+    if !args.files.unlock {
+        report_grant(args, started, &[], output);
+    }
+    Ok(Exit::OK)
+}
+
+async fn run_with_files(
+    target: &LockTarget,
     args: &LockArgs,
     output: Output,
 ) -> Result<Exit, Failure> {
     let mut supervision = Supervision::new()?;
-    let target = LockTarget::of(args, env::var_os("SHELL").as_deref())?;
-    if args.file {
-        let taken = tokio::select! {
-            taken = files::FileGuards::take(&target.names, args) => Taken::from(taken?),
-            signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
-        };
-        let command = &target.command;
-        return child::run(
-            &taken,
-            Duration::ZERO,
-            command,
-            args.on_lost,
-            &mut supervision,
-            output,
-        )
-        .await;
+    let started = Instant::now();
+    let taken = tokio::select! {
+        taken = files::FileGuards::take(&target.names, args) => Taken::from(taken?),
+        signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
+    };
+    let command = &target.command;
+    report_grant(args, started, command, output);
+    // With `--close`, only `rmctl` holds the locks, so it has to keep running.
+    if args.no_fork && !args.close {
+        let mut program = Command::new(&command[0]);
+        environment::export(&taken, program.args(&command[1..]));
+        return Err(cannot_run(&command[0], &program.exec()));
     }
+    child::run(
+        &taken,
+        Duration::ZERO,
+        command,
+        args.on_lost,
+        &mut supervision,
+        output,
+    )
+    .await
+}
+
+/// Prints the messages of `--verbose` for locks that were requested at `started`.
+fn report_grant(args: &LockArgs, started: Instant, command: &[OsString], output: Output) {
+    if !args.verbose {
+        return;
+    }
+    output.notice(
+        "rmctl",
+        &format!("locked after {}", duration(started.elapsed())),
+    );
+    if let Some(program) = command.first() {
+        output.notice(
+            "rmctl",
+            &format!("running '{}'", readable(program.as_encoded_bytes())),
+        );
+    }
+}
+
+async fn run_with_server(
+    endpoints: &[String],
+    target: &LockTarget,
+    args: &LockArgs,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let names = target.keys()?;
+    let mut supervision = Supervision::new()?;
+    let progress = if args.quiet { output.quiet() } else { output };
     let limit = CommandWait::of(&args.wanted);
     let session = SessionOptions {
         name: None,
@@ -100,18 +166,11 @@ pub(crate) async fn run(
             .offer_proof(endpoints, &args.wanted.session),
     };
     let client = tokio::select! {
-        client = session.connect(endpoints, limit, output) => client?,
+        client = session.connect(endpoints, limit, progress) => client?,
         signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
     };
-    let taking = acquire::take(
-        &client,
-        endpoints,
-        &target.names,
-        &args.wanted,
-        limit,
-        output,
-    );
-    let done = run_over(&client, taking, &target, args, &mut supervision, output).await;
+    let taking = acquire::take(&client, endpoints, &names, &args.wanted, limit, progress);
+    let done = run_over(&client, taking, target, args, &mut supervision, output).await;
     // Return the locks immediately, even if the command failed.
     disconnect(&client, Exit::is_aborted(&done)).await;
     done
@@ -125,10 +184,12 @@ async fn run_over(
     supervision: &mut Supervision,
     output: Output,
 ) -> Result<Exit, Failure> {
+    let started = Instant::now();
     let taken: Taken = tokio::select! {
         taken = taking => taken?,
         signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
     };
+    report_grant(args, started, &target.command, output);
     // If the connection has just broken, the lease duration is unknown, so use the remaining lease
     // time instead.
     let lease = client.lease().or(taken.valid_for()).unwrap_or_default();

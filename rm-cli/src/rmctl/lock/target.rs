@@ -7,12 +7,14 @@
 //! ```
 
 use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
 
 use rm_core::id::ResourceKey;
 
 use super::acquire;
 use crate::args::{LockArgs, name_of};
 use crate::io::exit::{Exit, Failure};
+use crate::io::output::readable;
 
 /// The shell to use if `SHELL` is unset or empty.
 const SHELL: &str = "/bin/sh";
@@ -24,8 +26,8 @@ const VARIABLE_BYTES_MAX: usize = 128 << 10;
 /// The locks to acquire and the command to run.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct LockTarget {
-    /// The lock names, in acquisition order.
-    pub(crate) names: Vec<ResourceKey>,
+    /// The lock names or paths, sorted.
+    pub(crate) names: Vec<OsString>,
     /// The program and its arguments. Never empty.
     pub(crate) command: Vec<OsString>,
 }
@@ -42,9 +44,7 @@ impl LockTarget {
         if names.is_empty()
             && let Some(second) = command.iter().position(|one| one == "--")
         {
-            for name in command.drain(..=second).take(second) {
-                names.push(name_of(name).map_err(|error| Failure::new(Exit::USAGE, error))?);
-            }
+            names.extend(command.drain(..=second).take(second));
         }
         if names.is_empty() || (command.is_empty() && args.text.is_none()) {
             return Err(Failure::new(
@@ -62,7 +62,13 @@ impl LockTarget {
             let shell = shell.filter(|shell| !shell.is_empty());
             command = vec![shell.unwrap_or(OsStr::new(SHELL)).into(), "-c".into(), text];
         }
-        let names = acquire::in_order(&names)?;
+        if args.file && names.iter().any(|name| name.is_empty()) {
+            return Err(Failure::new(
+                Exit::USAGE,
+                "the path of a lock file must not be empty",
+            ));
+        }
+        let names = acquire::in_order(&names, |name| name.as_bytes())?;
         let together: usize = names.iter().map(|name| name.as_bytes().len() + 1).sum();
         if "RM_LOCK=".len() + together > VARIABLE_BYTES_MAX {
             let error = format_args!(
@@ -75,6 +81,21 @@ impl LockTarget {
                 .hint("use fewer locks, or one lock that covers several resources"));
         }
         Ok(Self { names, command })
+    }
+
+    /// Returns the names as the keys of distributed locks. Fails if a name is empty or too long.
+    pub(crate) fn keys(&self) -> Result<Vec<ResourceKey>, Failure> {
+        let key = |name: &OsString| {
+            name_of(name.clone()).map_err(|error| {
+                let name = readable(name.as_bytes());
+                Failure::new(
+                    Exit::USAGE,
+                    format_args!("invalid lock name '{name}': {error}"),
+                )
+                .hint("see --help")
+            })
+        };
+        self.names.iter().map(key).collect()
     }
 }
 
@@ -126,6 +147,17 @@ mod tests {
             target(&["--nb", "-e", "-o", "-F", "job", "--command", "exit 0"]),
             shell
         );
+    }
+
+    #[test]
+    fn names_have_1_to_255_bytes() {
+        let keys = |length| {
+            let (names, command) = (vec!["x".repeat(length).into()], Vec::new());
+            LockTarget { names, command }.keys()
+        };
+        assert!(keys(255).is_ok());
+        assert!(keys(256).unwrap_err().error.contains("256 bytes"));
+        assert!(keys(0).unwrap_err().error.contains("empty"));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::fs;
 use std::future::{Future as _, IntoFuture as _};
 use std::io::{BufRead as _, BufReader, Read as _};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::process::{Child, Command, Stdio};
@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 use rm_file::{FileLock, FileLockError, Mode};
 use tempfile::TempDir;
 
+mod queue;
+
 /// A timeout so long that it expires only if a test hangs.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const MS: Duration = Duration::from_millis(1);
@@ -24,6 +26,26 @@ fn file() -> (TempDir, PathBuf) {
     let folder = tempfile::tempdir().expect("the directory should be accessible");
     let path = folder.path().join("job");
     (folder, path)
+}
+
+/// Returns the path of the queue file for the lock file at `path`.
+fn queue_file(path: &Path) -> PathBuf {
+    let file = path.metadata().expect("the lock file should exist");
+    path.with_file_name(format!(".rm-queue-{}-{}", file.dev(), file.ino()))
+}
+
+/// Creates a lock file, and a queue file like the one that a killed waiter leaves behind.
+fn leave_queue_file(path: &Path) -> PathBuf {
+    fs::write(path, "").expect("written");
+    let queue = queue_file(path);
+    let mut options = fs::File::options();
+    let created = options
+        .write(true)
+        .create_new(true)
+        .mode(0o444)
+        .open(&queue);
+    assert!(created.is_ok() || queue.exists());
+    queue
 }
 
 /// A child process that prints a line once it holds its lock, and exits when its input is closed.
@@ -246,8 +268,7 @@ fn replacing_the_file_invalidates_the_guard() {
 #[test]
 fn stale_queue_file_does_not_block_requests() {
     let (_folder, path) = file();
-    let queue = path.with_extension("wait");
-    fs::write(&queue, "").expect("written");
+    let queue = leave_queue_file(&path);
     let lock = FileLock::new(&path);
     assert!(!is_busy(&lock, Mode::Write));
     assert!(!queue.exists());
@@ -256,8 +277,10 @@ fn stale_queue_file_does_not_block_requests() {
 #[test]
 fn unrelated_wait_file_is_preserved() {
     let (_folder, path) = file();
-    let own = path.with_extension("wait");
+    fs::write(&path, "").expect("written");
+    let own = queue_file(&path);
     fs::write(&own, "a diary").expect("written");
+    fs::set_permissions(&own, fs::Permissions::from_mode(0o444)).expect("own");
     let lock = FileLock::new(&path);
     let guard = lock.write().blocking().expect("free");
     assert!(lock.read().timeout(10 * MS).blocking().is_err());
@@ -269,10 +292,9 @@ fn unrelated_wait_file_is_preserved() {
 #[test]
 fn concurrent_stale_queue_cleanup_does_not_report_busy() {
     let (_folder, path) = file();
-    let queue = path.with_extension("wait");
     let lock = FileLock::new(&path);
     for _ in 0..500 {
-        fs::write(&queue, "").expect("written");
+        leave_queue_file(&path);
         thread::scope(|scope| {
             for _ in 0..4 {
                 scope
@@ -291,7 +313,7 @@ fn queue_file_is_removed_after_last_waiter() {
         let lock = lock.clone();
         move || lock.write().blocking().map(drop)
     });
-    let queue = path.with_extension("wait");
+    let queue = queue_file(&path);
     while !queue.exists() {
         thread::yield_now();
     }
@@ -313,13 +335,14 @@ fn last_waiter_can_relock_immediately() {
             let lock = lock.clone();
             move || {
                 drop(lock.write().timeout(TIMEOUT).blocking().expect("granted"));
+                assert!(!queue_file(lock.path()).exists());
                 assert!(
                     !is_busy(&lock, Mode::Write),
                     "there should be no competing request"
                 );
             }
         });
-        while !path.with_extension("wait").exists() {
+        while !queue_file(&path).exists() {
             thread::yield_now();
         }
         drop(guard);
@@ -405,7 +428,7 @@ fn canceled_request_does_not_block_the_next() {
                 .poll(&mut Context::from_waker(Waker::noop()))
                 .is_pending()
         );
-        while !path.with_extension("wait").exists() {
+        while !queue_file(&path).exists() {
             thread::yield_now();
         }
         drop((waiting, guard));
