@@ -1,0 +1,90 @@
+"""Waiting for native operations. An exception that ends a wait also cancels the operation."""
+
+from __future__ import annotations
+
+import select
+from typing import TYPE_CHECKING, TypeVar
+
+from ._native import Notifier, Operation
+
+if TYPE_CHECKING:
+    import asyncio
+
+_T = TypeVar("_T")
+
+
+def wait(operation: Operation[_T]) -> _T:
+    """Blocks the thread, or only the green thread if gevent or eventlet has patched `select`."""
+    with operation:
+        # The first poll sends the request, so the setup below overlaps with the round trip.
+        if not operation.poll():
+            notifier = Notifier()
+            while not operation.poll(notifier):
+                _wait_readable(notifier.fileno(), operation.delay())
+                if operation.poll(notifier):
+                    break
+                notifier.take()
+            # The traceback of a failed request would keep the descriptor open.
+            del notifier
+        return operation.result()
+
+
+def _wait_readable(descriptor: int, seconds: float | None) -> None:
+    # eventlet removes `poll`. An unpatched `select` rejects descriptors above 1023.
+    if hasattr(select, "poll"):
+        poller = select.poll()
+        poller.register(descriptor, select.POLLIN)
+        poller.poll(None if seconds is None else seconds * 1000)
+    else:
+        select.select([descriptor], [], [], seconds)
+
+
+async def wait_async(operation: Operation[_T]) -> _T:
+    """Suspends the current asyncio task."""
+    with operation:
+        if not operation.poll():
+            # Synchronous programs should not pay for this import.
+            import asyncio
+
+            loop = asyncio.get_running_loop()
+            await (_waiters.get(loop) or _LoopWaiters(loop)).wait(operation, asyncio.Event())
+        return operation.result()
+
+
+class _LoopWaiters:
+    """The waiting tasks of one event loop. They share a descriptor until the last one is done."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._notifier = Notifier()
+        self._events: dict[int, asyncio.Event] = {}
+        loop.add_reader(self._notifier.fileno(), self._wake)
+        _waiters[loop] = self
+
+    async def wait(self, operation: Operation[_T], woken: asyncio.Event) -> None:
+        key = id(operation)
+        self._events[key] = woken
+        try:
+            while not operation.poll(self._notifier, key):
+                delay = operation.delay()
+                timer = None if delay is None else self._loop.call_later(delay, woken.set)
+                try:
+                    await woken.wait()
+                finally:
+                    if timer is not None:
+                        timer.cancel()
+                woken.clear()
+        finally:
+            del self._events[key]
+            # A forked child shares the loop's epoll instance with its parent.
+            if not self._events and not self._notifier.is_inherited():
+                del _waiters[self._loop]
+                self._loop.remove_reader(self._notifier.fileno())
+
+    def _wake(self) -> None:
+        for key in self._notifier.take():
+            if key in self._events:
+                self._events[key].set()
+
+
+_waiters: dict[asyncio.AbstractEventLoop, _LoopWaiters] = {}

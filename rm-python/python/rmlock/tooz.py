@@ -1,0 +1,214 @@
+"""A tooz driver with exclusive and shared locks. It has no groups and no leader election.
+
+The URL is `rm://HOST:PORT`, `rm:///PATH/TO/SOCKET`, or `rm://` for the host's agent.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import logging
+import threading
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
+from urllib.parse import parse_qsl, unquote
+
+import tooz
+from tooz import coordination, locking
+
+import rmlock
+
+if TYPE_CHECKING:
+    from oslo_utils.netutils import SplitResult
+
+__all__ = ["Driver", "Lock"]
+
+_LOG = logging.getLogger(__name__)
+_NAME_BYTES_MAX = 255
+_TLS_OPTIONS = ("tls_ca", "tls_cert", "tls_key", "tls_server_name")
+_FLAG_OPTIONS = ("cache", "insecure", "reclaim_on_exit")
+_DURATION_OPTIONS = ("connect_timeout", "lease")
+_OPTIONS = ("endpoint", "name", *_FLAG_OPTIONS, *_DURATION_OPTIONS, *_TLS_OPTIONS)
+
+
+class _Hold(NamedTuple):
+    thread: int
+    is_shared: bool
+    guard: rmlock.Guard
+
+
+class Lock(locking.Lock):
+    """A tooz lock. Threads can share one instance."""
+
+    def __init__(self, driver: Driver, name: bytes) -> None:
+        super().__init__(name)
+        self._driver = driver
+        self._key = _key(name)
+        # Only atomic list operations are used, because a fork could leave a mutex locked.
+        self._holds: list[_Hold] = []
+
+    def acquire(
+        self, blocking: bool | float = True, shared: bool = False, timeout: float | None = None
+    ) -> bool:
+        """Returns `False` if the lock is busy. Raises `ToozConnectionError` without a server."""
+        thread, hold = threading.get_ident(), self._own_hold()
+        try:
+            if blocking is not True:
+                timeout = float(blocking)
+            if (
+                shared
+                and hold
+                and hold.thread == thread
+                and hold.is_shared
+                and hold.guard.is_valid()
+            ):
+                guard = hold.guard.read_again()
+            else:
+                lock = self._driver._started_client().rw_lock(self._key)
+                guard = (lock.read if shared else lock.write)(timeout=timeout).acquire()
+        except rmlock.Timeout:
+            return False
+        except (rmlock.Error, ValueError) as error:
+            raise _translate(error) from error
+        self._holds.append(_Hold(thread, shared, guard))
+        self._driver._guards.add(guard)
+        return True
+
+    def release(self) -> bool:
+        """Returns `False` if the lock was not held or was lost."""
+        while hold := self._own_hold():
+            try:
+                self._holds.remove(hold)
+            except ValueError:
+                continue  # Another thread has released this hold.
+            return self._driver._release(hold.guard)
+        return False
+
+    def is_still_owner(self) -> bool:
+        """Returns `True` if the lock is held and has not been lost."""
+        hold = self._own_hold()
+        return hold is not None and hold.guard.is_valid()
+
+    @property
+    def fence(self) -> int | None:
+        """The fencing token, or `None` if the lock is not held. Other drivers do not have one."""
+        hold = self._own_hold()
+        return None if hold is None else hold.guard.fence
+
+    def _own_hold(self) -> _Hold | None:
+        """Returns the calling thread's newest hold, or else the oldest hold of any thread."""
+        hold = None
+        for hold in self._holds[::-1]:
+            if hold.thread == threading.get_ident():
+                break
+        return hold
+
+
+class Driver(coordination.CoordinationDriver):
+    """The coordinator for `rm://` URLs. It needs no heartbeat, and stays usable after a fork."""
+
+    CHARACTERISTICS = (
+        coordination.Characteristics.DISTRIBUTED_ACROSS_THREADS,
+        coordination.Characteristics.DISTRIBUTED_ACROSS_PROCESSES,
+        coordination.Characteristics.DISTRIBUTED_ACROSS_HOSTS,
+    )
+
+    def __init__(self, member_id: bytes, parsed_url: SplitResult, options: dict[str, Any]) -> None:
+        super().__init__(member_id, parsed_url, options)
+        self._url = parsed_url
+        self._options = options
+        self._client: rmlock.Client | None = None
+        # A tooz lock stays held when its `Lock` object is garbage collected.
+        self._guards: set[rmlock.Guard] = set()
+
+    def get_lock(self, name: bytes) -> Lock:
+        """Returns the read-write lock called `name`."""
+        return Lock(self, name)
+
+    def _start(self) -> None:
+        try:
+            client = _create_client(self._url, self._options)
+            client.connect()
+        except (rmlock.Error, ValueError) as error:
+            raise _translate(error) from error
+        self._client = client
+
+    def _stop(self) -> None:
+        client, self._client = self._started_client(), None
+        for guard in self._guards.copy():
+            self._release(guard)
+        client.close()
+
+    def _started_client(self) -> rmlock.Client:
+        if (client := self._client) is None:
+            raise tooz.ToozError("the coordinator is not started: call start() first")
+        return client
+
+    def _release(self, guard: rmlock.Guard) -> bool:
+        self._guards.discard(guard)
+        try:
+            guard.release()
+        except rmlock.Lost as error:
+            # tooz's context manager ignores the result, so the loss would go unnoticed.
+            _LOG.warning("%s", error)
+            return False
+        except (rmlock.Inherited, rmlock.UsageError):
+            return False
+        return True
+
+    def _unsupported(self, group_id: bytes, callback: object) -> NoReturn:
+        raise tooz.NotImplemented("the rm driver supports only locks")
+
+    # The base class would accept these callbacks and never call them.
+    watch_join_group = watch_leave_group = watch_elected_as_leader = _unsupported
+    unwatch_join_group = unwatch_leave_group = unwatch_elected_as_leader = _unsupported
+
+
+def _key(name: str | bytes) -> bytes:
+    """Returns the lock's name on the server. The end of an overlong name becomes a hash."""
+    key = name.encode() if isinstance(name, str) else name
+    if len(key) <= _NAME_BYTES_MAX:
+        return key
+    digest = hashlib.sha256(key).hexdigest().encode()
+    return key[: _NAME_BYTES_MAX - len(digest)] + digest
+
+
+def _create_client(url: SplitResult, options: dict[str, Any]) -> rmlock.Client:
+    # Services pass keyword arguments that are meant for other drivers, so check only the URL.
+    for option, value in parse_qsl(url.query, keep_blank_values=True):
+        if option not in _OPTIONS:
+            raise ValueError(f"unknown option '{option}': use {', '.join(_OPTIONS)}")
+        if not value:
+            raise ValueError(f"the option '{option}' needs a value")
+    endpoints = [url.netloc] if url.netloc else []
+    if url.path.strip("/"):
+        if endpoints:
+            raise ValueError("the URL has a host and a path: use rm://HOST:PORT or rm:///SOCKET")
+        endpoints.append(f"unix:{unquote(url.path)}")
+
+    given = {option: values[-1] for option, values in options.items()}
+    settings: dict[str, Any] = {"name": given.get("name")}
+    for names, parse in ((_FLAG_OPTIONS, _flag), (_DURATION_OPTIONS, _seconds)):
+        settings |= {name: parse(name, str(given[name])) for name in names if name in given}
+    if tls := {name.removeprefix("tls_"): given[name] for name in _TLS_OPTIONS if name in given}:
+        if "ca" not in tls:
+            raise ValueError("TLS needs the option 'tls_ca'")
+        settings["tls"] = rmlock.Tls(**tls)
+    return rmlock.Client(*endpoints, *options.get("endpoint", ()), **settings)
+
+
+def _flag(option: str, value: str) -> bool:
+    if value.lower() not in ("true", "false"):
+        raise ValueError(f"the option '{option}' must be true or false, not '{value}'")
+    return value.lower() == "true"
+
+
+def _seconds(option: str, value: str) -> float:
+    with contextlib.suppress(ValueError):
+        return float(value)
+    raise ValueError(f"the option '{option}' must be a number of seconds, not '{value}'")
+
+
+def _translate(error: Exception) -> tooz.ToozError:
+    if isinstance(error, rmlock.Unavailable):
+        return coordination.ToozConnectionError(str(error))
+    return tooz.ToozError(str(error))

@@ -1,0 +1,52 @@
+//! Validation of the names, durations and amounts that Python passes.
+
+use std::time::Duration;
+
+use pyo3::exceptions::PyTypeError;
+use pyo3::prelude::*;
+use pyo3::types::{PyBytes, PyString};
+use rm_core::id::ResourceKey;
+
+use crate::error::invalid;
+
+/// The longest duration in seconds, about 30 years. It stands in for larger values and infinity.
+const SECONDS_MAX: f64 = 1e9;
+
+/// Converts the value of the parameter `parameter` from seconds.
+pub(crate) fn duration(parameter: &str, seconds: f64) -> PyResult<Duration> {
+    if seconds >= 0.0 {
+        return Ok(Duration::from_secs_f64(seconds.min(SECONDS_MAX)));
+    }
+    Err(invalid(format!(
+        "{parameter} must be zero or more seconds, not {seconds}"
+    )))
+}
+
+/// Converts a timeout, where `None` means no limit.
+pub(crate) fn timeout(seconds: Option<f64>) -> PyResult<Option<Duration>> {
+    seconds.map(|it| duration("timeout", it)).transpose()
+}
+
+/// Converts a lock name. A `str` is encoded as UTF-8.
+pub(crate) fn name(name: &Bound<'_, PyAny>) -> PyResult<ResourceKey> {
+    let bytes = if let Ok(text) = name.cast::<PyString>() {
+        text.to_str()?.as_bytes()
+    } else if let Ok(bytes) = name.cast::<PyBytes>() {
+        bytes.as_bytes()
+    } else {
+        let given = name.get_type().name()?;
+        let text = format!("name must be str or bytes, not {given}");
+        return Err(PyTypeError::new_err(text));
+    };
+    ResourceKey::new(bytes).map_err(invalid)
+}
+
+/// Converts a number of semaphore units.
+pub(crate) fn units(given: i128, most: u64) -> PyResult<u64> {
+    match u64::try_from(given) {
+        Ok(units) if (1..=most).contains(&units) => Ok(units),
+        _ => Err(invalid(format!(
+            "units must be between 1 and {most}, not {given}"
+        ))),
+    }
+}

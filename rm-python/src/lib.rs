@@ -1,0 +1,44 @@
+//! The native module of the `rmlock` Python package. `docs/guides/python.md` describes its use.
+//!
+//! # Invariants
+//!
+//! - **Only Python code waits.** A request is a future that Python polls, and its waker makes a file
+//!   descriptor readable. Signals, green threads and cancellation therefore work as for a socket.
+//!   No Rust frame is on the stack of a waiting thread, so the interpreter can end a daemon thread.
+//!   `rmlock/_methods.py` adds the methods that wait to the classes of this module.
+//! - **No Rust thread calls Python.** Lease renewal does not need the GIL.
+//! - **No mutex is held while Python code runs.** A mutex that only Python threads use is therefore
+//!   unlocked during a `fork`. State that is shared with the client's thread is `ProcessBound`.
+
+mod arguments;
+mod client;
+mod connection;
+mod error;
+mod guard;
+mod locks;
+mod notifier;
+mod operation;
+mod request;
+mod resource;
+mod settings;
+
+#[pyo3::pymodule(gil_used = false)]
+mod _native {
+    #[pymodule_export]
+    use crate::client::{PyClient, clients};
+    #[pymodule_export]
+    use crate::guard::PyGuard;
+    #[pymodule_export]
+    use crate::locks::{PyRwLock, PySemaphore};
+    #[pymodule_export]
+    use crate::notifier::PyNotifier;
+    #[pymodule_export]
+    use crate::operation::PyOperation;
+    #[pymodule_export]
+    use crate::request::PyRequest;
+    #[pymodule_export]
+    use crate::settings::PyTls;
+
+    #[pymodule_export]
+    const VERSION: &str = env!("CARGO_PKG_VERSION");
+}

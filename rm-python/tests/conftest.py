@@ -1,0 +1,75 @@
+"""Shared fixtures. The server's lease outlasts each test, so an expiry cannot hide a leak."""
+
+import socket
+import tempfile
+import textwrap
+import uuid
+
+import pytest
+
+import rmlock
+from processes import python, rmd
+
+
+@pytest.fixture(scope="session")
+def address():
+    with rmd("--lease", "5m") as server:
+        yield server.address
+
+
+@pytest.fixture
+def dead_address():
+    """A port that this process owns and that refuses connections."""
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{reserved.getsockname()[1]}"
+
+
+@pytest.fixture
+def folder():
+    """A directory whose path is short enough for a Unix socket."""
+    with tempfile.TemporaryDirectory() as path:
+        yield path
+
+
+@pytest.fixture
+def name():
+    return uuid.uuid4().hex
+
+
+@pytest.fixture(params=[False, True], ids=["uncached", "cached"])
+def client(request, address):
+    with rmlock.Client(address, name="first", cache=request.param) as client:
+        yield client
+
+
+@pytest.fixture
+def lock(client, name):
+    """A lock that was used before, so that a caching client takes the fast path."""
+    lock = client.rw_lock(name)
+    lock.write().acquire().release()
+    return lock
+
+
+@pytest.fixture
+def other(address, name):
+    """The same lock through a second client."""
+    with rmlock.Client(address, name="second") as client:
+        yield client.rw_lock(name)
+
+
+@pytest.fixture
+def script(address, name):
+    """A function that starts a script in which `client` and `lock` are defined."""
+
+    def start(code, settings="cache=True", before=""):
+        lines = [
+            before,
+            "import os, signal, sys, threading, time, rmlock",
+            f"client = rmlock.Client({address!r}, {settings})",
+            f"lock = client.rw_lock({name!r})",
+            textwrap.dedent(code),
+        ]
+        return python("\n".join(lines))
+
+    return start

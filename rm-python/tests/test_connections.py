@@ -1,0 +1,167 @@
+"""Endpoints, discovery, caching defaults, TLS and unreachable servers."""
+
+import math
+import os
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+import trustme
+from tooz import coordination
+
+import rmlock
+from processes import DEADLINE, finish, free_port, is_granted, python, rmd, running
+
+
+@pytest.mark.parametrize("timeout", [0, 0.05])
+def test_timeout_covers_connecting(dead_address, timeout):
+    lock = rmlock.Client(dead_address, connect_timeout=math.inf).rw_lock("a")
+    with pytest.raises(rmlock.Unavailable, match=dead_address):
+        lock.write(timeout=timeout).acquire()
+
+
+def test_request_after_a_failed_connection_tries_again(folder):
+    endpoint = f"unix:{folder}/rm.sock"
+    lock = rmlock.Client(endpoint, connect_timeout=1).rw_lock("a")
+    with pytest.raises(rmlock.Unavailable, match=endpoint):
+        lock.write().acquire()
+    with rmd(listen=endpoint):
+        assert is_granted(lock.write, DEADLINE)
+
+
+@pytest.mark.parametrize(
+    ("fault", "timeout", "exception"),
+    [
+        (signal.SIGKILL, 0, rmlock.Unavailable),
+        (signal.SIGKILL, 1, rmlock.Unavailable),
+        (signal.SIGSTOP, 0, rmlock.Unavailable),
+        # The client has not noticed the failure yet.
+        (signal.SIGSTOP, 0.1, rmlock.Timeout),
+    ],
+)
+def test_request_to_a_failed_server_ends(fault, timeout, exception):
+    with rmd() as server:
+        client = rmlock.Client(server.address)
+        client.connect()
+        server.send_signal(fault)
+        os.waitid(os.P_PID, server.pid, os.WEXITED | os.WSTOPPED | os.WNOWAIT)
+        with pytest.raises(exception):
+            client.rw_lock("a").write(timeout=timeout).acquire()
+
+
+def test_second_endpoint_is_tried(dead_address, address):
+    with rmlock.Client(dead_address, address) as client:
+        assert client.is_connected()
+
+
+def test_endpoints_come_from_the_environment(monkeypatch, address, name, other):
+    monkeypatch.setenv("RM_ENDPOINTS", address)
+    with rmlock.Client() as client, client.rw_lock(name).write():
+        assert not is_granted(other.write)
+
+
+def test_agent_is_found_and_enables_caching(monkeypatch, folder, address, name, other):
+    monkeypatch.delenv("RM_ENDPOINTS", raising=False)
+    monkeypatch.setenv("XDG_RUNTIME_DIR", folder)
+    os.mkdir(f"{folder}/rm", 0o700)
+    agent = rmd("--agent", "--creditor", address, listen=f"unix:{folder}/rm/agent.sock")
+    with agent, rmlock.Client() as client, client.rw_lock(name).write():
+        assert client.is_caching()
+        assert not is_granted(other.write)
+
+
+@pytest.mark.parametrize(
+    ("is_unix", "settings", "caches"),
+    [(False, "", False), (True, "", True), (True, "reclaim_on_exit=False", False)],
+)
+def test_by_default_a_crash_blocks_no_released_lock(folder, is_unix, settings, caches):
+    code = f"""
+        import os, sys, rmlock
+        client = rmlock.Client(sys.argv[1], {settings})
+        with client.rw_lock("a").write():
+            print(client.is_caching())
+        os._exit(0)
+    """
+    with rmd("--lease", "5m", listen=f"unix:{folder}/s" if is_unix else "127.0.0.1:0") as server:
+        with python(code, server.address) as child:
+            assert finish(child) == str(caches)
+        with rmlock.Client(server.address) as client:
+            assert is_granted(client.rw_lock("a").write, DEADLINE)
+
+
+def test_cached_lock_needs_no_server():
+    with rmd() as server:
+        lock = rmlock.Client(server.address, cache=True).rw_lock("a")
+        assert is_granted(lock.write, DEADLINE)
+        server.kill()
+        server.wait()
+        assert is_granted(lock.write)
+
+
+@pytest.fixture
+def coordinator(folder):
+    program = os.environ.get("RM_ETCD", "etcd")
+    if not shutil.which(program) and "CI" not in os.environ:
+        pytest.skip("etcd is not installed")
+    endpoint = f"127.0.0.1:{free_port()}"
+    peer = f"http://127.0.0.1:{free_port()}"
+    flags = [f"--{kind}-client-urls=http://{endpoint}" for kind in ("listen", "advertise")]
+    flags += [f"--{kind}-peer-urls={peer}" for kind in ("listen", "initial-advertise")]
+    flags += [f"--initial-cluster=default={peer}", f"--data-dir={folder}/etcd"]
+    with running(program, *flags, stderr=subprocess.DEVNULL):
+        yield f"--coordinator=etcd={endpoint}"
+
+
+def test_client_of_a_cluster_does_not_cache_even_on_a_unix_socket(coordinator, folder):
+    local = f"unix:{folder}/rm.sock"
+    with (
+        rmd(coordinator, "--name=a", listen=f"127.0.0.1:0,{local}") as a,
+        rmd(coordinator, "--name=b") as b,
+        rmlock.Client(local, connect_timeout=DEADLINE) as first,
+        rmlock.Client(b.address, a.address, connect_timeout=DEADLINE) as second,
+    ):
+        assert not first.is_caching()
+        for name in "abcdefgh":
+            with first.rw_lock(name).write() as earlier:
+                pass
+            with second.rw_lock(name).write() as later:
+                assert later.fence > earlier.fence
+
+
+@pytest.fixture
+def tls_address(tmp_path, monkeypatch):
+    """A server that requires client certificates, and allows only names under `open/`."""
+    monkeypatch.chdir(tmp_path)
+    ca = trustme.CA()
+    ca.cert_pem.write_to_path("ca")
+    identity = ca.issue_cert("locks.test")
+    identity.cert_chain_pems[0].write_to_path("cert")
+    identity.private_key_pem.write_to_path("key")
+    Path("key").chmod(0o600)
+    Path("rules").write_text('[[allow]]\nwho = ["*"]\nwhat = ["write"]\nnames = ["open/"]\n')
+    with rmd("--tls-cert=cert", "--tls-key=key", "--tls-client-ca=ca", "--rules=rules") as server:
+        yield server.address
+
+
+def test_access_rules_apply_over_tls(tls_address):
+    tls = rmlock.Tls("ca", cert="cert", key="key", server_name="locks.test")
+    with rmlock.Client(tls_address, tls=tls) as client:
+        assert is_granted(client.rw_lock("open/a").write, DEADLINE)
+        with pytest.raises(rmlock.NotAllowed):
+            client.rw_lock("closed/a").write().acquire()
+
+
+def test_certificate_for_another_name_is_rejected(tls_address):
+    tls = rmlock.Tls("ca", cert="cert", key="key", server_name="other.test")
+    with pytest.raises(rmlock.Unavailable, match="no secure connection"):
+        rmlock.Client(tls_address, tls=tls).connect()
+
+
+def test_tooz_url_configures_tls(tls_address):
+    options = "tls_ca=ca&tls_cert=cert&tls_key=key&tls_server_name=locks.test"
+    driver = coordination.get_coordinator(f"rm://{tls_address}?{options}", b"test")
+    driver.start()
+    assert driver.get_lock(b"open/a").acquire()
+    driver.stop()

@@ -1,0 +1,99 @@
+"""The tooz driver, including the lock tests that tooz ships."""
+
+import contextlib
+import os
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from xml.etree import ElementTree
+
+import pytest
+import tooz
+from tooz import coordination
+
+from processes import DEADLINE, finish, is_granted, rmctl, rmd, until
+
+
+@contextlib.contextmanager
+def started(url):
+    driver = coordination.get_coordinator(url, b"test")
+    driver.start()
+    try:
+        yield driver
+    finally:
+        driver.stop()
+
+
+@pytest.fixture
+def driver(address):
+    with started(f"rm://{address}") as driver:
+        yield driver
+
+
+@pytest.mark.parametrize("cache", ["false", "true"])
+def test_lock_tests_of_tooz(tmp_path, address, cache):
+    command = [sys.executable, "-m", "pytest", "--pyargs", "tooz.tests.test_coordination"]
+    command += ["-k", "TestAPI and (lock or acquire)", "--junitxml=results.xml"]
+    environment = {**os.environ, "TOOZ_TEST_URL": f"rm://{address}?cache={cache}"}
+    subprocess.run(command, cwd=tmp_path, env=environment, check=True)
+    # tooz skips the tests of a feature that the driver lacks, so success alone proves little.
+    cases = ElementTree.parse(tmp_path / "results.xml").findall(".//testcase")
+    skipped = [case.get("name") for case in cases if case.find("skipped") is not None]
+    assert (len(cases) - len(skipped), skipped) == (27, ["test_get_lock_release_broken"])
+
+
+def test_shared_lock_is_shared_with_another_process(driver, script, name, other):
+    with driver.get_lock(name)(shared=True):
+        with script("lock.read(timeout=0).acquire().release()") as child:
+            finish(child)
+        assert not is_granted(other.write)
+
+
+def test_nested_shared_lock_passes_a_waiting_writer(driver, name, other):
+    lock = driver.get_lock(name)
+    with ThreadPoolExecutor() as pool, lock(shared=True):
+        pool.submit(is_granted, other.write, DEADLINE)
+        until(lambda: not is_granted(other.read))
+        with lock(blocking=False, shared=True):
+            assert lock.fence > 0
+
+
+def test_unreferenced_lock_is_held_until_stop(address, name, other):
+    with started(f"rm://{address}") as driver:
+        assert driver.get_lock(name).acquire()
+        assert not is_granted(other.write)
+    assert is_granted(other.write, DEADLINE)
+
+
+def test_overlong_names_stay_distinct(driver, name):
+    results = [driver.get_lock(name * 10 + end).acquire(blocking=False) for end in "aba"]
+    assert results == [True, True, False]
+
+
+def test_loss_is_logged(driver, address, name, caplog):
+    with driver.get_lock(name) as lock:
+        rmctl(address, "release", "--force", "--now", "--reason", "test", name)
+        until(lambda: not lock.is_still_owner())
+    assert "was lost" in caplog.text
+
+
+def test_dead_server_raises_instead_of_returning_false(folder):
+    with (
+        rmd(listen=f"unix:{folder}/rm.sock") as server,
+        started(f"rm://{folder}/rm.sock") as driver,
+    ):
+        server.kill()
+        server.wait()
+        with pytest.raises(coordination.ToozConnectionError):
+            driver.get_lock(b"a").acquire(0.3)
+
+
+def test_start_fails_without_a_server(dead_address):
+    with pytest.raises(coordination.ToozConnectionError):
+        coordination.get_coordinator(f"rm://{dead_address}?connect_timeout=0.1", b"test").start()
+
+
+@pytest.mark.parametrize("option", ["cached=true", "cache=maybe", "cache", "lease=x", "tls_key=k"])
+def test_invalid_option(address, option):
+    with pytest.raises(tooz.ToozError, match="option"):
+        coordination.get_coordinator(f"rm://{address}?{option}", b"test").start()
