@@ -60,6 +60,18 @@ pub(crate) fn check(workspace: &Workspace, report: &mut Report) -> Result<(), St
     Cargo::script(workspace, "packaging/check", parts).run(report)
 }
 
+/// Runs `rm-python/check`. Without a suitable Python, the check is skipped, except in CI.
+pub(crate) fn check_python(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    let probe = "import ensurepip, sys; sys.exit(sys.version_info < (3, 11))";
+    let has_python = Cargo::installed(workspace, "python3", ["-c", probe]).succeeds();
+    if has_python || env::var_os("CI").is_some() {
+        return Cargo::script(workspace, "rm-python/check", [""; 0]).run(report);
+    }
+    let missing = "the Python package, as Python 3.11 or its venv module is missing";
+    report.unchecked.push(missing.into());
+    Ok(())
+}
+
 impl Package {
     fn parse(package: &Value) -> Option<Self> {
         let manifest = PathBuf::from(package["manifest_path"].as_str()?);

@@ -17,8 +17,9 @@ const TRUNK: &str = "main";
 
 /// Directories whose tests are skipped both here and by `cargo xtask test`. Each entry includes the
 /// command that runs those tests.
-const ELSEWHERE: [(&str, &str); 3] = [
+const ELSEWHERE: [(&str, &str); 4] = [
     ("loom-tests", "cargo xtask loom"),
+    ("rm-python", "cargo xtask verify --only clippy,python"),
     (
         "tests/browser",
         "cargo xtask verify --only clippy,integrations",

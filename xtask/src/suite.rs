@@ -17,11 +17,12 @@ use crate::workspace::Workspace;
 use crate::{chaos, explore, fuzz, loom, mutants, packages, proto, test_programs};
 
 /// The packages that `cargo xtask test` builds. This excludes the packages that pull in browsers,
-/// databases and telemetry. It also excludes the loom models, which need their `cfg` flags.
+/// databases and telemetry. It also excludes the loom models, which need their `cfg` flags, and the
+/// Python module, whose tests need Python.
 ///
 /// Cargo rebuilds a crate for each feature set, and the features depend on the selected packages.
 /// Every step therefore uses this selection where possible.
-pub(crate) const PACKAGES: [&str; 7] = [
+pub(crate) const PACKAGES: [&str; 9] = [
     "--workspace",
     "--exclude",
     "rm-browser",
@@ -29,6 +30,8 @@ pub(crate) const PACKAGES: [&str; 7] = [
     "rm-integrations",
     "--exclude",
     "rm-loom",
+    "--exclude",
+    "rm-python",
 ];
 
 /// Cargo arguments that select the browser and integration tests, which `cargo xtask test` leaves
@@ -119,6 +122,8 @@ pub(crate) enum Step {
     Integrations,
     /// The project works when installed, packaged or used as a dependency; needs dpkg-deb
     Packages,
+    /// The Python package passes its lints and tests, and installs with pip; needs Python 3.11
+    Python,
     /// The exhaustive exploration of small clusters finds no violation
     Explore,
     /// Cluster, session and lease guarantees hold under simulated failures
@@ -224,6 +229,7 @@ impl Step {
                 .run(report),
             Self::Integrations => run_all(tests_of(workspace, &OTHERS), report),
             Self::Packages => packages::check(workspace, report),
+            Self::Python => packages::check_python(workspace, report),
             Self::Explore => explore::run(workspace, &explore::Options::default(), report),
             Self::Simulations => explore::simulations(workspace).run_tests(report),
             Self::Loom => loom::run(workspace, &loom::Options::default(), report),
