@@ -186,6 +186,7 @@ fn welcome(bytes: &mut Unstructured<'_>) -> Result<Welcome> {
         } else {
             Duration::from_millis(hostile::number(bytes)?)
         },
+        accepts_fragments: true,
     })
 }
 

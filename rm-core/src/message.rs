@@ -28,6 +28,12 @@ pub const BLOCKER_VALUE_MAX: usize = 1024;
 /// Maximum length of the reason for a forced release, in bytes. Longer reasons are truncated.
 pub const REASON_BYTES_MAX: usize = 256;
 
+/// Maximum size of an encoded amount in one message, in bytes.
+pub const CREDIT_BYTES_MAX: usize = 14 * 1024;
+
+/// Maximum total size of the [`Fragment`]s that precede one message, in bytes.
+pub const FRAGMENTED_BYTES_MAX: usize = 16 << 20;
+
 /// A message between two owners of the same resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
@@ -64,6 +70,9 @@ pub enum Message<C, L = C> {
         /// The blockers of the request.
         blockers: Blockers,
     },
+    /// Either direction: carries part of the oversized amounts of the resource's next message. The
+    /// runtime reassembles that message, so an owner never receives a fragment.
+    Fragment(Fragment),
     /// Creditor to debtor: adds credit to the loan.
     Grant(Grant<C>),
     /// Creditor to debtor: raises the fencing token limit.
@@ -120,6 +129,21 @@ pub enum Message<C, L = C> {
     },
     /// Debtor to creditor: asks to increase the loan so that it covers the requested amount.
     Want(Want<L>),
+}
+
+/// A part of the encoded amounts that exceed [`CREDIT_BYTES_MAX`] in one message.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
+pub struct Fragment {
+    /// Whether the sender is the creditor.
+    pub is_downward: bool,
+    /// The number of bytes in the earlier fragments of the same message.
+    pub offset: u32,
+    /// At most [`CREDIT_BYTES_MAX`] bytes.
+    pub bytes: Box<[u8]>,
 }
 
 /// A debtor's request to increase its loan to the amount `level`. It replaces any earlier `Want`
@@ -316,6 +340,7 @@ impl<C, L> Message<C, L> {
     #[must_use]
     pub const fn is_downward(&self) -> bool {
         match self {
+            Self::Fragment(fragment) => fragment.is_downward,
             Self::Claimed(_)
             | Self::Deny { .. }
             | Self::Grant(_)
@@ -341,6 +366,7 @@ impl<C, L> Message<C, L> {
             Self::Claim(_) => "Claim",
             Self::Claimed(_) => "Claimed",
             Self::Deny { .. } => "Deny",
+            Self::Fragment(_) => "Fragment",
             Self::Grant(_) => "Grant",
             Self::Limit { .. } => "Limit",
             Self::Recall { .. } => "Recall",
@@ -365,6 +391,7 @@ impl<C, L> Message<C, L> {
             | Self::Busy { .. }
             | Self::Claimed(_)
             | Self::Deny { .. }
+            | Self::Fragment(_)
             | Self::Limit { .. }
             | Self::Recall { .. }
             | Self::Revoke { .. }
@@ -379,6 +406,7 @@ impl<C, L> Message<C, L> {
     /// # Errors
     ///
     /// Returns the first error from `f` or `level`.
+    #[expect(clippy::too_many_lines, reason = "one arm for each message")]
     pub fn try_map<D, M, E>(
         self,
         mut f: impl FnMut(C) -> Result<D, E>,
@@ -407,6 +435,7 @@ impl<C, L> Message<C, L> {
                 why,
                 blockers,
             },
+            Self::Fragment(fragment) => Message::Fragment(fragment),
             Self::Grant(grant) => Message::Grant(Grant {
                 loan: grant.loan,
                 order: grant.order,

@@ -117,6 +117,68 @@ fn range_lock_invariants_hold_while_parts_change_mode() {
     run_everywhere(&FILE, &clients, |_| ());
 }
 
+/// Simulates enough clients per node that requests are parked and holds are indexed.
+fn run_crowded<T: ResourceType>(resource_type: &T, clients: Clients<T>) {
+    // A `try` behind more requests than a recall can list ends only at its time limit, which the
+    // simulator reports as a lack of progress.
+    let clients = clients.each(120).rounds(1).trying(0).stuck(2, 100 * MS);
+    for seed in seeds(1) {
+        for (tree, policy) in [
+            (Tree::star(2), Policy::Exact),
+            (Tree::chain(2), Policy::adaptive(4)),
+        ] {
+            let simulation = Simulation::new(resource_type, tree).policy(policy);
+            let run = simulation.clients(clients.clone()).seed(seed).run();
+            let report = run.unwrap_or_else(|failure| panic!("{policy:?}: {failure}"));
+            assert!(report.granted() > 200);
+        }
+    }
+}
+
+#[test]
+fn crowded_semaphore_serves_every_request() {
+    let ask = |random: &mut Random| Units(if random.one_in(40) { 100 } else { 1 });
+    run_crowded(&SemaphoreType::with_units(100), busy_clients().asking(ask));
+}
+
+#[test]
+fn crowded_range_lock_serves_every_request() {
+    const FILE: ByteRangeType = ByteRangeType::with_shares(1 << 20);
+    let ask = |random: &mut Random| match random.below(40) {
+        0 => FILE.write(0..1),
+        1..30 => ByteRangeType::read(0..2),
+        _ => {
+            let byte = 1 + 2 * random.below(200);
+            FILE.write(byte..=byte)
+        }
+    };
+    run_crowded(&FILE, busy_clients().asking(ask));
+}
+
+/// Each loan has enough ranges that its recalls are simplified.
+#[test]
+fn range_lock_invariants_hold_with_fragmented_loans() {
+    const FILE: ByteRangeType = ByteRangeType::with_shares(64);
+    let ask = |random: &mut Random| {
+        let first = 2 * random.below(200);
+        match random.below(20) {
+            0 => ByteRangeType::read(first..first + 20),
+            1..8 => ByteRangeType::read(first..=first),
+            _ => FILE.write(first..=first),
+        }
+    };
+    let clients = busy_clients()
+        .asking(ask)
+        .each(8)
+        .rounds(30)
+        .returning_spare(0);
+    for seed in seeds(SEEDS) {
+        let simulation = Simulation::new(&FILE, Tree::uniform(4, 2)).policy(Policy::Exact);
+        let run = simulation.clients(clients.clone()).seed(seed).run();
+        run.unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
 /// A root has 2^32 identifiers per epoch, so each run spans several epochs.
 #[test]
 fn no_identifier_is_given_twice_in_any_epoch() {

@@ -6,6 +6,8 @@ mod environment;
 mod http;
 #[cfg(feature = "http")]
 mod http_metrics;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod memory;
 mod programs;
 mod rules;
 mod service;

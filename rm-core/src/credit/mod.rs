@@ -16,6 +16,7 @@
 
 mod bits;
 mod compatibility;
+mod intervals;
 mod product;
 mod units;
 
@@ -28,6 +29,8 @@ use thiserror::Error;
 pub use self::InClass as InColour;
 pub use self::bits::Bits;
 pub use self::compatibility::InClass;
+#[doc(hidden)]
+pub use self::intervals::Intervals;
 pub use self::units::Units;
 
 /// An amount of credit: the right to use part of a resource.
@@ -113,6 +116,10 @@ pub use self::units::Units;
 /// The framework calls this trait's methods while it holds the resource's internal lock, so they
 /// must not block or panic.
 pub trait Credit: Clone + Debug + Eq + Hash + Send + Sync + 'static {
+    /// Additional operations, if a credit can consist of a very large number of intervals.
+    #[doc(hidden)]
+    const INTERVALS: Option<Intervals<Self>> = None;
+
     /// Returns the empty credit, which grants no rights.
     fn empty() -> Self;
 
@@ -296,6 +303,11 @@ impl<C: Credit> Level<C> for C {
     fn read(bytes: &[u8]) -> Result<Self, Malformed> {
         Self::decode(bytes)
     }
+}
+
+/// Returns the number of intervals in `credit`, or 0 if its type does not consist of intervals.
+pub(crate) fn interval_count<C: Credit>(credit: &C) -> usize {
+    C::INTERVALS.map_or(0, |intervals| (intervals.count)(credit))
 }
 
 /// A compatibility class: a tag that determines which requests may hold a resource together.

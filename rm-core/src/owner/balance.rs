@@ -23,8 +23,8 @@
 //!
 //! **Complexity.** A walk visits each item once. For each item that lacks credit, it also visits
 //! each debtor that has a loan. The walk stops early when all later requests can only wait (see
-//! [`tail`](super::tail)). It is repeated only if a conversion has released credit or a group's
-//! requests have moved forward in the queue.
+//! [`tail`](super::tail)), and it skips [parked](super::parking) requests. It is repeated only if
+//! a conversion has released credit or a group's requests have moved forward in the queue.
 //!
 //! After a pass over the wait queue, the owner retains only the ledger, its outstanding wants and
 //! the creditor's pending recall. Reservations, expected returns and requested amounts are
@@ -50,6 +50,7 @@ const SERVED_MAX: usize = 128;
 impl<T: ResourceType> Owner<T> {
     /// Makes every decision that is currently possible. Called at the end of every input.
     pub(super) fn balance(&mut self, now: Time, spare: Spare, fx: &mut Effects<T>) {
+        self.batch = None;
         if self.is_shut {
             return;
         }
@@ -66,6 +67,7 @@ impl<T: ResourceType> Owner<T> {
                 let mut walk = self.walk(now, fx);
                 let missed = core::mem::take(&mut walk.missed);
                 let (gave_back, is_cut) = (walk.gave_back, walk.is_cut);
+                self.note_work(walk.intervals);
                 self.settle(now, walk, spare, fx);
                 if is_cut {
                     break;
@@ -103,12 +105,14 @@ impl<T: ResourceType> Owner<T> {
     }
 
     fn walk(&mut self, now: Time, fx: &mut Effects<T>) -> Walk<T::Credit, T::Level> {
+        self.holds.update_index();
         let mut walk = Walk::new(self);
         let mut steps = core::mem::take(&mut self.recall);
         let mut unseen = self.waiting.start_walk();
         let mut tail = None;
         let mut next_step = 0;
-        while let Some(item) = unseen.pop_front() {
+        let mut cursor = None;
+        while let Some(item) = self.waiting.next_unparked(&mut unseen, &mut cursor) {
             while next_step < steps.len() && steps[next_step].step.order < item.order {
                 self.visit_step(&mut walk, &mut steps[next_step]);
                 next_step += 1;
@@ -188,6 +192,7 @@ impl<T: ResourceType> Owner<T> {
         if miss.is_zero() {
             return;
         }
+        walk.note_size(&have);
         walk.note_unmet(None, &miss);
         walk.note_convert(step.order, None, &miss);
         if !step.try_only && !self.holds.is_empty() {
@@ -207,7 +212,7 @@ impl<T: ResourceType> Owner<T> {
             note: step.note.as_ref(),
         };
         if step.try_only && !recalled.busy_sent {
-            let reach = walk.reach(self, None, &recalled.busy);
+            let reach = walk.reach(self, None, &recalled.busy, &excess);
             let pot = T::Level::of(&have.raise(&reach, &self.capital));
             if !pot.reaches(&excess) {
                 recalled.busy_sent = true;
@@ -342,7 +347,7 @@ impl<T: ResourceType> Owner<T> {
             debtor,
             order: item.order,
             try_only: item.try_only,
-            whole: need.reaches(&self.pot(walk, item, have, &[])),
+            whole: self.needs_everything(walk, item, have, need),
             note: item.note.as_ref(),
         };
         walk.ask(self, &asking, |keep| miss.draw(keep));
@@ -354,7 +359,7 @@ impl<T: ResourceType> Owner<T> {
             walk.reserve(self, peer, have);
         }
         if !self.is_root() && !item.denied_above {
-            let level = walk.loan.plus(&miss, &self.capital);
+            let level = Self::narrowed(&walk.loan, &miss).plus(&miss, &self.capital);
             let level = level.only_where(&level.beyond(&walk.loan));
             if !level.is_zero() {
                 if T::LENDING == Lending::Loaned {
@@ -380,37 +385,6 @@ impl<T: ResourceType> Owner<T> {
             self.deny(&item, Refusal::Busy, fx);
             self.waiting.note_gone(&item);
         }
-    }
-
-    /// Returns `true` if a `try` request would still have to wait after receiving all the credit
-    /// that it can obtain.
-    fn cannot_succeed(
-        &self,
-        walk: &mut Walk<T::Credit, T::Level>,
-        item: &Waiting<T::Level>,
-        have: &T::Credit,
-        need: &T::Level,
-    ) -> bool {
-        !self.pot(walk, item, have, &item.busy).reaches(need)
-    }
-
-    /// Returns the largest amount that a request can still obtain. This is `have` plus the credit
-    /// that the creditor and the debtors could supply, excluding the requester and the debtors in
-    /// `busy`.
-    fn pot(
-        &self,
-        walk: &mut Walk<T::Credit, T::Level>,
-        item: &Waiting<T::Level>,
-        have: &T::Credit,
-        busy: &[PeerId],
-    ) -> T::Level {
-        let reach = walk.reach(self, item.asker.debtor(), busy);
-        let pot = T::Level::of(&have.raise(&reach, &self.capital));
-        if self.is_root() || item.denied_above {
-            return pot;
-        }
-        let above = T::Level::of(&self.capital).beyond(&walk.loan);
-        pot.plus(&above, &self.capital)
     }
 
     /// Returns `true` if `item` is in a conversion deadlock. This happens if `item` or its group

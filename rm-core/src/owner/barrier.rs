@@ -22,5 +22,6 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
     /// request that arrives late can still take the credit, because it is processed first.
     pub(super) fn pin_barrier(&mut self, credit: &C) {
         self.free = self.free.less(credit);
+        self.note_size(credit);
     }
 }

@@ -1,19 +1,20 @@
 //! Assertions of the owner's invariants, which must hold after every input.
 
 use super::{Asker, Owner, Spare, Upstream, sum};
-use crate::credit::Credit;
+use crate::credit::{Credit, interval_count};
 use crate::effect::{Effect, Effects};
 use crate::message::Message;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
 /// The largest owner whose invariants are checked after each input, measured as its total number of
-/// requests, holds and debtors. The state-space explorer and the simulator ignore this limit.
+/// requests, holds, debtors and intervals. The state-space explorer and the simulator ignore this
+/// limit.
 const CHECKED_MAX: usize = 128;
 
 /// Queue length limit for an extra check in debug builds, which runs `balance` again to verify that
 /// no decision was missed.
-const WALKED_MAX: usize = 32;
+pub(super) const WALKED_MAX: usize = 32;
 
 impl<T: ResourceType> Owner<T> {
     /// Asserts every invariant of one owner.
@@ -42,7 +43,8 @@ impl<T: ResourceType> Owner<T> {
 
     fn is_small(&self) -> bool {
         let loans = self.debtors.loan_holders().len();
-        self.waiting.len() + self.holds.len_max() + loans <= CHECKED_MAX
+        let intervals = interval_count(&self.borrowed) + interval_count(&self.lent);
+        self.waiting.len() + self.holds.len_max() + loans + intervals <= CHECKED_MAX
     }
 
     /// Asserts that each unit of credit is in exactly one place.
@@ -153,6 +155,7 @@ impl<T: ResourceType> Owner<T> {
 
     fn check_lists(&self) {
         self.waiting.check();
+        self.holds.check();
         assert!(
             !self.is_shutting_down() || self.waiting.is_empty(),
             "no request may wait during a graceful shutdown"

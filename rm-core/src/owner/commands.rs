@@ -132,7 +132,10 @@ impl<T: ResourceType> Owner<T> {
             self.decide_nothing(now);
             return;
         }
-        self.insert(waiting, fx);
+        let had_intruder = self.insert(waiting, fx);
+        if self.waiting.is_parked(order) && !had_intruder {
+            return self.decide_nothing(now);
+        }
         self.promote_groups(fx);
         self.balance(now, Spare::Keep, fx);
     }
@@ -391,8 +394,11 @@ impl<T: ResourceType> Owner<T> {
             self.holds.get(token).is_some(),
             "the token to release must have a hold"
         );
-        self.waiting.take_conversion(token);
+        let was_converting = self.waiting.take_conversion(token).is_some();
         self.end_hold(token);
+        if !was_converting && !self.holds.is_empty() && self.joins_batch(now, 1) {
+            return;
+        }
         self.balance(now, Spare::Keep, fx);
     }
 
@@ -411,8 +417,15 @@ impl<T: ResourceType> Owner<T> {
             return false;
         };
         let is_in_tail = self.waiting.is_in_tail(order, Asker::Local(token));
+        // A request that an older one has displaced can be parked before its want is withdrawn.
+        let has_want = || {
+            self.wants
+                .binary_search_by_key(&order, |it| it.order)
+                .is_ok()
+        };
+        let is_parked = self.waiting.is_parked(order) && !has_want();
         self.waiting.take(order);
-        if is_in_tail {
+        if is_in_tail || is_parked {
             self.decide_nothing(now);
         } else {
             self.balance(now, Spare::Keep, fx);
@@ -509,15 +522,17 @@ impl<T: ResourceType> Owner<T> {
 
     /// Inserts a local request into the queue. The ordering keys of local requests are unique, so a
     /// queued entry with the same key must be an invalid request from a debtor. That entry is
-    /// denied.
-    pub(super) fn insert(&mut self, waiting: Box<Waiting<T::Level>>, fx: &mut Effects<T>) {
-        if let Some(intruder) = self.waiting.take(waiting.order) {
+    /// denied. Returns `true` if there was such an entry.
+    pub(super) fn insert(&mut self, waiting: Box<Waiting<T::Level>>, fx: &mut Effects<T>) -> bool {
+        let intruder = self.waiting.take(waiting.order);
+        if let Some(intruder) = &intruder {
             assert!(
                 intruder.asker.debtor().is_some(),
                 "the order of a request must be unique"
             );
-            self.deny(&intruder, Refusal::Refused, fx);
+            self.deny(intruder, Refusal::Refused, fx);
         }
         self.waiting.insert(waiting);
+        intruder.is_some()
     }
 }

@@ -259,7 +259,7 @@ impl<T: ResourceType> Owner<T> {
             // The caller handles the holds, and no request is waiting for them.
             holds: _,
             is_wanted: _,
-            heard: _,
+            batch: _,
             // The next three fields are empty if no decision is pending.
             waiting: _,
             recall: _,

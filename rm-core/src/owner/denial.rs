@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::Owner;
+use super::hold_index::extent_of;
 use super::request::{Asker, Waiting};
 use crate::credit::{Credit as _, Level as _};
 use crate::effect::{Effect, Effects};
@@ -90,7 +91,7 @@ impl<T: ResourceType> Owner<T> {
         let mut blockers = known;
         let holders = self
             .holds
-            .iter()
+            .near(extent_of(&miss.draw(&self.capital)))
             .filter(|(token, hold)| Some(*token) != own && !miss.draw(&hold.credit).is_empty())
             .take(BLOCKERS_MAX);
         blockers.extend(holders.map(|(_, hold)| Blocker {

@@ -3,7 +3,8 @@
 //! The table is dense and indexed by request token, so acquiring or releasing takes one access.
 //! Tokens come from a slab that hands out the lowest free slots, so the table grows only to the
 //! peak number of holders. Waiting requests have tokens too, so indexes can be large under
-//! contention. Holds with large indexes are stored in a map.
+//! contention. Holds with large indexes are stored in a map. A large map gets an
+//! [index](super::hold_index) once a request has to wait.
 
 use core::hash::{Hash, Hasher};
 use core::time::Duration;
@@ -12,6 +13,8 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use super::hold_index::{EVERYWHERE, Extent, HoldBucket, HoldIndex, extent_of};
+use super::parking::fixed_hash;
 use super::sum;
 use crate::credit::Credit;
 use crate::id::{GroupId, Note, Token};
@@ -147,6 +150,14 @@ impl<C: Credit> Hold<C> {
         self.ties.as_ref()?.gives_way
     }
 
+    /// Returns the hold's bucket and its deadline for yielding.
+    fn index_entry(&self) -> (HoldBucket, Option<Time>) {
+        let told = self.ties().map(|ties| &ties.told);
+        let hash = fixed_hash(&(self.asked(), self.group(), told));
+        let bucket = HoldBucket::new(self.is_wanted(), extent_of(self.asked()), hash);
+        (bucket, self.ties().and_then(|ties| ties.overdue_at))
+    }
+
     pub(super) fn ties(&self) -> Option<&Ties<C>> {
         self.ties.as_deref()
     }
@@ -159,70 +170,123 @@ impl<C: Credit> Hold<C> {
 /// Holds whose token index is below this number are stored in an array, and all others in a map.
 const SLOTS: usize = 64;
 
+/// Minimum number of holds in the map for which an index is built.
+const INDEXED_FROM: usize = 16;
+
 /// All local holds of one owner.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Holds<C> {
     /// Holds with small indexes. The last slot is never empty, so that equal tables have equal
     /// hashes.
     slots: SmallVec<[Option<Hold<C>>; 1]>,
     /// Holds whose token index is too large for `slots`, keyed by index. When many requests wait,
     /// even a few holders can have large indexes.
-    #[expect(
-        clippy::box_collection,
-        reason = "boxed because every owner has the field, but few use it"
-    )]
-    others: Option<Box<BTreeMap<u32, Hold<C>>>>,
-    /// Whether a hold was added or changed since holders were last notified. This is only an
-    /// optimization, and is ignored for equality and hashing.
-    has_news: bool,
+    others: Option<Box<HoldMap<C>>>,
 }
 
-impl<C: PartialEq> PartialEq for Holds<C> {
+/// The holds with large token indexes. Equality and hashing ignore the derived fields.
+#[derive(Clone, Debug)]
+struct HoldMap<C> {
+    holds: BTreeMap<u32, Hold<C>>,
+    index: Option<HoldIndex>,
+    /// The hold that was last borrowed mutably. It is the only hold that the index omits.
+    changed: Option<u32>,
+}
+
+impl<C> Default for HoldMap<C> {
+    fn default() -> Self {
+        Self {
+            holds: BTreeMap::new(),
+            index: None,
+            changed: None,
+        }
+    }
+}
+
+impl<C: PartialEq> PartialEq for HoldMap<C> {
     fn eq(&self, other: &Self) -> bool {
-        self.slots == other.slots && self.others == other.others
+        self.holds == other.holds
     }
 }
 
-impl<C: Eq> Eq for Holds<C> {}
+impl<C: Eq> Eq for HoldMap<C> {}
 
-impl<C: Hash> Hash for Holds<C> {
+impl<C: Hash> Hash for HoldMap<C> {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (&self.slots, &self.others).hash(state);
+        self.holds.hash(state);
     }
 }
 
-impl<C> Holds<C> {
+impl<C: Credit> HoldMap<C> {
+    /// Indexes the hold that was changed last, and removes the hold `next` from the index so that
+    /// the caller can insert, change or remove it.
+    #[inline(never)]
+    fn change(&mut self, next: Option<u32>) -> &mut BTreeMap<u32, Hold<C>> {
+        if let Some(index) = &mut self.index {
+            let entry = |key: Option<u32>| self.holds.get_key_value(&key?);
+            if let Some((&key, hold)) = entry(core::mem::replace(&mut self.changed, next)) {
+                index.add(key, hold.index_entry());
+            }
+            if let Some((&key, hold)) = entry(next) {
+                index.remove(key, hold.index_entry());
+            }
+        }
+        &mut self.holds
+    }
+
+    fn build_index(&self) -> HoldIndex {
+        let mut index = HoldIndex::default();
+        for (&key, hold) in &self.holds {
+            if Some(key) != self.changed {
+                index.add(key, hold.index_entry());
+            }
+        }
+        index
+    }
+
+    fn members(&self, bucket: HoldBucket) -> impl Iterator<Item = (Token, &Hold<C>)> {
+        let keys = self.index.iter().flat_map(move |it| it.members(bucket));
+        keys.map(|key| {
+            let hold = &self.holds[&key];
+            (hold.token(key), hold)
+        })
+    }
+}
+
+impl<C: Credit> Holds<C> {
     pub(super) fn new() -> Self {
         Self {
             slots: SmallVec::new(),
             others: None,
-            has_news: true,
         }
     }
 
-    /// Returns `true` if a hold was added or changed since the last call.
-    pub(super) fn take_news(&mut self) -> bool {
-        core::mem::replace(&mut self.has_news, false)
+    /// Returns the number of holds.
+    pub(super) fn len(&self) -> usize {
+        self.len_max() - self.slots.iter().filter(|slot| slot.is_none()).count()
     }
 
     /// Returns an upper bound on the number of holds, which includes empty slots.
     pub(super) fn len_max(&self) -> usize {
-        self.slots.len() + self.others.as_ref().map_or(0, |others| others.len())
+        self.slots.len() + self.others.as_ref().map_or(0, |others| others.holds.len())
     }
 
     pub(super) fn get(&self, token: Token) -> Option<&Hold<C>> {
         let hold = match self.slots.get(token.index as usize) {
             Some(slot) => slot.as_ref(),
-            None => self.others.as_ref()?.get(&token.index),
+            None => self.others.as_ref()?.holds.get(&token.index),
         };
         hold.filter(|hold| hold.generation == token.generation)
     }
 
     pub(super) fn get_mut(&mut self, token: Token) -> Option<&mut Hold<C>> {
-        self.has_news = true;
         let hold = match self.slots.get_mut(token.index as usize) {
             Some(slot) => slot.as_mut(),
-            None => self.others.as_mut()?.get_mut(&token.index),
+            None => self
+                .others
+                .as_mut()?
+                .change(Some(token.index))
+                .get_mut(&token.index),
         };
         hold.filter(|hold| hold.generation == token.generation)
     }
@@ -249,7 +313,6 @@ impl<C> Holds<C> {
     /// Stores `hold` under `token`.
     pub(super) fn put(&mut self, token: Token, hold: Hold<C>) {
         let index = token.index as usize;
-        self.has_news = true;
         // In the common case, the index is the next slot.
         if self.slots.len() == index && index < SLOTS {
             self.slots.push(Some(hold));
@@ -257,7 +320,7 @@ impl<C> Holds<C> {
         }
         if index >= SLOTS {
             let others = self.others.get_or_insert_default();
-            let former = others.insert(token.index, hold);
+            let former = others.change(Some(token.index)).insert(token.index, hold);
             assert!(former.is_none(), "a token must be granted only once");
             return;
         }
@@ -276,8 +339,8 @@ impl<C> Holds<C> {
         let index = token.index as usize;
         if index >= SLOTS {
             let others = self.others.as_mut()?;
-            let hold = others.remove(&token.index);
-            if others.is_empty() {
+            let hold = others.change(Some(token.index)).remove(&token.index);
+            if others.holds.is_empty() {
                 self.others = None;
             }
             return hold;
@@ -296,7 +359,7 @@ impl<C> Holds<C> {
     pub(super) fn take_all(&mut self) -> Vec<(Token, Hold<C>)> {
         let slots = core::mem::take(&mut self.slots).into_iter().enumerate();
         let slots = slots.filter_map(|(index, hold)| Some((index as u32, hold?)));
-        let others = self.others.take().map(|others| *others);
+        let others = self.others.take().map(|others| others.holds);
         let all = slots.chain(others.into_iter().flatten());
         all.map(|(index, hold)| (hold.token(index), hold)).collect()
     }
@@ -304,21 +367,76 @@ impl<C> Holds<C> {
     pub(super) fn iter(&self) -> impl Iterator<Item = (Token, &Hold<C>)> {
         let slots = self.slots.iter().enumerate();
         let slots = slots.filter_map(|(index, hold)| Some((index as u32, hold.as_ref()?)));
-        let others = self.others.iter().flat_map(|others| others.iter());
+        let others = self.others.iter().flat_map(|others| &others.holds);
         let all = slots.chain(others.map(|(&index, hold)| (index, hold)));
         all.map(|(index, hold)| (hold.token(index), hold))
     }
 
+    /// Returns all holds, so that the caller can move credit between the members of a group. Any
+    /// other change would invalidate the index.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (Token, &mut Hold<C>)> {
-        self.has_news = true;
         let slots = self.slots.iter_mut().enumerate();
         let slots = slots.filter_map(|(index, hold)| Some((index as u32, hold.as_mut()?)));
-        let others = self.others.iter_mut().flat_map(|others| others.iter_mut());
+        let others = self.others.iter_mut().flat_map(|others| &mut others.holds);
         let all = slots.chain(others.map(|(&index, hold)| (index, hold)));
         all.map(|(index, hold)| (hold.token(index), hold))
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.slots.is_empty() && self.others.is_none()
+    }
+
+    /// Builds the index if there are many holds, and adds the last changed hold to it.
+    pub(super) fn update_index(&mut self) {
+        if let Some(others) = &mut self.others {
+            others.change(None);
+            if others.index.is_none() && others.holds.len() >= INDEXED_FROM {
+                others.index = Some(others.build_index());
+            }
+        }
+    }
+
+    pub(super) fn index(&self) -> Option<&HoldIndex> {
+        self.others.as_ref()?.index.as_ref()
+    }
+
+    /// Returns the holds that the index does not cover.
+    pub(super) fn unindexed(&self) -> impl Iterator<Item = (Token, &Hold<C>)> {
+        let has_index = self.index().is_some();
+        let changed = self.others.as_ref().and_then(|others| {
+            let (&key, hold) = others.holds.get_key_value(&others.changed?)?;
+            Some((hold.token(key), hold))
+        });
+        self.iter()
+            .take_while(move |(token, _)| !has_index || (token.index as usize) < SLOTS)
+            .chain(changed)
+    }
+
+    /// Returns the holds in a bucket of the index.
+    pub(super) fn members(&self, bucket: HoldBucket) -> impl Iterator<Item = (Token, &Hold<C>)> {
+        self.others
+            .iter()
+            .flat_map(move |others| others.members(bucket))
+    }
+
+    /// Returns at least the holds whose requested credit overlaps `extent`.
+    pub(super) fn near(&self, extent: Extent) -> impl Iterator<Item = (Token, &Hold<C>)> {
+        let buckets = self.index().into_iter().flat_map(move |index| {
+            index
+                .buckets(true, extent)
+                .chain(index.buckets(false, extent))
+        });
+        self.unindexed()
+            .chain(buckets.flat_map(|bucket| self.members(bucket)))
+    }
+
+    /// Asserts that the index matches the holds.
+    pub(super) fn check(&self) {
+        if let (Some(others), Some(index)) = (&self.others, self.index()) {
+            assert!(
+                *index == others.build_index() && self.near(EVERYWHERE).count() == self.len(),
+                "the index must match the holds"
+            );
+        }
     }
 }

@@ -12,7 +12,7 @@ use super::{
     sum,
 };
 use crate::access::Access;
-use crate::credit::{CompatibilityClass, Credit, Level};
+use crate::credit::{CompatibilityClass, Credit, Level, interval_count};
 use crate::effect::Effects;
 use crate::error::{LostReason, PeerMisbehaved};
 use crate::fence::ROOM_MAX;
@@ -103,6 +103,7 @@ impl<T: ResourceType> Owner<T> {
                 why,
                 blockers,
             } => self.on_deny(order, version, why, blockers, fx),
+            Message::Fragment(_) => return Err(PeerMisbehaved::MalformedCredit),
             Message::Grant(grant) => self.on_grant((from, epoch), grant, fx)?,
             Message::Limit { loan, limit } => self.on_limit(loan, limit, fx),
             Message::Recall { loan, steps } => self.on_recall(loan, steps, fx)?,
@@ -115,11 +116,7 @@ impl<T: ResourceType> Owner<T> {
             } => {
                 self.on_return(from, loan, &delta, (fence, value, class))?;
                 self.return_revoked(fx);
-                if self.is_collecting(from) {
-                    self.waiting.reserve_for_first();
-                    if cfg!(debug_assertions) {
-                        self.check_nothing_to_decide(now);
-                    }
+                if self.after_return(now, from, &delta) == Decides::Nothing {
                     return Ok(());
                 }
             }
@@ -292,6 +289,21 @@ impl<T: ResourceType> Owner<T> {
             self.on_value_from_below(value, limit);
         }
         Ok(())
+    }
+
+    /// Decides whether `balance` must run after the debtor `from` has returned `delta`.
+    fn after_return(&mut self, now: Time, from: PeerId, delta: &T::Credit) -> Decides {
+        if self.is_collecting(from) {
+            self.waiting.reserve_for_first();
+            if cfg!(debug_assertions) {
+                self.check_nothing_to_decide(now);
+            }
+            Decides::Nothing
+        } else if self.recalling > 0 && self.joins_batch(now, interval_count(delta)) {
+            Decides::Nothing
+        } else {
+            Decides::Anything
+        }
     }
 
     /// Returns `true` if credit returned by the debtor `from` can only be reserved for the oldest

@@ -48,8 +48,12 @@ mod first_loan;
 mod group;
 mod handover;
 mod hold;
+mod hold_index;
+mod intervals;
 mod messages;
 mod notice;
+mod obtainable;
+mod parking;
 mod queue;
 mod relay;
 mod request;
@@ -84,8 +88,8 @@ use self::debtors::Debtors;
 pub(crate) use self::first_loan::FirstLoan;
 pub use self::hold::Hold;
 use self::hold::Holds;
+use self::intervals::ReleaseBatch;
 pub use self::messages::Origin;
-use self::notice::LastNotices;
 use self::queue::WaitQueue;
 use self::request::{Asker, Waiting};
 pub use self::request::{Conversion, Request, WaitingView};
@@ -131,9 +135,8 @@ pub struct Owner<T: ResourceType> {
     holds: Holds<T::Credit>,
     /// Whether any holder may have been notified of contention.
     is_wanted: bool,
-    /// The waiting requests that holders were last notified about. Tracked only if there are many
-    /// holders.
-    heard: LastNotices<T::Level>,
+    /// Present while releases and returns are batched. See `intervals`.
+    batch: Option<Box<ReleaseBatch>>,
     waiting: WaitQueue<T::Level>,
     /// The unsatisfied entries of the creditor's latest recall, sorted by request order. Each entry
     /// asks for credit back on behalf of one request.
@@ -358,7 +361,7 @@ impl<T: ResourceType> Owner<T> {
             recalling: 0,
             holds: Holds::new(),
             is_wanted: false,
-            heard: LastNotices::default(),
+            batch: None,
             waiting: WaitQueue::new(),
             recall: Vec::new(),
             wants: SmallVec::new(),
@@ -573,7 +576,9 @@ impl<T: ResourceType> Owner<T> {
         let requests = self.waiting.next_due();
         let holds = self.next_yield_deadline();
         let bars = self.next_unbarring();
-        requests.into_iter().chain(holds).chain(bars).min()
+        let batch = T::Credit::INTERVALS.and_then(|_| self.batch.as_ref()?.due);
+        let others = holds.into_iter().chain(bars).chain(batch);
+        others.chain(requests).min()
     }
 }
 

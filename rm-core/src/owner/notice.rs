@@ -13,10 +13,12 @@
 //! Both parts of a split hold inherit the promise, and holds with different promises cannot be
 //! merged.
 
-use core::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use super::Owner;
+use smallvec::SmallVec;
+
+use super::hold_index::{EVERYWHERE, extent_of, merged};
+use super::{Hold, Owner};
 use crate::credit::{Credit, Level};
 use crate::effect::{Conflict, Effect, Effects};
 use crate::error::LostReason;
@@ -27,9 +29,6 @@ use crate::time::Time;
 /// Maximum number of waiting requests that holders are notified about, oldest first. Newer requests
 /// wait behind the older ones anyway.
 pub(super) const MISSED_MAX: usize = 64;
-
-/// If there are fewer holds than this, every holder is checked after each pass over the queue.
-const HOLDS_FEW: usize = 16;
 
 /// The credit that a waiting request, or the creditor's recall, still lacks after a pass over the
 /// queue.
@@ -43,41 +42,12 @@ pub(super) struct Missed<L> {
     pub(super) group: Option<GroupId>,
 }
 
-/// The waiting requests that the holders were last notified about, tracked only if there are many
-/// holders. This is only an optimization, and is ignored for equality and hashing.
-#[derive(Clone, Debug)]
-pub(super) struct LastNotices<L>(Option<Box<[(Order, L)]>>);
-
-impl<L: Clone + PartialEq> LastNotices<L> {
-    fn of(missed: &[Missed<L>]) -> Self {
-        let heard = missed.iter().map(|one| (one.order, one.level.clone()));
-        Self(Some(heard.collect()))
+impl<L> Missed<L> {
+    /// Returns `true` if the request can wait for a hold with this token and group.
+    fn may_wait_for(&self, token: Option<Token>, group: Option<GroupId>) -> bool {
+        let is_own = token.is_some() && self.converts == token;
+        !is_own && (group.is_none() || self.group != group)
     }
-
-    fn is_of(&self, missed: &[Missed<L>]) -> bool {
-        self.0.as_ref().is_some_and(|heard| {
-            let heard = heard.iter().map(|(order, level)| (*order, level));
-            heard.eq(missed.iter().map(|one| (one.order, &one.level)))
-        })
-    }
-}
-
-impl<L> Default for LastNotices<L> {
-    fn default() -> Self {
-        Self(None)
-    }
-}
-
-impl<L> PartialEq for LastNotices<L> {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl<L> Eq for LastNotices<L> {}
-
-impl<L> Hash for LastNotices<L> {
-    fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
 impl<T: ResourceType> Owner<T> {
@@ -91,30 +61,31 @@ impl<T: ResourceType> Owner<T> {
         if missed.is_empty() && !self.is_wanted {
             return;
         }
-        if self.are_holders_notified(missed) {
-            return;
-        }
         let nothing = T::Level::of(&T::Credit::empty());
         let all = missed
             .iter()
             .fold(nothing, |all, one| all.at_least(&one.level));
         let is_kin = |one: &Missed<_>| one.converts.is_some() || one.group.is_some();
         let has_kin = missed.iter().any(is_kin);
+        let wanted_of = |token: Option<Token>, hold: &Hold<T::Credit>| {
+            if !has_kin {
+                return all.draw(hold.asked());
+            }
+            let others = missed
+                .iter()
+                .filter(|one| one.may_wait_for(token, hold.group()));
+            others.fold(T::Credit::empty(), |wanted, one| {
+                wanted.sup(&one.level.draw(hold.asked()))
+            })
+        };
         self.is_wanted = false;
-        for (token, hold) in self.holds.iter_mut() {
+        for token in self.holds_to_notify(missed, |hold| wanted_of(None, hold)) {
+            let Some(hold) = self.holds.get_mut(token) else {
+                continue;
+            };
             let group = hold.group();
-            let is_other = |one: &&Missed<T::Level>| {
-                one.converts != Some(token) && (group.is_none() || one.group != group)
-            };
-            let asked = hold.asked();
-            let wanted = if has_kin {
-                let others = missed.iter().filter(is_other);
-                others.fold(T::Credit::empty(), |wanted, one| {
-                    wanted.sup(&one.level.draw(asked))
-                })
-            } else {
-                all.draw(asked)
-            };
+            let is_other = |one: &&Missed<T::Level>| one.may_wait_for(Some(token), group);
+            let (asked, wanted) = (hold.asked(), wanted_of(Some(token), hold));
             let told = hold.ties().map(|ties| &ties.told);
             if told.is_none() && wanted.is_empty() {
                 continue;
@@ -145,23 +116,45 @@ impl<T: ResourceType> Owner<T> {
             };
             ties.told = wanted;
         }
-        self.holds.take_news();
+        self.holds.update_index();
+        self.is_wanted |= self.holds.index().is_some_and(|index| index.has_wanted());
     }
 
-    /// Returns `true` if there are many holders and all have been notified about exactly these
-    /// requests. This avoids scanning all holds after each release.
-    fn are_holders_notified(&mut self, missed: &[Missed<T::Level>]) -> bool {
-        if self.holds.len_max() < HOLDS_FEW {
-            self.heard = LastNotices::default();
-            return false;
+    /// Returns the holds whose contention may have changed, sorted by token index. `wanted_of`
+    /// returns the contended part of a hold that is not being converted.
+    fn holds_to_notify(
+        &mut self,
+        missed: &[Missed<T::Level>],
+        wanted_of: impl Fn(&Hold<T::Credit>) -> T::Credit,
+    ) -> SmallVec<[Token; 4]> {
+        let mut tokens: SmallVec<_> = self.holds.unindexed().map(|(token, _)| token).collect();
+        let Some(index) = self.holds.index() else {
+            return tokens;
+        };
+        let extents = missed
+            .iter()
+            .map(|one| extent_of(&one.level.draw(&self.capital)));
+        let extents = merged(extents.collect()).into_iter();
+        let uncontended = extents.flat_map(|extent| index.buckets(false, extent));
+        let is_current = |hold: &Hold<T::Credit>| match hold.ties() {
+            Some(ties) => ties.told == wanted_of(hold),
+            None => wanted_of(hold).is_empty(),
+        };
+        let mut examined = 0;
+        for bucket in index.buckets(true, EVERYWHERE).chain(uncontended) {
+            examined += 1;
+            let mut members = self.holds.members(bucket).peekable();
+            if members.peek().is_some_and(|(_, hold)| !is_current(hold)) {
+                tokens.extend(members.map(|(token, _)| token));
+            }
         }
-        let has_news = self.holds.take_news();
-        let is_same = self.heard.is_of(missed);
-        if is_same && !has_news {
-            return true;
+        if !missed.is_empty() {
+            self.note_work(examined);
         }
-        self.heard = LastNotices::of(missed);
-        false
+        tokens.extend(missed.iter().filter_map(|one| one.converts));
+        tokens.sort_unstable_by_key(|token| token.index);
+        tokens.dedup();
+        tokens
     }
 
     /// Returns the earliest deadline by which a holder has promised to yield.
@@ -169,14 +162,18 @@ impl<T: ResourceType> Owner<T> {
         if !self.is_wanted {
             return None;
         }
-        let due = self.holds.iter().filter_map(|(_, hold)| hold.ties());
-        due.filter_map(|ties| ties.overdue_at).min()
+        let due = self
+            .holds
+            .unindexed()
+            .filter_map(|(_, hold)| hold.ties()?.overdue_at);
+        due.chain(self.holds.index().and_then(|index| index.next_due()))
+            .min()
     }
 
     /// Revokes the holds whose deadline for yielding has passed.
     pub(super) fn take_overdue(&mut self, now: Time, fx: &mut Effects<T>) {
         let is_overdue = |at: Option<Time>| at.is_some_and(|at| at <= now);
-        if !self.is_wanted {
+        if !is_overdue(self.next_yield_deadline()) {
             return;
         }
         let due = self.holds.iter().filter_map(|(token, hold)| {

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use smallvec::SmallVec;
 
+use super::parking::{Parking, UNPARKED_MAX, may_park};
 use super::{Asker, Waiting};
 use crate::id::{Class, Order, PeerId, Token};
 use crate::time::Time;
@@ -27,6 +28,8 @@ pub(super) struct WaitQueue<L> {
     /// The requests are boxed to make removal from the middle cheap.
     items: VecDeque<Box<Waiting<L>>>,
     index: Option<Box<Index>>,
+    /// Present once the queue has been long enough to contain parked requests.
+    parking: Option<Box<Parking<L>>>,
 }
 
 /// The index of a long queue, which is updated incrementally.
@@ -114,16 +117,25 @@ impl Index {
     }
 }
 
+/// Returns the number of requests that are older than `order`, which is usually zero.
+fn position_in<L>(items: &VecDeque<Box<Waiting<L>>>, order: Order) -> usize {
+    match items.front() {
+        Some(first) if first.order < order => items.partition_point(|item| item.order < order),
+        _ => 0,
+    }
+}
+
 /// Returns `true` if the request will move ahead of new requests once its group holds credit.
 fn is_grouped<L>(item: &Waiting<L>) -> bool {
     item.group.is_some() && item.order.class == Class::New
 }
 
-impl<L> WaitQueue<L> {
+impl<L: Clone + Eq + Hash> WaitQueue<L> {
     pub(super) const fn new() -> Self {
         Self {
             items: VecDeque::new(),
             index: None,
+            parking: None,
         }
     }
 
@@ -180,6 +192,12 @@ impl<L> WaitQueue<L> {
         if let Some(index) = &mut self.index {
             index.add(&item);
         }
+        if self.items.len() >= UNPARKED_MAX && self.parking.is_none() && may_park(&item) {
+            self.parking = Some(Box::new(Parking::of(self.iter())));
+        }
+        if let Some(parking) = &mut self.parking {
+            parking.add(&item);
+        }
         self.items.insert(place, item);
         if self.index.is_none() && self.items.len() >= INDEXED_FROM {
             let mut index = Index::default();
@@ -208,8 +226,11 @@ impl<L> WaitQueue<L> {
     pub(super) fn note_gone(&mut self, item: &Waiting<L>) {
         if let Some(index) = &mut self.index {
             index.remove(item);
+            if let Some(parking) = &mut self.parking {
+                parking.remove(item);
+            }
             if index.count == 0 {
-                self.index = None;
+                self.forget_index();
             }
         }
     }
@@ -330,6 +351,36 @@ impl<L> WaitQueue<L> {
     /// Drops the queue's lookup index, including the record of which requests cannot make progress.
     pub(super) fn forget_index(&mut self) {
         self.index = None;
+        self.parking = None;
+    }
+
+    /// Returns `true` if the queued request `order` is [parked](super::parking).
+    pub(super) fn is_parked(&self, order: Order) -> bool {
+        self.parking.as_ref().is_some_and(|it| it.is_parked(order))
+    }
+
+    /// Returns the number of local requests and conversions.
+    pub(super) fn local_len(&self) -> usize {
+        match &self.index {
+            Some(index) => self.len() - index.debtors.values().map(SmallVec::len).sum::<usize>(),
+            None => self.iter().filter_map(|item| item.asker.token()).count(),
+        }
+    }
+
+    /// Returns the number of requests that are not parked.
+    pub(super) fn unparked_len(&self) -> usize {
+        self.parking
+            .as_ref()
+            .map_or(self.len(), |it| it.unparked_len())
+    }
+
+    /// Returns `true` if both an older request and parked requests ask for the same amount as the
+    /// request `order`.
+    pub(super) fn is_inside_long_line(&self, order: Order) -> bool {
+        self.parking.as_ref().is_some_and(|parking| {
+            self.find(order)
+                .is_ok_and(|place| parking.is_inside_long_line(&self[place]))
+        })
     }
 
     /// Returns `true` if the queue is long enough to have an index. Only such a queue tracks which
@@ -384,6 +435,21 @@ impl<L> WaitQueue<L> {
         core::mem::take(&mut self.items)
     }
 
+    /// Removes the next request of a pass from `unseen`, and skips parked requests. `cursor` must
+    /// be `None` at the start of the pass.
+    pub(super) fn next_unparked(
+        &self,
+        unseen: &mut VecDeque<Box<Waiting<L>>>,
+        cursor: &mut Option<Order>,
+    ) -> Option<Box<Waiting<L>>> {
+        let Some(parking) = &self.parking else {
+            return unseen.pop_front();
+        };
+        let next = parking.next_unparked(*cursor)?;
+        *cursor = Some(next);
+        unseen.remove(position_in(unseen, next))
+    }
+
     /// Reinserts a request that the current pass has processed and that keeps waiting.
     pub(super) fn keep(&mut self, item: Box<Waiting<L>>) {
         self.items.push_back(item);
@@ -395,14 +461,14 @@ impl<L> WaitQueue<L> {
             // Push the processed requests onto the unprocessed ones, not the reverse, because there
             // are few processed requests and may be many unprocessed ones.
             for item in self.items.drain(..).rev() {
-                unseen.push_front(item);
+                unseen.insert(position_in(&unseen, item.order), item);
             }
             self.items = unseen;
         }
     }
 }
 
-impl<L> WaitQueue<L> {
+impl<L: Clone + Eq + Hash> WaitQueue<L> {
     /// Asserts that the requests are sorted and that the index matches them.
     pub(super) fn check(&self) {
         let pairs = self.iter().zip(self.iter().skip(1));
@@ -411,6 +477,9 @@ impl<L> WaitQueue<L> {
         let Some(index) = &self.index else {
             return;
         };
+        if let Some(parking) = &self.parking {
+            parking.check(&Parking::of(self.iter()));
+        }
         let mut again = Index::default();
         self.iter().for_each(|item| again.add(item));
         let tokens = |index: &Index| index.tokens.iter().flatten().copied().collect::<Vec<_>>();

@@ -7,6 +7,8 @@
 
 use smallvec::SmallVec;
 
+use super::check::WALKED_MAX;
+use super::intervals::is_fragmented;
 use super::walk::{PendingGrant, Walk};
 use super::{Owner, PendingWant, Spare, Upstream, sum};
 use crate::credit::{Credit, Level};
@@ -38,6 +40,10 @@ impl<T: ResourceType> Owner<T> {
     /// Adds the policy's extra credit to the grants, using only credit that no request is waiting
     /// for.
     fn add_extra(&mut self, walk: &mut Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
+        if is_fragmented(&walk.free) {
+            // The next recall would return all of these intervals again.
+            return;
+        }
         // Add the extra credit to each debtor's last grant. The number of grants per pass is
         // bounded.
         for index in 0..walk.grants.len() {
@@ -159,6 +165,9 @@ impl<T: ResourceType> Owner<T> {
             if place.is_ok_and(|index| self.wants[index].level == *level) {
                 continue;
             }
+            if place.is_ok_and(|index| self.may_stay_high(&self.wants[index], level, walk)) {
+                continue;
+            }
             self.version = Version(self.version.0 + 1);
             let want = PendingWant {
                 order: *order,
@@ -186,6 +195,25 @@ impl<T: ResourceType> Owner<T> {
             }
             is_wanted
         });
+    }
+
+    /// Returns `true` if a want need not be lowered to `level` yet.
+    ///
+    /// Wants are cumulative, so each request that leaves the front of the queue lowers all later
+    /// wants. In a line with [parked](super::parking) requests, only the oldest want is lowered
+    /// immediately. The others cannot be granted before it, and the parked requests will use any
+    /// surplus.
+    fn may_stay_high(
+        &self,
+        want: &PendingWant<T::Level>,
+        level: &T::Level,
+        walk: &Walk<T::Credit, T::Level>,
+    ) -> bool {
+        T::LENDING == Lending::Loaned
+            && walk.wanted.len() > WALKED_MAX
+            && want.level.only_where(level) == want.level
+            && want.level.reaches(level)
+            && self.waiting.is_inside_long_line(want.order)
     }
 
     fn want(&self, now: Time, order: Order, level: &T::Level) -> Want<T::Level> {
@@ -224,7 +252,8 @@ impl<T: ResourceType> Owner<T> {
         let mut grants = core::mem::take(&mut walk.grants);
         grants.sort_by_key(|grant| grant.peer);
         let mut grants = grants.into_iter().peekable();
-        for (peer, plan) in walk.plans {
+        for (peer, mut plan) in walk.plans {
+            plan.simplify_steps(&self.capital);
             let to_peer = || grants.next_if(|grant| grant.peer <= peer);
             let mine: SmallVec<[_; 1]> = core::iter::from_fn(to_peer).collect();
             let Some(debtor) = self.debtors.get_mut(peer) else {

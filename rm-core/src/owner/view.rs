@@ -147,7 +147,7 @@ impl<T: ResourceType> Owner<T> {
             holds,
             // Contention notices are derived from the other fields.
             is_wanted: _,
-            heard: _,
+            batch: _,
             waiting,
             recall,
             wants,

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::notice::{MISSED_MAX, Missed};
 use super::{Owner, STEPS_MAX, sum};
-use crate::credit::{CompatibilityClass, Credit, Level};
+use crate::credit::{CompatibilityClass, Credit, Level, interval_count};
 use crate::id::{Class, GroupId, Note, Order, PeerId, Version};
 use crate::message::{Blockers, Step, Steps};
 use crate::resource::{Lending, ResourceType};
@@ -58,6 +58,8 @@ pub(super) struct Walk<C, L> {
     pub(super) tries: usize,
     /// Debtors for which credit is reserved.
     pub(super) reserved_for: SmallVec<[PeerId; 2]>,
+    /// The largest number of intervals that were reserved or recalled for one request.
+    pub(super) intervals: usize,
 }
 
 /// The planned state of one debtor during a pass over the wait queue.
@@ -72,6 +74,8 @@ pub(super) struct DebtorPlan<C, L> {
     pub(super) wants: usize,
     /// The entries of the recall to send to the debtor.
     pub(super) steps: Steps<C>,
+    /// The credit that each entry recalls. Recorded only for credit that consists of intervals.
+    pub(super) conceded: Vec<C>,
 }
 
 impl<C: Credit, L: Level<C>> DebtorPlan<C, L> {
@@ -147,7 +151,13 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
             waits: 0,
             tries: 0,
             reserved_for: SmallVec::new(),
+            intervals: 0,
         }
+    }
+
+    /// Records the size of credit that is reserved or recalled for a request that keeps waiting.
+    pub(super) fn note_size(&mut self, credit: &C) {
+        self.intervals = self.intervals.max(interval_count(credit));
     }
 
     /// Records the credit that a waiting request or recall lacks.
@@ -200,6 +210,7 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
                 laid: C::empty(),
                 wants: 0,
                 steps: Steps::new(),
+                conceded: Vec::new(),
             }
         })
     }
@@ -237,14 +248,18 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
     }
 
     /// Returns the credit that can still be recalled, excluding the requesting debtor and the
-    /// debtors in `busy`.
+    /// debtors in `busy`. The result may omit the positions that `scope` does not include.
     pub(super) fn reach<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,
         asker: Option<PeerId>,
         busy: &[PeerId],
+        scope: &L,
     ) -> C {
-        let mut reach = self.keep_total.clone();
+        let mut reach = match C::INTERVALS {
+            Some(_) => self.keep_total.restrict(&scope.draw(&owner.capital)),
+            None => self.keep_total.clone(),
+        };
         for &peer in busy.iter().filter(|&&peer| Some(peer) != asker) {
             reach = reach.less(&self.plan(owner, peer).keep);
         }
@@ -286,8 +301,12 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
                     whole: asking.whole,
                     note: asking.note.cloned(),
                 });
+                if C::INTERVALS.is_some() {
+                    plan.conceded.push(conceded.clone());
+                }
             }
             self.keep_total = self.keep_total.less(&conceded);
+            self.note_size(&conceded);
         }
     }
 

@@ -152,6 +152,7 @@ impl CreditorSession {
                 reg: config.reg,
                 next_expected: 1,
                 lease: terms.length(),
+                accepts_fragments: true,
             },
             welcome_due: true,
             answer: None,

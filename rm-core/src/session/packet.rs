@@ -312,6 +312,8 @@ pub struct Welcome {
     pub next_expected: u64,
     /// The session's lease duration `L`, in real time.
     pub lease: Duration,
+    /// Whether the creditor accepts [fragments](crate::message::Fragment).
+    pub accepts_fragments: bool,
 }
 
 /// The machine-readable reason why a session is refused.

@@ -405,6 +405,7 @@ impl Outgoing {
                 | Message::Claim(_)
                 | Message::Claimed(_)
                 | Message::Deny { .. }
+                | Message::Fragment(_)
                 | Message::Limit { .. }
                 | Message::Return { .. }
                 | Message::Revoke { .. }
@@ -552,6 +553,7 @@ fn message_weight(message: &Message<Opaque>) -> usize {
         }
         Message::Claim(claim) => claim.amount.0.len() + value_weight(claim.value.as_deref()),
         Message::Claimed(claimed) => value_weight(claimed.value.as_deref()),
+        Message::Fragment(fragment) => fragment.bytes.len(),
         Message::Revoke { reason, .. } => reason.len(),
         Message::Grant(grant) => {
             grant.delta.0.len() + steps(&grant.steps) + value_weight(grant.value.as_deref())

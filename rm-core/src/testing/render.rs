@@ -45,6 +45,7 @@ pub(crate) fn of_message<C: Debug, L: Debug>(
         }
         Message::Revoke { .. } => "Revoke".into(),
         Message::Unclaimed { epoch, why, .. } => format!("Unclaimed in {epoch}: {why:?}"),
+        Message::Fragment(_) => "Fragment".into(),
         Message::Unwant { order } => format!("Unwant {}", name(order)),
         Message::Want(want) => format!(
             "Want level {:?} for {} v{}{}",

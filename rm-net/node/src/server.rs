@@ -25,6 +25,7 @@ use crate::data_dir::handover::SavedPeer;
 use crate::data_dir::{LoanNotes, Store};
 use crate::peer::Peer;
 use crate::peer::connection::PendingConnection;
+use crate::sys::heap::HeapTrimmer;
 use crate::transport::Listeners;
 
 mod accept;
@@ -143,6 +144,7 @@ pub(crate) struct Server {
     /// Set while a blocking maintenance task is running. If the disk hangs, this flag prevents
     /// another blocked task from piling up every second.
     is_maintained: Arc<AtomicBool>,
+    heap: Mutex<HeapTrimmer>,
     /// Tracks how long there has been no session.
     quiet: Mutex<Quiet>,
     wrong_clocks: WrongClocks,
@@ -213,6 +215,7 @@ impl Server {
             sessions: Mutex::new(sessions),
             is_shutdown_complete: AtomicBool::new(false),
             is_maintained: Arc::default(),
+            heap: Mutex::default(),
             quiet: Mutex::default(),
             wrong_clocks: WrongClocks::default(),
             long_queries: Semaphore::new(queries::LONG_QUERIES_MAX),

@@ -4,6 +4,7 @@ mod custom_types;
 mod deadlocks;
 mod dlm;
 mod examples;
+mod many_ranges;
 #[cfg(target_os = "linux")]
 mod signals;
 mod type_mismatch;

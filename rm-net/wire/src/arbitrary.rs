@@ -17,7 +17,7 @@ use rm_core::id::{
 use rm_core::inspect::{Answer, Entry, EntryKind, Query, ResourceView, StatusView, Summary};
 use rm_core::ledger::{Ledger, LedgerLoan, LoanHolder};
 use rm_core::message::{
-    Blocker, BlockerKind, Blockers, Claim, Claimed, Grant, Message, Refusal, Step, Steps,
+    Blocker, BlockerKind, Blockers, Claim, Claimed, Fragment, Grant, Message, Refusal, Step, Steps,
     Unclaimed, Want,
 };
 use rm_core::session::packet::{
@@ -290,7 +290,7 @@ fn hello_options() -> impl Strategy<Value = HelloOptions> {
         node: NodeId(node),
         ticket: Ticket(ticket),
     });
-    let early = proptest::option::of((any::<u64>(), vec(item().boxed(), 0..2)));
+    let early = option::of((any::<u64>(), vec(item().boxed(), 0..2)));
     (0..100_u64, vec(predecessor, 0..3), early).prop_map(|(seconds, predecessors, early)| {
         HelloOptions {
             early: early.map(|(sent, items)| EarlyData { sent, items }),
@@ -311,6 +311,7 @@ fn welcome() -> impl Strategy<Value = Welcome> {
             reg,
             next_expected,
             lease: lease.max(Duration::from_nanos(1)),
+            accepts_fragments: boot % 2 == 0,
         }
     })
 }
@@ -377,7 +378,16 @@ fn message() -> impl Strategy<Value = Message<Opaque>> {
         }),
         order().prop_map(|order| Message::Unwant { order }),
         want().prop_map(Message::Want),
+        fragment().prop_map(Message::Fragment),
     ]
+}
+
+fn fragment() -> impl Strategy<Value = Fragment> {
+    any::<(bool, u32, Box<[u8]>)>().prop_map(|(is_downward, offset, bytes)| Fragment {
+        is_downward,
+        offset,
+        bytes,
+    })
 }
 
 fn grant() -> impl Strategy<Value = Grant<Opaque>> {

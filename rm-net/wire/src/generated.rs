@@ -146,6 +146,10 @@ pub struct Welcome {
     /// The session's lease duration.
     #[prost(uint64, tag = "6")]
     pub lease_nanos: u64,
+    /// Whether the creditor accepts `Fragment`, and byte-range credit with more than 512 ranges. If
+    /// not, the debtor must keep its loans below that size.
+    #[prost(bool, tag = "15")]
+    pub accepts_fragments: bool,
 }
 /// Either side: announces the newest view that the sender has adopted. A node sends a new view on
 /// each connection before any packet that carries the view's epoch.
@@ -565,7 +569,7 @@ pub struct Item {
     /// creditor's capital differs, the creditor lends the debtor nothing of this resource.
     #[prost(bytes = "bytes", optional, tag = "17")]
     pub capital: ::core::option::Option<::prost::bytes::Bytes>,
-    #[prost(oneof = "item::Message", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
+    #[prost(oneof = "item::Message", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32")]
     pub message: ::core::option::Option<item::Message>,
 }
 /// Nested message and enum types in `Item`.
@@ -598,7 +602,26 @@ pub mod item {
         Unclaimed(super::Unclaimed),
         #[prost(message, tag = "15")]
         Revoke(super::Revoke),
+        #[prost(message, tag = "32")]
+        Fragment(super::Fragment),
     }
+}
+/// Either side: carries part of the amounts of the resource's next message that exceed the limit on
+/// credit. Only byte-range locks use fragments. The sender concatenates those amounts, with a
+/// grant's `delta` before its steps, to at most 16 MiB. In the message, it replaces each of them with
+/// three zero bytes and the amount's length as a varint. A debtor that keeps its loan small is never
+/// sent a fragment.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Fragment {
+    /// Whether the sender is the creditor.
+    #[prost(bool, tag = "1")]
+    pub downward: bool,
+    /// The number of bytes in the message's earlier fragments. 0 discards any earlier fragments.
+    #[prost(uint32, tag = "2")]
+    pub offset: u32,
+    /// 1 to 14,336 bytes.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub data: ::prost::bytes::Bytes,
 }
 /// A request's position in the total order of all requests. Orders are compared by `class`, `stamp`,
 /// `node`, `boot` and `seq`.

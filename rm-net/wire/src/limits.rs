@@ -15,7 +15,7 @@ pub use rm_core::cluster::{LEDGER_LOANS_MAX, PART_LEDGERS_MAX, PAST_MAX, RUNS_MA
 pub use rm_core::id::{NAME_BYTES_MAX, NOTE_BYTES_MAX};
 pub use rm_core::inspect::{EDGES_MAX, ENTRIES_MAX, LIST_MAX, TOP_MAX};
 pub use rm_core::ledger::LEDGER_WAITING_MAX;
-pub use rm_core::message::BLOCKERS_MAX;
+pub use rm_core::message::{BLOCKERS_MAX, CREDIT_BYTES_MAX};
 pub use rm_core::session::packet::CAPITAL_BYTES_MAX;
 pub use rm_core::value::VALUE_BYTES_MAX;
 pub use rm_core::view::MEMBERS_MAX;
@@ -28,9 +28,6 @@ pub const ITEMS_MAX: usize = 64;
 /// Maximum number of steps in one recall. Each step asks for credit back on behalf of one waiting
 /// request.
 pub const STEPS_MAX: usize = 64;
-
-/// Maximum size of an encoded credit, in bytes.
-pub const CREDIT_BYTES_MAX: usize = 14 * 1024;
 
 /// Maximum length of human-readable text, in bytes. The encoder truncates longer text.
 pub const TEXT_BYTES_MAX: usize = 1024;

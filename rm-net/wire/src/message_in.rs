@@ -11,7 +11,7 @@ use rm_core::id::{
     Boot, Class, Incarnation, LoanId, NodeId, Note, Order, ResourceKey, Stamp, TypeId, Version,
 };
 use rm_core::message::{
-    BLOCKER_VALUE_MAX, Blocker, BlockerKind, Blockers, Claim, Claimed, Grant, Message,
+    BLOCKER_VALUE_MAX, Blocker, BlockerKind, Blockers, Claim, Claimed, Fragment, Grant, Message,
     REASON_BYTES_MAX, Refusal, Step, Steps, Unclaimed, Want,
 };
 use rm_core::session::packet::Item;
@@ -74,6 +74,13 @@ fn message(message: pb::item::Message) -> Result<Message<Opaque>, WireError> {
             limit: grant.limit,
             value: value(grant.value)?,
             colour: class(grant.colour),
+        }),
+        In::Fragment(fragment) => Message::Fragment(Fragment {
+            is_downward: fragment.downward,
+            offset: fragment.offset,
+            bytes: credit("Fragment.data", &fragment.data)?
+                .0
+                .into_boxed_slice(),
         }),
         In::Return(it) => Message::Return {
             loan: loan("Return.loan", it.loan)?,

@@ -70,6 +70,14 @@ fn message(message: &Message<Opaque>) -> Result<pb::item::Message, WireError> {
             why: refusal(*why).into(),
             blockers: blockers("Deny.blockers", who)?,
         }),
+        Message::Fragment(fragment) => {
+            limits::credit("Fragment.data", &fragment.bytes)?;
+            Out::Fragment(pb::Fragment {
+                downward: fragment.is_downward,
+                offset: fragment.offset,
+                data: bytes(&fragment.bytes),
+            })
+        }
         Message::Grant(grant) => Out::Grant(pb::Grant {
             loan: loan(grant.loan),
             order: order(&grant.order),

@@ -176,6 +176,7 @@ fn welcome(welcome: &pb::Welcome) -> Result<Welcome, WireError> {
         reg: welcome.reg,
         next_expected: welcome.next_expected,
         lease,
+        accepts_fragments: welcome.accepts_fragments,
     })
 }
 

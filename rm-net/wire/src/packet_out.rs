@@ -129,6 +129,7 @@ fn welcome(welcome: &Welcome) -> Result<pb::Welcome, WireError> {
         reg: welcome.reg,
         next_expected: welcome.next_expected,
         lease_nanos: nanos(welcome.lease),
+        accepts_fragments: welcome.accepts_fragments,
     })
 }
 

@@ -415,7 +415,7 @@ fn unknown_item_kind_is_an_error() {
     let missing = Err(WireError::Missing {
         field: "Item.message",
     });
-    assert_eq!(decode(in_item(32, b"later")), missing);
+    assert_eq!(decode(in_item(33, b"later")), missing);
 }
 
 #[test]
@@ -515,6 +515,7 @@ fn welcome(lease: Duration) -> Welcome {
         reg: 4,
         next_expected: 5,
         lease,
+        accepts_fragments: false,
     }
 }
 

@@ -1,23 +1,20 @@
 //! The credit of a byte-range lock, which is a number of shares for each byte.
 //!
-//! A credit maps bytes to share counts, and is stored as a sorted list of [`Piece`]s.
-//! **Invariants:** pieces do not overlap, no piece is empty, and adjacent pieces with the same
-//! count are merged. Equal maps therefore have equal lists.
-//!
-//! **Cost.** Every operation makes one pass over the pieces of its operands, and the size of the
-//! result is linear in their number. The length of a range does not affect the cost.
+//! A credit maps bytes to share counts. [`Pieces`] stores the map, and determines the cost of each
+//! operation. The length of a range does not affect the cost.
 
 use core::fmt;
-use core::ops::{Bound, RangeBounds, RangeInclusive};
+use core::ops::{RangeBounds, RangeInclusive};
 
 use rm_core::access::Access;
-use rm_core::credit::{Credit, Malformed};
+use rm_core::credit::{Credit, Intervals, Malformed};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::number;
 use rm_core::resource::ResourceType;
 use rm_core::runtime::{AcquireError, Domain, Resource};
-use smallvec::SmallVec;
 
+use super::pieces::Pieces;
+use super::runs::{ByteSpan, Piece, PieceList, runs, span};
 use crate::request::Kind;
 
 /// The default number of shares per byte, which is the maximum number of concurrent readers of a
@@ -25,30 +22,32 @@ use crate::request::Kind;
 pub const SHARES: u64 = 1 << 32;
 
 /// Maximum number of pieces (runs of bytes) in a credit received from a peer. A credit with more
-/// pieces is malformed. In the worst case, this many pieces encode to 15 KiB, which is the wire
-/// protocol's limit.
-pub const PIECES_MAX: usize = 512;
+/// pieces is malformed. In the worst case, this many pieces encode to 15 MiB.
+pub const PIECES_MAX: usize = 1 << 19;
 
 /// Maximum number of guards and waiting requests per byte-range lock on one node. Further requests
 /// fail.
-pub const GUARDS_MAX: usize = 128;
+pub const GUARDS_MAX: usize = 1 << 17;
+
+/// The limit that replaces [`GUARDS_MAX`] if the creditor runs an older release. Such a creditor
+/// accepts credit with at most 512 pieces.
+const OLD_CREDITOR_GUARDS_MAX: usize = 128;
+
+/// Maximum number of waiting requests per byte-range lock on one node. Further requests fail.
+/// Requests for the same range and mode count as at most 64.
+pub const WAITING_MAX: usize = 1_024;
+
+/// Maximum number of pieces in the `Debug` output of a credit.
+const SHOWN_MAX: usize = 64;
 
 /// Maximum number of borrowed pieces (runs of bytes) that a node keeps cached. Above this limit,
 /// the node returns its unused pieces before it requests another range.
 pub const CACHED_PIECES_MAX: usize = 64;
 
-/// A run of bytes with the same share count.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-struct Piece {
-    first: u64,
-    last: u64,
-    shares: u64,
-}
-
 /// An amount of a byte-range lock's credit, which is a number of shares for each byte.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct RangeCredit {
-    pieces: SmallVec<[Piece; 1]>,
+    pieces: Pieces,
 }
 
 impl RangeCredit {
@@ -61,9 +60,13 @@ impl RangeCredit {
 
     /// Creates a credit with `shares` shares of each byte in `span`.
     pub(super) fn of(span: ByteSpan, shares: u64) -> Self {
-        let mut credit = Self::default();
-        credit.push(span.first, span.last, shares);
-        credit
+        Self::from_pieces(Piece::new(span, shares).as_slice())
+    }
+
+    fn from_pieces(pieces: &[Piece]) -> Self {
+        Self {
+            pieces: Pieces::of(pieces),
+        }
     }
 
     /// Returns each run of bytes together with its share count, in ascending order.
@@ -76,38 +79,36 @@ impl RangeCredit {
     /// Returns the range from the first to the last byte with any shares, or `None` if the credit
     /// is empty.
     pub(super) fn span(&self) -> Option<ByteSpan> {
-        Some(ByteSpan {
-            first: self.pieces.first()?.first,
-            last: self.pieces.last()?.last,
-        })
+        let (Piece { first, .. }, Piece { last, .. }) = self.pieces.ends()?;
+        Some(ByteSpan { first, last })
     }
 
-    /// Appends a run after the existing ones, merging it with the last piece if possible.
-    fn push(&mut self, first: u64, last: u64, shares: u64) {
-        if shares == 0 {
-            return;
-        }
-        match self.pieces.last_mut() {
-            Some(before)
-                if before.shares == shares && before.last.checked_add(1) == Some(first) =>
-            {
-                before.last = last;
-            }
-            _ => self.pieces.push(Piece {
-                first,
-                last,
-                shares,
-            }),
-        }
-    }
-
-    /// Combines two credits byte by byte with `count`, which must map `(0, 0)` to 0.
+    /// Combines two credits byte by byte. See [`Pieces::combine`] for the rules on `count`.
     fn combine(&self, other: &Self, count: impl Fn(u64, u64) -> u64) -> Self {
-        let mut credit = Self::default();
-        for run in runs(self, other) {
-            credit.push(run.first, run.last, count(run.a, run.b));
+        Self {
+            pieces: self.pieces.combine(&other.pieces, count),
         }
-        credit
+    }
+
+    /// Returns a credit with few pieces that equals `self` in the bytes of `recalled`, and covers
+    /// `self` in all other bytes.
+    fn simplify(&self, recalled: &Self, capital: &Self) -> Self {
+        let all = capital.pieces.shares_max();
+        let (exact, recalled) = (self.restrict(recalled), recalled.pieces.to_slice());
+        let mut list = PieceList::default();
+        let mut previous = all;
+        for run in runs(ByteSpan::ALL, &exact.pieces.to_slice(), &recalled) {
+            let bytes = run.first..=run.last;
+            let fits = || self.restrict(&Self::new(bytes, 1)).pieces.shares_max() <= previous;
+            // Continue the previous piece across a gap between recalled bytes, if possible.
+            previous = match run.b {
+                0 if previous < all && run.last < u64::MAX && fits() => previous,
+                0 => all,
+                _ => run.a,
+            };
+            list.push(run.first, run.last, previous);
+        }
+        Self::from_pieces(list.as_slice())
     }
 }
 
@@ -116,7 +117,7 @@ impl fmt::Debug for RangeCredit {
     /// many credits.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("[")?;
-        for (index, piece) in self.pieces.iter().enumerate() {
+        for (index, piece) in self.pieces.iter().take(SHOWN_MAX).enumerate() {
             let comma = if index == 0 { "" } else { ", " };
             write!(
                 f,
@@ -124,26 +125,39 @@ impl fmt::Debug for RangeCredit {
                 piece.first, piece.last, piece.shares
             )?;
         }
+        if self.pieces.len() > SHOWN_MAX {
+            write!(f, ", and {} more", self.pieces.len() - SHOWN_MAX)?;
+        }
         f.write_str("]")
     }
 }
 
 impl Credit for RangeCredit {
+    const INTERVALS: Option<Intervals<Self>> = Some(Intervals {
+        count: |credit| credit.pieces.len(),
+        extent: |credit| credit.span().map(|span| (span.first, span.last)),
+        simplify: Self::simplify,
+        // A piece without shares is invalid.
+        escape: &[0, 0, 0],
+    });
+
     fn empty() -> Self {
         Self::default()
     }
 
     fn is_empty(&self) -> bool {
-        self.pieces.is_empty()
+        matches!(self.pieces, Pieces::Empty)
     }
 
     fn join(&self, other: &Self) -> Option<Self> {
-        let fits = runs(self, other).all(|run| run.a.checked_add(run.b).is_some());
+        let fits = self
+            .pieces
+            .all(&other.pieces, |a, b| a.checked_add(b).is_some());
         fits.then(|| self.combine(other, u64::saturating_add))
     }
 
     fn covers(&self, part: &Self) -> bool {
-        runs(self, part).all(|run| run.a >= run.b)
+        self.pieces.all(&part.pieces, |a, b| a >= b)
     }
 
     fn meet(&self, other: &Self) -> Self {
@@ -194,7 +208,7 @@ impl Credit for RangeCredit {
     /// the share count.
     fn encode(&self, out: &mut Vec<u8>) {
         let mut next = 0;
-        for piece in &self.pieces {
+        for piece in self.pieces.iter() {
             number::encode(piece.first - next, out);
             number::encode(piece.last - piece.first, out);
             number::encode(piece.shares, out);
@@ -204,7 +218,7 @@ impl Credit for RangeCredit {
     }
 
     fn decode(mut bytes: &[u8]) -> Result<Self, Malformed> {
-        let mut credit = Self::default();
+        let mut list = PieceList::default();
         let mut next = Some(0_u64);
         while !bytes.is_empty() {
             let (gap, rest) = number::decode(bytes)?;
@@ -214,86 +228,17 @@ impl Credit for RangeCredit {
                 .and_then(|next| next.checked_add(gap))
                 .ok_or(Malformed)?;
             let last = first.checked_add(more).ok_or(Malformed)?;
-            let pieces = credit.pieces.len();
-            credit.push(first, last, shares);
+            let pieces = list.as_slice().len();
+            list.push(first, last, shares);
             // Reject a piece that has no shares or merges with the previous one, because that
             // encoding is not canonical. Also reject too many pieces.
-            if credit.pieces.len() == pieces || pieces == PIECES_MAX {
+            if list.as_slice().len() == pieces || pieces == PIECES_MAX {
                 return Err(Malformed);
             }
             next = last.checked_add(1);
             bytes = rest;
         }
-        Ok(credit)
-    }
-}
-
-/// The bytes from `first` to `last`, inclusive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ByteSpan {
-    pub(super) first: u64,
-    pub(super) last: u64,
-}
-
-impl ByteSpan {
-    pub(super) const fn contains(self, other: Self) -> bool {
-        self.first <= other.first && other.last <= self.last
-    }
-}
-
-/// Converts a range to inclusive bounds. Returns `None` if the range is empty.
-pub(super) fn span(range: &impl RangeBounds<u64>) -> Option<ByteSpan> {
-    let first = match range.start_bound() {
-        Bound::Included(&first) => first,
-        Bound::Excluded(&before) => before.checked_add(1)?,
-        Bound::Unbounded => 0,
-    };
-    let last = match range.end_bound() {
-        Bound::Included(&last) => last,
-        Bound::Excluded(&end) => end.checked_sub(1)?,
-        Bound::Unbounded => u64::MAX,
-    };
-    (first <= last).then_some(ByteSpan { first, last })
-}
-
-/// A run of bytes in which one credit has the constant count `a` and the other has `b`.
-struct Overlap {
-    first: u64,
-    last: u64,
-    a: u64,
-    b: u64,
-}
-
-/// Partitions all possible byte offsets into runs in which both credits have a constant share
-/// count. For `n` pieces in total, there are at most `2n + 1` runs.
-fn runs(a: &RangeCredit, b: &RangeCredit) -> impl Iterator<Item = Overlap> {
-    let (mut a, mut b) = (Cursor(&a.pieces), Cursor(&b.pieces));
-    let mut next = Some(0);
-    core::iter::from_fn(move || {
-        let first = next?;
-        let ((a, a_last), (b, b_last)) = (a.at(first), b.at(first));
-        let last = a_last.min(b_last);
-        next = last.checked_add(1);
-        Some(Overlap { first, last, a, b })
-    })
-}
-
-/// A cursor that moves forward through the pieces of a credit.
-struct Cursor<'a>(&'a [Piece]);
-
-impl Cursor<'_> {
-    /// Returns the share count of the byte `at`, and the last byte of the run with that count.
-    fn at(&mut self, at: u64) -> (u64, u64) {
-        while let [piece, rest @ ..] = self.0
-            && piece.last < at
-        {
-            self.0 = rest;
-        }
-        match self.0 {
-            [] => (0, u64::MAX),
-            [piece, ..] if at < piece.first => (0, piece.first - 1),
-            [piece, ..] => (piece.shares, piece.last),
-        }
+        Ok(Self::from_pieces(list.as_slice()))
     }
 }
 
@@ -389,18 +334,37 @@ impl ByteRangeType {
     /// the loan exceeds [`CACHED_PIECES_MAX`] pieces. Each waiting request that a recall lists adds
     /// two more boundaries, but the loan still stays below [`PIECES_MAX`] pieces.
     pub(super) fn admit(resource: &Resource<Self>) -> Result<(), AcquireError> {
-        let (used, pieces) = resource.with_owner(|owner| {
-            let used =
-                owner.holds().count() + owner.waiting().filter(|w| w.token.is_some()).count();
-            (used, owner.borrowed().pieces.len())
+        let (used, waiting, has_excess, creditor) = resource.with_owner(|owner| {
+            let is_large = owner.borrowed().pieces.len() > CACHED_PIECES_MAX;
+            let (waiting, unparked) = owner.local_waiting();
+            let has_excess = is_large && !owner.cached().is_empty();
+            (
+                owner.hold_count() + waiting,
+                unparked,
+                has_excess,
+                owner.creditor(),
+            )
         });
+        let is_old = |creditor| !resource.accepts_fragments(creditor);
+        if used >= OLD_CREDITOR_GUARDS_MAX && creditor.is_some_and(is_old) {
+            return Err(AcquireError::BadRequest {
+                why: "the server is too old for more than 128 guards and requests per range \
+                 lock; upgrade the server, or release some guards",
+            });
+        }
+        if waiting >= WAITING_MAX {
+            return Err(AcquireError::BadRequest {
+                why: "this node has too many waiting requests for different ranges of this lock; \
+                 await some of them before making more",
+            });
+        }
         if used >= GUARDS_MAX {
             return Err(AcquireError::BadRequest {
                 why: "this node has too many guards and requests for this range lock; release \
                  some, or merge adjacent guards",
             });
         }
-        if pieces > CACHED_PIECES_MAX {
+        if has_excess {
             resource.return_spare();
         }
         Ok(())

@@ -10,7 +10,8 @@ use rm_core::credit::Credit;
 use rm_core::runtime::{AcquireError, Handle, Held, Resource, ResourceRef, WaitMode};
 use thiserror::Error;
 
-use super::credit::{ByteRangeType, ByteSpan, RangeCredit, span};
+use super::credit::{ByteRangeType, RangeCredit};
+use super::runs::{ByteSpan, span};
 use crate::lock::Convert;
 use crate::request::{Outcome, sealed};
 

@@ -15,22 +15,26 @@
 //! **Cancellation.** A request is its own future, and dropping it withdraws the request. Dropping
 //! an upgrade leaves the guard unchanged.
 //!
-//! **Limits.** A node can have at most [`GUARDS_MAX`] guards and waiting requests per lock. It
-//! caches up to [`CACHED_PIECES_MAX`] pieces (runs of bytes), and returns unused ranges beyond
-//! that. The `Exact` and `Max` policies keep all credit that is not recalled. Under those policies,
-//! other nodes can fragment a cached range into more than [`PIECES_MAX`] pieces, and the next
-//! message about that range ends the session. Use `Adaptive` (the default) or `Slice` instead,
-//! under which a node returns all unused ranges when it answers a recall.
+//! **Limits.** A node can have at most [`GUARDS_MAX`] guards and waiting requests per lock, or 128
+//! if its server runs an older release. At most [`WAITING_MAX`] requests for different ranges can
+//! wait. A node caches up to [`CACHED_PIECES_MAX`] pieces (runs of bytes), and returns unused
+//! ranges beyond that.
+//!
+//! **Cost.** Acquiring or releasing a range takes time logarithmic in the number of held ranges.
+//! The time is linear in the number of different ranges that are waiting, and in the number of held
+//! ranges that those overlap.
 
 mod credit;
 mod guard;
+mod pieces;
+mod runs;
 
 use core::ops::RangeBounds;
 
 use rm_core::runtime::{AcquireError, Domain, Handle, Resource, WaitMode};
 
 pub use self::credit::{
-    ByteRangeType, CACHED_PIECES_MAX, GUARDS_MAX, PIECES_MAX, RangeCredit, SHARES,
+    ByteRangeType, CACHED_PIECES_MAX, GUARDS_MAX, PIECES_MAX, RangeCredit, SHARES, WAITING_MAX,
 };
 pub use self::guard::{BadRange, Guard, GuardRef, Mode, OwnedGuard};
 use crate::lock::Lock;
@@ -246,7 +250,7 @@ fn credit_for(
     mode: Mode,
 ) -> impl FnOnce(&RangeCredit) -> Result<RangeCredit, AcquireError> {
     move |capital| {
-        let span = credit::span(range).ok_or(AcquireError::BadRequest {
+        let span = runs::span(range).ok_or(AcquireError::BadRequest {
             why: "the range is empty: its end must be after its start",
         })?;
         Ok(RangeCredit::of(span, mode.shares(capital)))

@@ -4,7 +4,7 @@ use core::future::{Future, IntoFuture};
 use core::task::{Context, Poll, Waker};
 use std::pin::pin;
 
-use rm_types::byte_range::{GUARDS_MAX, GuardRef, Mode};
+use rm_types::byte_range::{GUARDS_MAX, GuardRef, Mode, WAITING_MAX};
 use rm_types::doc::{block_on, domain};
 use rm_types::{AcquireError, ByteRange};
 
@@ -285,4 +285,58 @@ fn holder_is_notified_only_of_waiters_for_its_own_bytes() {
     assert!(!other.is_wanted());
     let waiter = block_on(one.wanted()).expect("it is held");
     assert_eq!((&*waiter.mode, &*waiter.label), ("read", "backup"));
+}
+
+#[test]
+fn only_the_overlapping_one_of_many_holders_is_notified() {
+    let file = file();
+    let guards: Vec<_> = (0..500)
+        .map(|at| write(&file, 4 * at..4 * at + 2))
+        .collect();
+    let wanted = || {
+        (0..500)
+            .filter(|&at| guards[at].is_wanted())
+            .collect::<Vec<_>>()
+    };
+    let mut waiting = Box::pin(file.read(1_201..1_204).into_future());
+    let mut cx = Context::from_waker(Waker::noop());
+    assert!(waiting.as_mut().poll(&mut cx).is_pending());
+    assert_eq!(wanted(), [300]);
+    drop(waiting);
+    assert!(wanted().is_empty());
+}
+
+#[test]
+fn waiters_for_one_range_do_not_reach_the_limit_on_waiting_requests() {
+    let file = file();
+    let _guard = write(&file, 0..1);
+    let mut cx = Context::from_waker(Waker::noop());
+    let request = |_| Box::pin(file.write(0..1).into_future());
+    let mut waiting: Vec<_> = (0..2 * WAITING_MAX).map(request).collect();
+    assert!(
+        waiting
+            .iter_mut()
+            .all(|it| it.as_mut().poll(&mut cx).is_pending())
+    );
+    waiting.reverse();
+}
+
+#[test]
+fn a_node_has_a_limited_number_of_waiters_for_different_ranges() {
+    let file = file();
+    let _guard = file.try_write_cached(..).expect("the file is free");
+    let mut cx = Context::from_waker(Waker::noop());
+    let request = |at| Box::pin(file.write(at..).into_future());
+    let mut waiting: Vec<_> = (0..WAITING_MAX as u64).map(request).collect();
+    assert!(
+        waiting
+            .iter_mut()
+            .all(|it| it.as_mut().poll(&mut cx).is_pending())
+    );
+    let more = request(0).as_mut().poll(&mut cx);
+    assert!(matches!(
+        more,
+        Poll::Ready(Err(AcquireError::BadRequest { .. }))
+    ));
+    waiting.reverse();
 }

@@ -15,6 +15,7 @@ use crate::cluster::{History, LEDGER_LOANS_MAX, MissingLedger, PART_BYTES, RootS
 use crate::credit::{Credit, Opaque};
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::ledger::{Ledger, LedgerLoan, LoanHolder, Opening};
+use crate::message::CREDIT_BYTES_MAX;
 use crate::resource::ResourceType;
 use crate::runtime::resource::Resource;
 use crate::runtime::table::Table;
@@ -235,7 +236,7 @@ impl<T: ResourceType> Resource<T> {
             }
             if !owner.is_recovering() {
                 let found = owner.ledger(|peer| (holder.borrow_mut())(peer));
-                let (found, is_collapsed) = collapse(found);
+                let (found, is_collapsed) = collapse(found, owner.capital());
                 let opaque = found.try_map(|credit| Ok::<_, Infallible>(Opaque::of(&credit)));
                 ledger = opaque.ok().map(|ledger| (ledger, is_collapsed));
             }
@@ -271,11 +272,16 @@ impl<T: ResourceType> Resource<T> {
 const LOAN_BYTES: usize = 64;
 
 /// Merges a ledger's loans into one if they do not fit in one part of a handover report. The merged
-/// loan has an unknown holder. Returns the ledger and whether the loans were merged.
-fn collapse<C: Credit>(mut ledger: Ledger<C>) -> (Ledger<C>, bool) {
+/// loan has an unknown holder. If its credit is too large to encode, it covers the whole capital
+/// instead. Returns the ledger and whether the loans were merged.
+fn collapse<C: Credit>(mut ledger: Ledger<C>, capital: &C) -> (Ledger<C>, bool) {
+    let fits = |credit: &C| Opaque::of(credit).0.len() <= CREDIT_BYTES_MAX;
     let bytes = |loan: &LedgerLoan<C>| Opaque::of(&loan.credit).0.len() + LOAN_BYTES;
     let is_small = || ledger.loans.iter().map(bytes).sum::<usize>() <= PART_BYTES;
-    if ledger.loans.len() <= LEDGER_LOANS_MAX && is_small() {
+    if ledger.loans.len() <= LEDGER_LOANS_MAX
+        && is_small()
+        && ledger.loans.iter().all(|it| fits(&it.credit))
+    {
         return (ledger, false);
     }
     let loans = core::mem::take(&mut ledger.loans);
@@ -283,9 +289,10 @@ fn collapse<C: Credit>(mut ledger: Ledger<C>) -> (Ledger<C>, bool) {
         let sum = lent.join(&loan.credit);
         sum.expect("the loans of a resource never add up to more than its capital")
     };
+    let lent = loans.iter().fold(C::empty(), sum);
     ledger.loans.push(LedgerLoan {
         lessee: LoanHolder::Unknown,
-        credit: loans.iter().fold(C::empty(), sum),
+        credit: if fits(&lent) { lent } else { capital.clone() },
         id: ledger.last_loan,
         limit: loans.iter().map(|loan| loan.limit).max().unwrap_or(0),
     });

@@ -428,6 +428,15 @@ impl Domain {
         is_busy
     }
 
+    /// Returns the approximate number of resources, without visiting them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn resource_count(&self) -> u64 {
+        let mut count = 0;
+        self.each(|table| count += table.resource_count());
+        count
+    }
+
     pub(super) fn tables(&self) -> &BTreeMap<TypeId, Arc<dyn AnyTable>> {
         &self.types().tables
     }

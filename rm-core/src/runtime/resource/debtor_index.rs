@@ -91,6 +91,14 @@ impl DebtorIndex {
         notes.0
     }
 
+    /// Removes the entries of resources that no longer exist, and releases their memory.
+    pub(in crate::runtime) fn trim(&mut self, exists: impl Fn(NameHash) -> bool) {
+        for list in self.known.values_mut().chain(self.waits.values_mut()) {
+            list.0.retain(|name| exists(*name));
+            list.0.shrink_to_fit();
+        }
+    }
+
     const fn of(&mut self, concern: Concern) -> &mut BTreeMap<PeerId, DebtorResources> {
         match concern {
             Concern::Known => &mut self.known,

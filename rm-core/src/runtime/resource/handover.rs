@@ -1,8 +1,10 @@
 //! The encoding and decoding of one resource's state for a relay's successor.
 
 use super::Resource;
+use crate::credit::Credit as _;
 use crate::id::PeerId;
 use crate::resource::ResourceType;
+use crate::runtime::routing::fragments::Reassembly;
 use crate::session::packet::Item;
 
 impl<T: ResourceType> Resource<T> {
@@ -10,21 +12,38 @@ impl<T: ResourceType> Resource<T> {
     pub(in crate::runtime) fn save(&self) -> Option<Vec<(PeerId, Item)>> {
         let mut saved = None;
         self.input(|inner, now| saved = inner.owner.save(now, &mut inner.fx));
-        let encode = |(peer, message)| (peer, self.item_of(message, None));
-        Some(saved?.into_iter().map(encode).collect())
+        let mut items = Vec::new();
+        for (peer, message) in saved? {
+            Self::in_fragments(self.item_of(message, None), |item| items.push((peer, item)));
+        }
+        Some(items)
     }
 
     /// Loads a saved state into this new resource. Returns `false` if the state is invalid.
     pub(in crate::runtime) fn load(&self, saved: &[(PeerId, Item)]) -> bool {
-        let decode = |(peer, item): &(PeerId, Item)| {
-            let message = item.message.clone().try_map(
+        let mut fragments = Reassembly::default();
+        let reassemble = |(peer, item): (PeerId, Item)| match T::Credit::INTERVALS {
+            Some(it) => Some((
+                peer,
+                fragments.receive(peer, item, it.escape).transpose()?.ok(),
+            )),
+            None => Some((peer, Some(item))),
+        };
+        let decode = |(peer, item): (PeerId, Option<Item>)| {
+            let message = item?.message.try_map(
                 |credit| credit.read::<T::Credit>(),
                 |level| level.read_level::<T::Credit, T::Level>(),
             );
-            Some((*peer, message.ok()?))
+            Some((peer, message.ok()?))
         };
         let mut is_loaded = false;
-        if let Some(saved) = saved.iter().map(decode).collect() {
+        if let Some(saved) = saved
+            .iter()
+            .cloned()
+            .filter_map(reassemble)
+            .map(decode)
+            .collect()
+        {
             self.input(|inner, now| is_loaded = inner.owner.load(now, saved, &mut inner.fx));
         }
         is_loaded

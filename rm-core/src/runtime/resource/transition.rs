@@ -13,7 +13,7 @@ use tracing::Level;
 
 use super::cell::LockedLedger;
 use super::{Resource, ResourceState};
-use crate::credit::Opaque;
+use crate::credit::{Credit as _, Opaque};
 use crate::effect::Effect;
 use crate::error::LostReason;
 use crate::id::{Note, PeerId};
@@ -22,6 +22,7 @@ use crate::resource::ResourceType;
 use crate::runtime::context::DomainContext;
 use crate::runtime::context::shutdown_report::Draining;
 use crate::runtime::resource::slots::SlotState;
+use crate::runtime::routing::fragments;
 use crate::runtime::trace::{self, DeferredEvent};
 use crate::runtime::unwind::shielded;
 use crate::session::packet::{CAPITAL_BYTES_MAX, Item};
@@ -222,7 +223,7 @@ impl<T: ResourceType> Resource<T> {
                         after.wake.extend(slots.depart());
                     }
                     let item = self.item_of(message, released_by.as_ref());
-                    self.context.host.queue(to, item);
+                    Self::in_fragments(item, |item| self.context.host.queue(to, item));
                     if after.flush.last() != Some(&to) {
                         after.flush.push(to);
                     }
@@ -268,6 +269,22 @@ impl<T: ResourceType> Resource<T> {
             key: self.key.clone(),
             message,
         }
+    }
+
+    /// Passes `item` to `send`, preceded by the fragments of any oversized amounts.
+    pub(super) fn in_fragments(mut item: Item, mut send: impl FnMut(Item)) {
+        if let Some(intervals) = T::Credit::INTERVALS {
+            let fragments = fragments::split(&mut item, intervals.escape);
+            fragments.into_iter().for_each(&mut send);
+        }
+        send(item);
+    }
+
+    /// Returns `false` if `creditor` is known to reject amounts that need several messages.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn accepts_fragments(&self, creditor: PeerId) -> bool {
+        self.context.host.accepts_fragments(creditor)
     }
 
     /// Returns the resource's total credit, to be included in a request or claim sent to the

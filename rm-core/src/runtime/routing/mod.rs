@@ -5,6 +5,7 @@
 //! resources, and [`mismatch`] detects peers whose resource types differ from this node's.
 
 mod connect_queue;
+pub(super) mod fragments;
 pub(super) mod lease_deadline;
 pub(super) mod mismatch;
 pub(super) mod node_event;

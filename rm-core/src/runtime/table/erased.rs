@@ -48,6 +48,8 @@ pub(in crate::runtime) trait AnyTable:
     /// previous sweep.
     fn sweep(&self) -> bool;
     fn totals(&self) -> Totals;
+    /// Returns the approximate number of resources, in constant time.
+    fn resource_count(&self) -> u64;
     fn type_name(&self) -> &'static str;
     /// Returns a resource's total credit, as this node defines it.
     fn capital_of(&self, key: &ResourceKey) -> Opaque;

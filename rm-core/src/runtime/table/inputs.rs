@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use smallvec::SmallVec;
 
 use super::{NoResource, RETURNED_VALUE_BYTES_MAX, RETURNED_VALUE_WEIGHT, SHARDS, Table};
-use crate::credit::Opaque;
+use crate::credit::{Credit as _, Opaque};
 use crate::error::PeerMisbehaved;
 use crate::id::{Order, PeerId, ResourceKey};
 use crate::message::{Blockers, Message};
@@ -16,12 +16,14 @@ use crate::resource::ResourceType;
 use crate::runtime::context::shutdown_report::{Draining, ShutdownReport};
 use crate::runtime::resource::Resource;
 use crate::runtime::resource::debtor_index::Concern;
+use crate::runtime::routing::fragments;
 use crate::runtime::routing::node_event::NodeEvent;
 use crate::runtime::routing::routes::{Adoption, Connect};
 use crate::runtime::stats::totals::Totals;
 use crate::runtime::table::erased::AnyTable;
 use crate::runtime::table::shard::{Shard, ShardEntry};
 use crate::session::packet::{CAPITAL_BYTES_MAX, Item};
+use crate::sync::Ordering;
 use crate::time::Time;
 
 impl<T: ResourceType> AnyTable for Table<T> {
@@ -29,7 +31,20 @@ impl<T: ResourceType> AnyTable for Table<T> {
         self
     }
 
-    fn deliver(&self, now: Option<Time>, from: PeerId, item: Item) -> Result<(), PeerMisbehaved> {
+    fn deliver(
+        &self,
+        now: Option<Time>,
+        from: PeerId,
+        mut item: Item,
+    ) -> Result<(), PeerMisbehaved> {
+        if let (Some(intervals), Some(buffers)) = (T::Credit::INTERVALS, &self.fragments)
+            && fragments::is_partial(&mut item, intervals.escape)
+        {
+            match buffers.lock().receive(from, item, intervals.escape)? {
+                Some(complete) => item = complete,
+                None => return Ok(()),
+            }
+        }
         let asks = matches!(item.message, Message::Want(_) | Message::Claim(_));
         let generation = asks.then(|| self.context.host.rules_generation());
         let may_have = match self.allowed(from, &item)? {
@@ -78,6 +93,9 @@ impl<T: ResourceType> AnyTable for Table<T> {
         if let NodeEvent::DebtorHeard(peer) | NodeEvent::DebtorSilent(peer) = event {
             return self.each_awaited_by(peer, tell);
         }
+        if let NodeEvent::CreditorDown(peer, _) = event {
+            self.forget_fragments(peer);
+        }
         for shard in &self.shards {
             let mut shard = shard.lock();
             let mut lost = Vec::new();
@@ -113,6 +131,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
 
     fn on_debtor_down(&self, shard: usize, peer: PeerId) -> usize {
         self.quotas.lock().remove(&peer);
+        self.forget_fragments(peer);
         self.forget_debtor(&self.shards[shard], peer)
     }
 
@@ -194,6 +213,11 @@ impl<T: ResourceType> AnyTable for Table<T> {
         self.reclaim_all()
     }
 
+    fn resource_count(&self) -> u64 {
+        // Relaxed: the count is only a hint.
+        self.count.load(Ordering::Relaxed)
+    }
+
     fn type_name(&self) -> &'static str {
         T::NAME
     }
@@ -225,6 +249,12 @@ impl<T: ResourceType> AnyTable for Table<T> {
 }
 
 impl<T: ResourceType> Table<T> {
+    fn forget_fragments(&self, peer: PeerId) {
+        if let Some(buffers) = &self.fragments {
+            buffers.lock().forget(peer);
+        }
+    }
+
     /// Expands those compact resources in a shard that may have a different root in the new view.
     fn wake_moved(&self, shard: &mut Shard<T>, adoption: &Adoption) {
         let seen = core::mem::replace(&mut shard.seen, adoption.view.epoch());

@@ -40,9 +40,11 @@ use self::shard::{HighWaterMarks, Shard, ShardEntry};
 use super::context::DomainContext;
 use super::resource::Resource;
 use super::resource::debtor_index::Concern;
+use super::routing::fragments::Reassembly;
 use super::routing::mismatch::any_resource;
 use super::settings::{Role, UNKNOWN};
 use crate::cluster::{MissingLedger, RootStatus};
+use crate::credit::Credit as _;
 use crate::effect::Effects;
 use crate::id::{LoanId, PeerId, ResourceKey};
 use crate::message::Message;
@@ -87,6 +89,8 @@ pub(super) struct Table<T: ResourceType> {
     pub(super) has_unflushed: AtomicBool,
     /// The number of resources created for each debtor.
     quotas: Mutex<BTreeMap<PeerId, Quota>>,
+    /// The incomplete messages. Present only if the credit consists of intervals.
+    fragments: Option<Mutex<Reassembly>>,
     /// The cursors of paginated listings in progress.
     pub(super) walks: ListCursors,
 }
@@ -113,6 +117,7 @@ impl<T: ResourceType> Table<T> {
             filled: 0.into(),
             has_unflushed: AtomicBool::new(false),
             quotas: Mutex::new(BTreeMap::new()),
+            fragments: T::Credit::INTERVALS.map(|_| Mutex::default()),
             walks: ListCursors::default(),
         }
     }

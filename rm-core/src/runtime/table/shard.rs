@@ -343,8 +343,12 @@ impl<T: ResourceType> Shard<T> {
     /// Releases excess capacity.
     pub(in crate::runtime) fn trim(&mut self) {
         let needed = self.places.len().max(ROOM_MIN);
-        if self.places.capacity() / ROOMY >= needed {
+        // Count the buckets, because `capacity` omits those that hold the marker of a removed entry.
+        if self.places.num_buckets() / ROOMY > needed {
             self.places.shrink_to(2 * needed, rehash);
+            let places = &self.places;
+            self.debtors
+                .trim(|name| named(places, name).next().is_some());
         }
     }
 }

@@ -48,6 +48,7 @@ impl Bench {
             reg: 9,
             next_expected: 1,
             lease: L,
+            accepts_fragments: true,
         };
         assert_eq!(bench.sent(), [Body::Welcome(welcome)]);
         assert_eq!(
@@ -111,6 +112,7 @@ fn welcome(next_expected: u64) -> Body {
         reg: 9,
         next_expected,
         lease: L,
+        accepts_fragments: true,
     })
 }
 

@@ -91,6 +91,15 @@ impl DebtorSession {
         self
     }
 
+    /// Returns the creditor's answer to the hello, if the session is established.
+    #[must_use]
+    pub const fn welcome(&self) -> Option<&Welcome> {
+        let DebtorState::Live(live) = &self.state else {
+            return None;
+        };
+        Some(&live.welcome)
+    }
+
     /// Returns the state with which another process can continue the session. Returns `None` if the
     /// session cannot be resumed or has no ordinary lease.
     #[must_use]

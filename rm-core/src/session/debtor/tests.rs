@@ -102,6 +102,7 @@ fn welcome() -> Welcome {
         reg: 9,
         next_expected: 1,
         lease: L,
+        accepts_fragments: true,
     }
 }
 

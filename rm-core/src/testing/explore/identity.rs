@@ -211,6 +211,7 @@ pub(super) fn hash_message<C: Credit, L: Hash>(
             numbers.note_loan(OWN_LINK, *old);
             (12_u8, epoch, why).hash(state);
         }
+        Message::Fragment(_) => unreachable!("an owner sends no fragments"),
         Message::Unwant { order } => {
             state.write_u8(8);
             hash_order(order, state);

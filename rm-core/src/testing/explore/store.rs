@@ -385,6 +385,7 @@ fn replaces<C, L>(new: &Message<C, L>, unsent: &Message<C, L>) -> bool {
             | Message::Recall { .. }
             | Message::Return { .. }
             | Message::Revoke { .. }
+            | Message::Fragment(_)
             | Message::Unclaimed { .. }
             | Message::Unwant { .. }
             | Message::Want(_),

@@ -129,6 +129,7 @@ impl Server {
                     reg: self.config.reg,
                     next_expected: 1,
                     lease: self.config.terms.length(),
+                    accepts_fragments: true,
                 };
                 pending.room = Some(permit.for_session());
                 return Arc::clone(server).serve(pending, welcome).await;

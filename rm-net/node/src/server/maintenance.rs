@@ -1,5 +1,5 @@
-//! Periodic server maintenance, which starts new epochs, ends sessions that violate the rules, and
-//! updates the on-disk loan record.
+//! Periodic server maintenance, which starts new epochs, ends sessions that violate the rules,
+//! updates the on-disk loan record, and returns freed memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -46,6 +46,10 @@ impl Server {
             return;
         };
         self.end_sessions_beyond_rules(&domain);
+        self.heap
+            .lock()
+            .unpoisoned()
+            .observe(domain.resource_count());
         // Only a standalone server starts its own epochs. A cluster member gets them from the
         // cluster coordinator.
         let is_ours = matches!(*self.notes(), LoanNotes::Disk(_));

@@ -6,6 +6,7 @@ pub(crate) mod busy_poll;
 pub mod clock;
 pub(crate) mod durable;
 pub(crate) mod executor;
+pub(crate) mod heap;
 pub(crate) mod io_driver;
 pub(crate) mod process_identity;
 pub(crate) mod suspend;

@@ -1,5 +1,8 @@
 //! Tests of byte-range credit: its algebraic laws, its encoding and its limits.
 
+use core::cell::Cell;
+use core::ops::Bound;
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rm_core::testing::laws::{BrokenLaw, LawSettings, check_credit, check_type};
@@ -26,15 +29,16 @@ fn any_credits() -> impl Strategy<Value = RangeCredit> {
 }
 
 fn from_counts(counts: &[u64]) -> RangeCredit {
-    let mut credit = RangeCredit::empty();
+    let mut list = PieceList::default();
     for (byte, &shares) in (0..).zip(counts) {
-        credit.push(byte, byte, shares);
+        list.push(byte, byte, shares);
     }
-    credit
+    RangeCredit::from_pieces(list.as_slice())
 }
 
 fn count(credit: &RangeCredit, byte: u64) -> u64 {
-    Cursor(&credit.pieces).at(byte).0
+    let piece = credit.pieces().find(|(bytes, _)| bytes.contains(&byte));
+    piece.map_or(0, |(_, shares)| shares)
 }
 
 fn is_canonical(credit: &RangeCredit) -> bool {
@@ -42,7 +46,7 @@ fn is_canonical(credit: &RangeCredit) -> bool {
         .pieces
         .iter()
         .all(|piece| piece.first <= piece.last && piece.shares > 0);
-    let pairs = credit.pieces.windows(2).all(|pair| {
+    let pairs = credit.pieces.to_slice().windows(2).all(|pair| {
         let is_apart = pair[0].last < pair[1].first;
         let touch = is_apart && pair[0].last + 1 == pair[1].first;
         is_apart && !(touch && pair[0].shares == pair[1].shares)
@@ -105,12 +109,44 @@ proptest! {
     }
 
     #[test]
+    fn large_credit_matches_an_array_after_every_change(
+        mut counts in vec(0..4_u64, 100),
+        changes in vec((0..3_usize, 0..100_u64, 1..30_u64, 1..4_u64), 0..30),
+    ) {
+        let mut credit = from_counts(&counts);
+        for (operation, first, length, shares) in changes {
+            let end = (first + length).min(100);
+            let range = RangeCredit::new(first..end, shares);
+            let part = &mut counts[first as usize..end as usize];
+            prop_assert_eq!(credit.covers(&range), part.iter().all(|&it| it >= shares));
+            let count = [u64::saturating_add, u64::saturating_sub, u64::max][operation];
+            part.iter_mut().for_each(|it| *it = count(*it, shares));
+            credit = credit.combine(&range, count);
+            prop_assert_eq!(&credit, &from_counts(&counts));
+        }
+    }
+
+    #[test]
+    fn simplified_recall_asks_for_the_same_credit(
+        loan in few_bytes(4),
+        asked in few_bytes(4),
+        returned in few_bytes(4),
+    ) {
+        let keep = loan.less(&asked);
+        let simple = keep.simplify(&loan.meet(&asked), &RangeCredit::new(.., 4));
+        for borrowed in [loan.less(&returned), loan] {
+            prop_assert_eq!(borrowed.less(&simple), borrowed.less(&keep));
+        }
+    }
+
+    #[test]
     fn result_size_is_linear_in_the_number_of_pieces(
         a in any_credits(),
         b in any_credits(),
     ) {
         let most = 2 * (a.pieces.len() + b.pieces.len());
-        prop_assert!(runs(&a, &b).count() <= most + 1);
+        let runs = runs(ByteSpan::ALL, &a.pieces.to_slice(), &b.pieces.to_slice()).count();
+        prop_assert!(runs <= most + 1);
         prop_assert!(a.sup(&b).pieces.len() <= most);
     }
 
@@ -121,6 +157,27 @@ proptest! {
             prop_assert_eq!(bytes_of(&credit), bytes);
         }
     }
+}
+
+#[test]
+fn changing_one_range_examines_few_pieces() {
+    let (credit, calls) = (from_counts(&[1, 0].repeat(10_000)), Cell::new(0));
+    let changed = credit.combine(&RangeCredit::new(7_001..7_002, 2), |a, b| {
+        calls.set(calls.get() + 1);
+        a + b
+    });
+    assert_eq!(changed.pieces().len(), 10_001);
+    assert!(calls.get() < 60, "{calls:?}");
+}
+
+#[test]
+fn recall_of_many_adjacent_ranges_has_two_pieces() {
+    let loan = from_counts(&[4, 0].repeat(1_000));
+    let recalled = loan.meet(&RangeCredit::new(500..1_500, 4));
+    let simple = loan
+        .less(&recalled)
+        .simplify(&recalled, &RangeCredit::new(.., 4));
+    assert_eq!(simple.pieces().len(), 2);
 }
 
 #[test]
@@ -215,7 +272,7 @@ fn piece_limit_is_enforced_and_fits_the_wire_format() {
     let more = bytes(PIECES_MAX + 1).collect::<Vec<_>>();
     assert_eq!(RangeCredit::decode(&more), Err(Malformed));
     // Each piece is encoded as three numbers.
-    const { assert!(PIECES_MAX * 3 * number::BYTES_MAX <= 15 * 1024) };
+    const { assert!(PIECES_MAX * 3 * number::BYTES_MAX <= rm_core::message::FRAGMENTED_BYTES_MAX) };
 }
 
 fn number_of(number: u64) -> Vec<u8> {

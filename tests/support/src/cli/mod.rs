@@ -116,6 +116,17 @@ impl Daemon {
         running
     }
 
+    /// Returns the daemon's anonymous resident memory in bytes. Works only on Linux.
+    pub fn heap_bytes(&self) -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id()));
+        let status = status.expect("the daemon is running");
+        let mut words = status
+            .split_whitespace()
+            .skip_while(|word| *word != "RssAnon:");
+        let kibibytes = words.nth(1).and_then(|word| word.parse::<u64>().ok());
+        kibibytes.expect("a size") * 1024
+    }
+
     /// Sends a signal to the daemon.
     pub fn signal(&self, signal: Signal) {
         self.child.signal(signal);

@@ -43,6 +43,7 @@ pub fn welcome(lease: Duration) -> Body {
         reg: 1,
         next_expected: 1,
         lease,
+        accepts_fragments: true,
     })
 }
 

@@ -62,6 +62,7 @@ impl Server {
             reg: 1,
             next_expected: 1,
             lease: LEASE,
+            accepts_fragments: true,
         }))
         .await;
     }

@@ -1,0 +1,85 @@
+//! Tests of a client with many requests for one lock.
+
+use core::future::IntoFuture;
+use core::pin::Pin;
+use core::task::{Context, Poll, Waker};
+
+use crate::net::Net;
+
+fn start<R: IntoFuture>(request: R) -> Pin<Box<R::IntoFuture>> {
+    let mut request = Box::pin(request.into_future());
+    assert!(poll(&mut request).is_pending());
+    request
+}
+
+fn poll<F: Future>(request: &mut Pin<Box<F>>) -> Poll<F::Output> {
+    request
+        .as_mut()
+        .poll(&mut Context::from_waker(Waker::noop()))
+}
+
+fn granted<T, E>(request: &mut Pin<Box<impl Future<Output = Result<T, E>>>>) -> T {
+    match poll(request) {
+        Poll::Ready(Ok(guard)) => guard,
+        Poll::Ready(Err(_)) | Poll::Pending => panic!("the request is not granted"),
+    }
+}
+
+#[test]
+fn thousands_of_readers_send_few_wants() {
+    let net = Net::chain(2);
+    let lock = net.lock(1, "hot");
+    let mut readers: Vec<_> = (0..5_000).map(|_| start(lock.read())).collect();
+    assert_eq!(net.sent().0, 64);
+    readers.reverse();
+}
+
+#[test]
+fn canceling_the_oldest_of_many_readers_sends_three_messages() {
+    let net = Net::chain(2);
+    let lock = net.lock(1, "hot");
+    let mut readers: Vec<_> = (0..300).map(|_| start(lock.read())).collect();
+    let before = net.sent().0;
+    readers.drain(..200);
+    assert_eq!(net.sent().0 - before, 3 * 200);
+}
+
+#[test]
+fn parked_readers_precede_a_newer_writer_on_another_node() {
+    let mut net = Net::chain(2);
+    let (root, lock) = (net.lock(0, "hot"), net.lock(1, "hot"));
+    let holder = root.try_write_cached().expect("the lock is free");
+    let mut readers: Vec<_> = (0..300).map(|_| start(lock.read())).collect();
+    readers.drain(..20);
+    net.advance(core::time::Duration::from_secs(1));
+    let mut writer = start(root.write());
+    net.settle();
+    drop(holder);
+    net.settle();
+    let guards: Vec<_> = readers.iter_mut().map(granted).collect();
+    net.check("hot");
+    assert!(guards.iter().all(|guard| guard.is_wanted()));
+    drop(guards);
+    net.settle();
+    drop(granted(&mut writer));
+}
+
+#[test]
+fn reader_passes_parked_requests_that_it_does_not_conflict_with() {
+    let net = Net::chain(1);
+    let lock = net.lock(0, "hot");
+    let _holder = granted(&mut Box::pin(lock.upgradable_read().into_future()));
+    let _waiting: Vec<_> = (0..200).map(|_| start(lock.upgradable_read())).collect();
+    drop(granted(&mut Box::pin(lock.read().into_future())));
+}
+
+#[test]
+fn writer_behind_parked_requests_blocks_newer_readers() {
+    let net = Net::chain(1);
+    let lock = net.lock(0, "hot");
+    let _holder = granted(&mut Box::pin(lock.upgradable_read().into_future()));
+    let _waiting: Vec<_> = (0..200).map(|_| start(lock.upgradable_read())).collect();
+    let _writer = start(lock.write());
+    let _reader = start(lock.read());
+    net.check("hot");
+}

@@ -1,0 +1,132 @@
+//! Tests of byte-range loans that are too large for one message.
+
+use std::time::Duration;
+
+use rm_core::session::packet::Body;
+use rm_net::{AcquireError, Client, Node};
+use rm_test_support::net::{Cluster, Raw, connect, until, welcome, within};
+use rm_types::byte_range::OwnedGuard;
+use tokio::net::TcpListener;
+
+const LEASE: Duration = Duration::from_secs(60);
+
+/// The length of each range and of each gap. Large numbers make the encoding long.
+const BLOCK: u64 = 1 << 50;
+
+/// Acquires the even blocks. Another client then takes a gap, so the holder returns all gaps.
+async fn hold_many(holder: &Client, other: &Client) -> Vec<OwnedGuard> {
+    let (file, mut guards) = (holder.byte_range("file"), Vec::new());
+    for block in (0..3_000).step_by(2) {
+        let request = file.write_owned(block * BLOCK..(block + 1) * BLOCK);
+        guards.push(request.await.expect("granted"));
+    }
+    let gap = other.byte_range("file").write_owned(BLOCK..=BLOCK);
+    drop(gap.await.expect("granted"));
+    guards
+}
+
+async fn is_free(client: &Client, block: u64) -> bool {
+    let file = client.byte_range("file");
+    let request = file.try_write_owned(block * BLOCK..=block * BLOCK);
+    match request.await {
+        Ok(_) => true,
+        Err(AcquireError::Busy { .. }) => false,
+        Err(error) => panic!("{error}"),
+    }
+}
+
+#[tokio::test]
+async fn one_of_many_ranges_is_recalled_without_the_others() {
+    let cluster = Cluster::new(LEASE).await;
+    let (holder, other) = (
+        cluster.client("holder").await,
+        cluster.client("other").await,
+    );
+    let mut guards = hold_many(&holder, &other).await;
+    assert!(!is_free(&other, 1_000).await);
+    drop(guards.remove(500));
+    assert!(is_free(&other, 1_000).await);
+    assert!(!is_free(&other, 1_002).await);
+    assert!(guards.iter().all(OwnedGuard::is_valid));
+}
+
+#[tokio::test]
+async fn wide_reader_is_granted_after_the_last_overlapping_release() {
+    let cluster = Cluster::new(LEASE).await;
+    let (holder, other) = (
+        cluster.client("holder").await,
+        cluster.client("other").await,
+    );
+    let mut guards = hold_many(&holder, &other).await;
+    let file = other.byte_range("file");
+    let reader = tokio::spawn(async move { file.read_owned(BLOCK..).await });
+    until("the holders are notified", || guards[1_499].is_wanted()).await;
+    assert!(!guards[0].is_wanted() && !reader.is_finished());
+    // One guard remains, so only the timer ends the last batch of releases.
+    guards.truncate(1);
+    let granted = within("the reader is granted", reader).await;
+    assert!(granted.expect("no panic").is_ok() && guards[0].is_valid());
+}
+
+#[tokio::test]
+async fn many_ranges_are_claimed_after_a_server_restart() {
+    let Cluster {
+        server,
+        endpoint,
+        dir,
+    } = Cluster::new(LEASE).await;
+    let (holder, other) = (
+        connect(&endpoint, "holder").await,
+        connect(&endpoint, "other").await,
+    );
+    let guards = hold_many(&holder, &other).await;
+    server.stop().await;
+    let server = Node::builder()
+        .name("server")
+        .lease(LEASE)
+        .listen(&endpoint);
+    let _server = server.data_dir(dir.path()).start().await.expect("started");
+    let gap = other.byte_range("file").write_owned(3 * BLOCK..4 * BLOCK);
+    drop(
+        within("a gap is granted", gap.into_future())
+            .await
+            .expect("granted"),
+    );
+    assert!(!is_free(&other, 2_998).await);
+    assert!(guards.iter().all(OwnedGuard::is_valid));
+}
+
+#[tokio::test]
+async fn client_of_an_old_server_keeps_the_old_limit() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let endpoint = listener.local_addr().expect("bound").to_string();
+    tokio::spawn(async move {
+        let mut raw = Raw::over(listener.accept().await.expect("accepted").0);
+        while let Some(body) = raw.hear().await {
+            match (body, welcome(LEASE)) {
+                (Body::Hello(_), Body::Welcome(mut welcome)) => {
+                    welcome.accepts_fragments = false;
+                    raw.say(Body::Welcome(welcome)).await;
+                }
+                (Body::Renew { sent, .. }, _) => {
+                    raw.say(Body::RenewAck {
+                        sent,
+                        length: LEASE,
+                    })
+                    .await
+                }
+                _ => {}
+            }
+        }
+    });
+    let client = connect(&endpoint, "client").await;
+    let file = client.byte_range("file");
+    for _ in 0..128 {
+        tokio::spawn(file.write_owned(..).into_future());
+    }
+    until("128 requests wait", || client.totals().waiting == 128).await;
+    let error = within("an error", file.write(..).into_future())
+        .await
+        .expect_err("refused");
+    assert!(error.to_string().contains("upgrade the server"), "{error}");
+}
