@@ -16,7 +16,7 @@ pub(crate) enum Part {
     Local,
     /// Instruction counts of the same locks, independent of load; needs valgrind
     Instructions,
-    /// How cost scales with the number of tasks, sessions and locks
+    /// How cost scales with the number of tasks, sessions, locks, ranges and deadlocks
     Growth,
     /// Sizes of locks, guards and futures, and their heap allocations
     Footprint,
@@ -52,7 +52,10 @@ impl Part {
                 return Ok(());
             }
             Self::Instructions => alone(workspace, "rm-bench", &["instructions"]),
-            Self::Growth => alone(workspace, "rm-bench", &["growth"]),
+            Self::Growth => {
+                alone(workspace, "rm-bench", &["growth"])?.run(report)?;
+                build_with_rmd(workspace, "rm-growth", &[])
+            }
             Self::Footprint => alone(workspace, "rm-footprint", &[]),
             Self::Network => build_with_rmd(workspace, "rm-network", &[]),
             Self::Agent => build_with_rmd(workspace, "rm-agent", &[]),

@@ -1,0 +1,63 @@
+//! Measures how cost grows with load, through real clients and an `rmd` process.
+//!
+//! ```text
+//! cargo xtask bench growth      runs every workload, after those of `rm-bench growth`
+//! rm-growth ranges 10000        runs one workload, optionally at another size
+//! ```
+
+mod deadlocks;
+mod fixture;
+mod memory;
+mod orphans;
+mod ranges;
+mod waiters;
+
+use std::process::ExitCode;
+
+use self::fixture::Outcome;
+
+/// The workloads, each with its largest size.
+const WORKLOADS: [(&str, usize); 5] = [
+    ("waiters", 4_000),
+    ("ranges", 100_000),
+    ("orphans", 100_000),
+    ("deadlocks", 1_000),
+    ("memory", 1_000_000),
+];
+
+const USAGE: &str = "usage: rm-growth [waiters|ranges|orphans|deadlocks|memory [SIZE]]";
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> ExitCode {
+    match run().await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn run() -> Outcome {
+    let mut args = std::env::args().skip(1);
+    let (only, size) = (args.next(), args.next());
+    let size = size.map(|it| it.parse().ok().filter(|&size| size >= 16).ok_or(USAGE));
+    let size = size.transpose()?;
+    let mut workloads = WORKLOADS.to_vec();
+    workloads.retain(|(name, _)| only.as_ref().is_none_or(|only| only == name));
+    if workloads.is_empty() {
+        return Err(USAGE.into());
+    }
+    for (name, default) in workloads {
+        let size = size.unwrap_or(default);
+        println!();
+        match name {
+            "waiters" => waiters::run(size).await?,
+            "ranges" => ranges::run(size).await?,
+            "orphans" => orphans::run(size).await?,
+            "deadlocks" => deadlocks::run(size).await?,
+            _ => memory::run(size).await?,
+        }
+    }
+    Ok(())
+}
