@@ -10,7 +10,7 @@ async fn server_returns_the_memory_of_evicted_locks() {
     let client = connect(&server.address, "client").await;
     let start = server.heap_bytes();
     let mut guards = Vec::new();
-    for batch in 0..400 {
+    for batch in 0..800 {
         let requests = (0..50).map(|index| {
             let lock = client.rw_lock(format!("{batch}/{index:0240}"));
             async move { lock.write_owned().await.expect("granted") }
