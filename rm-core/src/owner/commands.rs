@@ -163,8 +163,7 @@ impl<T: ResourceType> Owner<T> {
     ///
     /// # Panics
     ///
-    /// Panics if the token has no hold, the hold is already being converted, or the priority class
-    /// of `order` is not `Convert`.
+    /// Panics if the token has no hold, or the hold is already being converted.
     pub fn convert(&mut self, now: Time, conversion: Conversion<T::Level>, fx: &mut Effects<T>) {
         let Conversion {
             token,
@@ -172,6 +171,7 @@ impl<T: ResourceType> Owner<T> {
             to,
             try_only,
             deadline,
+            note,
         } = conversion;
         let hold = self
             .holds
@@ -180,10 +180,6 @@ impl<T: ResourceType> Owner<T> {
         assert!(
             self.waiting.order_of(token).is_none(),
             "a hold can have only one pending conversion"
-        );
-        assert!(
-            order.class == Class::Convert,
-            "the order of a conversion must have class `Convert`"
         );
         if !self.is_possible(&to) {
             let why = Denied::Refused;
@@ -216,11 +212,11 @@ impl<T: ResourceType> Owner<T> {
             .holds
             .get(token)
             .expect("its presence was checked above");
-        let note = hold.note.clone();
+        let note = note.or_else(|| hold.note.clone());
         let class = if is_alone && hold.credit.is_empty() {
             Class::New
         } else {
-            Class::Convert
+            order.class
         };
         let try_limit = try_only.then(|| self.try_limit());
         let waiting = Box::new(Waiting {

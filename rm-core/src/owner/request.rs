@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::id::{GroupId, Note, Order, PeerId, Token, Version};
+use crate::id::{Class, GroupId, Note, Order, PeerId, Token, Version};
 use crate::message::Blockers;
 use crate::time::Time;
 
@@ -56,8 +56,9 @@ impl<L> Request<L> {
 pub struct Conversion<L> {
     /// The token of the hold to convert.
     pub token: Token,
-    /// The conversion's position in the request order. Its priority class must be `Convert`. The
-    /// conversion of an empty hold is queued with the priority class `New` instead.
+    /// The conversion's position in the request order. The conversion of an empty hold is always
+    /// queued with the priority class `New`. The owner detects deadlocks only between conversions
+    /// of the class `Convert`.
     pub order: Order,
     /// The amount to hold after the conversion.
     pub to: L,
@@ -65,6 +66,8 @@ pub struct Conversion<L> {
     pub try_only: bool,
     /// The time at which the conversion times out, leaving the hold unchanged.
     pub deadline: Option<Time>,
+    /// A human-readable description of the conversion, if it differs from that of the hold.
+    pub note: Option<Arc<Note>>,
 }
 
 impl<L> Conversion<L> {
@@ -77,6 +80,7 @@ impl<L> Conversion<L> {
             to,
             try_only: false,
             deadline: None,
+            note: None,
         }
     }
 }
@@ -180,6 +184,15 @@ impl<L> Waiting<L> {
             try_only: self.try_only,
             note: self.note.as_ref(),
         }
+    }
+
+    /// Returns `true` if this is a `try` conversion that may have been placed ahead of new requests.
+    pub(super) const fn is_overtaking_try(&self) -> bool {
+        self.try_only
+            && matches!(
+                (self.asker, self.order.class),
+                (Asker::Convert(_), Class::New)
+            )
     }
 
     pub(super) fn due(&self) -> Option<Time> {

@@ -34,6 +34,7 @@ impl<T: ResourceType> Owner<T> {
         self.add_extra(&mut walk, fx);
         self.give_back(&mut walk, spare, fx);
         self.settle_wants(now, &walk, fx);
+        self.report_busy(&mut walk, fx);
         self.send_to_debtors(walk, fx);
     }
 
@@ -90,9 +91,9 @@ impl<T: ResourceType> Owner<T> {
             walk.free = T::Credit::empty();
         }
         // A loan cannot shrink while it is being claimed at a new root.
-        let Some(creditor) = self.creditor().filter(|_| !self.is_orphan()) else {
+        if self.creditor().is_none() || self.is_orphan() {
             return;
-        };
+        }
         let surplus = match spare {
             Spare::Return => walk.free.clone(),
             Spare::Keep => self.extra_to_return(walk, fx),
@@ -105,8 +106,17 @@ impl<T: ResourceType> Owner<T> {
         let borrowed = &self.borrowed;
         self.recall
             .retain(|recalled| !Self::has_met(borrowed, &recalled.step.keep));
-        for (order, blockers) in walk.busy.drain(..) {
-            fx.send(creditor, Message::Busy { order, blockers });
+    }
+
+    /// Reports the recalls for `try` requests that this owner cannot satisfy.
+    ///
+    /// The reports follow the wants. A denied `try` frees the credit that was returned for it, and
+    /// the creditor must know by then which requests here are waiting for that credit.
+    fn report_busy(&self, walk: &mut Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
+        if let Some(creditor) = self.creditor().filter(|_| !self.is_orphan()) {
+            for (order, blockers) in walk.busy.drain(..) {
+                fx.send(creditor, Message::Busy { order, blockers });
+            }
         }
     }
 
@@ -160,9 +170,13 @@ impl<T: ResourceType> Owner<T> {
             self.wants.clear();
             return;
         };
+        // The want of an overtaking `try` covers the wants behind it. Those wants stay as they are,
+        // or newer requests would pass them at the moment when the creditor denies the `try`.
+        let overtaker = self.first_overtaking_try(walk);
+        let is_overtaken = |order: &Order| overtaker.is_some_and(|first| first < *order);
         for (order, level) in &walk.wanted {
             let place = self.wants.binary_search_by_key(order, |want| want.order);
-            if place.is_ok_and(|index| self.wants[index].level == *level) {
+            if place.is_ok_and(|index| self.wants[index].level == *level || is_overtaken(order)) {
                 continue;
             }
             if place.is_ok_and(|index| self.may_stay_high(&self.wants[index], level, walk)) {
@@ -188,7 +202,8 @@ impl<T: ResourceType> Owner<T> {
                 .binary_search_by_key(&want.order, |wanted| wanted.0);
             // If the pass over the queue stopped early, keep asking for credit for the requests
             // that it did not reach.
-            let is_unseen = walk.is_cut && self.waiting.find(want.order).is_ok();
+            let is_unseen =
+                (walk.is_cut || is_overtaken(&want.order)) && self.waiting.find(want.order).is_ok();
             let is_wanted = place.is_ok() || is_unseen;
             if !is_wanted {
                 fx.send(creditor, Message::Unwant { order: want.order });
@@ -214,6 +229,17 @@ impl<T: ResourceType> Owner<T> {
             && want.level.only_where(level) == want.level
             && want.level.reaches(level)
             && self.waiting.is_inside_long_line(want.order)
+    }
+
+    /// Returns the first `try` in this pass whose want may be ahead of an outstanding want.
+    fn first_overtaking_try(&self, walk: &Walk<T::Credit, T::Level>) -> Option<Order> {
+        if walk.tries == 0 || self.wants.is_empty() {
+            return None;
+        }
+        walk.wanted.iter().map(|(order, _)| *order).find(|order| {
+            let place = self.waiting.find(*order);
+            place.is_ok_and(|at| self.waiting[at].is_overtaking_try())
+        })
     }
 
     fn want(&self, now: Time, order: Order, level: &T::Level) -> Want<T::Level> {

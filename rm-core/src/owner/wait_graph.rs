@@ -10,10 +10,13 @@
 //! newer ones wait behind them anyway. Each is compared with the others and with up to
 //! [`HOLDS_MAX`] holds. No work is done if nothing is waiting.
 
+use std::sync::Arc;
+
 use super::walk::Walk;
 use super::{Asker, Owner, Waiting};
 use crate::credit::{Credit, Level};
-use crate::id::{Order, PeerId, Token};
+use crate::effect::Conflict;
+use crate::id::{Note, Order, PeerId, Token};
 use crate::inspect::EDGES_MAX;
 use crate::resource::{Lending, ResourceType};
 
@@ -67,6 +70,27 @@ impl<T: ResourceType> WaitVertex<'_, T> {
 }
 
 impl<T: ResourceType> Owner<T> {
+    /// Returns the oldest requests that wait in this queue, followed by the requests for which the
+    /// creditor is recalling credit. `try` requests are left out.
+    pub(crate) fn known_waiters(&self) -> impl Iterator<Item = Conflict> {
+        let queued = self.waiting.iter().filter(|item| !item.try_only);
+        let queued = queued.map(|item| (item.order, &item.note)).take(ITEMS_MAX);
+        let steps = self.recall.iter().map(|recalled| &recalled.step);
+        let remote = steps.filter(|step| !step.try_only);
+        let all = queued.chain(remote.map(|step| (step.order, &step.note)));
+        all.map(|(order, note)| Conflict {
+            order,
+            note: note.clone(),
+        })
+    }
+
+    /// Replaces the description of a hold. Does nothing if the token has no hold.
+    pub(crate) fn set_note(&mut self, token: Token, note: Arc<Note>) {
+        if let Some(hold) = self.holds.get_mut(token) {
+            hold.note = Some(note);
+        }
+    }
+
     /// Computes the wait-for graph of this owner.
     pub(crate) fn wait_graph(&self) -> WaitGraph {
         // Consumable credit is never returned, so no request waits for a holder or for an older

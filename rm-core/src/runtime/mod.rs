@@ -96,6 +96,8 @@ pub use self::fast_path::FastPath as Door;
 pub use self::future::acquire::Acquire;
 pub use self::future::convert::Convert;
 pub use self::future::held::Held;
+#[doc(hidden)]
+pub use self::future::queue_watch::QueueWatch;
 pub use self::future::wanted::{Leaving, Lost, Wanted};
 pub use self::host::Host;
 pub use self::request::ask::{Ask, Options, WaitMode};

@@ -22,7 +22,7 @@ use super::held::Held;
 use super::request_span::RequestTelemetry;
 use crate::credit::Credit;
 use crate::error::LostReason;
-use crate::id::Token;
+use crate::id::{Stamp, Token};
 use crate::monitor::{self, Operation};
 use crate::resource::ResourceType;
 use crate::runtime::context::transaction::LockTransaction;
@@ -193,6 +193,14 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         Ok(())
     }
 
+    /// Replaces the label of the hold, unless other guards share the hold.
+    #[doc(hidden)]
+    pub fn set_label(&mut self, label: &str) {
+        if let Some(token) = self.own() {
+            self.resource.set_label(token, &self.level(), label);
+        }
+    }
+
     /// Prepares the hold for a change of mode by moving it off the fast path.
     ///
     /// # Errors
@@ -242,6 +250,8 @@ where
     held: Option<H>,
     to: T::Level,
     wait_mode: WaitMode,
+    /// The arguments of `queued_at`.
+    position: Option<Box<(Stamp, String)>>,
     state: ConvertState<T::Credit>,
     /// Tracing and metrics state, if either is enabled.
     watched: Option<Box<RequestTelemetry>>,
@@ -259,6 +269,7 @@ where
             held: Some(held),
             to,
             wait_mode: WaitMode::Forever,
+            position: None,
             state: ConvertState::New,
             watched: None,
             refers: PhantomData,
@@ -274,6 +285,16 @@ where
     #[doc(hidden)]
     pub const fn patience(self, wait_mode: WaitMode) -> Self {
         self.wait_mode(wait_mode)
+    }
+
+    /// Queues the conversion like a new request with the timestamp `stamp` and the label `label`.
+    ///
+    /// The caller must detect conversion deadlocks, and must choose a timestamp ahead of the
+    /// requests that are waiting for this hold.
+    #[doc(hidden)]
+    pub fn queued_at(mut self, stamp: Stamp, label: &str) -> Self {
+        self.position = Some(Box::new((stamp, label.into())));
+        self
     }
 
     /// Asserts that the conversion may block the current thread.
@@ -411,7 +432,8 @@ where
                 let resource = &*held.resource;
                 let from = resource.credit_of(held.claim);
                 this.watched = RequestTelemetry::convert(resource, &this.to).map(Box::new);
-                let poll = resource.convert(token, &this.to, this.wait_mode, cx.waker());
+                let position = this.position.as_deref();
+                let poll = resource.convert(token, &this.to, this.wait_mode, position, cx.waker());
                 this.state = ConvertState::Waiting(token, from, resource.context().host.now());
                 (poll, Duration::ZERO)
             }

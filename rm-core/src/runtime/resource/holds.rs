@@ -10,11 +10,12 @@
 
 use core::task::{Poll, Waker};
 use core::time::Duration;
+use std::sync::Arc;
 
 use super::{ClockPrecision, HoldKey, Resource, ResourceState};
 use crate::credit::Credit;
 use crate::error::{Denied, LostReason};
-use crate::id::{Class, Token};
+use crate::id::{Class, Note, Stamp, Token};
 use crate::owner::Conversion;
 use crate::resource::ResourceType;
 use crate::runtime::request::ask::WaitMode;
@@ -69,12 +70,13 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Starts converting a hold to `to`. If the conversion has to wait, `waker` is woken when it is
-    /// decided.
+    /// decided. `position` is an explicit timestamp and label for the conversion.
     pub(in crate::runtime) fn convert(
         &self,
         token: Token,
         to: &T::Level,
         wait_mode: WaitMode,
+        position: Option<&(Stamp, String)>,
         waker: &Waker,
     ) -> Poll<Result<u64, Denied>> {
         let mut transition = self.enter_to_ask();
@@ -84,9 +86,15 @@ impl<T: ResourceType> Resource<T> {
         if let Some(SlotState::Held(fence)) = transition.inner.slots.state(token) {
             let fence = *fence;
             transition.inner.slots.convert(token, fence, waker);
+            let mut order = self.context.next_order(Class::Convert, Duration::ZERO);
+            let mut note = None;
+            if let Some((stamp, label)) = position {
+                (order.class, order.stamp) = (Class::New, *stamp);
+                note = Some(self.note_for(&transition.inner, token, to, label));
+            }
             let ResourceState { owner, fx, .. } = &mut *transition.inner;
-            let order = self.context.next_order(Class::Convert, Duration::ZERO);
             let conversion = Conversion {
+                note,
                 try_only: wait_mode == WaitMode::Try,
                 deadline: wait_mode.deadline(now),
                 ..Conversion::new(token, order, to.clone())
@@ -101,6 +109,35 @@ impl<T: ResourceType> Resource<T> {
         }
         self.leave(transition);
         poll
+    }
+
+    /// Returns the timestamp that a request would get now.
+    #[doc(hidden)]
+    pub fn next_stamp(&self) -> Stamp {
+        self.context.next_order(Class::New, Duration::ZERO).stamp
+    }
+
+    /// Describes a hold with `label` and the mode of `level` from now on.
+    pub(in crate::runtime) fn set_label(&self, token: Token, level: &T::Level, label: &str) {
+        let mut inner = self.lock();
+        let note = self.note_for(&inner, token, level, label);
+        inner.owner.set_note(token, note);
+        self.unlock(inner);
+    }
+
+    /// Returns a description that names the lock transaction of `token`, if it has one.
+    fn note_for(
+        &self,
+        inner: &ResourceState<T>,
+        token: Token,
+        level: &T::Level,
+        label: &str,
+    ) -> Arc<Note> {
+        let note = self.note(level, label, None);
+        match inner.slots.transaction(token) {
+            Some(transaction) => note.part_of(transaction.born),
+            None => note,
+        }
     }
 
     /// Polls for the outcome of a conversion. If it is pending, `waker` is woken when it is

@@ -2,6 +2,7 @@
 
 use core::sync::atomic::{AtomicU32, Ordering};
 use core::task::{Poll, Waker};
+use std::sync::Arc;
 
 use super::{ClockPrecision, HoldKey, Resource};
 use crate::effect::Conflict;
@@ -89,6 +90,32 @@ impl<T: ResourceType> Resource<T> {
         let is_wanted = hold.is_some_and(Hold::is_wanted);
         self.unlock(inner);
         is_wanted
+    }
+
+    /// Returns the known waiters, and registers `waker` to be woken when they change.
+    pub(in crate::runtime) fn watch_queue(
+        &self,
+        watch: &mut Option<WatcherId>,
+        waker: &Waker,
+    ) -> Arc<[Conflict]> {
+        if self.is_inherited() {
+            return Arc::default();
+        }
+        let mut transition = self.enter(ClockPrecision::Recent);
+        let inner = &mut *transition.inner;
+        let current = inner.owner.known_waiters();
+        let waiters = inner.slots.watch_queue(watch, waker, current);
+        self.leave(transition);
+        waiters
+    }
+
+    pub(in crate::runtime) fn unwatch_queue(&self, watch: WatcherId) {
+        if self.is_inherited() {
+            return;
+        }
+        let mut transition = self.enter(ClockPrecision::Recent);
+        transition.inner.slots.unwatch_queue(watch);
+        self.leave(transition);
     }
 
     /// Returns the number of times that credit has left this node.

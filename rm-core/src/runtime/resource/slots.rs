@@ -6,6 +6,7 @@
 //! done with the outcome, so it never outlives its caller.
 
 use core::task::Waker;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use slab::Slab;
@@ -99,6 +100,13 @@ struct Departures {
     watchers: Vec<(WatcherId, Waker)>,
 }
 
+/// The tasks that are watching the waiting requests, and the list that they last got.
+#[derive(Debug)]
+struct QueueWatchers {
+    waiters: Arc<[Conflict]>,
+    wakers: BTreeMap<u64, Waker>,
+}
+
 /// An ID that distinguishes the tasks that are watching the same hold or resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::runtime) struct WatcherId(u64);
@@ -129,6 +137,8 @@ pub(super) struct Slots {
     watches: u64,
     /// Tracks credit that leaves the node. Allocated on first use.
     departures: Option<Box<Departures>>,
+    /// Exists only while a task is watching the waiting requests.
+    queue: Option<Box<QueueWatchers>>,
     /// Wakers that are no longer needed. Dropping a waker can run a task's destructor, which may
     /// use this resource, so they are dropped only after the lock is released.
     spent: SmallVec<[Waker; 1]>,
@@ -163,7 +173,7 @@ impl Slots {
             return None;
         };
         let is_alone = self.slab.len() == 1 && self.departures.is_none() && self.spent.is_empty();
-        is_alone.then_some(token)
+        (is_alone && self.queue.is_none()).then_some(token)
     }
 
     /// Returns the generation of the next token.
@@ -174,7 +184,10 @@ impl Slots {
     /// Returns `true` if there are any holders, waiters or watchers, or if credit leaving the node
     /// is being tracked.
     pub(super) fn are_used(&self) -> bool {
-        !self.slab.is_empty() || self.departures.is_some() || !self.spent.is_empty()
+        !self.slab.is_empty()
+            || self.departures.is_some()
+            || self.queue.is_some()
+            || !self.spent.is_empty()
     }
 
     /// Returns the token that the next [`insert`](Self::insert) will issue.
@@ -353,6 +366,46 @@ impl Slots {
             let (_, waker) = departures.watchers.swap_remove(index);
             self.spent.push(waker);
         }
+    }
+
+    /// Registers `waker` to be woken when the waiting requests change, and returns those requests.
+    pub(super) fn watch_queue(
+        &mut self,
+        watch: &mut Option<WatcherId>,
+        waker: &Waker,
+        current: impl Iterator<Item = Conflict>,
+    ) -> Arc<[Conflict]> {
+        let watch = watch.get_or_insert(WatcherId(self.watches));
+        self.watches += 1;
+        let queue = self.queue.get_or_insert_with(|| {
+            let (waiters, wakers) = (current.collect(), BTreeMap::new());
+            Box::new(QueueWatchers { waiters, wakers })
+        });
+        self.spent
+            .extend(queue.wakers.insert(watch.0, waker.clone()));
+        Arc::clone(&queue.waiters)
+    }
+
+    /// Removes a watcher that `watch_queue` registered.
+    pub(super) fn unwatch_queue(&mut self, watch: WatcherId) {
+        self.queue.take_if(|queue| {
+            self.spent.extend(queue.wakers.remove(&watch.0));
+            queue.wakers.is_empty()
+        });
+    }
+
+    pub(super) const fn is_queue_watched(&self) -> bool {
+        self.queue.is_some()
+    }
+
+    /// Returns the wakers of the queue's watchers, if `current` differs from the list that they got.
+    #[cold]
+    pub(super) fn on_queue(&mut self, current: impl Iterator<Item = Conflict>) -> Vec<Waker> {
+        let orders = current.map(|waiter| waiter.order);
+        let stale = self
+            .queue
+            .take_if(|queue| !orders.eq(queue.waiters.iter().map(|it| it.order)));
+        stale.map_or_else(Vec::new, |queue| queue.wakers.into_values().collect())
     }
 
     /// Denies the caller's request or conversion, and returns the wakers to wake. A denied

@@ -145,6 +145,11 @@ impl<T: ResourceType> Resource<T> {
     /// Applies the remaining effects, unlocks the resource and runs the deferred work.
     pub(super) fn leave(&self, mut transition: Transition<'_, T>) {
         self.apply(&mut transition);
+        if transition.inner.slots.is_queue_watched() {
+            let ResourceState { owner, slots, .. } = &mut *transition.inner;
+            let watchers = slots.on_queue(owner.known_waiters());
+            transition.after.wake.extend(watchers);
+        }
         transition.after.spent = transition.inner.slots.take_spent();
         if !transition.inner.drains.is_empty() && transition.inner.owner.is_shutdown_complete() {
             transition.after.finished_shutdowns = core::mem::take(&mut transition.inner.drains);
