@@ -88,6 +88,17 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         Self { held, mode }
     }
 
+    /// Replaces the label that diagnostics show for the holder.
+    pub(crate) fn set_label(&mut self, label: &str) {
+        self.held.set_label(label);
+    }
+
+    /// Keeps only `shares`, and reports `mode` from now on.
+    pub(crate) fn reduce_to_shares(&mut self, shares: &Shares, mode: Mode) {
+        self.held.reduce(shares);
+        self.mode = mode;
+    }
+
     /// Returns the mode in which the lock is held.
     #[must_use]
     pub const fn mode(&self) -> Mode {

@@ -1,8 +1,6 @@
 //! The handle through which a six-mode lock is acquired.
 
-#[cfg(doc)]
-use rm_core::runtime::AcquireError;
-use rm_core::runtime::{Domain, Handle, Resource, WaitMode};
+use rm_core::runtime::{AcquireError, Domain, Handle, Resource, WaitMode};
 use rm_types::{Lock, Request};
 
 use crate::credit::DlmType;
@@ -106,6 +104,11 @@ impl DlmLock {
     pub fn try_lock_owned(&self, mode: Mode) -> Request<DlmType, Handle<DlmType>, OwnedGuard> {
         self.lock
             .request_owned(WaitMode::Try, |capital| Ok(mode.level(capital)))
+    }
+
+    /// Returns the underlying resource, or an error if it could not be created.
+    pub(crate) fn handle(&self) -> Result<&Handle<DlmType>, AcquireError> {
+        self.resource().ok_or(AcquireError::Refused)
     }
 
     /// Returns the lock's name, or `None` if the name is invalid or the resource could not be

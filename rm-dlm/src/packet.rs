@@ -36,6 +36,12 @@ pub const REGISTER: &[u8] = &[9];
 /// The bit in the result of [`Request::Attach`] that is set if the host's daemon accepts the
 /// [`REGISTER`] packet.
 pub const ACCEPTS_REGISTER: u64 = 1;
+/// The bit in the result of [`Request::Attach`] that is set if the daemon accepts [`Count`].
+pub const ACCEPTS_COUNT: u64 = 2;
+/// The result that accompanies [`Code::Invalid`] if a counter may have lost an update.
+pub const COUNTER_IS_STALE: u64 = 1;
+/// The result that accompanies [`Code::Invalid`] if a number does not fit a counter.
+pub const COUNTER_OUT_OF_RANGE: u64 = 2;
 
 /// A value that can be encoded in a packet.
 trait PacketPart: Sized {
@@ -65,7 +71,7 @@ macro_rules! numbers {
     )*};
 }
 
-numbers!(u8 i32 u32 u64);
+numbers!(u8 i32 u32 u64 u128);
 
 macro_rules! structs {
     ($($(#[$about:meta])* $name:ident { $($(#[$field_about:meta])* $field:ident: $type:ty,)* })*) => {$(
@@ -233,6 +239,27 @@ structs! {
         /// The name of the previously returned lockspace.
         after: Name,
     }
+    /// Like [`Open`], but the locks belong to a group. This host must have joined the lockspace.
+    OpenGroup {
+        /// The protocol version, which must be [`VERSION`].
+        version: u32,
+        /// The number of the group.
+        group: u32,
+        /// The name of the lockspace.
+        name: Name,
+    }
+    /// An operation on a counter. It may wait for the network, so a socket for the [`Answer`] is
+    /// attached. The `name` field of the answer contains the 16 bytes of the counter's value.
+    Count {
+        /// The operation, as defined in `libdlm.h`.
+        operation: u32,
+        /// The width of the counter in bits.
+        bits: u32,
+        /// The operand.
+        operand: u128,
+        /// The name of the counter within the lockspace.
+        name: Name,
+    }
     /// The response to a request.
     Answer {
         /// The status, as a [`Code`].
@@ -260,14 +287,14 @@ structs! {
 }
 
 macro_rules! requests {
-    ($($number:literal $name:ident($type:ty): $about:literal,)*) => {
-        /// A request from a program to the daemon.
+    ($(#[$meta:meta])* $enum:ident: $($number:literal $name:ident($type:ty): $about:literal,)*) => {
+        $(#[$meta])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Request {
+        pub enum $enum {
             $(#[doc = $about] $name($type),)*
         }
 
-        impl Request {
+        impl $enum {
             /// Encodes the request as a packet.
             #[must_use]
             pub fn encode(&self) -> Vec<u8> {
@@ -296,6 +323,8 @@ macro_rules! requests {
 }
 
 requests! {
+    /// A request from a program to the daemon.
+    Request:
     1 Open(Open): "Opens a lockspace.",
     2 Attach(u64): "Makes this socket the notice socket for the connection with the given token.",
     3 Lock(Lock): "Requests or converts a lock.",
@@ -304,6 +333,15 @@ requests! {
     6 Leave(Leave): "Leaves a lockspace.",
     7 List(List): "Requests the name of the next lockspace.",
     8 Deadlock(u32): "Cancels a lock's pending request and completes it with a deadlock status.",
+}
+
+requests! {
+    /// A request that the original `libdlm` does not have. An older daemon answers with
+    /// [`Code::Invalid`] and closes the connection.
+    #[non_exhaustive]
+    Extension:
+    10 OpenGroup(OpenGroup): "Opens a lockspace as a member of a group.",
+    11 Count(Count): "Reads or changes a counter.",
 }
 
 macro_rules! packets {

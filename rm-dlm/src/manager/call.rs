@@ -14,7 +14,7 @@ pub use crate::packet::{Callback, NAME_MAX};
 
 /// How long a request with the flags `NOQUEUE | NOQUEUEBAST` stays queued before it fails. The
 /// short wait ensures that the holders are notified that they block a request.
-const NOTIFY_TIMEOUT: Duration = Duration::from_millis(50);
+pub(super) const NOTIFY_TIMEOUT: Duration = Duration::from_millis(50);
 
 bitflags! {
     /// Flags for a call. The bit values match `libdlm.h`.
@@ -161,6 +161,24 @@ impl Call {
     #[must_use]
     pub const fn callback(mut self, callback: Callback) -> Self {
         self.callback = callback;
+        self
+    }
+
+    /// Removes the flags that the Linux kernel ignores in this call.
+    pub(super) fn without_ignored_flags(mut self) -> Self {
+        self.flags -= Flags::FORCEUNLOCK;
+        match self.target {
+            CallTarget::Lock(_) => self.flags -= Flags::ORPHAN,
+            CallTarget::Name(_) if self.flags.contains(Flags::ORPHAN) => {
+                self.flags &= Flags::ORPHAN | Flags::PERSISTENT | Flags::IVVALBLK;
+            }
+            CallTarget::Name(_) => {}
+        }
+        if self.mode == Mode::Pr {
+            self.flags -= Flags::ALTPR;
+        } else if self.mode == Mode::Cw {
+            self.flags -= Flags::ALTCW;
+        }
         self
     }
 

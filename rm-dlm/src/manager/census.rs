@@ -4,6 +4,9 @@
 //! is alone if it can convert that lock to exclusive mode (EX). The node keeps EX for as long as it
 //! relies on being alone. A joining node waits for CR, so the join cannot complete until the lone
 //! node has noticed it or has lost its lease.
+//!
+//! A node with the Linux rules holds a share of pool B in place of CR, which is a share of pool A.
+//! Both conflict with EX. Pool A is therefore free exactly if all members follow the Linux rules.
 
 use core::future::{Future as _, poll_fn};
 use core::pin::pin;
@@ -11,10 +14,12 @@ use core::task::Poll;
 use core::time::Duration;
 use std::sync::{Mutex, MutexGuard};
 
-use rm_core::runtime::AcquireError;
+use rm_core::runtime::{Acquire, AcquireError, Ask, BlockerKind, Holder, WaitMode};
 use rm_process::Unpoisoned as _;
 
 use super::events::EventCount;
+use super::rules::{LINUX_LABEL_SUFFIX, ManagerRules};
+use crate::credit::{Level, Shares};
 use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
@@ -26,12 +31,15 @@ const LABEL: &str = "lockspace member";
 /// How long a membership check (census) waits to reacquire the `NAME/hosts` lock after the lock was
 /// lost.
 const REACQUIRE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of attempts to check the members' rules while other nodes make the same check.
+const CHECKS_MAX: usize = 16;
 
 /// This node's hold on `NAME/hosts`, the lock through which the nodes of a lockspace detect each
 /// other.
 #[derive(Debug)]
 pub(super) struct CensusHold {
     lock: DlmLock,
+    rules: ManagerRules,
     /// The guard of the `NAME/hosts` lock. It is `None` while a membership check ([`Census`]) is
     /// using it.
     guard: Mutex<Option<OwnedGuard>>,
@@ -40,10 +48,59 @@ pub(super) struct CensusHold {
 impl CensusHold {
     /// Acquires `lock` in CR mode. This waits while another node holds the lock in EX mode in order
     /// to remain the lockspace's only member.
-    pub(super) async fn acquire(lock: DlmLock) -> Result<Self, AcquireError> {
-        let guard = lock.lock_owned(Mode::Cr).label(LABEL).await?;
-        let guard = Mutex::new(Some(guard));
-        Ok(Self { lock, guard })
+    pub(super) async fn acquire(lock: DlmLock, rules: ManagerRules) -> Result<Self, AcquireError> {
+        let guard = Mutex::default();
+        let hold = Self { lock, rules, guard };
+        let guard = hold.request(hold.share(), WaitMode::Forever).await?;
+        *hold.guard() = Some(guard);
+        Ok(hold)
+    }
+
+    /// Returns the share that this node holds as a member.
+    const fn share(&self) -> Shares {
+        match self.rules {
+            ManagerRules::Native => Shares { a: 1, b: 0 },
+            ManagerRules::Linux => Shares { a: 0, b: 1 },
+        }
+    }
+
+    async fn request(&self, shares: Shares, wait: WaitMode) -> Result<OwnedGuard, AcquireError> {
+        let mut ask = Ask::new(Level::new(shares, None)).wait_mode(wait);
+        ask.options().label = Some(match self.rules {
+            ManagerRules::Native => LABEL.into(),
+            ManagerRules::Linux => format!("{LABEL}{LINUX_LABEL_SUFFIX}"),
+        });
+        let held = Acquire::new(self.lock.handle()?.clone(), ask).await?;
+        Ok(OwnedGuard::new(held, Mode::Cr))
+    }
+
+    /// Returns `true` if every member of the lockspace is known to follow the Linux rules.
+    pub(super) async fn all_follow_linux_rules(&self) -> bool {
+        let Ok(resource) = self.lock.handle() else {
+            return false;
+        };
+        let pool_a = Shares {
+            b: 0,
+            ..*resource.capital()
+        };
+        let is_linux = |it: &Holder| it.label.ends_with(LINUX_LABEL_SUFFIX);
+        for _ in 0..CHECKS_MAX {
+            let holders = match self.request(pool_a, WaitMode::Try).await {
+                Err(AcquireError::Busy { holders }) => holders,
+                outcome => return outcome.is_ok(),
+            };
+            // A member with the Linux rules holds either all of pool A or none of it.
+            if holders
+                .iter()
+                .any(|it| it.kind == BlockerKind::Holder && is_linux(it))
+            {
+                return true;
+            }
+            if !holders.iter().any(is_linux) {
+                break;
+            }
+        }
+        false
     }
 
     fn guard(&self) -> MutexGuard<'_, Option<OwnedGuard>> {
@@ -66,8 +123,8 @@ impl CensusHold {
         if !guard.is_valid() {
             // In a cluster, the `NAME/hosts` lock can be lost while this node is still in the
             // lockspace, so reacquire the lock.
-            let request = self.lock.lock_owned(Mode::Cr).label(LABEL);
-            if let Ok(new) = request.timeout(REACQUIRE_TIMEOUT).await {
+            let request = self.request(self.share(), WaitMode::AtMost(REACQUIRE_TIMEOUT));
+            if let Ok(new) = request.await {
                 *guard = new;
             }
         }
@@ -75,7 +132,7 @@ impl CensusHold {
         census.others_have_noticed = match converted {
             Ok(()) => true,
             Err(AcquireError::Busy { holders }) => {
-                !holders.is_empty() && holders.iter().all(|holder| holder.label == LABEL)
+                !holders.is_empty() && holders.iter().all(|holder| holder.label.starts_with(LABEL))
             }
             Err(_) => false,
         };
@@ -146,9 +203,8 @@ impl Census<'_> {
 impl Drop for Census<'_> {
     fn drop(&mut self) {
         if let Some(mut guard) = self.guard.take() {
-            // The downgrade fails only if the guard was lost, in which case the next membership
-            // check acquires a new guard.
-            drop(guard.reduce(Mode::Cr));
+            // If the guard was lost, the next membership check acquires a new guard.
+            guard.reduce_to_shares(&self.hold.share(), Mode::Cr);
             *self.hold.guard() = Some(guard);
         }
     }

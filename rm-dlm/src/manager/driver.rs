@@ -28,7 +28,7 @@ const HEAD_OF_QUEUE_FLAGS: Flags = Flags::HEADQUE.union(Flags::NOORDER);
 /// Acquires a lock, then executes its owner's calls until the lock is released or lost.
 ///
 /// `label` identifies the owner in diagnostics.
-pub(super) async fn drive(lock: Arc<ManagedLock>, request: ValidCall, label: String) {
+pub(super) async fn drive(lock: Arc<ManagedLock>, request: ValidCall, mut label: String) {
     let asked = lock
         .unless_stopped(ask(lock.resource(), &request, &label))
         .await;
@@ -69,6 +69,10 @@ pub(super) async fn drive(lock: Arc<ManagedLock>, request: ValidCall, label: Str
                 });
             }
             LockEvent::Wanted(mode) => lock.wanted(mode),
+            LockEvent::Adopted(new) => {
+                label = new;
+                guard.set_label(&label);
+            }
             LockEvent::Lost => {
                 lock.record_loss();
                 // Release the guard explicitly. If this node lost only its lockspace membership and
@@ -81,7 +85,7 @@ pub(super) async fn drive(lock: Arc<ManagedLock>, request: ValidCall, label: Str
 }
 
 impl StepOutcome {
-    fn of(mode: Option<Mode>, status: Status) -> Self {
+    pub(super) fn of(mode: Option<Mode>, status: Status) -> Self {
         Self {
             mode,
             status,

@@ -24,6 +24,7 @@ use thiserror::Error;
 
 use super::census::{Census, CensusHold};
 use super::events::EventCount;
+use super::rules::ManagerRules;
 use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
@@ -78,6 +79,7 @@ impl Presence {
     pub(super) async fn enter(
         lock: DlmLock,
         census: DlmLock,
+        rules: ManagerRules,
     ) -> Result<
         (
             Self,
@@ -87,7 +89,7 @@ impl Presence {
         AcquireError,
     > {
         let (guard, incarnation) = enter(&lock).await?;
-        let census = CensusHold::acquire(census).await?;
+        let census = CensusHold::acquire(census, rules).await?;
         let presence = Self {
             guard: Arc::new(guard),
             census,
@@ -107,6 +109,11 @@ impl Presence {
     /// Checks whether other nodes are in the lockspace.
     pub(super) async fn census(&self) -> Census<'_> {
         self.census.take(&self.changes).await
+    }
+
+    /// See [`CensusHold::all_follow_linux_rules`].
+    pub(super) async fn all_follow_linux_rules(&self) -> bool {
+        self.census.all_follow_linux_rules().await
     }
 
     /// Returns the guard of the lock that this node holds while it is a member of the lockspace.

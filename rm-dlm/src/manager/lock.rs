@@ -13,7 +13,7 @@ use rm_process::Unpoisoned as _;
 use super::call::{CallError, Callback, Flags, LockId, Unlock, ValidCall};
 use super::machine::{Follows, Left, LockMachine, Work};
 use super::notice::{Completion, GrantFlags, Notice, Status};
-use super::session::LockOwner;
+use super::session::{LockOwner, MemberId, Session};
 use super::space::Space;
 use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
@@ -36,6 +36,10 @@ struct LockState {
     machine: LockMachine,
     /// The lock's owner. Dangling if the owner has exited and the lock is kept as an orphan.
     owner: Weak<LockOwner>,
+    /// The member of the owner that made the last call, and therefore gets the notices.
+    member: MemberId,
+    /// The label of the owner that has adopted the lock, until the background task applies it.
+    new_label: Option<Box<str>>,
     /// The waker of the lock's background task, while that task is waiting.
     driver: Option<Waker>,
     /// Whether the loss of this lock has already been counted in the owner's and the manager's
@@ -58,6 +62,8 @@ pub(super) enum LockEvent {
     Work(Work),
     /// This lock is blocking another request, which asks for the given mode.
     Wanted(Mode),
+    /// An owner with the given label has adopted the lock.
+    Adopted(String),
     Lost,
 }
 
@@ -66,13 +72,15 @@ impl ManagedLock {
         id: LockId,
         name: Box<[u8]>,
         space: Arc<Space>,
-        owner: Weak<LockOwner>,
+        session: &Session,
         callback: Callback,
         flags: Flags,
     ) -> Self {
         let state = Mutex::new(LockState {
-            machine: LockMachine::new(callback, flags),
-            owner,
+            machine: LockMachine::new(space.rules(), callback, flags),
+            owner: Arc::downgrade(session.owner()),
+            member: session.member(),
+            new_label: None,
             driver: None,
             is_loss_recorded: false,
         });
@@ -91,6 +99,10 @@ impl ManagedLock {
 
     pub(super) fn name(&self) -> &[u8] {
         &self.name
+    }
+
+    pub(super) fn space(&self) -> &Space {
+        &self.space
     }
 
     pub(super) const fn resource(&self) -> &DlmLock {
@@ -144,12 +156,38 @@ impl ManagedLock {
         result
     }
 
-    pub(super) fn convert(&self, request: ValidCall, callback: Callback) -> Result<(), CallError> {
-        self.tell(|machine| machine.convert(request, callback))
+    /// Applies a call to the lock's state, then wakes the lock's background task.
+    fn call<T>(&self, change: impl FnOnce(&mut LockState) -> T) -> T {
+        let result = change(&mut self.state());
+        self.tell(|_| ());
+        result
     }
 
-    pub(super) fn unlock(&self, unlock: Unlock) -> Result<Follows, CallError> {
-        self.tell(|machine| machine.unlock(unlock))
+    pub(super) fn convert(
+        &self,
+        member: MemberId,
+        request: ValidCall,
+        callback: Callback,
+    ) -> Result<(), CallError> {
+        self.call(|state| {
+            state.machine.convert(request, callback)?;
+            state.member = member;
+            Ok(())
+        })
+    }
+
+    pub(super) fn unlock(&self, member: MemberId, unlock: Unlock) -> Result<Follows, CallError> {
+        self.call(|state| {
+            if state.member != member {
+                state.machine.held().ok_or(CallError::Busy)?;
+                if unlock.flags.contains(Flags::CANCEL) {
+                    return Ok(Follows::Nothing);
+                }
+                state.machine.clear_callback();
+                state.member = member;
+            }
+            state.machine.unlock(unlock)
+        })
     }
 
     /// Handles the exit of the lock's owner.
@@ -175,9 +213,13 @@ impl ManagedLock {
     }
 
     /// Assigns the lock to a new owner.
-    pub(super) fn adopt(&self, owner: Weak<LockOwner>, callback: Callback, flags: Flags) {
-        self.state().owner = owner;
-        self.tell(|machine| machine.adopt(callback, flags));
+    pub(super) fn adopt(&self, session: &Session, callback: Callback, flags: Flags) {
+        self.call(|state| {
+            state.owner = Arc::downgrade(session.owner());
+            state.member = session.member();
+            state.new_label = Some(session.label().into());
+            state.machine.adopt(callback, flags);
+        });
     }
 
     /// Waits for the request future `asked`. Returns `None` if the owner cancels the request or the
@@ -188,7 +230,7 @@ impl ManagedLock {
             if let Poll::Ready(decided) = asked.as_mut().poll(cx) {
                 return Poll::Ready(Some(decided));
             }
-            let stopped = self.poll(cx, |machine| machine.is_stopped().then_some(()));
+            let stopped = self.poll(cx, |state| state.machine.is_stopped().then_some(()));
             if stopped.is_ready() || !self.is_in_space() {
                 return Poll::Ready(None);
             }
@@ -201,13 +243,8 @@ impl ManagedLock {
     pub(super) async fn event(&self, guard: &OwnedGuard) -> LockEvent {
         let mut wanted = pin!(guard.wanted());
         poll_fn(|cx| {
-            if let Poll::Ready(work) = self.poll(cx, LockMachine::next) {
-                return Poll::Ready(LockEvent::Work(work));
-            }
-            // `self.poll` has registered the waker, so if the lockspace is lost after this check,
-            // `space_lost` wakes this task.
-            if !self.is_in_space() {
-                return Poll::Ready(LockEvent::Lost);
+            if let Poll::Ready(event) = self.poll_local_event(cx) {
+                return Poll::Ready(event);
             }
             wanted.as_mut().poll(cx).map(|told| match told {
                 // Assume EX if the waiter's mode is unknown.
@@ -218,15 +255,25 @@ impl ManagedLock {
         .await
     }
 
+    /// Polls for a call, an adoption or the loss of the lockspace.
+    pub(super) fn poll_local_event(&self, cx: &Context<'_>) -> Poll<LockEvent> {
+        let event = self.poll(cx, |state| match state.new_label.take() {
+            Some(label) => Some(LockEvent::Adopted(label.into())),
+            None => state.machine.next().map(LockEvent::Work),
+        });
+        // `self.poll` has registered the waker, so if the lockspace is lost after this check,
+        // `space_lost` wakes this task.
+        if event.is_pending() && !self.is_in_space() {
+            return Poll::Ready(LockEvent::Lost);
+        }
+        event
+    }
+
     /// Returns the result of `find` if it is `Some`. Otherwise stores the current task's waker, so
     /// that the lock owner's next call wakes the task.
-    fn poll<T>(
-        &self,
-        cx: &Context<'_>,
-        find: impl FnOnce(&mut LockMachine) -> Option<T>,
-    ) -> Poll<T> {
+    fn poll<T>(&self, cx: &Context<'_>, find: impl FnOnce(&mut LockState) -> Option<T>) -> Poll<T> {
         let mut state = self.state();
-        if let Some(found) = find(&mut state.machine) {
+        if let Some(found) = find(&mut state) {
             return Poll::Ready(found);
         }
         let before = state.driver.replace(cx.waker().clone());
@@ -247,19 +294,25 @@ impl ManagedLock {
         let mut state = self.state();
         let told = state.machine.decided(mode, status);
         let (owner, callback) = (state.owner.upgrade(), state.machine.callback());
+        let member = state.member;
         drop(state);
         if mode.is_none() {
             self.forget(owner.as_deref());
+        } else if owner.is_none() {
+            self.space.orphans().update_mode(self.id);
         }
         let Some(owner) = owner else { return };
         if let Some(status) = told {
-            owner.tell(Notice::Completed(Completion {
-                lock: self.id,
-                status,
-                flags,
-                value,
-                callback,
-            }));
+            owner.tell(
+                member,
+                Notice::Completed(Completion {
+                    lock: self.id,
+                    status,
+                    flags,
+                    value,
+                    callback,
+                }),
+            );
         }
     }
 
@@ -287,20 +340,24 @@ impl ManagedLock {
         let mut state = self.state();
         let told = state.machine.lost();
         let (owner, callback) = (state.owner.upgrade(), state.machine.callback());
+        let member = state.member;
         drop(state);
         self.forget(owner.as_deref());
         let Some(owner) = owner else { return };
         let lock = self.id;
-        owner.tell(match told {
-            Some(status) => Notice::Completed(Completion {
-                lock,
-                status,
-                flags: GrantFlags::empty(),
-                value: None,
-                callback,
-            }),
-            None => Notice::Lost { lock },
-        });
+        owner.tell(
+            member,
+            match told {
+                Some(status) => Notice::Completed(Completion {
+                    lock,
+                    status,
+                    flags: GrantFlags::empty(),
+                    value: None,
+                    callback,
+                }),
+                None => Notice::Lost { lock },
+            },
+        );
     }
 
     /// Removes a released or lost lock from its owner's locks or, if it has no owner, from the
@@ -319,10 +376,11 @@ impl ManagedLock {
 
     fn notice(&self, notice: impl FnOnce(Callback) -> Option<Notice>) {
         let state = self.state();
-        let (owner, callback) = (state.owner.upgrade(), state.machine.callback());
+        let (owner, callback) = (state.owner.upgrade(), state.machine.blocking_callback());
+        let member = state.member;
         drop(state);
         if let (Some(owner), Some(notice)) = (owner, notice(callback)) {
-            owner.tell(notice);
+            owner.tell(member, notice);
         }
     }
 }

@@ -15,11 +15,13 @@
 
 use super::call::{CallError, Callback, Flags, Unlock, ValidCall};
 use super::notice::Status;
+use super::rules::ManagerRules;
 use crate::mode::Mode;
 
 /// The state of one lock.
 #[derive(Debug)]
 pub(super) struct LockMachine {
+    rules: ManagerRules,
     phase: LockPhase,
     /// The next conversion or release for the lock's background task to perform.
     work: Option<Work>,
@@ -27,6 +29,8 @@ pub(super) struct LockMachine {
     stop: Option<Stop>,
     /// The callback data of the last call.
     callback: Callback,
+    /// The callback argument of the last call other than an unlock.
+    lock_argument: u64,
     /// The flags of the last call.
     flags: Flags,
 }
@@ -90,8 +94,10 @@ pub(super) enum Left {
 
 impl LockMachine {
     /// Creates the state machine for a lock whose first request is pending.
-    pub(super) const fn new(callback: Callback, flags: Flags) -> Self {
+    pub(super) const fn new(rules: ManagerRules, callback: Callback, flags: Flags) -> Self {
         Self {
+            rules,
+            lock_argument: callback.argument,
             phase: LockPhase::Asking,
             work: None,
             stop: None,
@@ -102,6 +108,23 @@ impl LockMachine {
 
     pub(super) const fn callback(&self) -> Callback {
         self.callback
+    }
+
+    /// Returns the callback data for a blocking notice. Under the Linux rules, the argument of a
+    /// cancel applies only to completions.
+    pub(super) const fn blocking_callback(&self) -> Callback {
+        match self.rules {
+            ManagerRules::Native => self.callback,
+            ManagerRules::Linux => Callback {
+                argument: self.lock_argument,
+                ..self.callback
+            },
+        }
+    }
+
+    /// Discards the callback data, whose addresses are meaningless in another process.
+    pub(super) const fn clear_callback(&mut self) {
+        self.callback = Callback::NONE;
     }
 
     /// Returns the mode if the lock is held and no conversion is pending.
@@ -132,7 +155,7 @@ impl LockMachine {
             let why = "QUECVT requires a mode that the current mode does not include";
             return Err(CallError::Invalid { why });
         }
-        self.callback = callback;
+        (self.callback, self.lock_argument) = (callback, callback.argument);
         self.flags = request.flags;
         self.phase = LockPhase::Converting(from);
         self.work = Some(Work::Convert(request));
@@ -140,7 +163,10 @@ impl LockMachine {
     }
 
     /// Handles a call to release the lock or cancel its pending request.
-    pub(super) fn unlock(&mut self, unlock: Unlock) -> Result<Follows, CallError> {
+    pub(super) fn unlock(&mut self, mut unlock: Unlock) -> Result<Follows, CallError> {
+        if self.rules == ManagerRules::Linux {
+            unlock.flags = self.linux_unlock_flags(&unlock)?;
+        }
         let is_cancel = unlock.flags.contains(Flags::CANCEL);
         let is_forced = unlock.flags.contains(Flags::FORCEUNLOCK);
         match self.phase {
@@ -174,6 +200,24 @@ impl LockMachine {
         Ok(Follows::Outcome)
     }
 
+    /// Returns the flags that an unlock call has in Linux, where the flags of a lock call and of the
+    /// unlock calls after it accumulate.
+    fn linux_unlock_flags(&mut self, unlock: &Unlock) -> Result<Flags, CallError> {
+        if !unlock.flags.contains(Flags::CANCEL) {
+            return Ok(unlock.flags | Flags::FORCEUNLOCK | (self.flags & Flags::IVVALBLK));
+        }
+        if !unlock.ends_deadlock {
+            if self.flags.contains(Flags::CANCEL) {
+                let why = "the request was already canceled";
+                return Err(CallError::Invalid { why });
+            }
+            if self.held().is_none() {
+                self.flags |= unlock.flags;
+            }
+        }
+        Ok(unlock.flags)
+    }
+
     /// Handles the exit of the owner, and cancels any pending conversion.
     pub(super) fn leave(&mut self) -> Left {
         if !self.is_held() || !self.flags.contains(Flags::PERSISTENT) {
@@ -187,9 +231,10 @@ impl LockMachine {
     }
 
     /// Releases the lock regardless of its state. If the owner's last call used the lock's value
-    /// block, marks the block as possibly stale.
+    /// block, or under the Linux rules, marks the block as possibly stale.
     pub(super) fn abandon(&mut self) {
-        self.release(if self.flags.contains(Flags::VALBLK) {
+        let invalidates = self.rules == ManagerRules::Linux || self.flags.contains(Flags::VALBLK);
+        self.release(if invalidates {
             Release::Doubt
         } else {
             Release::Keep
@@ -198,7 +243,7 @@ impl LockMachine {
 
     /// Records that a new owner has taken over this lock after its previous owner exited.
     pub(super) const fn adopt(&mut self, callback: Callback, flags: Flags) {
-        self.callback = callback;
+        (self.callback, self.lock_argument) = (callback, callback.argument);
         self.flags = flags;
     }
 
@@ -273,7 +318,7 @@ mod tests {
     use core::num::NonZero;
 
     fn asking(flags: Flags) -> LockMachine {
-        LockMachine::new(Callback::default(), flags)
+        LockMachine::new(ManagerRules::Native, Callback::default(), flags)
     }
 
     fn held(mode: Mode, flags: Flags) -> LockMachine {

@@ -46,6 +46,9 @@
 //! [`Flags::PERSISTENT`] instead becomes an *orphan lock*, which another owner in the lockspace can
 //! adopt ([`Flags::ORPHAN`]) or purge.
 //!
+//! **Linux rules.** This page and [`Flags`] describe a manager from [`Manager::new`]. A manager from
+//! [`Manager::with_linux_rules`] follows the Linux kernel's lock manager where the two differ.
+//!
 //! # Examples
 //!
 //! ```
@@ -71,9 +74,13 @@ mod census;
 mod driver;
 mod events;
 mod incarnation;
+mod linux;
 mod lock;
+mod lockspace;
 mod machine;
 mod notice;
+mod orphans;
+mod rules;
 mod session;
 mod space;
 mod transactions;
@@ -82,7 +89,10 @@ mod transfer;
 pub use self::call::{Call, CallError, Callback, Flags, LockId, NAME_MAX, Unlock};
 pub use self::census::Census;
 pub use self::incarnation::JoinError;
+#[doc(hidden)]
+pub use self::linux::is_conversion;
+pub use self::lockspace::Lockspace;
 pub use self::machine::Follows;
 pub use self::notice::{Completion, GrantFlags, Notice, Status};
 pub use self::session::{LOCKS_MAX, Session};
-pub use self::space::{Join, LeaveError, Lockspace, Manager, Task};
+pub use self::space::{Join, LeaveError, Manager, Task};

@@ -132,6 +132,11 @@ impl NoticeQueue {
         self.notices.push_back(notice);
     }
 
+    /// Adds a notice without merging it.
+    pub(super) fn append(&mut self, notice: Notice) {
+        self.notices.push_back(notice);
+    }
+
     pub(super) fn pop(&mut self) -> Option<Notice> {
         let mut notice = self.notices.pop_front()?;
         if let Notice::Blocking { lock, mode, .. } = &mut notice {

@@ -12,9 +12,11 @@ use rm_process::Unpoisoned as _;
 use super::call::{Call, CallError, CallTarget, Callback, Flags, LockId, Unlock, ValidCall};
 use super::driver::drive;
 use super::events::EventCount;
+use super::linux;
 use super::lock::ManagedLock;
 use super::machine::{Follows, Left};
 use super::notice::{Completion, Notice, NoticeQueue};
+use super::rules::ManagerRules;
 use super::space::Space;
 
 /// The maximum combined number of locks and unread notices per owner.
@@ -25,6 +27,35 @@ pub const LOCKS_MAX: usize = 1 << 20;
 #[derive(Clone, Debug)]
 pub struct Session {
     owner: Arc<LockOwner>,
+    member: Option<Arc<GroupMember>>,
+}
+
+/// The number of one of an owner's notice queues.
+pub(super) type MemberId = u64;
+
+/// The queue of all sessions that do not have one of their own.
+const SHARED_QUEUE: MemberId = 0;
+
+/// A member of a group that has its own notice queue.
+#[derive(Debug)]
+struct GroupMember {
+    owner: Arc<LockOwner>,
+    id: MemberId,
+}
+
+impl Drop for GroupMember {
+    fn drop(&mut self) {
+        self.owner.state().queues.remove(&self.id);
+        for lock in self
+            .owner
+            .locks()
+            .iter()
+            .filter(|lock| lock.held().is_none())
+        {
+            // The lock rejects the cancel if another member made the pending call.
+            let _ = lock.unlock(self.id, Unlock::cancel());
+        }
+    }
 }
 
 /// The state shared by all clones of a session and by the background tasks of its locks.
@@ -41,9 +72,17 @@ pub(super) struct LockOwner {
 #[derive(Debug, Default)]
 struct LockOwnerState {
     locks: BTreeMap<LockId, Owned>,
-    queue: NoticeQueue,
+    queues: BTreeMap<MemberId, NoticeQueue>,
+    last_member: MemberId,
     /// The tasks that are waiting for a notice.
     readers: Vec<Waker>,
+}
+
+impl LockOwnerState {
+    /// Returns the queue of a session that still exists.
+    fn queue(&mut self, member: MemberId) -> &mut NoticeQueue {
+        self.queues.entry(member).or_default()
+    }
 }
 
 /// A reference to a lock. It is kept by the lock's owner or, after the owner has exited, in the
@@ -68,13 +107,42 @@ impl Session {
         Self::of(Arc::new(LockOwner {
             space,
             process,
-            state: Mutex::default(),
+            state: Mutex::new(LockOwnerState {
+                queues: [(SHARED_QUEUE, NoticeQueue::default())].into(),
+                ..LockOwnerState::default()
+            }),
             losses: EventCount::default(),
         }))
     }
 
     pub(super) const fn of(owner: Arc<LockOwner>) -> Self {
-        Self { owner }
+        Self {
+            owner,
+            member: None,
+        }
+    }
+
+    /// Gives this session a notice queue of its own.
+    pub(super) fn into_member(mut self) -> Self {
+        let mut state = self.owner.state();
+        state.last_member += 1;
+        let id = state.last_member;
+        state.queues.insert(id, NoticeQueue::default());
+        drop(state);
+        let owner = Arc::clone(&self.owner);
+        self.member = Some(Arc::new(GroupMember { owner, id }));
+        self
+    }
+
+    pub(super) fn member(&self) -> MemberId {
+        self.member
+            .as_ref()
+            .map_or(SHARED_QUEUE, |member| member.id)
+    }
+
+    /// Returns the text that identifies the owner in diagnostics.
+    pub(super) fn label(&self) -> String {
+        self.owner.space.rules().label(self.owner.process)
     }
 
     pub(super) const fn owner(&self) -> &Arc<LockOwner> {
@@ -91,15 +159,18 @@ impl Session {
     /// follows.
     pub fn lock(&self, call: Call) -> Result<LockId, CallError> {
         let (target, callback) = (call.target.clone(), call.callback);
-        let mut request = call.check()?;
+        let mut request = match self.owner.space.rules() {
+            ManagerRules::Native => call.check()?,
+            ManagerRules::Linux => call.without_ignored_flags().check()?,
+        };
         request.transaction = self.owner.space.transaction(request.number);
         match target {
             CallTarget::Lock(id) => {
                 let lock = self.owner.find(id)?;
-                if self.owner.state().queue.len() >= LOCKS_MAX {
+                if self.owner.state().queue(self.member()).len() >= LOCKS_MAX {
                     return Err(CallError::TooMany);
                 }
-                lock.convert(request, callback)?;
+                lock.convert(self.member(), request, callback)?;
                 Ok(id)
             }
             CallTarget::Name(name) if request.flags.contains(Flags::ORPHAN) => {
@@ -117,23 +188,21 @@ impl Session {
     ) -> Result<LockId, CallError> {
         let space = &self.owner.space;
         let mut state = self.owner.state();
-        if state.locks.len() + state.queue.len() >= LOCKS_MAX {
+        if state.locks.len() + state.queue(self.member()).len() >= LOCKS_MAX {
             return Err(CallError::TooMany);
         }
-        let owner = Arc::downgrade(&self.owner);
         let lock = Arc::new_cyclic(|lock| {
             let (id, space) = (space.new_id(lock), Arc::clone(space));
-            ManagedLock::new(id, name, space, owner, callback, request.flags)
+            ManagedLock::new(id, name, space, self, callback, request.flags)
         });
         let id = lock.id();
         let owned = Owned::new(Arc::clone(&lock), space);
         state.locks.insert(id, owned);
         drop(state);
-        let label = match self.owner.process {
-            0 => "a group".into(),
-            process => format!("process {process}"),
-        };
-        space.spawn(drive(lock, request, label));
+        match space.rules() {
+            ManagerRules::Native => space.spawn(drive(lock, request, self.label())),
+            ManagerRules::Linux => space.spawn(linux::drive(lock, request, self.label())),
+        }
         Ok(id)
     }
 
@@ -143,9 +212,9 @@ impl Session {
         request: &ValidCall,
         callback: Callback,
     ) -> Result<LockId, CallError> {
-        let owned = self.owner.space.take_orphan(name, request.mode)?;
-        let (lock, owner) = (Arc::clone(&owned.lock), Arc::downgrade(&self.owner));
-        lock.adopt(owner, callback, request.flags);
+        let owned = self.owner.space.orphans().take(name, request.mode)?;
+        let lock = Arc::clone(&owned.lock);
+        lock.adopt(self, callback, request.flags);
         self.owner.state().locks.insert(lock.id(), owned);
         if !lock.is_held() {
             // The lock was lost while this session was taking it over from its exited owner.
@@ -163,7 +232,7 @@ impl Session {
     /// follows.
     pub fn unlock(&self, lock: LockId, unlock: Unlock) -> Result<Follows, CallError> {
         unlock.check()?;
-        self.owner.find(lock)?.unlock(unlock)
+        self.owner.find(lock)?.unlock(self.member(), unlock)
     }
 
     /// Returns `true` if the session holds any lock.
@@ -206,11 +275,14 @@ impl Session {
 
     /// Releases the persistent locks that `process` left behind when it exited, or those of all
     /// processes if `process` is 0. If `process` is this session's process, also releases the
-    /// session's own locks. No notices follow.
+    /// session's own locks, and under the Linux rules only those. No notices follow.
     pub fn purge(&self, process: u32) {
         if process == self.owner.process && process != 0 {
             let locks = core::mem::take(&mut self.owner.state().locks);
             locks.values().for_each(|owned| owned.lock.abandon());
+            if self.owner.space.rules() == ManagerRules::Linux {
+                return;
+            }
         }
         self.owner.space.purge(process);
     }
@@ -224,12 +296,12 @@ impl Session {
     /// Returns the next notice, or `None` if the queue is empty.
     #[must_use]
     pub fn try_next(&self) -> Option<Notice> {
-        self.owner.state().queue.pop()
+        self.owner.state().queue(self.member()).pop()
     }
 
     /// Polls for the next notice. Use this to implement your own future.
     pub fn poll_next(&self, cx: &Context<'_>) -> Poll<Notice> {
-        self.owner.poll(cx, NoticeQueue::pop)
+        self.owner.poll(cx, self.member(), NoticeQueue::pop)
     }
 
     /// Waits for the completion of a call on the given lock and removes it from the queue, so that
@@ -237,7 +309,11 @@ impl Session {
     ///
     /// The future never completes if no call was made or if the completion has already been read.
     pub async fn outcome(&self, of: LockId) -> Completion {
-        poll_fn(|cx| self.owner.poll(cx, |queue| queue.take_outcome(of))).await
+        poll_fn(|cx| {
+            self.owner
+                .poll(cx, self.member(), |queue| queue.take_outcome(of))
+        })
+        .await
     }
 
     /// Blocks the current thread until the call completes. See [`outcome`](Self::outcome).
@@ -275,9 +351,15 @@ impl LockOwner {
         drop(lock);
     }
 
-    pub(super) fn tell(&self, notice: Notice) {
+    /// Queues a notice for `member`, unless its session has ended.
+    pub(super) fn tell(&self, member: MemberId, notice: Notice) {
         let mut state = self.state();
-        state.queue.push(notice);
+        match (state.queues.get_mut(&member), self.space.rules()) {
+            (Some(queue), ManagerRules::Native) => queue.push(notice),
+            // Under the Linux rules, a grant is followed by at most one blocking notice per mode.
+            (Some(queue), ManagerRules::Linux) => queue.append(notice),
+            (None, _) => return,
+        }
         let readers = core::mem::take(&mut state.readers);
         drop(state);
         readers.into_iter().for_each(Waker::wake);
@@ -286,10 +368,11 @@ impl LockOwner {
     fn poll<T>(
         &self,
         cx: &Context<'_>,
+        member: MemberId,
         take: impl FnOnce(&mut NoticeQueue) -> Option<T>,
     ) -> Poll<T> {
         let mut state = self.state();
-        if let Some(taken) = take(&mut state.queue) {
+        if let Some(taken) = take(state.queue(member)) {
             return Poll::Ready(taken);
         }
         if !state.readers.iter().any(|it| it.will_wake(cx.waker())) {
@@ -331,7 +414,9 @@ mod tests {
             .expect("the call should be valid");
         assert_eq!(session.outcome(id).await.status, Status::Granted);
         for _ in 0..LOCKS_MAX {
-            session.owner.tell(Notice::Demoted { lock: id });
+            session
+                .owner
+                .tell(SHARED_QUEUE, Notice::Demoted { lock: id });
         }
         let calls = [Call::lock("b", Mode::Pr), Call::convert(id, Mode::Ex)];
         for call in calls {

@@ -8,20 +8,21 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use rm_core::error::LostReason;
 use rm_core::runtime::{Domain, Transaction};
 use rm_process::Unpoisoned as _;
 use thiserror::Error;
 
-use super::call::{CallError, LockId, NAME_MAX};
-use super::census::Census;
+use super::call::{LockId, NAME_MAX};
 use super::events::EventCount;
 use super::incarnation::{self, IncarnationId, JoinError, Presence};
+use super::linux::NameTable;
 use super::lock::ManagedLock;
-use super::session::{LockOwner, Owned, Session};
+use super::lockspace::Lockspace;
+use super::orphans::OrphanedLocks;
+use super::rules::ManagerRules;
+use super::session::{LockOwner, Owned};
 use super::transactions::Transactions;
 use crate::lock::DlmLock;
-use crate::mode::Mode;
 
 /// The separator between the parts of a lock's full name: lockspace, incarnation number and lock. A
 /// slash keeps the full name human-readable.
@@ -29,6 +30,9 @@ const SLASH: u8 = b'/';
 
 /// A background task that the manager asks its caller to spawn.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// A function that returns a future that completes after the given time.
+type Sleep = Box<dyn Fn(Duration) -> Task + Send + Sync>;
 
 /// The manager of one node's lockspaces. See the [module documentation](crate::manager) for an
 /// example.
@@ -42,6 +46,9 @@ pub struct Manager {
 struct ManagerHost {
     domain: Domain,
     spawn: Box<dyn Fn(Task) + Send + Sync>,
+    rules: ManagerRules,
+    /// Only the Linux rules use this timer.
+    sleep: Sleep,
     transactions: Transactions,
     /// All lockspaces that exist, including those that were left or lost and still have locks.
     spaces: Mutex<Vec<Weak<Space>>>,
@@ -116,12 +123,48 @@ impl Manager {
     /// Creates a manager for `domain`, which must have [`DlmType`](crate::DlmType) registered. The
     /// manager calls `spawn` to run one task per lock and one per lockspace.
     pub fn new(domain: Domain, spawn: impl Fn(Task) + Send + Sync + 'static) -> Self {
+        let never: Sleep = Box::new(|_| Box::pin(core::future::pending()));
+        Self::with(domain, Box::new(spawn), ManagerRules::Native, never)
+    }
+
+    /// Creates a manager that follows the rules of the Linux kernel's lock manager, as `libdlm`
+    /// programs expect. The main differences from [`new`](Self::new) are:
+    ///
+    /// * A conversion that is compatible with the granted locks overtakes all waiting requests.
+    /// * A value block is discarded with the last lock on its name, and the exit of any owner that
+    ///   holds PW or EX invalidates it.
+    /// * A lock gets another blocking notice only for a stronger mode, or after another grant.
+    /// * An unlock also ends a pending request.
+    ///
+    /// `sleep` returns a future that completes after the given time. Calls take effect in the order
+    /// in which they were made if `spawn` runs tasks on one thread, in the order of their wakeups.
+    pub fn with_linux_rules(
+        domain: Domain,
+        spawn: impl Fn(Task) + Send + Sync + 'static,
+        sleep: impl Fn(Duration) -> Task + Send + Sync + 'static,
+    ) -> Self {
+        Self::with(
+            domain,
+            Box::new(spawn),
+            ManagerRules::Linux,
+            Box::new(sleep),
+        )
+    }
+
+    fn with(
+        domain: Domain,
+        spawn: Box<dyn Fn(Task) + Send + Sync>,
+        rules: ManagerRules,
+        sleep: Sleep,
+    ) -> Self {
         // Persistent locks protect work that continues after their owner has exited.
         domain.outlive_process();
         Self {
             node: Arc::new(ManagerHost {
                 domain,
-                spawn: Box::new(spawn),
+                spawn,
+                rules,
+                sleep,
                 transactions: Transactions::default(),
                 spaces: Mutex::default(),
                 losses: EventCount::default(),
@@ -151,7 +194,8 @@ impl Manager {
             return Ok(space);
         }
         let lock = |end: &[u8]| DlmLock::new(&self.node.domain, [name, end].concat());
-        let (presence, incarnation, task) = Presence::enter(lock(b"/"), lock(b"/hosts")).await?;
+        let (presence, incarnation, task) =
+            Presence::enter(lock(b"/"), lock(b"/hosts"), self.node.rules).await?;
         let space = Arc::new(Space::new(
             Arc::clone(&self.node),
             name,
@@ -197,10 +241,11 @@ impl Manager {
     }
 
     /// Returns the number of locks in each lockspace that this node has joined, and in each one
-    /// that it has left but that still has locks.
+    /// that it has left or lost but that still has locks.
     #[must_use]
     pub fn lock_counts(&self) -> BTreeMap<Box<[u8]>, usize> {
-        let mut counts: BTreeMap<_, _> = self.joined().keys().map(|it| (it.clone(), 0)).collect();
+        let joined = self.all().into_iter().filter(|it| it.space.is_valid());
+        let mut counts: BTreeMap<Box<[u8]>, _> = joined.map(|it| (it.name().into(), 0)).collect();
         for space in self.node.live_spaces().filter(|space| space.locks() > 0) {
             *counts.entry(space.name.clone()).or_default() += space.locks();
         }
@@ -329,87 +374,18 @@ impl fmt::Debug for ManagerHost {
     }
 }
 
-/// A lockspace that this node has joined. Cheap to clone.
-#[derive(Clone, Debug)]
-pub struct Lockspace {
-    space: Arc<Space>,
-}
-
-impl Lockspace {
-    /// Creates a session for the given process.
-    #[must_use]
-    pub fn session(&self, process: u32) -> Session {
-        Session::new(Arc::clone(&self.space), process)
-    }
-
-    /// Returns the session shared by all callers that use the group `number`. The session ends when
-    /// its last clone is dropped.
-    #[must_use]
-    pub fn group(&self, number: u32) -> Session {
-        let mut groups = self.space.groups();
-        groups.retain(|_, owner| owner.strong_count() > 0);
-        if let Some(owner) = groups.get(&number).and_then(Weak::upgrade) {
-            return Session::of(owner);
-        }
-        let session = self.session(0);
-        groups.insert(number, Arc::downgrade(session.owner()));
-        session
-    }
-
-    /// Returns the lockspace's name.
-    #[must_use]
-    pub fn name(&self) -> &[u8] {
-        &self.space.name
-    }
-
-    /// Returns the number of this node's locks in the lockspace, including orphan locks.
-    #[must_use]
-    pub fn locks(&self) -> usize {
-        self.space.locks()
-    }
-
-    /// Returns how long this node's membership stays valid if its lease is not renewed, or `None`
-    /// if no lease limits it.
-    #[must_use]
-    pub fn valid_for(&self) -> Option<Duration> {
-        self.space.valid_for()
-    }
-
-    /// Returns `true` if no other node is in the lockspace. This method is cancel safe.
-    ///
-    /// This does not wait for other nodes to leave. Returns `false` if the answer cannot currently
-    /// be determined.
-    pub async fn is_alone(&self) -> bool {
-        self.census().await.is_alone()
-    }
-
-    /// Checks whether other nodes are in the lockspace. If there are none, no node can complete a
-    /// join until the result is dropped.
-    ///
-    /// While a previous result still exists, any other check on this node reports that the node is
-    /// not alone. This method is cancel safe.
-    pub async fn census(&self) -> Census<'_> {
-        self.space.presence.census().await
-    }
-
-    /// Waits until this node's membership in the lockspace expires or is revoked, and returns the
-    /// reason. All of the node's locks in the lockspace are then lost, including orphans.
-    pub async fn lost(&self) -> LostReason {
-        self.space.presence.guard().lost().await
-    }
-}
-
 /// The state of a lockspace.
 #[derive(Debug)]
 pub(super) struct Space {
     node: Arc<ManagerHost>,
-    name: Box<[u8]>,
+    pub(super) name: Box<[u8]>,
     incarnation: IncarnationId,
-    presence: Presence,
+    pub(super) presence: Presence,
+    pub(super) names: NameTable,
     ids: Mutex<LockIds>,
     /// Its reference count tracks the number of locks, because each lock holds a clone.
     count: Arc<()>,
-    orphans: Mutex<Vec<OrphanLock>>,
+    orphans: Mutex<OrphanedLocks>,
     groups: Mutex<BTreeMap<u32, Weak<LockOwner>>>,
 }
 
@@ -418,13 +394,6 @@ pub(super) struct Space {
 struct LockIds {
     last: u32,
     used: BTreeMap<LockId, Weak<ManagedLock>>,
-}
-
-/// A persistent lock whose owner has exited.
-#[derive(Debug)]
-struct OrphanLock {
-    process: u32,
-    owned: Owned,
 }
 
 impl Space {
@@ -439,6 +408,7 @@ impl Space {
             name: name.into(),
             incarnation,
             presence,
+            names: NameTable::default(),
             ids: Mutex::default(),
             count: Arc::default(),
             orphans: Mutex::default(),
@@ -450,11 +420,11 @@ impl Space {
         self.ids.lock().unpoisoned()
     }
 
-    fn orphans(&self) -> MutexGuard<'_, Vec<OrphanLock>> {
+    pub(super) fn orphans(&self) -> MutexGuard<'_, OrphanedLocks> {
         self.orphans.lock().unpoisoned()
     }
 
-    fn groups(&self) -> MutexGuard<'_, BTreeMap<u32, Weak<LockOwner>>> {
+    pub(super) fn groups(&self) -> MutexGuard<'_, BTreeMap<u32, Weak<LockOwner>>> {
         self.groups.lock().unpoisoned()
     }
 
@@ -463,7 +433,7 @@ impl Space {
         Arc::clone(&self.count)
     }
 
-    fn locks(&self) -> usize {
+    pub(super) fn locks(&self) -> usize {
         Arc::strong_count(&self.count) - 1
     }
 
@@ -522,6 +492,28 @@ impl Space {
         )
     }
 
+    /// Returns the lock that a node holds for as long as it has any lock or request on `name`.
+    ///
+    /// The name is in hexadecimal, so that a search for a lock's name finds only the lock itself.
+    pub(super) fn reference_lock(&self, name: &[u8]) -> DlmLock {
+        let mut rest = format!("/{:x}.users/", self.incarnation);
+        let digits = name.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+        rest.extend(digits.filter_map(|digit| char::from_digit(digit.into(), 16)));
+        DlmLock::new(self.domain(), [&self.name, rest.as_bytes()].concat())
+    }
+
+    pub(super) fn domain(&self) -> &Domain {
+        &self.node.domain
+    }
+
+    pub(super) fn rules(&self) -> ManagerRules {
+        self.node.rules
+    }
+
+    pub(super) fn sleep(&self, duration: Duration) -> Task {
+        (self.node.sleep)(duration)
+    }
+
     /// Returns this host's lock transaction with the given number.
     pub(super) fn transaction(&self, number: u64) -> Option<Transaction> {
         self.node.transactions.of(&self.node.domain, number)
@@ -551,38 +543,16 @@ impl Space {
 
     pub(super) fn keep_orphan(&self, process: u32, owned: Owned) {
         let lock = Arc::clone(&owned.lock);
-        self.orphans().push(OrphanLock { process, owned });
+        self.orphans().insert(process, owned);
         if !lock.is_held() {
             // The lock was lost while it was being added to the orphan list.
             self.forget_orphan(lock.id());
         }
     }
 
-    /// Removes a lock whose owner has exited from the orphan list, so a new owner can take it over.
-    pub(super) fn take_orphan(&self, name: &[u8], mode: Mode) -> Result<Owned, CallError> {
-        let mut orphans = self.orphans();
-        let is_named = |orphan: &OrphanLock| orphan.owned.lock.name() == name;
-        let is_it =
-            |orphan: &OrphanLock| is_named(orphan) && orphan.owned.lock.held() == Some(mode);
-        if let Some(at) = orphans.iter().position(is_it) {
-            return Ok(orphans.swap_remove(at).owned);
-        }
-        let is_other = orphans.iter().any(is_named);
-        Err(if is_other {
-            CallError::OtherMode
-        } else {
-            CallError::NoSuchLock
-        })
-    }
-
-    /// Removes a lost lock from the list of locks whose owner has exited.
+    /// Removes a lost lock from the orphaned locks.
     pub(super) fn forget_orphan(&self, id: LockId) {
-        let mut orphans = self.orphans();
-        let at = orphans
-            .iter()
-            .position(|orphan| orphan.owned.lock.id() == id);
-        let lost = at.map(|at| orphans.swap_remove(at));
-        drop(orphans);
+        let lost = self.orphans().remove(id);
         drop(lost);
     }
 
@@ -590,8 +560,7 @@ impl Space {
     pub(super) fn purge(&self, process: u32) {
         // If the lockspace was lost, count its ownerless locks as lost before releasing them.
         self.propagate_loss();
-        let is_of = |orphan: &mut OrphanLock| process == 0 || orphan.process == process;
-        let purged: Vec<_> = self.orphans().extract_if(.., is_of).collect();
-        purged.iter().for_each(|orphan| orphan.owned.lock.abandon());
+        let purged = self.orphans().take_all_of(process);
+        purged.iter().for_each(|owned| owned.lock.abandon());
     }
 }

@@ -2,6 +2,7 @@
 
 mod counter;
 mod laws;
+mod linux;
 mod manager;
 mod modes;
 mod random_calls;
