@@ -55,38 +55,32 @@ struct dlm_lksb {
 #define LKM_PWMODE 4
 #define LKM_EXMODE 5
 
-/* Lock and unlock flags. An unknown flag, or one that the function does not take, gives EINVAL.
- * Unlock functions take CANCEL, FORCEUNLOCK, VALBLK, IVVALBLK and WAIT. Lock functions take every
- * flag except CANCEL and FORCEUNLOCK.
+/* Lock and unlock flags. Unlock functions take CANCEL, FORCEUNLOCK, VALBLK, IVVALBLK and WAIT, and
+ * fail with EINVAL for any other flag. Lock functions reject CANCEL, and ignore FORCEUNLOCK and
+ * unknown flags.
  */
 #define LKF_NOQUEUE 0x00000001     /* fail with EAGAIN instead of waiting */
 #define LKF_CANCEL 0x00000002      /* cancel the pending request or conversion */
 #define LKF_CONVERT 0x00000004     /* change the mode of the lock in sb_lkid */
 #define LKF_VALBLK 0x00000008      /* read or write the value block */
-#define LKF_QUECVT 0x00000010      /* wait behind earlier conflicting conversions, which is also the default */
+#define LKF_QUECVT 0x00000010      /* wait behind earlier conflicting conversions */
 #define LKF_IVVALBLK 0x00000020    /* invalidate the value block instead of writing it */
 #define LKF_CONVDEADLK 0x00000040  /* resolve a conversion deadlock by demoting to NL */
 #define LKF_PERSISTENT 0x00000080  /* keep the lock when the process exits */
-#define LKF_NODLCKWT 0x00000100    /* exclude the lock from deadlock detection between xids */
-#define LKF_NODLCKBLK 0x00000200   /* the same as NODLCKWT */
+#define LKF_NODLCKWT 0x00000100    /* keep waiting in a conversion deadlock; implies NODLCKBLK */
+#define LKF_NODLCKBLK 0x00000200   /* exclude the lock from deadlock detection across locks */
 #define LKF_EXPEDITE 0x00000400    /* grant a new NL lock even if requests are waiting (the default) */
 #define LKF_NOQUEUEBAST 0x00000800 /* with NOQUEUE: still send blocking notices to the holders */
-#define LKF_HEADQUE 0x00001000     /* queue ahead of waiting requests; see below */
-#define LKF_NOORDER 0x00002000     /* do not wait for waiting requests, even those with HEADQUE; see below */
+#define LKF_HEADQUE 0x00001000     /* wait at the head of the conversion queue or the wait queue */
+#define LKF_NOORDER 0x00002000     /* wait only for granted locks, not for queued requests */
 #define LKF_ORPHAN 0x00004000      /* adopt a persistent lock of a process that has exited */
-#define LKF_ALTPR 0x00008000       /* request PR if the mode is not available immediately */
-#define LKF_ALTCW 0x00010000       /* request CW if the mode is not available immediately */
-#define LKF_FORCEUNLOCK 0x00020000 /* unlock even if a request or conversion is pending */
+#define LKF_ALTPR 0x00008000       /* accept PR if it is available before the requested mode */
+#define LKF_ALTCW 0x00010000       /* accept CW if it is available before the requested mode */
+#define LKF_FORCEUNLOCK 0x00020000 /* unlock even if a request or conversion is pending (the default) */
 #define LKF_TIMEOUT 0x00040000     /* wait at most *timeout hundredths of a second; no limit without one */
 #define LKF_WAIT 0x80000000        /* wait like the _wait functions; astaddr is not called */
 
-/* HEADQUE and NOORDER overtake new requests and conversions from NL, however long those have waited.
- * Conversions from other modes always go first, in the order in which they were requested.
- */
-
-/* Flags for dlm_new_lockspace. It also accepts 0x1 (NODIR in older headers), which has no effect.
- * Other flags fail with EINVAL.
- */
+/* Flags for dlm_new_lockspace. Other flags are ignored. */
 #define DLM_LSFL_TIMEWARN 0x00000002 /* no effect, as in Linux's libdlm 4.2 */
 #define DLM_LSFL_FS 0x00000004       /* no effect: in Linux it only matters to kernel file systems */
 #define DLM_LSFL_NEWEXCL 0x00000008  /* fail with EEXIST if this host has already joined */
@@ -109,8 +103,9 @@ extern int dlm_close_lockspace(dlm_lshandle_t ls);
  */
 extern int dlm_release_lockspace(const char *name, dlm_lshandle_t ls, int force);
 
-/* Lock and unlock functions. parent and range are ignored. xid identifies a lock transaction for
- * deadlock detection.
+/* Lock and unlock functions. parent is ignored, and a range fails with ENOSYS. A lock call that
+ * does not wait needs astaddr. xid identifies a lock transaction for deadlock detection. A waiting
+ * lock call is a cancellation point. Its request stays queued if the thread is canceled.
  */
 extern int dlm_ls_lock(dlm_lshandle_t ls, uint32_t mode, struct dlm_lksb *lksb, uint32_t flags, const void *name,
 		       unsigned int namelen, uint32_t parent, void (*astaddr)(void *astarg), void *astarg,
@@ -123,8 +118,8 @@ extern int dlm_ls_lock_wait(dlm_lshandle_t ls, uint32_t mode, struct dlm_lksb *l
 			    void *range);
 extern int dlm_ls_unlock(dlm_lshandle_t ls, uint32_t lkid, uint32_t flags, struct dlm_lksb *lksb, void *astarg);
 extern int dlm_ls_unlock_wait(dlm_lshandle_t ls, uint32_t lkid, uint32_t flags, struct dlm_lksb *lksb);
-/* Cancels a request, which completes with EDEADLK. Accepts the flags CANCEL, VALBLK and IVVALBLK,
- * which have no effect here or in Linux.
+/* Cancels a request, which completes with EDEADLK. Accepts the unlock flags except WAIT, which
+ * have no effect.
  */
 extern int dlm_ls_deadlock_cancel(dlm_lshandle_t ls, uint32_t lkid, uint32_t flags);
 /* Releases the orphaned locks of a process on this host, or of all its processes if pid is 0. */
@@ -147,13 +142,52 @@ extern int dlm_dispatch(int fd);
 extern int dlm_kernel_version(uint32_t *maj, uint32_t *min, uint32_t *patch);
 extern void dlm_library_version(uint32_t *maj, uint32_t *min, uint32_t *patch);
 
+/* Extensions that Linux's libdlm does not have. Groups and counters fail with ENOSYS if the agent is
+ * too old.
+ */
+#define DLM_RM_EXTENSIONS 1
+
+/* Opens a lockspace that this host has joined, as a member of a group. The group owns the locks, and
+ * keeps them until its last handle on this host is closed. Any member can convert or release them.
+ * A lock's callbacks go to the handle that last requested or converted it.
+ */
+extern dlm_lshandle_t dlm_open_group(const char *name, uint32_t group);
+
+/* Turns deadlock detection on or off for this process's later requests that have no xid and no
+ * blocking callback. RM_DLM_DETECT_DEADLOCKS=1 turns it on at startup. Use it only if the process
+ * releases no lock while one of its requests waits, or requests may fail with a false EDEADLK.
+ */
+extern void dlm_detect_deadlocks(int enable);
+
+/* A number of up to 128 bits. */
+struct dlm_count {
+	uint64_t low;
+	uint64_t high;
+};
+
+#define DLM_COUNTER_GET 0      /* read the counter; a new counter is 0 */
+#define DLM_COUNTER_ADD 1      /* add the operand, wrapping around */
+#define DLM_COUNTER_SUB 2      /* subtract the operand; ERANGE if it exceeds the counter */
+#define DLM_COUNTER_SET 3      /* set the value and the width */
+#define DLM_COUNTER_AT_LEAST 4 /* raise the counter to the operand if it is lower */
+#define DLM_COUNTER_DELETE 5   /* delete the counter */
+
+/* Atomically reads or changes a cluster-wide counter of 32, 64, 96 or 128 bits. count holds the
+ * operand and receives the new value. If a crash may have lost an update, GET, ADD and SUB fail with
+ * ESTALE until another operation is called.
+ */
+extern int dlm_ls_counter(dlm_lshandle_t ls, const void *name, unsigned int namelen, uint32_t operation, uint32_t bits,
+			  struct dlm_count *count);
+
 /* Available in libdlm but not in libdlm_lt. */
 #ifdef _REENTRANT
 /* Start or stop a background thread that runs the callbacks. */
 extern int dlm_pthread_init(void);
 extern int dlm_ls_pthread_init(dlm_lshandle_t ls);
 extern int dlm_pthread_cleanup(void);
-/* Take or release a lock in the lockspace "default" without a status block. */
+/* Take or release a lock in the lockspace "default" without a status block. If lock_resource opens
+ * that lockspace, it also starts the thread.
+ */
 extern int lock_resource(const char *resource, int mode, int flags, int *lockid);
 extern int unlock_resource(int lockid);
 #endif

@@ -5,6 +5,7 @@
 use core::ffi::{CStr, c_char, c_int, c_uint, c_void};
 use core::ptr;
 use core::slice;
+use core::time::Duration;
 use std::sync::Arc;
 
 use rustix::io::Errno;
@@ -12,7 +13,8 @@ use rustix::io::Errno;
 use crate::block::{Lksb, NO_BLOCK, StatusBlock, address};
 use crate::handles;
 use crate::packet::{Callback, Lock, NAME_MAX, Name, Request, Unlock};
-use crate::space::{EINPROG, EUNLOCK, OpenSpace, PendingStatus};
+use crate::space::{EINPROG, EUNLOCK, OpenSpace, PendingStatus, STILL_PENDING};
+use crate::threads::{NoCancel, pthread_testcancel};
 
 /// The flags that this library interprets itself, rather than only passing them to the agent.
 pub(crate) const CANCEL: u32 = 0x2;
@@ -20,9 +22,12 @@ const CONVERT: u32 = 0x4;
 pub(crate) const VALBLK: u32 = 0x8;
 pub(crate) const IVVALBLK: u32 = 0x20;
 const ORPHAN: u32 = 0x4000;
-const FORCEUNLOCK: u32 = 0x2_0000;
+pub(crate) const FORCEUNLOCK: u32 = 0x2_0000;
 /// Makes a call wait for its outcome. This library implements the flag, so the agent never sees it.
 pub(crate) const WAIT: u32 = 0x8000_0000;
+
+/// How often a waiting lock call checks whether its thread was canceled.
+const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Converts a result to a C return value, setting `errno` on failure.
 pub(crate) fn answer(result: Result<(), Errno>) -> c_int {
@@ -57,12 +62,13 @@ pub(crate) fn supervised(space: Arc<OpenSpace>) -> Result<Arc<OpenSpace>, Errno>
 
 /// Returns the handle of the default lockspace, opening it on first use.
 pub(crate) fn default_handle() -> Result<*mut c_void, Errno> {
+    let _no_cancel = NoCancel::new();
     handles::default().map(ptr::without_provenance_mut)
 }
 
-/// Returns the handle of the default lockspace, or null if it cannot be opened.
+/// Returns the handle of the default lockspace, or null if it is not open.
 pub(crate) fn default_or_null() -> *mut c_void {
-    default_handle().unwrap_or(ptr::null_mut())
+    ptr::without_provenance_mut(handles::default_if_open().unwrap_or(0))
 }
 
 pub(crate) unsafe fn name_of<'a>(name: *const c_char) -> Result<&'a [u8], Errno> {
@@ -73,18 +79,31 @@ pub(crate) unsafe fn name_of<'a>(name: *const c_char) -> Result<&'a [u8], Errno>
     Ok(unsafe { CStr::from_ptr(name) }.to_bytes())
 }
 
+/// Copies the `len` bytes that `name` points to.
+pub(crate) unsafe fn resource_name(name: *const c_void, len: c_uint) -> Result<Name, Errno> {
+    if len == 0 {
+        return Ok(Name::default());
+    }
+    if name.is_null() || len as usize > NAME_MAX {
+        return Err(Errno::INVAL);
+    }
+    // SAFETY: `libdlm.h` requires `name` to point to `len` bytes.
+    Name::new(unsafe { slice::from_raw_parts(name.cast(), len as usize) }).ok_or(Errno::INVAL)
+}
+
 /// Waits while the block's status is in `pending_statuses`. In `libdlm_lt`, a failure status is
 /// returned as an error.
 pub(crate) fn wait(
     space: &OpenSpace,
     block: StatusBlock,
     pending_statuses: &[c_int],
+    timeout: Option<Duration>,
 ) -> Result<(), Errno> {
     let status = || {
         let _blocks = space.blocks();
         block.status()
     };
-    space.wait_while(|| pending_statuses.contains(&status()))?;
+    space.wait_while(timeout, || pending_statuses.contains(&status()))?;
     let status = status();
     if cfg!(feature = "lt") {
         errno::set_errno(errno::Errno(status));
@@ -95,18 +114,49 @@ pub(crate) fn wait(
     Ok(())
 }
 
-/// Fills in `call` from the program's pointers and sends the lock request.
+/// Makes a lock call, and waits for its outcome if it has the flag [`WAIT`].
+///
+/// The wait is a cancellation point, so the callers must own no value that has a destructor.
 pub(crate) unsafe fn lock(
+    handle: *mut c_void,
+    lksb: *mut c_void,
+    name: (*const c_void, c_uint),
+    call: Lock,
+) -> Result<(), Errno> {
+    // SAFETY: the caller follows the requirements of `libdlm.h`.
+    let Some(block) = unsafe { submit_lock(handle, lksb, name, call) }? else {
+        return Ok(());
+    };
+    loop {
+        match wait_briefly(handle, block) {
+            // SAFETY: neither this frame nor its callers have a destructor to run. Inside a
+            // callback, the outer call has disabled cancellation.
+            Err(STILL_PENDING) => unsafe { pthread_testcancel() },
+            outcome => return outcome,
+        }
+    }
+}
+
+fn wait_briefly(handle: *mut c_void, block: StatusBlock) -> Result<(), Errno> {
+    let _no_cancel = NoCancel::new();
+    let space = handles::find(handle.addr())?;
+    wait(&space, block, &[EINPROG], Some(CANCEL_CHECK_INTERVAL))
+}
+
+/// Fills in `call` from the program's pointers and sends the lock request. Returns the status block
+/// if the caller must wait for it.
+unsafe fn submit_lock(
     handle: *mut c_void,
     lksb: *mut c_void,
     (name, len): (*const c_void, c_uint),
     mut call: Lock,
-) -> Result<(), Errno> {
+) -> Result<Option<StatusBlock>, Errno> {
+    let _no_cancel = NoCancel::new();
     let space = find(handle)?;
-    if lksb.is_null() {
+    let waits = call.flags & WAIT != 0;
+    if lksb.is_null() || (!waits && call.callback.completion == 0) {
         return Err(Errno::INVAL);
     }
-    let waits = call.flags & WAIT != 0;
     call.flags &= !WAIT;
     if waits {
         // As in the original libdlm, a blocking call does not run the completion callback.
@@ -118,13 +168,13 @@ pub(crate) unsafe fn lock(
     let block = unsafe { StatusBlock::at(call.callback.status) };
     if call.flags & CONVERT != 0 {
         call.lock = block.lock();
-    } else if len > 0 {
-        if name.is_null() || len as usize > NAME_MAX {
-            return Err(Errno::INVAL);
-        }
+    } else {
         // SAFETY: `libdlm.h` requires `name` to point to `len` bytes.
-        let name = unsafe { slice::from_raw_parts(name.cast(), len as usize) };
-        call.name = Name::new(name).ok_or(Errno::INVAL)?;
+        call.name = unsafe { resource_name(name, len) }?;
+    }
+    // A blocking callback or another member of a group can release a lock while this process waits.
+    if call.transaction == 0 && call.callback.blocking == 0 && !space.is_group {
+        call.transaction = handles::process_transaction();
     }
     if call.flags & VALBLK != 0 {
         let value = block.value();
@@ -136,16 +186,13 @@ pub(crate) unsafe fn lock(
     let made = space.call(&Request::Lock(call));
     let number = made.inspect_err(|&error| begun.refused(error))?;
     block.set_lock(u32::try_from(number).unwrap_or_default());
-    if call.flags & ORPHAN != 0 {
+    if call.flags & (ORPHAN | CONVERT) == ORPHAN {
         block.set_status(0);
-        return Ok(());
+        return Ok(None);
     }
     // After this point, the completion may arrive and the program may free the block.
     drop(blocks);
-    if waits {
-        wait(&space, block, &[EINPROG])?;
-    }
-    Ok(())
+    Ok(waits.then_some(block))
 }
 
 pub(crate) unsafe fn unlock(
@@ -155,6 +202,7 @@ pub(crate) unsafe fn unlock(
     lksb: *mut c_void,
     argument: *mut c_void,
 ) -> Result<(), Errno> {
+    let _no_cancel = NoCancel::new();
     let space = find(handle)?;
     if number == 0 {
         return Err(Errno::INVAL);
@@ -207,11 +255,11 @@ pub(crate) unsafe fn unlock(
     if !waits || lksb.is_null() {
         Ok(())
     } else if flags & CANCEL != 0 {
-        wait(&space, block, &[EINPROG])
+        wait(&space, block, &[EINPROG], None)
     } else {
         // Also wait through status 0, because an earlier grant may be delivered before the unlock
         // completes.
-        wait(&space, block, &[EINPROG, 0])
+        wait(&space, block, &[EINPROG, 0], None)
     }
 }
 

@@ -19,27 +19,25 @@ use rustix::io::Errno;
 #[cfg(not(feature = "lt"))]
 use crate::block::Lksb;
 use crate::calls::{
-    CANCEL, IVVALBLK, VALBLK, WAIT, answer, call, default_handle, default_or_null, find, handle,
-    lock, name_of, supervised, unlock,
+    CANCEL, FORCEUNLOCK, IVVALBLK, VALBLK, WAIT, answer, call, default_handle, default_or_null,
+    find, handle, lock, name_of, supervised, unlock,
 };
 use crate::handles;
 use crate::packet::{Leave, Name, Purge, Request};
 use crate::space;
 #[cfg(not(feature = "lt"))]
 use crate::space::EUNLOCK;
+use crate::threads::NoCancel;
 
-/// Makes creating a lockspace fail if it already exists.
+/// Makes creating a lockspace fail if it already exists. The other flags have no effect.
 const NEWEXCL: u32 = 0x8;
-/// The other lockspace flags (`NODIR`, `TIMEWARN` and `FS`). They only tune the kernel's lock
-/// manager, so they are accepted and ignored.
-const KERNEL_TUNING: u32 = 0x7;
 /// The kernel interface version reported to programs. Version 6.0.1 is avoided, because it makes
 /// LVM enable a bug workaround.
 const KERNEL: [u32; 3] = [6, 0, 2];
 
 /// Requests a lock asynchronously.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn dlm_ls_lock(
+pub unsafe extern "C-unwind" fn dlm_ls_lock(
     ls: *mut c_void,
     mode: u32,
     lksb: *mut c_void,
@@ -50,8 +48,11 @@ pub unsafe extern "C" fn dlm_ls_lock(
     astaddr: *const c_void,
     astarg: *mut c_void,
     bastaddr: *const c_void,
-    _range: *mut c_void,
+    range: *mut c_void,
 ) -> c_int {
+    if !range.is_null() {
+        return answer(Err(Errno::NOSYS));
+    }
     let call = call(mode, flags, astaddr, astarg, bastaddr);
     // SAFETY: the caller follows the requirements of `libdlm.h`.
     answer(unsafe { lock(ls, lksb, (name, namelen), call) })
@@ -59,7 +60,7 @@ pub unsafe extern "C" fn dlm_ls_lock(
 
 /// Requests a lock asynchronously, with an optional transaction ID and timeout.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn dlm_ls_lockx(
+pub unsafe extern "C-unwind" fn dlm_ls_lockx(
     ls: *mut c_void,
     mode: u32,
     lksb: *mut c_void,
@@ -88,7 +89,7 @@ pub unsafe extern "C" fn dlm_ls_lockx(
 
 /// Requests a lock and waits for the outcome.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn dlm_ls_lock_wait(
+pub unsafe extern "C-unwind" fn dlm_ls_lock_wait(
     ls: *mut c_void,
     mode: u32,
     lksb: *mut c_void,
@@ -98,8 +99,11 @@ pub unsafe extern "C" fn dlm_ls_lock_wait(
     _parent: u32,
     bastarg: *mut c_void,
     bastaddr: *const c_void,
-    _range: *mut c_void,
+    range: *mut c_void,
 ) -> c_int {
+    if !range.is_null() {
+        return answer(Err(Errno::NOSYS));
+    }
     let call = call(mode, flags | WAIT, ptr::null(), bastarg, bastaddr);
     // SAFETY: the caller follows the requirements of `libdlm.h`.
     answer(unsafe { lock(ls, lksb, (name, namelen), call) })
@@ -133,9 +137,10 @@ pub unsafe extern "C" fn dlm_ls_unlock_wait(
 /// Cancels a request that the program has found to be deadlocked.
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_ls_deadlock_cancel(ls: *mut c_void, lkid: u32, flags: u32) -> c_int {
+    let _no_cancel = NoCancel::new();
     // A canceled request never writes the value block, so the value block flags are accepted but
     // have no effect.
-    if flags & !(CANCEL | VALBLK | IVVALBLK) != 0 {
+    if ![0, CANCEL, FORCEUNLOCK].contains(&(flags & !(VALBLK | IVVALBLK))) {
         return answer(Err(Errno::INVAL));
     }
     let cancelled = find(ls).and_then(|space| space.call(&Request::Deadlock(lkid)));
@@ -145,6 +150,7 @@ pub extern "C" fn dlm_ls_deadlock_cancel(ls: *mut c_void, lkid: u32, flags: u32)
 /// Releases orphan locks.
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_ls_purge(ls: *mut c_void, nodeid: c_int, pid: c_int) -> c_int {
+    let _no_cancel = NoCancel::new();
     let purge = Purge {
         node: nodeid,
         process: pid,
@@ -156,6 +162,7 @@ pub extern "C" fn dlm_ls_purge(ls: *mut c_void, nodeid: c_int, pid: c_int) -> c_
 /// Returns a file descriptor that becomes readable when notices are pending.
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_ls_get_fd(ls: *mut c_void) -> c_int {
+    let _no_cancel = NoCancel::new();
     match find(ls) {
         Ok(space) => space.fd(),
         Err(error) => answer(Err(error)),
@@ -165,6 +172,7 @@ pub extern "C" fn dlm_ls_get_fd(ls: *mut c_void) -> c_int {
 /// Runs the callbacks for all pending notices.
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_dispatch(fd: c_int) -> c_int {
+    let _no_cancel = NoCancel::new();
     let space = handles::find_by_notices(fd).and_then(supervised);
     answer(space.and_then(|space| space.dispatch()))
 }
@@ -173,6 +181,7 @@ pub extern "C" fn dlm_dispatch(fd: c_int) -> c_int {
 #[cfg(not(feature = "lt"))]
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_ls_pthread_init(ls: *mut c_void) -> c_int {
+    let _no_cancel = NoCancel::new();
     answer(find(ls).and_then(|space| space.start_thread()))
 }
 
@@ -183,9 +192,7 @@ pub unsafe extern "C" fn dlm_new_lockspace(
     _mode: c_uint,
     flags: u32,
 ) -> *mut c_void {
-    if flags & !(NEWEXCL | KERNEL_TUNING) != 0 {
-        return handle(Err(Errno::INVAL));
-    }
+    let _no_cancel = NoCancel::new();
     let how = if flags & NEWEXCL != 0 { 2 } else { 1 };
     // SAFETY: the caller follows the requirements of `libdlm.h`.
     handle(unsafe { name_of(name) }.and_then(|name| handles::open(name, how)))
@@ -201,6 +208,7 @@ pub unsafe extern "C" fn dlm_create_lockspace(name: *const c_char, mode: c_uint)
 /// Opens a lockspace that this host has joined. Returns its handle, or null on failure.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_open_lockspace(name: *const c_char) -> *mut c_void {
+    let _no_cancel = NoCancel::new();
     // SAFETY: the caller follows the requirements of `libdlm.h`.
     handle(unsafe { name_of(name) }.and_then(|name| handles::open(name, 0)))
 }
@@ -208,6 +216,7 @@ pub unsafe extern "C" fn dlm_open_lockspace(name: *const c_char) -> *mut c_void 
 /// Closes a lockspace handle. The host remains a member of the lockspace.
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_close_lockspace(ls: *mut c_void) -> c_int {
+    let _no_cancel = NoCancel::new();
     answer(handles::close(ls.addr()))
 }
 
@@ -218,6 +227,7 @@ pub unsafe extern "C" fn dlm_release_lockspace(
     ls: *mut c_void,
     force: c_int,
 ) -> c_int {
+    let _no_cancel = NoCancel::new();
     // SAFETY: the caller follows the requirements of `libdlm.h`.
     let name = unsafe { name_of(name) };
     let leave = name.and_then(|name| {
@@ -265,7 +275,7 @@ pub unsafe extern "C" fn dlm_library_version(maj: *mut u32, min: *mut u32, patch
 
 /// Requests a lock in the default lockspace asynchronously.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn dlm_lock(
+pub unsafe extern "C-unwind" fn dlm_lock(
     mode: u32,
     lksb: *mut c_void,
     flags: u32,
@@ -275,8 +285,11 @@ pub unsafe extern "C" fn dlm_lock(
     astaddr: *const c_void,
     astarg: *mut c_void,
     bastaddr: *const c_void,
-    _range: *mut c_void,
+    range: *mut c_void,
 ) -> c_int {
+    if !range.is_null() {
+        return answer(Err(Errno::NOSYS));
+    }
     let call = call(mode, flags, astaddr, astarg, bastaddr);
     // SAFETY: the caller follows the requirements of `libdlm.h`.
     answer(default_handle().and_then(|ls| unsafe { lock(ls, lksb, (name, namelen), call) }))
@@ -284,7 +297,7 @@ pub unsafe extern "C" fn dlm_lock(
 
 /// Requests a lock in the default lockspace and waits for the outcome.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn dlm_lock_wait(
+pub unsafe extern "C-unwind" fn dlm_lock_wait(
     mode: u32,
     lksb: *mut c_void,
     flags: u32,
@@ -293,8 +306,11 @@ pub unsafe extern "C" fn dlm_lock_wait(
     _parent: u32,
     bastarg: *mut c_void,
     bastaddr: *const c_void,
-    _range: *mut c_void,
+    range: *mut c_void,
 ) -> c_int {
+    if !range.is_null() {
+        return answer(Err(Errno::NOSYS));
+    }
     let call = call(mode, flags | WAIT, ptr::null(), bastarg, bastaddr);
     // SAFETY: the caller follows the requirements of `libdlm.h`.
     answer(default_handle().and_then(|ls| unsafe { lock(ls, lksb, (name, namelen), call) }))
@@ -332,6 +348,7 @@ pub extern "C" fn dlm_get_fd() -> c_int {
 #[cfg(not(feature = "lt"))]
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_pthread_init() -> c_int {
+    let _no_cancel = NoCancel::new();
     answer(default_handle().and_then(|ls| find(ls)?.start_thread()))
 }
 
@@ -339,6 +356,7 @@ pub extern "C" fn dlm_pthread_init() -> c_int {
 #[cfg(not(feature = "lt"))]
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_pthread_cleanup() -> c_int {
+    let _no_cancel = NoCancel::new();
     answer(handles::close_default())
 }
 
@@ -346,7 +364,7 @@ pub extern "C" fn dlm_pthread_cleanup() -> c_int {
 /// ID in `lockid`.
 #[cfg(not(feature = "lt"))]
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn lock_resource(
+pub unsafe extern "C-unwind" fn lock_resource(
     resource: *const c_char,
     mode: c_int,
     flags: c_int,
@@ -362,8 +380,8 @@ pub unsafe extern "C" fn lock_resource(
     };
     // SAFETY: as above.
     let number = unsafe { lockid.read_unaligned() };
-    let mut block = Lksb::of(number.cast_unsigned());
-    let lksb = (&raw mut block).cast();
+    // If the thread is canceled, the block is leaked, because the completion will still write it.
+    let lksb = Box::into_raw(Box::new(Lksb::of(number.cast_unsigned())));
     let name = (name.as_ptr().cast(), name.len() as c_uint);
     let call = call(
         mode.cast_unsigned(),
@@ -374,11 +392,30 @@ pub unsafe extern "C" fn lock_resource(
     );
     // SAFETY: all pointers stay valid until the call completes. The daemon keeps the block's
     // address afterward, but later completions use the block supplied with their own call.
-    let asked = default_handle().and_then(|ls| unsafe { lock(ls, lksb, name, call) });
-    answer(asked.and_then(|()| block.result(0)).inspect(|()| {
-        // SAFETY: as above.
+    let asked = default_with_thread().and_then(|ls| unsafe { lock(ls, lksb.cast(), name, call) });
+    // SAFETY: the pointer came from a box, and the call has ended.
+    let block = unsafe { *Box::from_raw(lksb) };
+    answer(asked.and_then(|()| {
+        // SAFETY: the caller follows the requirements of `libdlm.h`.
         unsafe { lockid.write_unaligned(block.lock().cast_signed()) }
+        errno::set_errno(errno::Errno(0));
+        block.result(0)
     }))
+}
+
+/// Returns the default lockspace. If this call opens it, also starts its thread.
+#[cfg(not(feature = "lt"))]
+fn default_with_thread() -> Result<*mut c_void, Errno> {
+    let _no_cancel = NoCancel::new();
+    let was_open = handles::default_if_open().is_some();
+    let ls = default_handle()?;
+    if was_open {
+        return Ok(ls);
+    }
+    match find(ls)?.start_thread() {
+        Ok(()) | Err(Errno::EXIST) => Ok(ls),
+        Err(error) => Err(error),
+    }
 }
 
 /// Releases a lock in the default lockspace, blocking until the release completes.

@@ -9,6 +9,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
 use std::mem;
 use std::os::fd::{FromRawFd as _, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,6 +31,8 @@ static OPEN: Mutex<Handles> = Mutex::new(Handles {
     last: 0,
     last_before_fork: 0,
     default: None,
+    detects_deadlocks: None,
+    transaction: None,
     spaces: BTreeMap::new(),
 });
 
@@ -48,6 +51,9 @@ struct Handles {
     /// in another process.
     last_before_fork: usize,
     default: Option<usize>,
+    /// Whether requests without a transaction ID get the one of this process, once that is known.
+    detects_deadlocks: Option<bool>,
+    transaction: Option<u64>,
     spaces: BTreeMap<usize, Arc<OpenSpace>>,
 }
 
@@ -55,6 +61,7 @@ impl Handles {
     /// Replaces the entries that were inherited from the parent process.
     fn inherit(&mut self) {
         self.last_before_fork = self.last;
+        self.transaction = None;
         for space in self.spaces.values_mut() {
             // SAFETY: the descriptors stay open while their lockspace is in the table. The
             // `OpenSpace` that owned them is leaked below and becomes unreachable, so it never
@@ -109,17 +116,43 @@ extern "C" fn in_child() {
 /// Opens a lockspace and returns its handle. `how` is the open mode described in
 /// [`crate::packet::Open`].
 pub(crate) fn open(name: &[u8], how: u32) -> Result<usize, Errno> {
-    let space = Arc::new(OpenSpace::open(name, how)?);
+    OpenSpace::open(name, how).map(insert)
+}
+
+/// Adds an open lockspace to the table and returns its handle.
+pub(crate) fn insert(space: OpenSpace) -> usize {
     let mut handles = handles();
     handles.last += 1;
     let handle = handles.last;
-    handles.spaces.insert(handle, space);
-    Ok(handle)
+    handles.spaces.insert(handle, Arc::new(space));
+    handle
+}
+
+pub(crate) fn detect_deadlocks(is_enabled: bool) {
+    handles().detects_deadlocks = Some(is_enabled);
+}
+
+/// Returns the transaction ID that stands for this process, or 0 if it has not opted in to deadlock
+/// detection. The ID is random, because process IDs repeat across PID namespaces.
+pub(crate) fn process_transaction() -> u64 {
+    let mut handles = handles();
+    let is_requested = || std::env::var_os("RM_DLM_DETECT_DEADLOCKS").is_some_and(|it| it == "1");
+    if !*handles.detects_deadlocks.get_or_insert_with(is_requested) {
+        return 0;
+    }
+    // A forked child inherits the hasher's keys, so the input must differ too.
+    let random = || RandomState::new().hash_one((getpid(), std::time::Instant::now())) | (1 << 63);
+    *handles.transaction.get_or_insert_with(random)
+}
+
+/// Returns the handle of the default lockspace if it is open.
+pub(crate) fn default_if_open() -> Option<usize> {
+    handles().default
 }
 
 /// Returns the handle of the default lockspace, which is opened on first use.
 pub(crate) fn default() -> Result<usize, Errno> {
-    if let Some(handle) = handles().default {
+    if let Some(handle) = default_if_open() {
         return Ok(handle);
     }
     let opened = match open(DEFAULT, 0) {
@@ -147,14 +180,31 @@ pub(crate) fn find(handle: usize) -> Result<Arc<OpenSpace>, Errno> {
     space.ok_or(Errno::NOTCONN)
 }
 
-/// Returns the lockspace whose notices arrive on `fd`.
+/// Returns the lockspace whose notices arrive on `fd`, which may be a duplicate.
 pub(crate) fn find_by_notices(fd: RawFd) -> Result<Arc<OpenSpace>, Errno> {
     let handles = handles();
     // Search the newest first, because a child that closed its inherited descriptors may have
     // reused their numbers.
     let mut spaces = handles.spaces.values().rev();
     let found = spaces.find(|space| space.fd() == fd);
+    let found = found.or_else(|| {
+        let file = Some(file_id(fd)?);
+        handles
+            .spaces
+            .values()
+            .rev()
+            .find(|space| file_id(space.fd()) == file)
+    });
     found.cloned().ok_or(Errno::BADF)
+}
+
+/// Returns the device and inode of a descriptor, or `None` if it is not open.
+fn file_id(fd: RawFd) -> Option<(libc::dev_t, libc::ino_t)> {
+    let mut status = mem::MaybeUninit::uninit();
+    // SAFETY: `fstat` accepts any number, and initializes `status` if it succeeds.
+    let status =
+        unsafe { (libc::fstat(fd, status.as_mut_ptr()) == 0).then(|| status.assume_init()) };
+    status.map(|status| (status.st_dev, status.st_ino))
 }
 
 /// Returns `true` if a parent or a child of this process may also have the handle open.

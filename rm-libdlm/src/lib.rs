@@ -29,10 +29,12 @@
 //!
 //! ```text
 //! exports      the functions declared in libdlm.h
+//! extensions   counters, groups and deadlock detection between processes
 //! handles      the table of open lockspaces, and fork handling
 //! space        an open lockspace: calls and notice dispatch
 //! block        lock status blocks in the program's memory
 //! kill_switch  lets an unprivileged agent kill a process whose locks are lost
+//! threads      thread cancellation and stack sizes
 //! packet       the agent protocol, shared with rm-dlm
 //! ```
 //!
@@ -41,7 +43,9 @@
 //! `kill_switch`, unsafe code calls the C library and takes ownership of descriptors.
 //!
 //! **Threads.** The library starts a thread only if the program requests one with
-//! `dlm_pthread_init`. Otherwise a blocking call reads notices itself, and runs the callbacks for
+//! `dlm_pthread_init`, or opens the default lockspace with `lock_resource`. That thread runs the
+//! program's own code, so it inherits its creator's signal mask, as in the original library.
+//! Without the thread, a blocking call reads notices itself, and runs the callbacks for
 //! any that arrive before its own. Only one thread reads at a time. No mutex is held during a
 //! callback, so callbacks may call into the library.
 //!
@@ -51,9 +55,11 @@
 mod block;
 mod calls;
 pub mod exports;
+pub mod extensions;
 mod handles;
 mod kill_switch;
 mod space;
+mod threads;
 
 #[path = "../../rm-dlm/src/packet.rs"]
 #[expect(dead_code, unreachable_pub, reason = "the daemon uses the rest")]

@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle, ThreadId};
+use std::time::{Duration, Instant};
 
 use rm_process::Unpoisoned as _;
-use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
-use rustix::io::Errno;
+use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
+use rustix::io::{Errno, retry_on_intr};
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, connect, recv, sendmsg};
 use rustix::net::{socket_with, socketpair};
@@ -20,7 +21,8 @@ use rustix::process::{Pid, getpid};
 use crate::block::{StatusBlock, tell};
 use crate::kill_switch;
 use crate::packet::{
-    ACCEPTS_REGISTER, Answer, Code, Notice, Open, PACKET_MAX, REGISTER, Request, SOCKET,
+    ACCEPTS_COUNT, ACCEPTS_REGISTER, Answer, COUNTER_IS_STALE, COUNTER_OUT_OF_RANGE, Code, Count,
+    Extension, Name, Notice, Open, OpenGroup, PACKET_MAX, REGISTER, Request, SOCKET,
     SOCKET_VARIABLE, VERSION,
 };
 
@@ -28,6 +30,8 @@ use crate::packet::{
 pub(crate) const ECANCEL: c_int = 0x10001;
 pub(crate) const EUNLOCK: c_int = 0x10002;
 pub(crate) const EINPROG: c_int = 0x10003;
+/// The internal error of a wait that has reached its timeout. Programs never see it.
+pub(crate) const STILL_PENDING: Errno = Errno::INPROGRESS;
 
 /// An open lockspace in one process.
 #[derive(Debug)]
@@ -37,8 +41,10 @@ pub(crate) struct OpenSpace {
     process: Pid,
     /// Whether the lockspace was opened by an ancestor process and inherited through `fork`.
     is_inherited: bool,
-    /// Whether the agent accepts [`REGISTER`].
-    can_register: bool,
+    /// The optional packets that the agent accepts, such as [`ACCEPTS_REGISTER`].
+    features: u64,
+    /// Whether the locks belong to a group of processes.
+    pub(crate) is_group: bool,
     /// Whether this process has registered with the agent. Written only while `calls` is locked.
     is_registered: AtomicBool,
     /// The call socket, or `None` after the lockspace was closed.
@@ -60,7 +66,7 @@ pub(crate) struct OpenSpace {
 /// process closes this socket.
 #[derive(Debug)]
 struct CallSocket {
-    socket: OwnedFd,
+    socket: Arc<OwnedFd>,
     /// This process's end of its [`kill_switch`], once the process has registered.
     kill_switch: Option<OwnedFd>,
 }
@@ -114,39 +120,48 @@ pub(crate) fn call_once(path: &Path, request: &Request) -> Result<u64, Errno> {
 fn dial(path: &Path) -> Result<OwnedFd, Errno> {
     let flags = SocketFlags::CLOEXEC;
     let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
-    connect(&socket, &SocketAddrUnix::new(path)?)?;
+    let address = SocketAddrUnix::new(path)?;
+    retry_on_intr(|| connect(&socket, &address))?;
     Ok(socket)
 }
 
 /// Sends a request and returns the result.
 fn call(calls: &OwnedFd, request: &Request) -> Result<u64, Errno> {
     send(calls, &request.encode(), &[])?;
-    receive_answer(calls)
+    receive_answer(calls).and_then(result)
 }
 
 /// Registers this process with the agent, and returns this process's end of the kill switch.
 fn register(calls: &OwnedFd) -> Result<OwnedFd, Errno> {
+    let (switch, agents_switch) = kill_switch::create()?;
+    call_with_reply_socket(calls, REGISTER, Some(agents_switch))
+        .and_then(result)
+        .map(|_| switch)
+}
+
+/// Sends a packet with a socket for the answer and the descriptor `extra`, and returns the answer.
+fn call_with_reply_socket(
+    calls: &OwnedFd,
+    packet: &[u8],
+    extra: Option<OwnedFd>,
+) -> Result<Answer, Errno> {
     let flags = SocketFlags::CLOEXEC;
     let (reply, agents_reply) =
         socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
-    let (switch, agents_switch) = kill_switch::create()?;
-    send(
-        calls,
-        REGISTER,
-        &[agents_reply.as_fd(), agents_switch.as_fd()],
-    )?;
-    drop((agents_reply, agents_switch));
+    let fds = [&agents_reply].into_iter().chain(&extra);
+    send(calls, packet, &fds.map(|fd| fd.as_fd()).collect::<Vec<_>>())?;
+    drop((agents_reply, extra));
     // A concurrent fork may keep `agents_reply` open, so also watch the call socket in case the
     // agent disconnects.
     let mut fds = [
         PollFd::new(&reply, PollFlags::IN),
         PollFd::new(calls, PollFlags::empty()),
     ];
-    rustix::io::retry_on_intr(|| poll(&mut fds, None))?;
+    retry_on_intr(|| poll(&mut fds, None))?;
     if fds[0].revents().is_empty() {
         return Err(Errno::NOTCONN);
     }
-    receive_answer(&reply).map(|_| switch)
+    receive_answer(&reply)
 }
 
 /// Maps the errors of a closed connection to `ENOTCONN`.
@@ -165,16 +180,21 @@ fn send(socket: &OwnedFd, packet: &[u8], fds: &[BorrowedFd<'_>]) -> Result<(), E
         control.push(SendAncillaryMessage::ScmRights(fds));
     }
     let packet = [IoSlice::new(packet)];
-    let sent = sendmsg(socket, &packet, &mut control, SendFlags::NOSIGNAL);
+    let sent = retry_on_intr(|| sendmsg(socket, &packet, &mut control, SendFlags::NOSIGNAL));
     sent.map(drop).map_err(disconnected)
 }
 
-fn receive_answer(socket: &OwnedFd) -> Result<u64, Errno> {
+fn receive_answer(socket: &OwnedFd) -> Result<Answer, Errno> {
     let mut room = [0; PACKET_MAX];
     let len = receive(socket, &mut room, RecvFlags::empty()).map_err(disconnected)?;
-    let answer = Answer::decode(&room[..len]).ok_or(Errno::NOTCONN)?;
+    Answer::decode(&room[..len]).ok_or(Errno::NOTCONN)
+}
+
+fn result(answer: Answer) -> Result<u64, Errno> {
     match Code::of(answer.code) {
         Some(Code::Done) => Ok(answer.result),
+        Some(Code::Invalid) if answer.result == COUNTER_IS_STALE => Err(Errno::STALE),
+        Some(Code::Invalid) if answer.result == COUNTER_OUT_OF_RANGE => Err(Errno::RANGE),
         code => Err(Errno::from_raw_os_error(status(code))),
     }
 }
@@ -211,18 +231,37 @@ fn status(code: Option<Code>) -> c_int {
 impl OpenSpace {
     /// Opens a lockspace. `how` is the open mode described in [`Open`].
     pub(crate) fn open(name: &[u8], how: u32) -> Result<Self, Errno> {
-        let name = crate::packet::Name::new(name).ok_or(Errno::NAMETOOLONG)?;
-        let path = agent_path();
-        let (calls, notices) = (dial(&path)?, dial(&path)?);
-        let open = Open {
-            version: VERSION,
-            how,
+        let too_long = if how == 0 { Errno::NOENT } else { Errno::INVAL };
+        let (version, name) = (VERSION, Name::new(name).ok_or(too_long)?);
+        Self::connect(&Request::Open(Open { version, how, name }).encode())
+    }
+
+    /// Opens a lockspace as a member of a group.
+    pub(crate) fn open_group(name: &[u8], group: u32) -> Result<Self, Errno> {
+        let (version, name) = (VERSION, Name::new(name).ok_or(Errno::NOENT)?);
+        let open = OpenGroup {
+            version,
+            group,
             name,
         };
-        let number = call(&calls, &Request::Open(open))?;
+        match Self::connect(&Extension::OpenGroup(open).encode()) {
+            // The agent is too old to know the packet.
+            Err(Errno::INVAL) => Err(Errno::NOSYS),
+            opened => opened.map(|space| Self {
+                is_group: true,
+                ..space
+            }),
+        }
+    }
+
+    fn connect(open: &[u8]) -> Result<Self, Errno> {
+        let path = agent_path();
+        let (calls, notices) = (dial(&path)?, dial(&path)?);
+        send(&calls, open, &[])?;
+        let number = receive_answer(&calls).and_then(result)?;
         let features = call(&notices, &Request::Attach(number))?;
         Ok(Self {
-            can_register: features & ACCEPTS_REGISTER != 0,
+            features,
             ..Self::new(path, [calls, notices])
         })
     }
@@ -231,7 +270,8 @@ impl OpenSpace {
     pub(crate) fn inherit(&self, sockets: [OwnedFd; 2]) -> Self {
         Self {
             is_inherited: true,
-            can_register: self.can_register,
+            features: self.features,
+            is_group: self.is_group,
             ..Self::new(self.path.clone(), sockets)
         }
     }
@@ -241,11 +281,12 @@ impl OpenSpace {
             path,
             process: getpid(),
             is_inherited: false,
-            can_register: false,
+            features: 0,
+            is_group: false,
             is_registered: AtomicBool::new(false),
             calls_fd: calls.as_raw_fd(),
             calls: Mutex::new(Some(CallSocket {
-                socket: calls,
+                socket: Arc::new(calls),
                 kill_switch: None,
             })),
             notices,
@@ -295,7 +336,7 @@ impl OpenSpace {
     pub(crate) fn supervise(&self) -> Result<(), Errno> {
         // Relaxed is enough, because the flag publishes no data.
         let is_registered = || self.is_registered.load(Ordering::Relaxed);
-        if !self.can_register || is_registered() {
+        if self.features & ACCEPTS_REGISTER == 0 || is_registered() {
             return Ok(());
         }
         let mut calls = lock(&self.calls);
@@ -322,6 +363,21 @@ impl OpenSpace {
         call(&calls.as_ref().ok_or(Errno::NOTCONN)?.socket, request)
     }
 
+    /// Performs an operation on a counter, without delaying the calls of other threads.
+    pub(crate) fn count(&self, count: Count) -> Result<u128, Errno> {
+        if self.features & ACCEPTS_COUNT == 0 {
+            return Err(Errno::NOSYS);
+        }
+        let calls = lock(&self.calls)
+            .as_ref()
+            .map(|calls| Arc::clone(&calls.socket));
+        let packet = Extension::Count(count).encode();
+        let answer = call_with_reply_socket(&*calls.ok_or(Errno::NOTCONN)?, &packet, None)?;
+        result(answer)?;
+        let bytes = answer.name.as_slice().try_into();
+        bytes.map(u128::from_ne_bytes).map_err(|_| Errno::NOTCONN)
+    }
+
     /// Locks access to this lockspace's status blocks. Callbacks must not run while the guard is
     /// held.
     pub(crate) fn blocks(&self) -> MutexGuard<'_, ()> {
@@ -340,17 +396,27 @@ impl OpenSpace {
     }
 
     /// Blocks until `is_pending` returns `false`, processing notices unless another thread is doing
-    /// so.
-    pub(crate) fn wait_while(&self, is_pending: impl Fn() -> bool) -> Result<(), Errno> {
+    /// so. Fails with [`STILL_PENDING`] after `timeout`.
+    pub(crate) fn wait_while(
+        &self,
+        timeout: Option<Duration>,
+        is_pending: impl Fn() -> bool,
+    ) -> Result<(), Errno> {
+        let started = Instant::now();
         let mut turn = lock(&self.turn);
         while is_pending() {
             if turn.is_over {
                 return Err(Errno::NOTCONN);
             }
+            if timeout.is_some_and(|timeout| started.elapsed() >= timeout) {
+                return Err(STILL_PENDING);
+            }
             if turn.is_free() {
                 let closed = turn.closed_event()?;
-                self.take_notice(turn, Some(&closed))?;
+                self.take_notice(turn, Some((&closed, timeout)))?;
                 turn = lock(&self.turn);
+            } else if let Some(timeout) = timeout {
+                turn = self.changed.wait_timeout(turn, timeout).unpoisoned().0;
             } else {
                 turn = self.changed.wait(turn).unpoisoned();
             }
@@ -386,20 +452,23 @@ impl OpenSpace {
         let space = Arc::clone(self);
         let dispatch = move || {
             lock(&space.turn).dispatcher = Some(thread::current().id());
-            let _ = space.wait_while(|| true);
+            let _no_cancel = crate::threads::NoCancel::new();
+            let _ = space.wait_while(None, || true);
         };
-        let started = thread::Builder::new().name("libdlm".into()).spawn(dispatch);
+        let builder = thread::Builder::new().stack_size(crate::threads::default_stack_size());
+        let started = builder.name("libdlm".into()).spawn(dispatch);
         *thread = Some(started.map_err(|_| Errno::AGAIN)?);
         Ok(())
     }
 
     /// Reads one notice and runs its callback without holding a mutex.
     ///
-    /// Waits for a notice only if `until` is given, and only until that event is signaled.
+    /// Waits for a notice only if `until` is given, and only until its event is signaled or its
+    /// timeout expires.
     fn take_notice(
         &self,
         mut turn: MutexGuard<'_, ReadTurn>,
-        until: Option<&OwnedFd>,
+        until: Option<(&OwnedFd, Option<Duration>)>,
     ) -> Result<(), Errno> {
         turn.is_taken = true;
         drop(turn);
@@ -412,7 +481,8 @@ impl OpenSpace {
         });
         let mut turn = lock(&self.turn);
         turn.is_taken = false;
-        turn.is_over |= matches!(routine, Err(error) if error != Errno::AGAIN);
+        turn.is_over |=
+            matches!(routine, Err(error) if error != Errno::AGAIN && error != STILL_PENDING);
         drop(turn);
         self.changed.notify_all();
         routine?.run();
@@ -423,14 +493,16 @@ impl OpenSpace {
         Ok(())
     }
 
-    fn read(&self, until: Option<&OwnedFd>) -> Result<Notice, Errno> {
+    fn read(&self, until: Option<(&OwnedFd, Option<Duration>)>) -> Result<Notice, Errno> {
         let mut room = [0; PACKET_MAX];
         let len = loop {
             match (
                 receive(&self.notices, &mut room, RecvFlags::DONTWAIT),
                 until,
             ) {
-                (Err(Errno::AGAIN), Some(closed)) => self.wait_for_notice(closed)?,
+                (Err(Errno::AGAIN), Some((closed, timeout))) => {
+                    self.wait_for_notice(closed, timeout)?
+                }
                 (received, _) => break received?,
             }
         };
@@ -438,9 +510,11 @@ impl OpenSpace {
         Notice::decode(&room[..len]).ok_or(Errno::NOTCONN)
     }
 
-    fn wait_for_notice(&self, closed: &OwnedFd) -> Result<(), Errno> {
+    fn wait_for_notice(&self, closed: &OwnedFd, timeout: Option<Duration>) -> Result<(), Errno> {
         let mut fds = [&self.notices, closed].map(|fd| PollFd::new(fd, PollFlags::IN));
-        match poll(&mut fds, None) {
+        let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
+        match poll(&mut fds, timeout.as_ref()) {
+            Ok(0) | Err(Errno::INTR) if timeout.is_some() => Err(STILL_PENDING),
             Ok(_) if !fds[1].revents().is_empty() => Err(Errno::NOTCONN),
             Ok(_) | Err(Errno::INTR) => Ok(()),
             Err(error) => Err(error),

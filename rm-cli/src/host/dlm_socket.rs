@@ -23,6 +23,8 @@ const BACKLOG: i32 = 128;
 #[derive(Debug)]
 pub(crate) struct DlmListener {
     socket: UnixListener,
+    /// A descriptor that is closed in order to turn a program away when no other is left.
+    spare: Option<OwnedFd>,
     _file: SocketFile,
 }
 
@@ -37,13 +39,22 @@ impl DlmListener {
         let (socket, file): (OwnedFd, _) = place(path, mode, bound).await?;
         listen(&socket, BACKLOG)?;
         Ok(Self {
+            spare: socket.try_clone().ok(),
             socket: UnixListener::from_std(sync::UnixListener::from(socket))?,
             _file: file,
         })
     }
 
-    pub(crate) async fn accept(&self) -> io::Result<PacketSocket> {
-        let (socket, _) = self.socket.accept().await?;
+    /// Accepts a connection. If that fails, closes a waiting connection, so that its program gets
+    /// an error and does not hang.
+    pub(crate) async fn accept(&mut self) -> io::Result<PacketSocket> {
+        let accepted = self.socket.accept().await;
+        if accepted.is_err() {
+            self.spare = None;
+            drop(rustix::net::accept_with(&self.socket, SocketFlags::CLOEXEC));
+            self.spare = rustix::io::fcntl_dupfd_cloexec(&self.socket, 0).ok();
+        }
+        let (socket, _) = accepted?;
         sockopt::set_socket_passcred(&socket, true)?;
         Ok(PacketSocket(socket))
     }

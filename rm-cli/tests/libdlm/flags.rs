@@ -1,5 +1,5 @@
 //! Tests that every flag that the C interface accepts takes effect, and that other flags are
-//! rejected.
+//! ignored or rejected as in Linux.
 
 use std::time::Duration;
 
@@ -85,16 +85,14 @@ fn lkf_expedite_grants_nl_although_requests_wait() {
 }
 
 #[test]
-fn flags_that_a_function_does_not_implement_are_refused() {
+fn unknown_flags_are_refused_only_by_unlock_functions() {
     let server = Daemon::start();
     let host = host(&server);
     let invalid = format!("error {}", Errno::INVAL.raw_os_error());
     for library in [Library::Threads, Library::NoThreads] {
         let mut program = Program::start(&host, library);
-        assert_eq!(program.ask("join 0 10"), invalid);
-        program.ok("join 0 6");
-        assert_eq!(program.lock(0, 0x8_0000, Mode::Pr), invalid);
-        assert_eq!(program.lock(0, WAIT, Mode::Pr), "granted");
+        program.ok("join 0 16");
+        assert_eq!(program.lock(0, WAIT | 0x800_0000, Mode::Pr), "granted");
         assert_eq!(program.call("deadlock", 0, NOQUEUE, Mode::Nl), invalid);
         assert_eq!(program.call("dlm_ls_unlock", 0, NOQUEUE, Mode::Nl), invalid);
     }

@@ -1,6 +1,7 @@
 //! Tests of `libdlm` programs against the agents of two hosts: the results of their calls, and the
 //! locks that remain after they exit.
 
+mod cases;
 #[cfg(feature = "etcd")]
 mod cluster;
 mod flags;
@@ -58,6 +59,9 @@ const FUNCTIONS: [&str; 26] = [
     "unlock_resource",
 ];
 
+/// The functions that both libraries add.
+const EXTENSIONS: [&str; 3] = ["dlm_detect_deadlocks", "dlm_ls_counter", "dlm_open_group"];
+
 fn host(server: &Daemon) -> Agent {
     Agent::with(server, "15s", &["--dlm"])
 }
@@ -79,8 +83,14 @@ fn functions(library: &Path) -> BTreeSet<String> {
 
 #[test]
 fn libraries_export_the_same_functions_as_libdlm() {
-    let expected =
-        |count| BTreeSet::from_iter(FUNCTIONS[..count].iter().map(|&name| name.to_owned()));
+    let expected = |count| {
+        BTreeSet::from_iter(
+            FUNCTIONS[..count]
+                .iter()
+                .chain(&EXTENSIONS)
+                .map(|&name| name.to_owned()),
+        )
+    };
     assert_eq!(functions(&Library::Threads.path()), expected(26));
     assert_eq!(functions(&Library::NoThreads.path()), expected(21));
 }

@@ -27,12 +27,16 @@ mod block;
 mod calls;
 #[path = "../../src/exports.rs"]
 pub mod exports;
+#[path = "../../src/extensions.rs"]
+pub mod extensions;
 #[path = "../../src/handles.rs"]
 mod handles;
 #[path = "../../src/kill_switch.rs"]
 mod kill_switch;
 #[path = "../../src/space.rs"]
 mod space;
+#[path = "../../src/threads.rs"]
+mod threads;
 
 #[path = "../../../rm-dlm/src/packet.rs"]
 #[expect(dead_code, unreachable_pub, reason = "the daemon uses the rest")]

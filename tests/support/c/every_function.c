@@ -129,8 +129,8 @@ static void calls_with_routines(void)
 	CHECK(asked.sb_status == ETIMEDOUT && blockings == 1);
 
 	CHECK(dlm_ls_lock(space, LKM_PRMODE, &asked, 0, NAME, 4, 0, on_outcome, &asked, NULL, NULL) == 0);
-	CHECK(dlm_ls_unlock(space, asked.sb_lkid, 0, &held, NULL) == -1 && errno == EBUSY);
-	CHECK(dlm_ls_unlock(space, asked.sb_lkid, 0, &asked, &asked) == -1 && errno == EBUSY && asked.sb_status == EINPROG);
+	CHECK(dlm_ls_lock(space, LKM_EXMODE, &asked, LKF_CONVERT, NULL, 0, 0, on_outcome, &asked, NULL, NULL) == -1);
+	CHECK(errno == EBUSY && asked.sb_status == EINPROG);
 	CHECK(dlm_ls_deadlock_cancel(space, asked.sb_lkid, 0) == 0);
 	dispatch_until(fd, &outcomes, 3);
 	CHECK(asked.sb_status == EDEADLK);

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use rm_core::id::{Class, Order, ResourceKey, TypeId};
+use rm_core::id::{Order, ResourceKey, TypeId};
 use rm_core::inspect::{Entry, EntryKind, ResourceView};
 
 /// The holders and waiting requests of one resource, and the wait-for edges between them.
@@ -77,7 +77,7 @@ pub(crate) struct GraphWait {
 impl GraphWait {
     /// Returns `true` if this is a conversion request from an existing holder.
     pub(crate) fn converts(&self) -> bool {
-        self.order.class == Class::Convert
+        rm_dlm::manager::is_conversion(self.order, &self.label)
     }
 }
 
@@ -276,7 +276,7 @@ pub(super) mod tests {
 
     pub(crate) fn order(number: u64) -> Order {
         Order {
-            class: Class::New,
+            class: rm_core::id::Class::New,
             stamp: Stamp(number),
             party: Incarnation::default(),
             seq: number,

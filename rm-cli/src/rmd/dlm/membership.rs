@@ -41,7 +41,7 @@ const OLD_AGENT_DELAY: Duration = Duration::from_millis(1500);
 #[derive(Debug)]
 pub(crate) struct LockspaceMembership {
     files: Arc<Files>,
-    spaces: Mutex<BTreeMap<String, ShownSpace>>,
+    spaces: Arc<Mutex<BTreeMap<String, ShownSpace>>>,
 }
 
 #[derive(Debug)]
@@ -57,7 +57,7 @@ impl LockspaceMembership {
     pub(crate) fn new(files: Files) -> Self {
         Self {
             files: Arc::new(files),
-            spaces: Mutex::default(),
+            spaces: Arc::default(),
         }
     }
 
@@ -84,16 +84,44 @@ impl LockspaceMembership {
         }
         self.files.show(name, false)?;
         let (visible, is_visible) = watch::channel(false);
-        let files = Arc::clone(&self.files);
         let shown = ShownSpace {
             space: space.clone(),
-            task: tokio::spawn(follow(files, name.to_owned(), space.clone(), visible)),
+            task: self.spawn_follower(name.to_owned(), space.clone(), visible),
             is_visible: is_visible.clone(),
         };
         if let Some(lost) = spaces.insert(name.to_owned(), shown) {
             lost.task.abort();
         }
         Ok(is_visible)
+    }
+
+    /// Starts the task that updates a lockspace's files, and removes them when it is lost.
+    /// Otherwise `lvmlockd --adopt` would try to open the lost lockspace.
+    fn spawn_follower(
+        &self,
+        name: String,
+        space: Lockspace,
+        visible: watch::Sender<bool>,
+    ) -> JoinHandle<()> {
+        let (files, spaces) = (Arc::clone(&self.files), Arc::downgrade(&self.spaces));
+        tokio::spawn(async move {
+            tokio::select! {
+                () = follow(Arc::clone(&files), name.clone(), space.clone(), visible) => {}
+                _ = space.lost() => {}
+            }
+            let Some(spaces) = spaces.upgrade() else {
+                return;
+            };
+            let mut spaces = spaces.lock().unpoisoned();
+            // The host may have joined the lockspace again.
+            if spaces
+                .get(&name)
+                .is_some_and(|shown| !is_valid(&shown.space))
+            {
+                spaces.remove(&name);
+                remove(&files, &name);
+            }
+        })
     }
 
     /// Removes a lockspace from the emulated configfs files, and waits until this module has
@@ -103,9 +131,7 @@ impl LockspaceMembership {
         let Some(shown) = self.spaces().remove(name) else {
             return;
         };
-        if let Err(error) = self.files.hide(name) {
-            tracing::warn!(target: LOG_TARGET, %error, lockspace = name, "cannot remove the files of a lockspace");
-        }
+        remove(&self.files, name);
         shown.task.abort();
         drop(shown.task.await);
     }
@@ -154,5 +180,11 @@ async fn write(files: &Files, name: &str, is_alone: bool) {
         tracing::warn!(target: LOG_TARGET, %error, lockspace = name, "cannot update the files of a lockspace; retrying");
         sleep(pause).await;
         pause = (pause * 2).min(RECHECK);
+    }
+}
+
+fn remove(files: &Files, name: &str) {
+    if let Err(error) = files.hide(name) {
+        tracing::warn!(target: LOG_TARGET, %error, lockspace = name, "cannot remove the files of a lockspace");
     }
 }

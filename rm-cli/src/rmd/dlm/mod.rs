@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `server` | The socket, and the state that all programs share |
 //! | `program` | The calls and notices of one program |
+//! | `counters` | A program's operations on counters |
 //! | `processes` | Tracking and killing a program's processes |
 //! | `lost` | The actions against programs whose locks are lost |
 //! | `abandon` | Emergency exit while locks may still be in use |
@@ -12,6 +13,7 @@
 pub(crate) use self::server::DlmServer;
 
 mod abandon;
+mod counters;
 mod lost;
 mod membership;
 mod processes;

@@ -7,6 +7,7 @@
 //! because there are no more notices than calls, and calls are refused beyond a limit.
 
 use std::io;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,14 +17,15 @@ use rm_dlm::manager::{
     Call, CallError, Completion, Flags, Follows, Join, JoinError, LeaveError, LockId, Lockspace,
     Notice, Session, Status, Unlock,
 };
-use rm_dlm::packet::{self, Answer, Code, Name, PACKET_MAX, Request, Value};
+use rm_dlm::packet::{self, Answer, Code, Extension, Name, PACKET_MAX, Request, Value};
 use rustix::net::SendFlags;
 use rustix::process::Pid;
 use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 
-use super::lost;
 use super::processes::Processes;
 use super::server::{DlmContext, Ending};
+use super::{counters, lost};
 use crate::args::LossPolicy;
 use crate::host::dlm_files::HOST_NUMBER;
 use crate::host::dlm_socket::{PacketOrigin, PacketSocket};
@@ -40,14 +42,32 @@ pub(crate) async fn serve(shared: Arc<DlmContext>, socket: PacketSocket) -> io::
     // The extra byte makes an oversized packet detectable.
     let mut room = [0; PACKET_MAX + 1];
     loop {
-        let request = match socket.receive(&mut room).await? {
+        let (request, group) = match socket.receive(&mut room).await? {
             [] => return Ok(()),
-            packet => Request::decode(packet),
+            packet => match Extension::decode(packet) {
+                Some(Extension::OpenGroup(packet::OpenGroup {
+                    version,
+                    group,
+                    name,
+                })) => {
+                    let open = packet::Open {
+                        version,
+                        how: 0,
+                        name,
+                    };
+                    (Some(Request::Open(open)), Some(group))
+                }
+                _ => (Request::decode(packet), None),
+            },
         };
         let answer = match request {
             Some(Request::Open(open)) if open.version == packet::VERSION => {
                 match enter(&shared, &open).await {
-                    Ok(space) => return Program::new(shared, space, process).run(socket).await,
+                    Ok(space) => {
+                        return Program::new(shared, space, process, group)
+                            .run(socket)
+                            .await;
+                    }
                     Err(code) => answer(Err(code)),
                 }
             }
@@ -56,7 +76,7 @@ pub(crate) async fn serve(shared: Arc<DlmContext>, socket: PacketSocket) -> io::
                     socket.send(&answer(Err(Code::NotFound)).encode()).await?;
                     return Ok(());
                 };
-                let attached = answer(Ok(packet::ACCEPTS_REGISTER));
+                let attached = answer(Ok(packet::ACCEPTS_REGISTER | packet::ACCEPTS_COUNT));
                 socket.send(&attached.encode()).await?;
                 // If the program has already exited, the socket is no longer needed.
                 drop(program.send(socket));
@@ -81,6 +101,13 @@ fn answer(result: Result<u64, Code>) -> Answer {
         result: result.unwrap_or_default(),
         name: Name::default(),
     }
+}
+
+/// Sends an answer on a socket that came with its request.
+fn reply_on(socket: &OwnedFd, answer: Answer) {
+    let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+    // If this fails, the process sees the socket close and treats that as a refusal.
+    let _ = rustix::net::send(socket, &answer.encode(), flags);
 }
 
 /// Opens a lockspace, and joins it first if `open` requests that.
@@ -142,10 +169,10 @@ struct Program {
 }
 
 impl Program {
-    fn new(shared: Arc<DlmContext>, space: Lockspace, process: Pid) -> Self {
+    fn new(shared: Arc<DlmContext>, space: Lockspace, process: Pid, group: Option<u32>) -> Self {
         let number = process.as_raw_nonzero().get().cast_unsigned();
         Self {
-            session: space.session(number),
+            session: group.map_or_else(|| space.session(number), |it| space.group_member(it)),
             shared,
             space,
             process,
@@ -178,6 +205,7 @@ impl Program {
     /// Handles calls until the program closes the socket or asks to leave the lockspace.
     async fn answer(&self, calls: &PacketSocket) -> io::Result<Option<packet::Leave>> {
         let mut room = [0; PACKET_MAX + 1];
+        let mut operations = JoinSet::new();
         loop {
             let (request, origin) = match calls.receive_from(&mut room).await? {
                 ([], _) => return Ok(None),
@@ -185,7 +213,13 @@ impl Program {
                     self.register(origin);
                     continue;
                 }
-                (packet, origin) => (Request::decode(packet), origin),
+                (packet, origin) => {
+                    if let Some(Extension::Count(call)) = Extension::decode(packet) {
+                        self.count(call, origin, &mut operations);
+                        continue;
+                    }
+                    (Request::decode(packet), origin)
+                }
             };
             let caller = origin.process.unwrap_or(self.process);
             let added = self.processes.add(caller, None);
@@ -215,9 +249,20 @@ impl Program {
         };
         let added = self.processes.add(caller, descriptors.next());
         let result = added.and_then(|()| self.admit(caller)).map(|()| 0);
-        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-        // If this fails, the process sees the socket close and treats that as a refusal.
-        let _ = rustix::net::send(&reply, &answer(result).encode(), flags);
+        reply_on(&reply, answer(result));
+    }
+
+    /// Starts an operation on a counter. See [`packet::Count`].
+    fn count(&self, call: packet::Count, origin: PacketOrigin, operations: &mut JoinSet<()>) {
+        let Some(reply) = origin.descriptors.into_iter().next() else {
+            return;
+        };
+        while operations.try_join_next().is_some() {}
+        if operations.len() >= counters::OPERATIONS_MAX {
+            return reply_on(&reply, answer(Err(Code::TooMany)));
+        }
+        let space = self.space.clone();
+        operations.spawn(async move { reply_on(&reply, counters::count(&space, &call).await) });
     }
 
     /// Checks that the agent would be able to stop `caller` if one of its locks were lost.
@@ -238,7 +283,8 @@ impl Program {
     }
 
     fn lock(&self, call: &packet::Lock) -> Result<u64, Code> {
-        let flags = Flags::from_bits(call.flags).ok_or(Code::Invalid)?;
+        // Linux ignores unknown flags in a lock call, but not in an unlock call.
+        let flags = Flags::from_bits_truncate(call.flags);
         let mode = usize::try_from(call.mode).ok();
         let mode = mode.and_then(|mode| Mode::ALL.get(mode).copied());
         let mode = mode.ok_or(Code::Invalid)?;

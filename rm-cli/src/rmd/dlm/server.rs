@@ -10,7 +10,7 @@ use rm_core::runtime::Domain;
 use rm_dlm::manager::{LeaveError, Manager};
 use rm_dlm::packet::{Answer, Code, List, Name};
 use rm_process::Unpoisoned as _;
-use rustix::process::Pid;
+use rustix::process::{Pid, Resource, getrlimit, setrlimit};
 use tokio::sync::oneshot;
 use tokio::sync::watch::Sender;
 use tokio::task::{AbortHandle, JoinSet};
@@ -53,11 +53,19 @@ impl DlmServer {
         args: &ServingArgs,
         output: Output,
     ) -> io::Result<Self> {
+        // Each handle takes four descriptors, which soon exhausts the usual soft limit of 1,024.
+        let mut limit = getrlimit(Resource::Nofile);
+        limit.current = limit.maximum;
+        let _ = setrlimit(Resource::Nofile, limit);
         let listener = DlmListener::bind(&args.dlm_socket, args.dlm_socket_mode).await?;
         let files = Files::create(&args.dlm_socket, &args.dlm_cluster)?;
         abandon::on_panic(args.dlm_on_lost.clone(), output);
         let shared = Arc::new(DlmContext {
-            manager: Manager::new(domain.clone(), |task| drop(abandon::spawn(task))),
+            manager: Manager::with_linux_rules(
+                domain.clone(),
+                |task| drop(abandon::spawn(task)),
+                |duration| Box::pin(tokio::time::sleep(duration)),
+            ),
             membership: LockspaceMembership::new(files),
             lease: LeaseLength::new(domain.clone()),
             on_lost: args.dlm_on_lost.clone(),
@@ -114,7 +122,7 @@ impl Drop for DlmServer {
     }
 }
 
-async fn accept(listener: DlmListener, shared: &Arc<DlmContext>) -> Infallible {
+async fn accept(mut listener: DlmListener, shared: &Arc<DlmContext>) -> Infallible {
     let mut programs = JoinSet::new();
     loop {
         tokio::select! {

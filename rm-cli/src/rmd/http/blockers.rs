@@ -5,7 +5,7 @@
 //! whereas this module compares mode names. The module treats two readers as compatible and all
 //! other pairs as conflicting.
 
-use rm_core::id::{Class, Order};
+use rm_core::id::Order;
 use rm_core::inspect::{Entry, EntryKind};
 use serde::Serialize;
 
@@ -68,7 +68,7 @@ fn may_hold(entry: &Entry, all: &[Entry]) -> bool {
 
 /// Returns `true` if `waiting` is a conversion of `held`. A hold does not block its own conversion.
 fn converts(waiting: &Entry, held: &Entry) -> bool {
-    let is_conversion = |order: Order| order.class == Class::Convert;
+    let is_conversion = |order: Order| rm_dlm::manager::is_conversion(order, &waiting.label);
     held.kind == EntryKind::Holds
         && waiting.order.is_some_and(is_conversion)
         && (&waiting.node, &waiting.label) == (&held.node, &held.label)
@@ -80,6 +80,7 @@ fn are_compatible(one: &Entry, other: &Entry) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use rm_core::id::Class;
     use rm_core::id::{Incarnation, NodeId, Stamp};
 
     use super::*;
