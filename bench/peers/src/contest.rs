@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use rm_bench::baseline::process_cpu_time;
 use rm_bench::delay::delayed;
+use rm_net::Client;
 use serde::{Deserialize, Serialize};
 
 use crate::ALLOCATOR;
@@ -234,10 +235,29 @@ impl Contestant {
         let began = Instant::now();
         let client = self.recipe.connect(proxy.port(), 1).await?;
         let took = client.write_once(format!("grant-{}", round.number)).await? - began;
+        let count = |took: Duration| Some(took.div_duration_f64(SLOW_ROUND_TRIP) as u32);
+        let mut prefetch_round_trips = None;
+        if self.recipe.product() == Product::Rmd {
+            let name = format!("prefetch-{}", round.number);
+            let builder = || {
+                let builder = Client::builder()
+                    .endpoint(proxy.to_string())
+                    .prefetch_write(&name);
+                if self.recipe == Recipe::Ours {
+                    builder
+                } else {
+                    builder.without_thread()
+                }
+            };
+            let began = Instant::now();
+            let client = connect(1, || Ours::of(builder())).await?;
+            prefetch_round_trips = count(client.write_once(name).await? - began);
+        }
         Ok(Sample {
             nanos: took.as_nanos() as f64,
             operations: 1,
-            round_trips: Some(took.div_duration_f64(SLOW_ROUND_TRIP) as u32),
+            round_trips: count(took),
+            prefetch_round_trips,
             ..Sample::default()
         })
     }

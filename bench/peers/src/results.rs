@@ -18,15 +18,17 @@ pub(crate) enum Measure {
     TailLatency,
     CpuTime,
     RoundTrips,
+    PrefetchRoundTrips,
 }
 
 impl Measure {
-    pub(crate) const ALL: [Self; 5] = [
+    pub(crate) const ALL: [Self; 6] = [
         Self::Time,
         Self::MedianLatency,
         Self::TailLatency,
         Self::CpuTime,
         Self::RoundTrips,
+        Self::PrefetchRoundTrips,
     ];
 
     pub(crate) const fn title(self) -> &'static str {
@@ -36,11 +38,12 @@ impl Measure {
             Self::TailLatency => "acquire p99",
             Self::CpuTime => "CPU time",
             Self::RoundTrips => "round trips",
+            Self::PrefetchRoundTrips => "round trips with prefetch",
         }
     }
 
     pub(crate) fn format(self, figure: f64) -> String {
-        if self == Self::RoundTrips {
+        if matches!(self, Self::RoundTrips | Self::PrefetchRoundTrips) {
             figure.to_string()
         } else {
             time(figure)
@@ -122,6 +125,13 @@ impl Series {
         self.samples.iter().filter_map(|it| it.round_trips).min()
     }
 
+    fn prefetch_round_trips(&self) -> Option<u32> {
+        self.samples
+            .iter()
+            .filter_map(|it| it.prefetch_round_trips)
+            .min()
+    }
+
     /// Formats the table cell, without the ratio to our own result.
     fn cell(&self) -> String {
         let median = time(self.median());
@@ -155,6 +165,10 @@ impl Results {
                 .cpu_nanos()
                 .filter(|_| workload == Workload::FirstUse),
             Measure::RoundTrips => series.round_trips().map(f64::from),
+            Measure::PrefetchRoundTrips => series
+                .prefetch_round_trips()
+                .or_else(|| series.round_trips())
+                .map(f64::from),
         }
     }
 
@@ -248,6 +262,7 @@ impl Results {
                 "acquire_p50_ns": series.latency(50),
                 "acquire_p99_ns": series.latency(99),
                 "round_trips": series.round_trips(),
+                "prefetch_round_trips": series.prefetch_round_trips(),
                 "rounds_ns": rounds,
                 "operations": operations,
                 "processor_ns": series.cpu_nanos(),

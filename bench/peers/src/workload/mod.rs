@@ -79,6 +79,8 @@ pub(crate) struct Sample {
     pub(crate) latencies: Latencies,
     /// The result of [`Workload::FirstGrant`].
     pub(crate) round_trips: Option<u32>,
+    /// The same for a client that requests the lock while it connects, if it has that option.
+    pub(crate) prefetch_round_trips: Option<u32>,
     /// The individual wait times, if the workload records them.
     pub(crate) waits: Vec<Duration>,
     /// Number of waits that exceeded the starvation timeout.
