@@ -45,7 +45,7 @@ pub const STEPS_MAX: usize = 1_000;
 const STALL_TIMERS_MAX: usize = 1_000;
 
 /// Maximum number of timers that an injected delay fires.
-const DELAY_TIMERS_MAX: usize = 32;
+const DELAY_TIMERS_MAX: usize = 80;
 
 /// The stack size of a loom thread, in machine words.
 const STACK_WORDS: usize = 1 << 16;

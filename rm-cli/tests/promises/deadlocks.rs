@@ -56,9 +56,9 @@ async fn resolve_cycle(length: u64) -> Duration {
 }
 
 #[tokio::test]
-async fn a_deadlock_ends_about_a_second_after_its_youngest_member_closes_it() {
+async fn a_deadlock_ends_promptly_after_its_youngest_member_closes_it() {
     let waited = resolve_cycle(2).await;
-    assert!(waited < Duration::from_secs(1) + SLACK, "{waited:?}");
+    assert!(waited < SLACK, "{waited:?}");
 }
 
 #[tokio::test]

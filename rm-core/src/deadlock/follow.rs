@@ -3,11 +3,11 @@
 //! Routing depends only on the node's view of its own state ([`NodeView`]). Local blockers are
 //! processed immediately, and a copy of the probe is sent toward each remote blocker. A probe is
 //! dropped if the request has no blocker, if the blocker is not itself waiting, or if it reaches a
-//! transaction younger than its sender.
+//! transaction younger than its sender. That transaction may take over the search.
 
 use std::sync::Arc;
 
-use super::{DEBTORS_MAX, Link, PATH_MAX, Probe};
+use super::{DEBTORS_MAX, Link, PATH_MAX, Probe, REPEAT, path};
 use crate::credit::Opaque;
 use crate::id::{Incarnation, Note, Order, PeerId, ResourceKey, TypeId};
 
@@ -41,6 +41,10 @@ pub trait NodeView {
     /// on behalf of different requests. If `to` is a creditor, the query includes `want`, which
     /// this node has queued there.
     fn admits_to(&self, probe: &Probe, to: PeerId, want: Option<&Order>) -> bool;
+
+    /// Returns `true` if the transaction should send a probe with this number, because it has sent
+    /// none with the same or a higher number.
+    fn takes_over(&self, transaction: &Self::Transaction, number: u64) -> bool;
 
     /// Handles a deadlock probe that has found a cycle by returning to this node. Returns `true` if
     /// a second probe should be sent to confirm the cycle.
@@ -279,6 +283,9 @@ impl<G: NodeView> Way<'_, G> {
         if born.is_some() && born == probe.initiator() {
             return self.close(probe, &standing?);
         }
+        if born > probe.initiator() {
+            self.hand_over(probe, transaction?, standing.as_ref()?);
+        }
         match probe.expected() {
             // Only the probe of the youngest transaction may complete the cycle.
             None if born > probe.initiator() => return None,
@@ -299,15 +306,14 @@ impl<G: NodeView> Way<'_, G> {
         };
         for wait in waits {
             let link = wait.link(standing.as_ref(), is_older);
-            let mut path = probe.path.clone();
-            let again = match probe.again {
-                Some(place) if probe.expected() == Some(&link) => Some(place + 1),
-                Some(_) => continue,
-                None if path.len() < PATH_MAX && self.node_view.admits(probe, wait.request) => {
-                    path.push(link);
-                    None
+            let (path, again) = match probe.again {
+                Some(place) if probe.expected() == Some(&link) => {
+                    (probe.path.clone(), Some(place + 1))
                 }
-                None => continue,
+                None if self.node_view.admits(probe, wait.request) => {
+                    (path::extended(&probe.path, link)?, None)
+                }
+                Some(_) | None => continue,
             };
             let next = Probe {
                 number: probe.number,
@@ -322,6 +328,23 @@ impl<G: NodeView> Way<'_, G> {
         None
     }
 
+    /// Lets a younger transaction continue a search, for those of its requests that were already
+    /// waiting when the search's request was made. A later request sends its own probe anyway.
+    fn hand_over(&mut self, probe: &Probe, to: &G::Transaction, state: &TransactionSnapshot) {
+        if probe.again.is_some() || probe.is_repeat() {
+            return;
+        }
+        let earlier = state
+            .waits
+            .iter()
+            .filter(|wait| wait.request.stamp.0 < probe.number);
+        let mut earlier = earlier.peekable();
+        if earlier.peek().is_some() && self.node_view.takes_over(to, probe.number) {
+            self.open
+                .extend(earlier.map(|wait| (None, begin(probe.number, state, wait))));
+        }
+    }
+
     /// Handles a probe that has returned to the transaction that sent it.
     fn close(&mut self, probe: &Probe, standing: &TransactionSnapshot) -> Option<Vec<Link>> {
         let first = probe.path.first()?;
@@ -330,18 +353,19 @@ impl<G: NodeView> Way<'_, G> {
         if standing.given_back != first.given_back {
             return None;
         }
-        if probe.again.is_some() {
-            let is_back = probe.is_at_end() && self.node_view.on_second_back(probe);
+        if probe.again.is_some() || probe.is_repeat() {
+            let is_complete = probe.is_at_end() || probe.again.is_none();
+            let is_back = is_complete && self.node_view.on_second_back(probe);
             return is_back.then(|| probe.path.clone());
         }
         if self.node_view.on_first_back(probe) {
-            let second = Probe {
-                again: Some(0),
-                level: wait.level.clone(),
-                want: wait.request,
-                behind: None,
-                ..probe.clone()
-            };
+            let mut second = begin(probe.number, standing, wait);
+            if path::is_summarized(&probe.path) {
+                second.number |= REPEAT;
+            } else {
+                second.path.clone_from(&probe.path);
+                second.again = Some(0);
+            }
             self.open.push((None, second));
         }
         None

@@ -1,9 +1,9 @@
 //! Distributed deadlock detection by edge chasing, across resources of all types.
 //!
-//! A request that belongs to a lock transaction sends a *probe* after it has waited for one second.
-//! The probe follows wait-for edges across resources and nodes. If it returns to the transaction
-//! that sent it, a second probe (the *confirmation probe*) retraces the path to confirm the cycle,
-//! and the request fails with `AcquireError::WouldDeadlock`.
+//! A waiting request that belongs to a lock transaction sends a *probe*, within a millisecond if the
+//! transaction holds a lock. The probe follows wait-for edges across resources and nodes. If it
+//! returns to the transaction that sent it, a second probe (the *confirmation probe*) retraces the
+//! path to confirm the cycle, and the request fails with `AcquireError::WouldDeadlock`.
 //!
 //! This module defines the probe. [`follow`] routes it, and [`schedule`] decides when to send it.
 //!
@@ -11,6 +11,9 @@
 //!
 //! - **One victim per cycle.** A probe stops when it reaches a transaction younger than its sender,
 //!   so only the probe of the youngest transaction completes the cycle.
+//! - **Prompt detection.** The younger transaction *takes over* a stopped search by sending its own
+//!   probe immediately, unless it has already probed for an equally recent request. It therefore
+//!   does not matter which transaction closes the cycle.
 //! - **No false positives.** A probe follows only *definite* blockers, which prevent the grant for
 //!   as long as they exist. Request IDs are never reused, and each transaction counts its releases.
 //!   If both probes see the same IDs and counts, all edges existed at the same time.
@@ -21,8 +24,8 @@
 //!
 //! A transaction must not release a lock while one of its requests is waiting.
 //!
-//! A path has at most [`PATH_MAX`] edges. A node forwards each probe to at most [`DEBTORS_MAX`]
-//! debtors.
+//! A path has at most [`PATH_MAX`] entries, and a longer path is summarized. A node forwards each
+//! probe to at most [`DEBTORS_MAX`] debtors.
 //!
 //! Each second, a node examines up to [`EXAMINED_MAX`] probes from its debtors and its own
 //! requests, and sends up to [`PROBES_MAX`] to its creditors. Both budgets guarantee each session a
@@ -32,6 +35,7 @@
 
 mod budget;
 pub mod follow;
+mod path;
 pub mod schedule;
 #[cfg(test)]
 mod tests;
@@ -45,7 +49,7 @@ pub use self::schedule as patrol;
 use crate::credit::Opaque;
 use crate::id::{Note, Order, ResourceKey, TypeId};
 
-/// Maximum number of edges in a probe's path.
+/// Maximum number of entries in a probe's path. One entry can summarize many edges.
 pub const PATH_MAX: usize = 16;
 
 /// Maximum number of a resource's debtors to which a node forwards one probe. The next probe
@@ -54,7 +58,7 @@ pub const DEBTORS_MAX: usize = 64;
 
 /// Number of deadlock probes per second that a node may send to its creditors. Beyond this number,
 /// each session is limited to its fair share.
-pub const PROBES_MAX: u32 = 1_000;
+pub const PROBES_MAX: u32 = 4_000;
 
 #[doc(hidden)]
 pub use self::PROBES_MAX as LOOKS_MAX;
@@ -63,7 +67,11 @@ pub use self::PROBES_MAX as LOOKS_MAX;
 /// Beyond this number, each session is limited to its fair share. The value leaves headroom for a
 /// relay, which can send twice [`PROBES_MAX`] in each one-second window, and whose windows are not
 /// aligned with this node's: two of them can overlap one window here.
-pub const EXAMINED_MAX: u32 = 5_000;
+pub const EXAMINED_MAX: u32 = 20_000;
+
+/// The bit of [`Probe::number`] that marks the confirmation of a summarized path. Such a probe
+/// cannot follow a list of edges, so it repeats the search and must return with an equal path.
+const REPEAT: u64 = 1 << 63;
 
 /// One edge in a probe's path: a waiting request and its transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -98,7 +106,8 @@ pub struct Link {
     reason = "every field is part of the wire format"
 )]
 pub struct Probe {
-    /// The probe's sequence number on the node that started it.
+    /// The probe's number, which is unique within its transaction. See
+    /// [`ProbeCounter`](schedule::ProbeCounter).
     pub number: u64,
     /// The edges traversed so far, starting with the sender's own request. The path has between 1
     /// and [`PATH_MAX`] entries.
@@ -119,6 +128,19 @@ pub struct Probe {
 pub use self::Probe as Look;
 
 impl Probe {
+    /// Returns `true` if the probe repeats a search to confirm a summarized path.
+    const fn is_repeat(&self) -> bool {
+        self.number & REPEAT != 0
+    }
+
+    /// Returns the transaction and number that a probe shares with its confirmation probe.
+    fn search_id(&self) -> (Order, u64) {
+        (
+            self.initiator().unwrap_or(self.at().request),
+            self.number & !REPEAT,
+        )
+    }
+
     /// Returns the index of the current edge in the path.
     fn place(&self) -> usize {
         let last = self.path.len().saturating_sub(1);
@@ -155,8 +177,11 @@ impl Probe {
 #[non_exhaustive]
 pub struct Cycle {
     /// The other participants in the cycle. The first blocks the denied request, and each later one
-    /// blocks its predecessor. If the transaction blocks itself, it is the only entry.
+    /// blocks its predecessor. If the transaction blocks itself, it is the only entry. The middle
+    /// of a cycle with more than [`PATH_MAX`] edges is omitted.
     pub others: Vec<Member>,
+    /// Whether the transaction blocks itself, with no other participant.
+    pub(crate) is_self_inflicted: bool,
 }
 
 #[doc(hidden)]
@@ -206,6 +231,7 @@ impl Cycle {
         // A path with one edge means that the transaction blocks itself.
         let next = if path.len() == 1 { 0 } else { 1 };
         let pairs = path.iter().zip(path.iter().skip(next));
+        let pairs = pairs.filter(|(before, link)| !before.is_summary() && !link.is_summary());
         let others = pairs.map(|(before, link)| Member {
             note: link.note.clone(),
             is_older: link.is_older,
@@ -214,6 +240,7 @@ impl Cycle {
         });
         Self {
             others: others.collect(),
+            is_self_inflicted: path.len() == 1,
         }
     }
 }

@@ -3,8 +3,8 @@
 use core::time::Duration;
 
 use super::budget::{ProbeBudget, SHARE_MIN};
-use super::schedule::{ProbeSchedule, pause};
-use super::{Link, PROBES_MAX, Probe};
+use super::schedule::{ProbeBackoff, ProbeSchedule, pause};
+use super::{Link, PATH_MAX, PROBES_MAX, Probe, REPEAT, path};
 use crate::credit::Opaque;
 use crate::id::{Class, Incarnation, Order, PeerId, ResourceKey, Stamp, TypeId};
 use crate::time::Time;
@@ -119,4 +119,59 @@ fn only_own_confirmation_probe_confirms_a_cycle() {
     assert!(!schedule.on_second_back(&other), "the path differs");
     assert!(schedule.on_second_back(&probe(1)));
     assert!(!schedule.on_second_back(&probe(1)), "once");
+}
+
+#[test]
+fn early_probes_back_off_with_jitter() {
+    let mut backoffs = [ProbeBackoff::EARLY; 20];
+    for full in [1, 4, 16, 64, 256, 1_000, 2_000].map(Duration::from_millis) {
+        let pauses = backoffs
+            .iter_mut()
+            .zip(0..)
+            .map(|(it, seq)| it.next_pause(order(seq)));
+        let pauses: std::collections::BTreeSet<_> = pauses.collect();
+        assert!(pauses.iter().all(|it| (full * 3 / 4..=full).contains(it)));
+        assert!(pauses.len() > 10, "{pauses:?}");
+    }
+}
+
+#[test]
+fn summarized_path_is_bounded_and_depends_on_every_edge() {
+    let with_release_at = |changed| {
+        (1..50).fold(probe(1).path, |path, index| {
+            let given_back = u64::from(index == changed);
+            let next = Link {
+                request: order(index),
+                given_back,
+                ..path[0].clone()
+            };
+            let path = path::extended(&path, next).expect("the path is short enough");
+            assert!(path.len() <= PATH_MAX);
+            path
+        })
+    };
+    let unchanged = with_release_at(0);
+    assert!((1..50).all(|changed| with_release_at(changed) != unchanged));
+}
+
+#[test]
+fn summary_with_an_excessive_count_ends_the_probe() {
+    let link = probe(1).path.remove(0);
+    let summary = Link {
+        transaction: None,
+        given_back: u64::MAX,
+        ..link.clone()
+    };
+    assert_eq!(path::extended(&vec![summary; PATH_MAX], link), None);
+}
+
+#[test]
+fn repeated_search_follows_only_the_edges_of_the_first() {
+    let mut schedule = ProbeSchedule::default();
+    assert!(schedule.admits(&probe(1), order(7)));
+    let mut detour = probe(1 | REPEAT);
+    detour.path[0].request = order(3);
+    assert!(!schedule.admits(&detour, order(7)));
+    assert!(schedule.admits(&probe(1 | REPEAT), order(7)));
+    assert!(!schedule.admits(&probe(1 | REPEAT), order(7)), "once");
 }

@@ -88,6 +88,17 @@ pub enum AcquireError {
          capacity, or the server is too old for this type of lock"
     )]
     Refused,
+    /// The request conflicts with a guard or an earlier request of its own lock transaction.
+    ///
+    /// Retrying does not help, because the next attempt would block itself in the same way.
+    #[error(
+        "deadlock: this transaction already holds or has requested {resource}; retrying does not \
+         help, so acquire the lock only once"
+    )]
+    SelfDeadlock {
+        /// The type and name of the resource, such as `rw-lock accounts/7`.
+        resource: String,
+    },
     /// The request was granted, but the hold was lost before the caller received it.
     #[error("granted but lost before it could be used: {0}")]
     SessionLost(LostReason),
@@ -128,7 +139,8 @@ pub enum AcquireError {
     #[error("deadlock: {}", deadlock(holders))]
     WouldDeadlock {
         /// The known blockers of the request. If lock transactions form a cycle, these are the
-        /// other transactions in the cycle, and each one blocks the one listed before it.
+        /// other transactions in the cycle, and each one blocks the one listed before it. The
+        /// middle of a cycle of more than 16 transactions is omitted.
         holders: Vec<Holder>,
     },
 }
@@ -149,6 +161,7 @@ impl AcquireError {
             | Self::NotAllowed { .. }
             | Self::NotRegistered { .. }
             | Self::Refused
+            | Self::SelfDeadlock { .. }
             | Self::SessionLost(_)
             | Self::ShuttingDown
             | Self::Unavailable => &[],
@@ -171,7 +184,9 @@ impl From<AcquireError> for io::Error {
             AcquireError::SessionLost(_) => ErrorKind::ConnectionAborted,
             AcquireError::ShuttingDown | AcquireError::Unavailable => ErrorKind::NotConnected,
             AcquireError::Timeout { .. } => ErrorKind::TimedOut,
-            AcquireError::WouldDeadlock { .. } => ErrorKind::Deadlock,
+            AcquireError::SelfDeadlock { .. } | AcquireError::WouldDeadlock { .. } => {
+                ErrorKind::Deadlock
+            }
         };
         Self::new(kind, error)
     }
@@ -286,7 +301,13 @@ fn deadlock(holders: &[Holder]) -> String {
             only.at
         ),
         [first, ..] if is_cycle(first) => {
-            let others: Vec<_> = holders.iter().map(describe_cycle_member).collect();
+            let mut others: Vec<_> = holders.iter().map(describe_cycle_member).collect();
+            if let Some(gap) = holders
+                .windows(2)
+                .position(|pair| pair[0].waits_for != pair[1].at)
+            {
+                others.insert(gap + 1, "more transactions follow".into());
+            }
             format!(
                 "{}, which this transaction holds; release all of its locks and try again",
                 others.join("; ")

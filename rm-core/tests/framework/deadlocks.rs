@@ -1,6 +1,8 @@
 //! Tests of deadlock detection between domains in one process: which cycles are found, which
 //! request is denied, and how many messages are sent.
 
+mod load;
+
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -12,6 +14,7 @@ use rm_rwlock::{OwnedReadGuard, OwnedWriteGuard, OwnedWriteRequest};
 use crate::net::{self, Net};
 
 const SECOND: Duration = Duration::from_secs(1);
+const MILLISECOND: Duration = Duration::from_millis(1);
 
 fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
     future.poll(&mut Context::from_waker(Waker::noop()))
@@ -89,9 +92,9 @@ fn opposite_lock_order_denies_the_younger_and_the_older_proceeds() {
     assert_eq!(
         net.probes_sent(),
         0,
-        "a request sends no probe during its first second"
+        "a request sends no probe before its timer expires"
     );
-    net.advance(SECOND);
+    net.advance(MILLISECOND);
     net.deliver_probes();
     let (kept, mut request) = ring.remove(1);
     let Poll::Ready(Err(error)) = poll(request.as_mut()) else {
@@ -110,7 +113,7 @@ fn opposite_lock_order_denies_the_younger_and_the_older_proceeds() {
 
 #[test]
 fn cycle_is_found_after_a_second_with_four_messages_per_member() {
-    for nodes in [2, 3, 4, 8, 16] {
+    for nodes in [2, 3, 4, 8, 16, 17, 64] {
         let mut net = star(nodes);
         let mut ring = ring(&mut net, nodes);
         net.advance(SECOND);
@@ -271,8 +274,9 @@ fn request_for_a_lock_held_by_its_own_transaction_reports_that() {
     let Poll::Ready(Err(error)) = poll(again.as_mut()) else {
         panic!("a self-deadlock must fail the request");
     };
-    let said =
-        "deadlock: this transaction waits for rw-lock x, which it already holds; release it first";
+    assert!(matches!(error, AcquireError::SelfDeadlock { .. }));
+    let said = "deadlock: this transaction already holds or has requested rw-lock x; retrying does \
+                not help, so acquire the lock only once";
     assert_eq!((error.to_string().as_str(), net.probes_sent()), (said, 0));
     drop(held);
 }
@@ -349,6 +353,88 @@ fn no_request_is_denied_if_a_waiter_cancels_after_the_probe_has_passed() {
         // Deliver only deadlock probes, so that no other node learns that the lock was released.
         while net.deliver_probe() {}
         assert!(!is_victim(&mut ring[1].1), "after {probes} probe messages");
+    }
+}
+
+#[test]
+fn cycle_is_found_in_a_millisecond_whichever_member_closes_it() {
+    for closer in 0..5 {
+        let mut net = star(5);
+        let mut members = Vec::new();
+        for node in 1..=5 {
+            net.advance(MILLISECOND);
+            let transaction = net.domain(node).transaction();
+            members.push((
+                write(&mut net, node, &node.to_string(), &transaction),
+                transaction,
+            ));
+        }
+        let wait = |net: &mut Net, at: usize| {
+            ask(net, at + 1, &((at + 1) % 5 + 1).to_string(), &members[at].1)
+        };
+        let others = (0..5).filter(|at| *at != closer);
+        let mut waits: Vec<_> = others.map(|at| wait(&mut net, at)).collect();
+        // Let the others back off to their longest interval.
+        for _ in 0..12 {
+            net.advance(30 * SECOND);
+            net.deliver_probes();
+        }
+        waits.insert(closer, wait(&mut net, closer));
+        net.advance(MILLISECOND);
+        net.deliver_probes();
+        let victims: Vec<_> = waits.iter_mut().map(is_victim).collect();
+        assert_eq!(
+            victims,
+            [false, false, false, false, true],
+            "closed by {closer}"
+        );
+    }
+}
+
+#[test]
+fn transaction_that_holds_nothing_sends_no_early_probe() {
+    let mut net = star(2);
+    let [holder, waiter] = [1, 2].map(|node| net.domain(node).transaction());
+    let _held = write(&mut net, 1, "x", &holder);
+    drop(write(&mut net, 2, "y", &waiter));
+    let _request = ask(&mut net, 2, "x", &waiter);
+    net.advance(700 * MILLISECOND);
+    assert_eq!(net.probes_sent(), 0);
+}
+
+#[test]
+fn long_cycle_is_not_confirmed_if_any_member_cancels_after_the_first_probe() {
+    const NODES: usize = 24;
+    for canceled in 0..NODES - 1 {
+        let mut net = star(NODES);
+        let mut ring = ring(&mut net, NODES);
+        net.advance(MILLISECOND);
+        // Deliver all messages of the first probes, except the one that completes the cycle.
+        for _ in 0..2 * (NODES - 1) + 2 * NODES - 1 {
+            assert!(net.deliver_probe());
+        }
+        let (_held, request) = ring.remove(canceled);
+        drop(request);
+        while net.deliver_probe() {}
+        assert!(!is_victim(&mut ring[NODES - 2].1), "member {canceled}");
+    }
+}
+
+#[test]
+fn error_of_a_long_cycle_names_both_ends() {
+    let mut net = star(40);
+    let mut ring = ring(&mut net, 40);
+    net.advance(MILLISECOND);
+    net.deliver_probes();
+    let error = done(ring[39].1.as_mut())
+        .expect_err("the youngest is denied")
+        .to_string();
+    for part in [
+        "deadlock: node-1 ",
+        "lock-7; more transactions follow; ",
+        "lock-39, which this",
+    ] {
+        assert!(error.contains(part), "{error}");
     }
 }
 

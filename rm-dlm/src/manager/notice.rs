@@ -86,7 +86,9 @@ impl From<&AcquireError> for Status {
         match error {
             AcquireError::Busy { .. } => Self::Busy,
             AcquireError::Timeout { .. } => Self::TimedOut,
-            AcquireError::WouldDeadlock { .. } => Self::Deadlock,
+            AcquireError::SelfDeadlock { .. } | AcquireError::WouldDeadlock { .. } => {
+                Self::Deadlock
+            }
             AcquireError::NotAllowed { .. } => Self::NotAllowed,
             AcquireError::SessionLost(_)
             | AcquireError::ShuttingDown

@@ -240,8 +240,14 @@ impl Peer {
         if has_room {
             aside.push_back(body);
         }
+        let is_filling = aside.len() >= OUT_OF_BAND_MAX / 2;
         drop(aside);
-        self.flush();
+        if is_filling {
+            // A flush may be deferred, and one batch of input can cause hundreds of probes.
+            self.write_now();
+        } else {
+            self.flush();
+        }
         has_room
     }
 

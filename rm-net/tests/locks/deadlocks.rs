@@ -1,14 +1,17 @@
 //! Tests of deadlocks between lock transactions over real sockets. Exactly one transaction in a
 //! cycle is denied, and no others.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rm_core::runtime::Transaction;
+use rm_core::testing::random::Random;
 use rm_net::dlm::Mode;
 use rm_net::dlm::manager::{Call, Join, Manager, Session, Status};
 use rm_net::{Client, Node};
 use rm_test_support::net::{Cluster, assert_no_panics, connect, until, within};
 use rm_types::AcquireError;
+use tokio::task::JoinSet;
 
 /// A duration that outlasts every test. No test may depend on its expiry.
 const LONG: Duration = Duration::from_secs(60);
@@ -57,6 +60,103 @@ async fn opposite_lock_order_denies_one_client_and_grants_the_other() {
     assert_one_victim(&a, &b, ["x", "y"]).await;
     assert_one_victim(&a, &a, ["x", "y"]).await;
     assert_no_panics();
+}
+
+/// Runs a task for each pair of lock numbers, spread over `clients` clients. Returns the total
+/// number of denials that the tasks report.
+async fn count_denials<F: Future<Output = usize> + Send + 'static>(
+    clients: usize,
+    pairs: impl Iterator<Item = [usize; 2]>,
+    task: impl Fn(Client, [String; 2]) -> F,
+) -> usize {
+    let cluster = Cluster::new(LONG).await;
+    let mut all = Vec::new();
+    for index in 0..clients {
+        // Keep this load off the library's thread, which all tests in the process share.
+        let builder = Client::builder().name(format!("c{index}")).without_thread();
+        all.push(
+            builder
+                .endpoint(&*cluster.endpoint)
+                .connect()
+                .await
+                .expect("connected"),
+        );
+    }
+    let (mut tasks, since) = (JoinSet::new(), Instant::now());
+    for (pair, client) in pairs.zip(all.iter().cycle()) {
+        tasks.spawn(task(client.clone(), pair.map(|number| number.to_string())));
+    }
+    let count = tasks.len();
+    // The simulations in `rm-core` check the exact time limits, which a loaded machine cannot meet.
+    let denials = tokio::time::timeout(LONG, tasks.join_all()).await;
+    let denials = denials.expect("all transactions end").into_iter().sum();
+    eprintln!(
+        "{count} transactions, {denials} denials: {:.2?}",
+        since.elapsed()
+    );
+    denials
+}
+
+/// Runs the retry loop of the deadlock guide, and returns the number of denials.
+async fn transfer(client: Client, names: [String; 2]) -> Result<usize, AcquireError> {
+    let [from, to] = names.map(|name| client.rw_lock(name));
+    let (mut transaction, mut denials) = (client.lock_transaction(), 0);
+    loop {
+        let _first = from.write().transaction(&transaction).await?;
+        match to.write().transaction(&transaction).await {
+            Err(AcquireError::WouldDeadlock { .. }) => denials += 1,
+            outcome => return outcome.map(|_| denials),
+        }
+        transaction = transaction.retry();
+    }
+}
+
+/// Lets transaction `i` of `count` hold lock `i` and request lock `next(i)`. Returns the number of
+/// victims.
+async fn count_victims(count: usize, next: impl Fn(usize) -> usize) -> usize {
+    let all_hold = Arc::new(tokio::sync::Barrier::new(count));
+    let pairs = (0..count).map(|at| [at, next(at)]);
+    count_denials(10, pairs, |client, [first, second]| {
+        let all_hold = Arc::clone(&all_hold);
+        async move { usize::from(lock_both(&client, [&first, &second], &all_hold).await) }
+    })
+    .await
+}
+
+#[tokio::test]
+async fn contended_transfers_all_complete() {
+    const SEED: u64 = 1;
+    eprintln!("seed {SEED}");
+    let mut random = Random::new(SEED);
+    for (transfers, accounts) in [(100, 10), (300, 100)] {
+        let pairs = (0..transfers).map(|_| {
+            let from = random.index(accounts);
+            [from, (from + 1 + random.index(accounts - 1)) % accounts]
+        });
+        let task = |client, names| async { transfer(client, names).await.expect("granted") };
+        assert!(count_denials(4, pairs, task).await > 0);
+    }
+}
+
+#[tokio::test]
+async fn a_thousand_simultaneous_deadlocks_have_one_victim_each() {
+    assert_eq!(count_victims(2_000, |at| at ^ 1).await, 1_000);
+}
+
+#[tokio::test]
+async fn cycle_of_a_hundred_has_one_victim() {
+    assert_eq!(count_victims(100, |at| (at + 1) % 100).await, 1);
+}
+
+#[tokio::test]
+async fn same_lock_twice_ends_the_retry_loop() {
+    let cluster = Cluster::new(LONG).await;
+    let transfer = transfer(cluster.client("a").await, ["x", "x"].map(String::from));
+    let resource = "rw-lock x".into();
+    assert_eq!(
+        within("the loop ends", transfer).await,
+        Err(AcquireError::SelfDeadlock { resource })
+    );
 }
 
 const FOUR_TYPES_ERROR: &str = "deadlock: a \"first\" holds rw-lock lock and waits for semaphore units#4; b \

@@ -16,10 +16,11 @@ use crate::id::{Class, Order};
 /// A lock transaction: a set of requests and guards in one program that are released together.
 ///
 /// Requests for any resource type can join a transaction. If transactions wait for each other in a
-/// cycle, the deadlock is detected within seconds, even if it spans resources, types and nodes.
+/// cycle, the deadlock is detected promptly, even if it spans resources, types and nodes.
 /// Exactly one request, that of the youngest transaction, then fails with
 /// [`AcquireError::WouldDeadlock`](crate::runtime::AcquireError::WouldDeadlock). A request outside
-/// a transaction never fails with this error.
+/// a transaction never fails with this error. A request that conflicts with its own transaction
+/// fails with [`AcquireError::SelfDeadlock`](crate::runtime::AcquireError::SelfDeadlock).
 ///
 /// **A transaction must not release anything while one of its requests is waiting.** After a
 /// request fails because of a deadlock, release all of the transaction's guards and start again

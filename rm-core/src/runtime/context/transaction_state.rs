@@ -8,15 +8,25 @@
 //! **Locking.** A transaction's mutex is held briefly and comes last in the lock order.
 
 use core::fmt;
+use core::time::Duration;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use smallvec::SmallVec;
 
 use super::timers::{Due, TimerKey, Timers};
-use crate::deadlock::schedule;
+use crate::deadlock::schedule::{ProbeBackoff, ProbeCounter};
 use crate::id::{Order, ResourceKey, Token, TypeId};
 use crate::sync::Mutex;
 use crate::time::Time;
+
+/// The average interval between the probes that a node's timers start. Pacing reserves most of the
+/// probe budgets for searches in flight, whose work would be wasted if they were dropped.
+const START_INTERVAL: Duration = Duration::from_millis(1);
+/// The time added to that interval for each local request that a probe visits.
+const STEP_INTERVAL: Duration = Duration::from_micros(20);
+/// How far a burst of probes may run ahead of the average rate.
+const BURST: Duration = Duration::from_millis(32);
 
 /// The state that all handles, requests and holds of a transaction share.
 pub(in crate::runtime) struct TransactionState {
@@ -31,6 +41,9 @@ pub(in crate::runtime) struct TransactionState {
 #[derive(Default)]
 struct Present {
     given_back: u64,
+    /// The number of requests and holds in the transaction.
+    members: usize,
+    counter: ProbeCounter,
     waits: SmallVec<[Weak<DeadlockSearch>; 1]>,
 }
 
@@ -55,6 +68,21 @@ impl TransactionState {
         (present.given_back, waits.collect())
     }
 
+    /// Returns `true` if the transaction has more than one request or hold.
+    pub(in crate::runtime) fn has_several_members(&self) -> bool {
+        self.present.lock().members > 1
+    }
+
+    /// Allocates the number of a new probe for `request`.
+    pub(in crate::runtime) fn next_probe_number(&self, request: Order) -> u64 {
+        self.present.lock().counter.next_for(request)
+    }
+
+    /// Returns `true` if the transaction takes over the search with this number.
+    pub(in crate::runtime) fn takes_over(&self, number: u64) -> bool {
+        self.present.lock().counter.advance_to(number)
+    }
+
     /// Records that the transaction has released a lock. This invalidates anything that earlier
     /// deadlock probes observed about the transaction.
     pub(in crate::runtime) fn on_given_back(&self) {
@@ -73,10 +101,11 @@ pub(in crate::runtime) struct DeadlockSearch {
     rhythm: Mutex<ProbeTimer>,
 }
 
-/// The number of deadlock probes that one request has sent, and the timer for the next one.
-#[derive(Default)]
+/// The schedule of one request's deadlock probes, and the timer for the next one.
 struct ProbeTimer {
-    probes: u32,
+    backoff: ProbeBackoff,
+    /// The delay for which the timer was last set.
+    pause: Duration,
     armed: Option<TimerKey>,
 }
 
@@ -87,6 +116,7 @@ impl DeadlockSearch {
         of: &Arc<TransactionState>,
         (type_id, key): (TypeId, &ResourceKey),
         token: Token,
+        backoff: ProbeBackoff,
         now: Time,
     ) -> (Arc<Self>, bool) {
         let search = Arc::new_cyclic(|own| Self {
@@ -95,7 +125,11 @@ impl DeadlockSearch {
             token,
             transaction: Arc::clone(of),
             own: own.clone(),
-            rhythm: Mutex::default(),
+            rhythm: Mutex::new(ProbeTimer {
+                backoff,
+                pause: Duration::ZERO,
+                armed: None,
+            }),
         });
         let mut present = of.present.lock();
         present.waits.retain(|wait| wait.strong_count() > 0);
@@ -106,14 +140,12 @@ impl DeadlockSearch {
     }
 
     /// Schedules the next probe. Returns `true` if that is now the node's earliest deadline.
-    pub(in crate::runtime) fn arm(&self, now: Time) -> bool {
-        let (probes, former) = {
+    fn arm(&self, now: Time) -> bool {
+        let (at, former) = {
             let mut rhythm = self.rhythm.lock();
-            let probes = rhythm.probes;
-            rhythm.probes = probes.saturating_add(1);
-            (probes, rhythm.armed.take())
+            rhythm.pause = rhythm.backoff.next_pause(self.transaction.born);
+            (now.after(rhythm.pause), rhythm.armed.take())
         };
-        let at = now.after(schedule::pause(probes));
         let due: Weak<Self> = self.own.clone();
         let (entry, is_first) = self.transaction.timers.set(former, at, due);
         self.rhythm.lock().armed = Some(entry);
@@ -124,9 +156,13 @@ impl DeadlockSearch {
 impl Due for DeadlockSearch {
     /// Queues the request for a deadlock probe. The domain sends the probe after it has processed
     /// its expired deadlines.
-    fn on_due(&self, _: Time) {
-        self.rhythm.lock().armed = None;
-        self.transaction.probes.add(&self.own);
+    fn on_due(&self, now: Time) {
+        let mut rhythm = self.rhythm.lock();
+        rhythm.armed = None;
+        // A first probe goes ahead of retries, but only of those that are not long overdue.
+        let rank = now.after(rhythm.pause);
+        drop(rhythm);
+        self.transaction.probes.add(rank, &self.own);
     }
 }
 
@@ -151,6 +187,7 @@ pub(in crate::runtime) struct TransactionRef {
 
 impl TransactionRef {
     pub(in crate::runtime) fn of(transaction: &Arc<TransactionState>) -> Self {
+        transaction.present.lock().members += 1;
         Self {
             transaction: Arc::clone(transaction),
             search: None,
@@ -161,9 +198,9 @@ impl TransactionRef {
 
 impl Drop for TransactionRef {
     fn drop(&mut self) {
-        if self.holds {
-            self.transaction.on_given_back();
-        }
+        let mut present = self.transaction.present.lock();
+        present.members -= 1;
+        present.given_back += u64::from(self.holds);
     }
 }
 
@@ -176,17 +213,64 @@ impl fmt::Debug for TransactionRef {
     }
 }
 
-/// The queue of requests whose deadlock probe is due but has not been sent yet.
+/// The paced queue of requests whose deadlock probe is due. Each request has at most one entry.
 #[derive(Default)]
-pub(in crate::runtime) struct DueProbes(Mutex<Vec<Weak<DeadlockSearch>>>);
+pub(in crate::runtime) struct DueProbes(Mutex<ProbeQueue>);
+
+#[derive(Default)]
+struct ProbeQueue {
+    by_rank: BTreeMap<(Time, u64), Weak<DeadlockSearch>>,
+    added: u64,
+    /// The time at which the next probe would start if there were no bursts.
+    next_start: Time,
+    /// The timer that resumes sending.
+    armed: Option<TimerKey>,
+}
 
 impl DueProbes {
-    fn add(&self, search: &Weak<DeadlockSearch>) {
-        self.0.lock().push(search.clone());
+    fn add(&self, rank: Time, search: &Weak<DeadlockSearch>) {
+        let queue = &mut *self.0.lock();
+        queue.added += 1;
+        queue.by_rank.insert((rank, queue.added), search.clone());
+        // Under sustained overload, the entries of completed requests would otherwise accumulate.
+        if queue
+            .added
+            .is_multiple_of(queue.by_rank.len().next_power_of_two() as u64)
+        {
+            queue.by_rank.retain(|_, search| search.strong_count() > 0);
+        }
     }
 
-    pub(in crate::runtime) fn take(&self) -> Vec<Arc<DeadlockSearch>> {
-        let due = core::mem::take(&mut *self.0.lock());
-        due.iter().filter_map(Weak::upgrade).collect()
+    /// Calls `send` for as many due requests as the pace allows, and schedules their next probes.
+    /// `send` returns the number of local requests that the probe visited.
+    ///
+    /// Returns `true` if the node's timer must be rearmed.
+    pub(in crate::runtime) fn send(
+        &self,
+        now: Time,
+        timers: &Timers,
+        send: impl Fn(&DeadlockSearch) -> u32,
+    ) -> bool {
+        let mut is_first = false;
+        loop {
+            let mut queue = self.0.lock();
+            if !queue.by_rank.is_empty() && queue.next_start > now.after(BURST) {
+                let at = now.after(queue.next_start.since(now.after(BURST)));
+                // The timer needs no callback, because every deadline leads to this function.
+                let (armed, is_next) = timers.set(queue.armed, at, Weak::<DeadlockSearch>::new());
+                queue.armed = Some(armed);
+                return is_first || is_next;
+            }
+            let Some((_, search)) = queue.by_rank.pop_first() else {
+                return is_first;
+            };
+            drop(queue);
+            if let Some(search) = search.upgrade() {
+                let interval = START_INTERVAL + STEP_INTERVAL * send(&search);
+                is_first |= search.arm(now);
+                let mut queue = self.0.lock();
+                queue.next_start = queue.next_start.max(now).after(interval);
+            }
+        }
     }
 }

@@ -7,6 +7,7 @@
 //! lookup. No lock is held when this code sends a probe or starts to deny a deadlock victim's
 //! request.
 
+use core::cell::Cell;
 use std::sync::Arc;
 
 use super::Domain;
@@ -34,7 +35,7 @@ impl Domain {
     /// Handles a deadlock probe received from the peer `from`.
     #[doc(hidden)]
     pub fn on_probe(&self, from: PeerId, probe: Probe) {
-        self.handle_probe(Some(from), probe);
+        self.handle_probe(&Here::new(self), Some(from), probe);
     }
 
     #[doc(hidden)]
@@ -42,20 +43,20 @@ impl Domain {
         self.on_probe(from, probe)
     }
 
-    /// Sends a deadlock probe for each request whose probe timer has expired.
+    /// Sends deadlock probes for the requests whose probe timer has expired.
     pub(super) fn send_due_probes(&self, now: Time) {
-        let mut is_first = false;
-        for search in self.context().probes.take() {
-            let standing = Here(self).standing(&search.transaction);
-            let own = self.wait(&search.key, search.token, search.type_id);
-            if let Some(wait) = own {
-                let number = self.context().schedule.lock().next_number();
-                self.handle_probe(None, follow::begin(number, &standing, &wait));
+        let context = self.context();
+        let is_first = context.probes.send(now, &context.timers, |search| {
+            let here = Here::new(self);
+            let standing = here.standing(&search.transaction);
+            if let Some(wait) = self.wait(&search.key, search.token, search.type_id) {
+                let number = search.transaction.next_probe_number(wait.request);
+                self.handle_probe(&here, None, follow::begin(number, &standing, &wait));
             }
-            is_first |= search.arm(now);
-        }
+            here.steps.get()
+        });
         if is_first {
-            self.context().host.rearm();
+            context.host.rearm();
         }
     }
 
@@ -63,9 +64,9 @@ impl Domain {
         self.table(type_id)?.wait(key, token)
     }
 
-    fn handle_probe(&self, from: Option<PeerId>, probe: Probe) {
+    fn handle_probe(&self, here: &Here<'_>, from: Option<PeerId>, probe: Probe) {
         let context = self.context();
-        let now = context.host.now();
+        let now = here.now;
         let creditors = context.routes().peers();
         // Do not rate-limit probes from a creditor, which has already applied a limit to each
         // original sender. Dropping probes here would penalize all of those senders
@@ -75,7 +76,7 @@ impl Domain {
             return;
         }
         let mut out = Vec::new();
-        let path = follow::follow(&Here(self), from, probe, &mut out);
+        let path = follow::follow(here, from, probe, &mut out);
         out.retain(|(to, _)| {
             !creditors.contains(to) || context.schedule.lock().may_send_upstream(now, from)
         });
@@ -102,20 +103,45 @@ impl Domain {
 }
 
 /// This node's state, as seen by deadlock probes.
-struct Here<'a>(&'a Domain);
+struct Here<'a> {
+    domain: &'a Domain,
+    now: Time,
+    /// The number of local requests that the probe has reached.
+    steps: Cell<u32>,
+}
+
+impl<'a> Here<'a> {
+    fn new(domain: &'a Domain) -> Self {
+        Self {
+            domain,
+            now: domain.context().host.now(),
+            steps: Cell::new(0),
+        }
+    }
+
+    /// Counts a visit to a local request. Returns `false` if the budget for visits is exhausted.
+    fn step(&self) -> bool {
+        let steps = self.steps.replace(self.steps.get() + 1);
+        self.domain
+            .context()
+            .schedule
+            .lock()
+            .may_step(self.now, steps)
+    }
+}
 
 impl NodeView for Here<'_> {
     type Transaction = Arc<TransactionState>;
 
     fn obstacles(&self, from: Option<PeerId>, probe: &Probe) -> ProbeBlockers<Self::Transaction> {
-        let table = self.0.table(probe.at().type_id);
+        let table = self.domain.table(probe.at().type_id);
         table.map_or_else(ProbeBlockers::default, |table| {
             table.find_blockers(from, probe)
         })
     }
 
     fn older(&self, probe: &Probe, request: Order) -> Older<Self::Transaction> {
-        let table = self.0.table(probe.at().type_id);
+        let table = self.domain.table(probe.at().type_id);
         table.map_or(Older::Gone, |table| table.older(probe, request))
     }
 
@@ -123,7 +149,7 @@ impl NodeView for Here<'_> {
         let (given_back, searches) = of.present();
         let waits = searches
             .iter()
-            .filter_map(|search| self.0.wait(&search.key, search.token, search.type_id));
+            .filter_map(|search| self.domain.wait(&search.key, search.token, search.type_id));
         TransactionSnapshot {
             born: of.born,
             given_back,
@@ -132,23 +158,32 @@ impl NodeView for Here<'_> {
     }
 
     fn run_of(&self, peer: PeerId) -> Option<Incarnation> {
-        self.0.context().host.party(peer)
+        self.domain.context().host.party(peer)
     }
 
     fn admits(&self, probe: &Probe, request: Order) -> bool {
-        self.0.context().schedule.lock().admits(probe, request)
+        let is_new = self.domain.context().schedule.lock().admits(probe, request);
+        is_new && self.step()
+    }
+
+    fn takes_over(&self, transaction: &Self::Transaction, number: u64) -> bool {
+        transaction.takes_over(number) && self.step()
     }
 
     fn admits_to(&self, probe: &Probe, to: PeerId, want: Option<&Order>) -> bool {
-        self.0.context().schedule.lock().admits_to(probe, to, want)
+        self.domain
+            .context()
+            .schedule
+            .lock()
+            .admits_to(probe, to, want)
     }
 
     fn on_first_back(&self, probe: &Probe) -> bool {
-        self.0.context().schedule.lock().on_first_back(probe)
+        self.domain.context().schedule.lock().on_first_back(probe)
     }
 
     fn on_second_back(&self, probe: &Probe) -> bool {
-        self.0.context().schedule.lock().on_second_back(probe)
+        self.domain.context().schedule.lock().on_second_back(probe)
     }
 }
 

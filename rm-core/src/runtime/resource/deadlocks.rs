@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::{Resource, ResourceState};
 use crate::credit::Opaque;
 use crate::deadlock::follow::{Older, ProbeBlockers, Wait};
+use crate::deadlock::schedule::ProbeBackoff;
 use crate::deadlock::{Cycle, Probe};
 use crate::effect::Effect;
 use crate::error::Denied;
@@ -138,7 +139,13 @@ impl<T: ResourceType> ResourceState<T> {
             return false;
         };
         let name = (T::ID, &resource.key);
-        let (search, is_first) = DeadlockSearch::begin(transaction, name, token, now);
+        let is_conversion = self.owner.hold(token).is_some();
+        let backoff = if is_conversion || transaction.has_several_members() {
+            ProbeBackoff::EARLY
+        } else {
+            ProbeBackoff::REGULAR
+        };
+        let (search, is_first) = DeadlockSearch::begin(transaction, name, token, backoff, now);
         self.slots.search(token, search);
         is_first
     }

@@ -36,8 +36,13 @@ impl<T: ResourceType> Resource<T> {
             Denied::WouldDeadlock { blockers } => AcquireError::WouldDeadlock {
                 holders: named(blockers),
             },
-            Denied::InCircle { circle: cycle } => AcquireError::WouldDeadlock {
-                holders: cycle.others.iter().map(Holder::in_cycle).collect(),
+            Denied::InCircle { circle: cycle } => match &cycle.others[..] {
+                [own] if cycle.is_self_inflicted => AcquireError::SelfDeadlock {
+                    resource: own.at.to_string(),
+                },
+                others => AcquireError::WouldDeadlock {
+                    holders: others.iter().map(Holder::in_cycle).collect(),
+                },
             },
             Denied::NotAllowed { blockers } => {
                 let mut named = named(blockers).into_iter();

@@ -117,7 +117,9 @@ impl From<&AcquireError> for Outcome {
             AcquireError::ShuttingDown => Self::ShuttingDown,
             AcquireError::Timeout { .. } => Self::Timeout,
             AcquireError::Unavailable => Self::Unavailable,
-            AcquireError::WouldDeadlock { .. } => Self::WouldDeadlock,
+            AcquireError::SelfDeadlock { .. } | AcquireError::WouldDeadlock { .. } => {
+                Self::WouldDeadlock
+            }
         }
     }
 }

@@ -6,7 +6,7 @@ use super::part::debtor;
 use super::world::{ROOT, World, born, incarnation, key};
 use crate::deadlock::Probe;
 use crate::deadlock::follow::{NodeView, Older, ProbeBlockers, TransactionSnapshot};
-use crate::deadlock::schedule::ProbeSchedule;
+use crate::deadlock::schedule::{ProbeCounter, ProbeSchedule};
 use crate::id::{Incarnation, Order, PeerId};
 use crate::resource::ResourceType;
 
@@ -15,6 +15,7 @@ pub(super) struct Site<'a, A: ResourceType, B: ResourceType> {
     world: &'a World<A, B>,
     node: usize,
     schedule: RefCell<ProbeSchedule>,
+    counter: RefCell<ProbeCounter>,
 }
 
 impl<'a, A: ResourceType, B: ResourceType> Site<'a, A, B> {
@@ -24,11 +25,12 @@ impl<'a, A: ResourceType, B: ResourceType> Site<'a, A, B> {
             world,
             node,
             schedule,
+            counter: RefCell::new(world.counters[node]),
         }
     }
 
-    pub(super) fn into_schedule(self) -> ProbeSchedule {
-        self.schedule.into_inner()
+    pub(super) fn into_state(self) -> (ProbeSchedule, ProbeCounter) {
+        (self.schedule.into_inner(), self.counter.into_inner())
     }
 
     pub(super) fn present(&self, node: usize) -> TransactionSnapshot {
@@ -112,6 +114,10 @@ impl<A: ResourceType, B: ResourceType> NodeView for Site<'_, A, B> {
 
     fn admits_to(&self, probe: &Probe, to: PeerId, want: Option<&Order>) -> bool {
         self.schedule.borrow_mut().admits_to(probe, to, want)
+    }
+
+    fn takes_over(&self, _: &usize, number: u64) -> bool {
+        self.counter.borrow_mut().advance_to(number)
     }
 
     fn on_first_back(&self, probe: &Probe) -> bool {

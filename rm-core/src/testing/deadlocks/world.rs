@@ -4,7 +4,7 @@ use super::node_view::Site;
 use super::part::{Part, Said};
 use super::{Lock, Scenario};
 use crate::deadlock::follow::{begin, follow};
-use crate::deadlock::schedule::ProbeSchedule;
+use crate::deadlock::schedule::{ProbeCounter, ProbeSchedule};
 use crate::deadlock::{Link, Probe};
 use crate::id::{Boot, Class, Incarnation, NodeId, Order, PeerId, ResourceKey, Stamp, Token};
 use crate::resource::ResourceType;
@@ -51,6 +51,7 @@ pub(super) struct World<A: ResourceType, B: ResourceType> {
     /// node knows the sender.
     probes: Vec<(usize, PeerId, Probe)>,
     pub(super) schedules: Vec<ProbeSchedule>,
+    pub(super) counters: Vec<ProbeCounter>,
     moment: u64,
     withdrawals: u8,
 }
@@ -129,6 +130,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
             task_states: scenario.tasks.iter().map(doer).collect(),
             probes: Vec::new(),
             schedules: vec![ProbeSchedule::default(); nodes + 1],
+            counters: vec![ProbeCounter::default(); nodes + 1],
             moment: 100,
             withdrawals: scenario.withdrawals,
         }
@@ -218,6 +220,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
             // When no deadlock probe is in flight, each node's probe schedule refers only to
             // finished probes and can be reset.
             self.schedules.fill(ProbeSchedule::default());
+            self.counters.fill(ProbeCounter::default());
         }
         for node in 0..self.task_states.len() {
             let probes =
@@ -281,27 +284,32 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
 
     /// Starts a deadlock probe for a waiting task.
     fn send_probe(&mut self, scenario: &Scenario<A, B>, node: usize) -> Result<(), String> {
-        self.task_states[node].was_stuck = self.is_stuck(scenario, node);
-        let number = self.schedules[node].next_number();
+        self.task_states[node].was_stuck |= self.is_stuck(scenario, node);
         let standing = Site::new(self, node).present(node);
         let wait = standing.waits.first().cloned();
         let Some(wait) = wait else {
             return Ok(());
         };
-        self.follow(node, None, begin(number, &standing, &wait))
+        let number = self.counters[node].next_for(wait.request);
+        self.follow(scenario, node, None, begin(number, &standing, &wait))
     }
 
-    fn handle_probe(&mut self, _: &Scenario<A, B>, index: usize) -> Result<(), String> {
+    fn handle_probe(&mut self, scenario: &Scenario<A, B>, index: usize) -> Result<(), String> {
         let (to, from, probe) = self.probes.remove(index);
-        self.follow(to, Some(from), probe)
+        self.follow(scenario, to, Some(from), probe)
     }
 
-    fn follow(&mut self, node: usize, from: Option<PeerId>, probe: Probe) -> Result<(), String> {
+    fn follow(
+        &mut self,
+        scenario: &Scenario<A, B>,
+        node: usize,
+        from: Option<PeerId>,
+        probe: Probe,
+    ) -> Result<(), String> {
         let mut out = Vec::new();
         let site = Site::new(self, node);
         let cycle = follow(&site, from, probe, &mut out);
-        let schedule = site.into_schedule();
-        self.schedules[node] = schedule;
+        (self.schedules[node], self.counters[node]) = site.into_state();
         let root = self.task_states.len();
         for (to, probe) in out {
             let (to, from) = match to {
@@ -310,19 +318,24 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
             };
             self.probes.push((to, from, probe));
         }
-        cycle.map_or(Ok(()), |path| self.deny(node, &path))
+        cycle.map_or(Ok(()), |path| self.deny(scenario, node, &path))
     }
 
-    fn deny(&mut self, node: usize, path: &[Link]) -> Result<(), String> {
-        let doer = &mut self.task_states[node];
-        if !doer.was_stuck {
+    fn deny(
+        &mut self,
+        scenario: &Scenario<A, B>,
+        node: usize,
+        path: &[Link],
+    ) -> Result<(), String> {
+        // A search that the task took over may have started in this very step.
+        if !self.task_states[node].was_stuck && !self.is_stuck(scenario, node) {
             let names: Vec<_> = path.iter().map(|link| link.request.party.node.0).collect();
             return Err(format!(
                 "task {node} is denied for {names:?}, but was never the youngest in a \
                  deadlock since its probe started"
             ));
         }
-        doer.is_denied = true;
+        self.task_states[node].is_denied = true;
         self.withdraw(node);
         self.give_back(node);
         Ok(())
