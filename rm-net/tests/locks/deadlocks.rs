@@ -69,10 +69,10 @@ async fn count_denials<F: Future<Output = usize> + Send + 'static>(
     pairs: impl Iterator<Item = [usize; 2]>,
     task: impl Fn(Client, [String; 2]) -> F,
 ) -> usize {
-    let cluster = Cluster::new(LONG).await;
+    // Keep this load off the library's thread, which all tests in the process share.
+    let cluster = Cluster::with(LONG, |server| server.without_thread()).await;
     let mut all = Vec::new();
     for index in 0..clients {
-        // Keep this load off the library's thread, which all tests in the process share.
         let builder = Client::builder().name(format!("c{index}")).without_thread();
         all.push(
             builder

@@ -480,7 +480,8 @@ pub struct ClaimsSaid {
 /// answered and may be lost.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Look {
-    /// The number of the probe, unique at the originating node.
+    /// The number of the probe, unique within the originating transaction. The highest bit marks a
+    /// probe that repeats a search to confirm a summarized path.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     /// The 1 to 16 waits that the probe has traversed, starting with the originating transaction's.
@@ -501,7 +502,8 @@ pub struct Look {
     #[prost(message, optional, tag = "6")]
     pub behind: ::core::option::Option<Order>,
 }
-/// One wait in the path of a deadlock probe.
+/// One wait in the path of a deadlock probe. An entry with neither `transaction` nor `is_older`
+/// summarizes omitted waits: `given_back` is their count, and `key` is their digest.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Link {
     /// The waiting lock transaction, identified by its starting order. Absent if the request has none.

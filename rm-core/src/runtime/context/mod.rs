@@ -103,7 +103,7 @@ pub(super) struct DomainContext {
     pub(super) announced_capitals: AnnouncedCapitals,
     /// Requests that are due to send a deadlock probe.
     pub(super) probes: Arc<DueProbes>,
-    /// The state that this node uses to number, deduplicate and rate-limit deadlock probes.
+    /// The state that this node uses to deduplicate and rate-limit deadlock probes.
     pub(super) schedule: Mutex<ProbeSchedule>,
 }
 
