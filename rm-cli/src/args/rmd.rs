@@ -84,8 +84,11 @@ pub(crate) struct Rmd {
     /// How long to wait at shutdown for clients to return their locks. 0 disables the wait
     #[arg(long, env = "RM_DRAIN_TIMEOUT", value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     pub(crate) drain_timeout: Duration,
-    /// Sleep after each request instead of polling for 100 µs. This saves CPU time but increases
-    /// latency
+    /// Poll for 100 µs after each request instead of sleeping. This uses more CPU time, and reduces
+    /// latency if a CPU is idle
+    #[arg(long, env = "RM_BUSY_POLL", value_parser = BoolishValueParser::new())]
+    pub(crate) busy_poll: bool,
+    /// Never poll, even with --busy-poll
     #[arg(long, env = "RM_NO_BUSY_POLL", value_parser = BoolishValueParser::new())]
     pub(crate) no_busy_poll: bool,
     #[cfg(target_os = "linux")]

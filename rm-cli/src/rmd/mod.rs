@@ -122,8 +122,8 @@ pub(crate) async fn run(
     if settings.args.agent {
         agent::make_dir(&settings.args.listen)?;
     }
-    if settings.args.no_busy_poll {
-        rm_node::set_busy_poll(false);
+    if settings.args.busy_poll || settings.args.no_busy_poll {
+        rm_node::set_busy_poll(!settings.args.no_busy_poll);
     }
     let node = builder(&settings.args, &plan, types.clone())
         .start()

@@ -53,3 +53,20 @@ async fn locks_that_are_reused_need_no_extra_request() {
     let (_cluster, client) = after_handovers(2).await;
     assert_eq!(client.totals().asked_acquires, LOCKS);
 }
+
+#[tokio::test]
+async fn tokens_increase_across_returns_that_evict_the_lock() {
+    let cluster = Cluster::new(Duration::from_secs(60)).await;
+    let mut tokens = Vec::new();
+    for _ in 0..3 {
+        let builder = Client::builder().endpoint(&cluster.endpoint);
+        let client = builder
+            .cache_for(Duration::ZERO)
+            .connect()
+            .await
+            .expect("connected");
+        tokens.push(client.rw_lock("x").write().await.expect("free").fence());
+        client.close().await;
+    }
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+}

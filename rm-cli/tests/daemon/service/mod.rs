@@ -100,13 +100,22 @@ fn service_manager_is_notified_when_server_listens() {
 
 #[test]
 fn busy_polling_is_turned_off_by_its_setting() {
+    assert_busy_polling("busy-poll = true\nno-busy-poll = true", "false");
+}
+
+#[test]
+fn busy_polling_is_turned_on_by_its_setting() {
+    assert_busy_polling("busy-poll = true", "true");
+}
+
+fn assert_busy_polling(settings: &str, expected: &str) {
     let dir = tempfile::tempdir().expect("a directory");
-    let settings = "no-busy-poll = true\nlog = \"rm_net::busy_poll=debug\"\n";
-    let mut running = Running::start(configured(dir.path(), settings));
+    let settings = format!("{settings}\nlog = \"rm_net::busy_poll=debug\"\n");
+    let mut running = Running::start(configured(dir.path(), &settings));
     address(&running);
     running.signal(Signal::TERM);
     let line = running.errors.find("busy polling configured");
-    assert!(line.expect("a log line").contains("false"));
+    assert!(line.expect("a log line").contains(expected));
     assert!(running.end().success());
 }
 

@@ -1,5 +1,5 @@
 //! An optimization for a resource's first loan, which creates the resource directly in compact
-//! form.
+//! form. If the debtor returns that loan without a recall, the resource is evicted just as directly.
 //!
 //! **Invariant.** Making the first loan, including queuing the grant, runs entirely under the
 //! shard's lock. A recall therefore cannot overtake the grant. A node-wide change (a new view, a
@@ -8,6 +8,7 @@
 
 use super::Table;
 use crate::access::Access;
+use crate::effect::Effects;
 use crate::id::PeerId;
 use crate::message::{Message, Want};
 use crate::owner::{FirstLoan, Owner};
@@ -69,6 +70,37 @@ impl<T: ResourceType> Table<T> {
         drop(locked);
         context.host.flush(from);
         self.on_insert_compact(shard);
+        true
+    }
+
+    /// Evicts a compact resource at a root if `item` returns its only loan. Returns `true` on
+    /// success. Otherwise nothing is changed.
+    pub(super) fn take_last_return(&self, now: Option<Time>, from: PeerId, item: &Item) -> bool {
+        if !matches!(item.message, Message::Return { value: None, .. }) {
+            return false;
+        }
+        let (context, key) = (&self.context, &item.key);
+        let mut shard = self.shard(key).lock();
+        let Some(ShardEntry::Compact(compact, _)) = shard.find(key) else {
+            return false;
+        };
+        let (ledger, now) = (&compact.ledger, now.unwrap_or_else(|| context.host.now()));
+        let may_evict = context.term().is_none_or(|term| term.grace(now).is_zero());
+        if !may_evict || ledger.owner.creditor().is_some() || ledger.owner.debtors() != 1 {
+            return false;
+        }
+        let mut owner = ledger.restore(context, self.capital(key), self.policy(key));
+        let message = item.message.clone();
+        let message = message.try_map(|credit| credit.read(), |level| level.read_level());
+        let mut fx = Effects::new();
+        let is_valid = message.is_ok_and(|it| owner.on_message(now, from, it, &mut fx).is_ok());
+        if !is_valid || !fx.is_empty() || !owner.is_idle() {
+            return false;
+        }
+        shard.numbers.add(HighWaterMarks::of(&owner));
+        if let Some(entry) = shard.remove(key) {
+            self.on_gone(&mut shard, &entry);
+        }
         true
     }
 

@@ -66,6 +66,9 @@ impl<T: ResourceType> AnyTable for Table<T> {
             }
             return Ok(());
         }
+        if self.take_last_return(now, from, &item) {
+            return Ok(());
+        }
         let is_made = Cell::new(false);
         match self.find_or_create(from, &item, &is_made) {
             Ok(resource) => {

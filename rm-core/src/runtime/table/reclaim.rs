@@ -53,6 +53,13 @@ use crate::sync::{IS_MODELLED, Mutex, Ordering};
 /// The number of resources considered for eviction each time a resource is inserted.
 const VISITS_AT_INSERT: usize = 2;
 
+/// The number of resources from which a table does not fit in the CPU's caches.
+const LARGE_TABLE: u64 = 8_192;
+
+/// The number of insertions into a large table that share one eviction pass. A longer pass reads
+/// adjacent entries, so it causes fewer cache misses per entry.
+const INSERTS_PER_PASS: usize = 8;
+
 /// The number of resources considered for eviction per insertion when the cache is over its limit.
 const VISITS_OVER_BUDGET: usize = 16;
 
@@ -113,9 +120,16 @@ impl<T: ResourceType> Table<T> {
 
     /// Runs a short eviction pass after a resource was inserted into `shard`.
     pub(super) fn on_insert(&self, shard: &Mutex<Shard<T>>) {
+        // Relaxed: exact counts are not needed.
+        let count = self.count.load(Ordering::Relaxed);
+        let is_large = count >= LARGE_TABLE && self.excess(&self.context.budget) == 0;
+        let inserts = if is_large { INSERTS_PER_PASS } else { 1 };
+        if !count.is_multiple_of(inserts as u64) {
+            return;
+        }
         let mut round = self.round();
         let visits = if round.excess == 0 {
-            VISITS_AT_INSERT
+            VISITS_AT_INSERT * inserts
         } else {
             VISITS_OVER_BUDGET
         };

@@ -5,6 +5,7 @@
 //! abandoned stream.
 
 use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -100,6 +101,8 @@ pub(crate) struct Connection {
     pub(crate) number: u64,
     pub(crate) stream: Stream,
     pub(crate) output: Mutex<WriteBuffer>,
+    /// Set by a thread that wants to write. Whichever thread unlocks `output` then writes again.
+    pub(super) has_output: AtomicBool,
     /// Notified when there is data to write.
     pub(crate) work: Notify,
     pub(super) direct: Option<Box<DirectReader>>,
@@ -125,6 +128,7 @@ impl Connection {
                 bytes: BytesMut::new(),
                 told: 0,
             }),
+            has_output: AtomicBool::new(false),
             work: Notify::new(),
             direct: direct_reads.map(DirectReader::new),
             _room: room,

@@ -163,7 +163,7 @@ impl Control {
 }
 
 impl Peer {
-    /// Prepares to read the answer to a request that this thread has just sent.
+    /// Prepares to read the answer to a request that this thread is about to send.
     pub(super) fn expect_answer(self: &Arc<Self>, runtime: Option<&Handle>) {
         let Some(connection) = self.connection() else {
             return;
@@ -211,13 +211,21 @@ impl Peer {
         let Some(direct) = connection.as_ref().and_then(|it| it.direct.as_ref()) else {
             return false;
         };
-        let mut control = direct.control();
-        let may_wait = !is_awaited || control.pattern.on_return(read_lease_clock());
+        let control = direct.control();
+        let may_wait = !is_awaited || control.pattern.expects_request();
         let defers = may_wait && control.is_exclusive && control.runs_on(runtime.map(Handle::id));
         if defers {
             schedule(control, |due| due.write = true);
         }
         defers
+    }
+
+    /// Records that this thread has finished a release that returned credit.
+    pub(super) fn note_return(&self) {
+        let connection = self.connection();
+        if let Some(direct) = connection.as_ref().and_then(|it| it.direct.as_ref()) {
+            direct.control().pattern.on_return(read_lease_clock());
+        }
     }
 
     /// Makes the direct reader check for input. A runtime that always has a task to run polls its

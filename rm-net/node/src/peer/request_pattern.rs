@@ -13,9 +13,8 @@ const REQUESTS_TO_MOVE: u32 = 32;
 const STREAK: u32 = 4;
 /// The longest interval between two requests that count as frequent.
 const FREQUENT: Duration = Duration::from_millis(2);
-/// The longest interval between a return and a request that counts as prompt. It includes the time
-/// to write the return and the request.
-const PROMPT: Duration = Duration::from_micros(60);
+/// The longest interval between a return and a request that counts as prompt.
+const PROMPT: Duration = Duration::from_micros(25);
 /// How long the direct reader stays after the last request.
 const IDLE: Duration = Duration::from_secs(2);
 
@@ -63,12 +62,15 @@ impl<R: PartialEq> RequestPattern<R> {
         self.requested_at = now;
     }
 
-    /// Records a return. Returns `true` if a request will probably follow it promptly.
-    pub(super) const fn on_return(&mut self, now: Time) -> bool {
+    pub(super) const fn on_return(&mut self, now: Time) {
         if self.returned_at.replace(now).is_some() {
             self.prompt = 0;
         }
-        self.prompt >= STREAK
+    }
+
+    /// Returns `true` if a request will probably follow the next return promptly.
+    pub(super) const fn expects_request(&self) -> bool {
+        self.prompt >= STREAK && self.returned_at.is_none()
     }
 
     /// Returns `true` if the last request makes its runtime the place for the direct reader.
@@ -123,14 +125,14 @@ mod tests {
 
     #[test]
     fn return_waits_only_if_requests_followed_promptly() {
-        assert!(pattern(&[1], PROMPT).on_return(Time::MAX));
-        assert!(!pattern(&[1], 2 * PROMPT).on_return(Time::MAX));
+        assert!(pattern(&[1], PROMPT).expects_request());
+        assert!(!pattern(&[1], 2 * PROMPT).expects_request());
     }
 
     #[test]
     fn return_without_a_request_ends_the_prediction() {
         let mut pattern = pattern(&[1], PROMPT);
         pattern.on_return(Time::MAX);
-        assert!(!pattern.on_return(Time::MAX));
+        assert!(!pattern.expects_request());
     }
 }

@@ -407,6 +407,8 @@ impl Peer {
     fn unwritten(&self, connection: &Connection) -> (usize, usize) {
         let output = connection.output.lock();
         let bytes = output.unpoisoned().bytes.len();
+        // The writer task may have found the output locked.
+        connection.work.notify_one();
         (self.state().session.in_flight(), bytes)
     }
 

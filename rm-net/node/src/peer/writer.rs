@@ -7,7 +7,7 @@
 //! grants or a renewal response arrives.
 
 use std::io;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{Ordering, fence};
 use std::sync::{Arc, MutexGuard, TryLockError};
 
 use bytes::Buf;
@@ -72,14 +72,20 @@ impl Peer {
         let is_return = self.ends_with_return.load(Ordering::Relaxed);
         let is_application = !self.is_reading.load(Ordering::Relaxed)
             && !runtime.as_ref().is_some_and(|it| home.is_on(it));
+        // Do not count the time of a write as part of the pause between a return and a request.
+        if is_application && !is_return {
+            self.expect_answer(runtime.as_ref());
+        }
         if !caches {
             // A client without a cache may exit as soon as a release completes.
             self.write_last();
-        } else if !(is_application && is_return && self.defer_return(runtime.as_ref(), true)) {
+        } else if is_application && is_return {
+            if !self.defer_return(runtime.as_ref(), true) {
+                self.flush();
+            }
+            self.note_return();
+        } else {
             self.flush();
-        }
-        if is_application && !is_return {
-            self.expect_answer(runtime.as_ref());
         }
     }
 
@@ -126,7 +132,8 @@ impl Peer {
         if let Some(connection) = self.connection() {
             let output = connection.output.lock();
             let output = output.unpoisoned();
-            if self.write_to(&connection, output) != Wrote::All {
+            let wrote = self.write_to(&connection, output);
+            if wrote != Wrote::All || self.write_pending(&connection) != Wrote::All {
                 connection.work.notify_one();
             }
         }
@@ -139,15 +146,33 @@ impl Peer {
         }
     }
 
+    /// Writes the queued output, or leaves it to a thread that is already writing.
     fn write(&self, connection: &Connection) -> Wrote {
-        let output = match connection.output.try_lock() {
-            Ok(output) => output,
-            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            // The current writer may have checked the queue before our message arrived, so make the
-            // writer task check again.
-            Err(TryLockError::WouldBlock) => return Wrote::Blocked,
-        };
-        self.write_to(connection, output)
+        connection.has_output.store(true, Ordering::Release);
+        self.write_pending(connection)
+    }
+
+    /// Writes for as long as any thread has asked for it. Call this after unlocking the output.
+    fn write_pending(&self, connection: &Connection) -> Wrote {
+        loop {
+            // One thread sets the flag and then tries the lock. Another unlocks and then reads the
+            // flag. The fence ensures that at least one of them sees the other's change.
+            fence(Ordering::SeqCst);
+            if !connection.has_output.load(Ordering::Relaxed) {
+                return Wrote::All;
+            }
+            let output = match connection.output.try_lock() {
+                Ok(output) => output,
+                Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+                Err(TryLockError::WouldBlock) => return Wrote::All,
+            };
+            // Acquire pairs with the release in `write`, so that the queued messages are visible.
+            connection.has_output.swap(false, Ordering::Acquire);
+            match self.write_to(connection, output) {
+                Wrote::All => {}
+                stopped => return stopped,
+            }
+        }
     }
 
     fn write_to(&self, connection: &Connection, mut output: MutexGuard<'_, WriteBuffer>) -> Wrote {

@@ -1,4 +1,4 @@
-//! Adaptive busy polling. A background thread polls its sockets briefly before it sleeps.
+//! Optional busy polling. A background thread polls its sockets briefly before it sleeps.
 //!
 //! Waking a thread on an idle CPU takes longer than granting a lock, especially in a virtual
 //! machine. If requests and responses follow each other closely, the next message arrives within

@@ -11,8 +11,8 @@
 //!
 //! Both runtimes start on first use and last until the process exits. A thread that makes a request
 //! writes to the socket itself, so sending wakes no other thread, unless many requests are in
-//! flight or a batch of grants has just arrived. Threads of both runtimes
-//! [poll](crate::sys::busy_poll) briefly before they sleep.
+//! flight or a batch of grants has just arrived. The application's runtime may also
+//! [read the answer](crate::peer::direct_reader) itself.
 //!
 //! An application can opt out of background threads with `without_thread`. The tasks then run on
 //! its own runtime and end with it.
@@ -302,7 +302,7 @@ fn start_many() -> io::Result<Handle> {
     Ok(handle)
 }
 
-/// Enables I/O and timers, and enables busy polling if there is more than one CPU.
+/// Enables I/O and timers, and allows busy polling if there is more than one CPU.
 fn for_sessions(mut builder: Builder) -> Builder {
     builder.enable_io().enable_time();
     // An application thread can cause a blocking thread to start, which inherits its signal mask.
