@@ -10,10 +10,10 @@ use crate::sync::Mutex;
 
 /// A connection's read state, which its owner lends to a second reader.
 #[derive(Debug)]
-pub struct SharedReader<T>(Mutex<State<T>>);
+pub struct SharedReader<T>(Mutex<ReaderSlot<T>>);
 
 #[derive(Debug)]
-struct State<T> {
+struct ReaderSlot<T> {
     lent: Option<T>,
     /// Whether the second reader has left work for the owner.
     needs_owner: bool,
@@ -22,7 +22,7 @@ struct State<T> {
 
 impl<T> Default for SharedReader<T> {
     fn default() -> Self {
-        Self(Mutex::new(State {
+        Self(Mutex::new(ReaderSlot {
             lent: None,
             needs_owner: false,
             owner: None,

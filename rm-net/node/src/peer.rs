@@ -46,6 +46,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use crate::peer::connection::{Connection, PendingConnection};
+use crate::peer::direct_reader::DirectReader;
 use crate::peer::node_state::SharedNodeState;
 use crate::sys::clock::read_lease_clock;
 
@@ -108,6 +109,7 @@ pub(crate) struct Peer {
     pub(crate) identity: Identity,
     state: Mutex<SessionState>,
     connection: RwLock<Option<Arc<Connection>>>,
+    direct: Option<Box<DirectReader>>,
     next: Mutex<NextConnection>,
     /// Notified when a connection is offered, or when another task ends the session or asks for it
     /// to end.
@@ -163,6 +165,11 @@ impl Peer {
                 is_bye_early: false,
             }),
             connection: RwLock::default(),
+            direct: node_state
+                .direct_reads
+                .get()
+                .copied()
+                .map(DirectReader::new),
             next: Mutex::new(NextConnection::Open(None)),
             changed: Notify::new(),
             aside: Mutex::default(),

@@ -36,7 +36,7 @@ pub(in crate::runtime) enum FirstUse {
 
 /// The histories of all types. They are only hints, so loom does not model their mutex.
 #[derive(Debug, Default)]
-pub(in crate::runtime) struct ReuseHistories(Mutex<BTreeMap<TypeId, History>>);
+pub(in crate::runtime) struct ReuseHistories(Mutex<BTreeMap<TypeId, ReuseHistory>>);
 
 impl ReuseHistories {
     pub(in crate::runtime) fn on_request(&self, type_id: TypeId, key: &ResourceKey) -> FirstUse {
@@ -52,7 +52,7 @@ impl ReuseHistories {
 }
 
 #[derive(Debug, Default)]
-struct History {
+struct ReuseHistory {
     first_uses: u32,
     /// The number of first uses for which the current strategy proved wrong.
     mistakes: u32,
@@ -60,7 +60,7 @@ struct History {
     returned: Option<Box<[u16]>>,
 }
 
-impl History {
+impl ReuseHistory {
     fn on_request(&mut self, hash: u64) -> FirstUse {
         if let Some(returned) = &mut self.returned {
             let half = RETURNED_NAMES_MAX / 2;
@@ -104,13 +104,13 @@ impl History {
 mod tests {
     use super::*;
 
-    fn request(history: &mut History, name: u32) -> FirstUse {
+    fn request(history: &mut ReuseHistory, name: u32) -> FirstUse {
         history.on_request(xxhash_rust::xxh3::xxh3_64(&name.to_le_bytes()))
     }
 
     /// Returns the history of 1,000 first uses, of which `tenths` tenths were never reused.
-    fn after_unused(tenths: u32) -> History {
-        let mut history = History::default();
+    fn after_unused(tenths: u32) -> ReuseHistory {
+        let mut history = ReuseHistory::default();
         for name in 0..1_000 {
             request(&mut history, u32::MAX - name);
             if name % 10 < tenths {

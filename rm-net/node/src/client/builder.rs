@@ -26,7 +26,7 @@ use crate::error::ConnectError;
 use crate::objects::ObjectClient;
 #[cfg(feature = "txn")]
 use crate::objects::operation::PendingBegins;
-use crate::peer::direct_reader::DirectReads;
+use crate::peer::node_state::DirectReads;
 use crate::sys::executor::{Executor, Threads};
 use crate::sys::process_identity::host_name;
 #[cfg(feature = "tls")]

@@ -17,7 +17,6 @@ use tokio::sync::Notify;
 use tokio_util::codec::Encoder as _;
 
 use crate::peer::connection_limiter::ConnectionPermit;
-use crate::peer::direct_reader::{DirectReader, DirectReads};
 use crate::peer::self_connections::{MadeConnection, SelfConnections};
 use crate::transport::Stream;
 
@@ -105,7 +104,6 @@ pub(crate) struct Connection {
     pub(super) has_output: AtomicBool,
     /// Notified when there is data to write.
     pub(crate) work: Notify,
-    pub(super) direct: Option<Box<DirectReader>>,
     /// The connection permit, held as long as the stream is open.
     _room: Option<ConnectionPermit>,
 }
@@ -115,7 +113,6 @@ impl Connection {
         number: u64,
         stream: Stream,
         (room, call): (Option<ConnectionPermit>, Option<MadeConnection>),
-        direct_reads: Option<DirectReads>,
     ) -> Self {
         let mut codec = PacketCodec::new();
         codec.on_session();
@@ -130,7 +127,6 @@ impl Connection {
             }),
             has_output: AtomicBool::new(false),
             work: Notify::new(),
-            direct: direct_reads.map(DirectReader::new),
             _room: room,
         }
     }

@@ -30,8 +30,8 @@ use rm_process::{Process, Unpoisoned as _};
 use tokio::runtime::{Handle, Id};
 
 use super::connection::Connection;
-use super::node_state::SharedNodeState;
-use super::reading::{ReadFailure, Reading};
+use super::node_state::{DirectReads, SharedNodeState};
+use super::reading::{InputFailure, Reading};
 use super::request_pattern::RequestPattern;
 use super::{Handler, Peer, ProtocolResult};
 use crate::sys::clock::read_lease_clock;
@@ -42,38 +42,29 @@ use crate::transport::socket::Registration;
 /// How often the session's task reads the socket in exclusive mode.
 pub(super) const WATCHDOG_INTERVAL: Duration = Duration::from_millis(4);
 
-/// The runtimes on which a client may read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DirectReads {
-    /// Runtimes that are found to have an I/O driver.
-    Detected,
-    /// All runtimes. The application guarantees that they have an I/O driver.
-    Always,
-}
-
-/// The direct reader of one connection.
+/// The direct reader of one session.
 pub(super) struct DirectReader {
     reads: DirectReads,
     state: SharedReader<Box<Reading>>,
-    control: Mutex<Control>,
+    control: Mutex<ReaderControl>,
     /// Whether the direct reader has received input since the watchdog's last check. All accesses
     /// are relaxed, because the flag only selects which task reads.
     has_progressed: AtomicBool,
 }
 
 #[derive(Default)]
-struct Control {
+struct ReaderControl {
     pattern: RequestPattern<Id>,
     /// The reader's runtime and its task.
     task: Option<(Id, AbortOnDrop<()>)>,
     waker: Option<Waker>,
-    due: Work,
+    due: ReaderWork,
     is_exclusive: bool,
 }
 
 /// The work that the reader performs when it next runs.
 #[derive(Clone, Copy, Default)]
-struct Work {
+struct ReaderWork {
     read: bool,
     write: bool,
     /// The reader enters exclusive mode itself, which proves that its runtime is running.
@@ -81,12 +72,12 @@ struct Work {
 }
 
 /// A guard that takes the read state back, even if the session's task is canceled.
-pub(super) struct Loan<'a> {
+pub(super) struct LentReading<'a> {
     reader: &'a DirectReader,
     place: &'a mut Option<Box<Reading>>,
 }
 
-impl Drop for Loan<'_> {
+impl Drop for LentReading<'_> {
     fn drop(&mut self) {
         *self.place = self.reader.state.take_back();
     }
@@ -102,7 +93,7 @@ impl DirectReader {
         })
     }
 
-    fn control(&self) -> MutexGuard<'_, Control> {
+    fn control(&self) -> MutexGuard<'_, ReaderControl> {
         self.control.lock().unpoisoned()
     }
 
@@ -111,9 +102,9 @@ impl DirectReader {
     }
 
     /// Lends the read state in `place` until the guard is dropped.
-    pub(super) fn lend<'a>(&'a self, place: &'a mut Option<Box<Reading>>) -> Loan<'a> {
+    pub(super) fn lend<'a>(&'a self, place: &'a mut Option<Box<Reading>>) -> LentReading<'a> {
         place.take().into_iter().for_each(|it| self.state.lend(it));
-        Loan {
+        LentReading {
             reader: self,
             place,
         }
@@ -142,6 +133,12 @@ impl DirectReader {
         }
     }
 
+    /// Ends the reader's task and exclusive mode. Later requests start a new task.
+    pub(super) fn stop(&self) {
+        let former = std::mem::take(&mut *self.control());
+        drop(former);
+    }
+
     /// Makes the session's task read and check the mode.
     fn wake_session(&self) {
         self.state.read(|_| false);
@@ -149,14 +146,14 @@ impl DirectReader {
 }
 
 /// Records work for the reader, and wakes it after unlocking.
-fn schedule(mut control: MutexGuard<'_, Control>, add: impl FnOnce(&mut Work)) {
+fn schedule(mut control: MutexGuard<'_, ReaderControl>, add: impl FnOnce(&mut ReaderWork)) {
     add(&mut control.due);
     let waker = control.waker.take();
     drop(control);
     waker.into_iter().for_each(Waker::wake);
 }
 
-impl Control {
+impl ReaderControl {
     fn runs_on(&self, runtime: Option<Id>) -> bool {
         runtime.is_some() && self.task.as_ref().map(|(id, _)| *id) == runtime
     }
@@ -165,12 +162,7 @@ impl Control {
 impl Peer {
     /// Prepares to read the answer to a request that this thread is about to send.
     pub(super) fn expect_answer(self: &Arc<Self>, runtime: Option<&Handle>) {
-        let Some(connection) = self.connection() else {
-            return;
-        };
-        let Some(direct) = &connection.direct else {
-            return;
-        };
+        let Some(direct) = &self.direct else { return };
         let id = runtime.map(Handle::id);
         let mut control = direct.control();
         control.pattern.on_request(id, read_lease_clock());
@@ -189,6 +181,7 @@ impl Peer {
         }
         if let Some(runtime) = runtime.filter(|_| is_settled)
             && (direct.reads == DirectReads::Always || has_io_driver(runtime))
+            && let Some(connection) = self.connection()
         {
             let reader = run(Arc::downgrade(self), Arc::downgrade(&connection));
             let reader = Process::current().confine(reader);
@@ -207,8 +200,7 @@ impl Peer {
     /// If another node waits for the return, it is deferred only if the previous returns were
     /// promptly followed by a request.
     pub(super) fn defer_return(&self, runtime: Option<&Handle>, is_awaited: bool) -> bool {
-        let connection = self.connection();
-        let Some(direct) = connection.as_ref().and_then(|it| it.direct.as_ref()) else {
+        let Some(direct) = self.direct.as_ref() else {
             return false;
         };
         let control = direct.control();
@@ -222,8 +214,7 @@ impl Peer {
 
     /// Records that this thread has finished a release that returned credit.
     pub(super) fn note_return(&self) {
-        let connection = self.connection();
-        if let Some(direct) = connection.as_ref().and_then(|it| it.direct.as_ref()) {
+        if let Some(direct) = self.direct.as_ref() {
             direct.control().pattern.on_return(read_lease_clock());
         }
     }
@@ -231,8 +222,7 @@ impl Peer {
     /// Makes the direct reader check for input. A runtime that always has a task to run polls its
     /// sockets rarely.
     pub(crate) fn read_soon(&self) {
-        let connection = self.connection();
-        let direct = connection.as_ref().and_then(|it| it.direct.as_ref());
+        let direct = self.direct.as_ref();
         if let Some(control) = direct.map(|it| it.control()).filter(|it| it.is_exclusive) {
             schedule(control, |due| due.read = true);
         }
@@ -296,7 +286,7 @@ impl Peer {
                 deferred: SessionEffects::new(),
             };
             if let Err(why) = self.on_input(reading, &mut handler) {
-                reading.failure = Some(ReadFailure::Offense(why));
+                reading.failure = Some(InputFailure::Offense(why));
             }
             reading.deferred = (!handler.deferred.is_empty()).then(|| Box::new(handler.deferred));
         }
@@ -305,21 +295,21 @@ impl Peer {
 }
 
 /// Runs the direct reader. It holds only weak references, because its runtime may never run again.
-async fn run(peer: Weak<Peer>, connection: Weak<Connection>) -> Option<()> {
-    let registration = connection.upgrade()?.stream.socket().register().ok()?;
+async fn run(peer: Weak<Peer>, connection: Weak<Connection>) {
+    let registered = connection.upgrade().map(|it| it.stream.socket().register());
     let poll = |cx: &mut Context<'_>| {
-        let (peer, connection) = (peer.upgrade()?, connection.upgrade()?);
-        let direct = connection.direct.as_ref()?;
-        let poll = peer.poll_direct(direct, &registration, cx);
-        if poll.is_ready() {
-            let former = std::mem::take(&mut *direct.control());
-            drop(former);
-            direct.wake_session();
+        let peer = peer.upgrade()?;
+        let direct = peer.direct.as_ref()?;
+        if let Some(Ok(registration)) = &registered
+            && peer.poll_direct(direct, registration, cx).is_pending()
+        {
+            return Some(Poll::Pending);
         }
-        Some(poll)
+        direct.stop();
+        direct.wake_session();
+        None
     };
     poll_fn(|cx| poll(cx).unwrap_or(Poll::Ready(()))).await;
-    Some(())
 }
 
 /// A handler that delivers credit messages, and leaves everything else to the session's task.

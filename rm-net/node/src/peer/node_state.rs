@@ -15,8 +15,16 @@ use rm_core::view::View;
 use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
 
-use super::direct_reader::DirectReads;
 use crate::sys::clock::{read_lease_clock, recent_stamp};
+
+/// The runtimes on which a client may read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DirectReads {
+    /// Runtimes that are found to have an I/O driver.
+    Detected,
+    /// All runtimes. The application guarantees that they have an I/O driver.
+    Always,
+}
 
 /// The state of a node, shared by all of its sessions.
 pub(crate) struct SharedNodeState {

@@ -28,13 +28,13 @@ pub(super) struct Reading {
     pub(super) held: Option<Box<Packet>>,
     /// Effects that the direct reader has left to the session's task. They precede `held`.
     pub(super) deferred: Option<Box<SessionEffects>>,
-    pub(super) failure: Option<ReadFailure>,
+    pub(super) failure: Option<InputFailure>,
     /// The time at which the session's task next runs its timers.
     pub(super) wakes_at: Time,
 }
 
 /// The reason why a connection cannot be read any further.
-pub(super) enum ReadFailure {
+pub(super) enum InputFailure {
     Closed,
     Broken(io::Error),
     /// The peer violated the protocol.
@@ -70,10 +70,10 @@ impl Reading {
             .stream
             .try_read_buf(&mut self.input, READ_BYTES)
         {
-            Ok(0) => self.failure = Some(ReadFailure::Closed),
+            Ok(0) => self.failure = Some(InputFailure::Closed),
             Ok(_) => return true,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) => self.failure = Some(ReadFailure::Broken(error)),
+            Err(error) => self.failure = Some(InputFailure::Broken(error)),
         }
         false
     }

@@ -17,7 +17,7 @@ use rm_core::session::{EndReason, SessionEffects};
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 
-use super::reading::{READ_BYTES, ReadFailure, Reading};
+use super::reading::{InputFailure, READ_BYTES, Reading};
 use super::timer::Alarm;
 use super::{Handler, NextConnection, Peer, tell};
 use crate::peer::connection::{Connection, PendingConnection};
@@ -134,8 +134,7 @@ impl Peer {
         // Discard the out-of-band packets of the previous connection. The queries that they belong
         // to have timed out or soon will.
         self.aside().clear();
-        let direct_reads = self.node_state.direct_reads.get().copied();
-        let connection = Arc::new(Connection::new(number, stream, (room, call), direct_reads));
+        let connection = Arc::new(Connection::new(number, stream, (room, call)));
         let place = self.connection.write();
         *place.unpoisoned() = Some(Arc::clone(&connection));
         Reading::new(connection, codec, input)
@@ -179,6 +178,7 @@ impl Peer {
         let mut writer = AbortOnDrop::new(tokio::spawn(writer));
         handler.on_connection();
         let close = self.converse(reading, &mut writer, handler).await;
+        self.direct.iter().for_each(|direct| direct.stop());
         match close {
             Close::Replaced(later) => {
                 connection.close();
@@ -247,14 +247,14 @@ impl Peer {
             let (held, due) = (reading.held.as_ref().map(|it| it.epoch), self.next_wakeup());
             reading.wakes_at = due;
             let mut place = Some(reading);
-            let loan = connection.direct.as_ref().map(|it| it.lend(&mut place));
+            let loan = self.direct.as_ref().map(|it| it.lend(&mut place));
             let event = tokio::select! {
                 biased;
                 // Poll this first, so that the other branches are skipped when data is available.
                 // Requests from other tasks are still checked before each input, and timers after
                 // `READS_IN_A_ROW` reads.
-                ready = wait_for_input(&connection), if held.is_none() => {
-                    ready.map(|()| true).map_err(ReadFailure::Broken)
+                ready = self.wait_for_input(&connection), if held.is_none() => {
+                    ready.map(|()| true).map_err(InputFailure::Broken)
                 }
                 () = &mut changed => {
                     changed.set(self.changed.notified());
@@ -263,7 +263,7 @@ impl Peer {
                 }
                 () = self.node_state.adopted(held.unwrap_or(0)), if held.is_some() => Ok(false),
                 // The writer task ends when the connection does.
-                () = writer.ended() => Err(ReadFailure::Closed),
+                () = writer.ended() => Err(InputFailure::Closed),
                 // Poll this last. No other branch is ready, so the run of consecutive reads has
                 // ended.
                 () = async { reads = 0; alarm.rings(read_lease_clock, due).await } => {
@@ -273,10 +273,7 @@ impl Peer {
             };
             drop(loan);
             reading = place.expect("the read state returns when the loan ends");
-            let is_unwatched = connection
-                .direct
-                .as_ref()
-                .is_some_and(|it| it.is_exclusive());
+            let is_unwatched = self.direct.as_ref().is_some_and(|it| it.is_exclusive());
             match event {
                 Ok(is_ready) if (is_ready || is_unwatched) && !reading.is_paused() => {
                     // Count an empty read too, because a peer can keep TLS busy with records that
@@ -298,12 +295,12 @@ impl Peer {
             return Some(Close::Offense(why));
         }
         match reading.failure.take() {
-            Some(ReadFailure::Closed) => Some(Close::Over),
-            Some(ReadFailure::Broken(error)) => {
+            Some(InputFailure::Closed) => Some(Close::Over),
+            Some(InputFailure::Broken(error)) => {
                 handler.on_broken(&error);
                 Some(Close::Over)
             }
-            Some(ReadFailure::Offense(why)) => Some(Close::Offense(why)),
+            Some(InputFailure::Offense(why)) => Some(Close::Offense(why)),
             None => self
                 .check_requests(handler)
                 .or_else(|| self.on_input(reading, handler).err().map(Close::Offense)),
@@ -430,13 +427,13 @@ impl Peer {
         };
         next.map_or(latest, |next| next.min(latest))
     }
-}
 
-/// Waits until the session's task should read from `connection`. Cancel safe.
-async fn wait_for_input(connection: &Connection) -> io::Result<()> {
-    match &connection.direct {
-        Some(direct) => direct.wait_for_input(connection).await,
-        None => connection.stream.readable().await,
+    /// Waits until the session's task should read from `connection`. Cancel safe.
+    async fn wait_for_input(&self, connection: &Connection) -> io::Result<()> {
+        match &self.direct {
+            Some(direct) => direct.wait_for_input(connection).await,
+            None => connection.stream.readable().await,
+        }
     }
 }
 

@@ -78,14 +78,14 @@ impl Drop for Listener {
 /// An accepted connection on which nothing has been exchanged yet.
 #[derive(Debug)]
 pub(crate) struct Caller {
-    socket: Socket,
+    socket: AcceptedSocket,
     from: CallerAddress,
     #[cfg(feature = "tls")]
     transport: Transport,
 }
 
 #[derive(Debug)]
-enum Socket {
+enum AcceptedSocket {
     Tcp(TcpStream),
     Unix(UnixStream),
 }
@@ -193,17 +193,20 @@ impl Listeners {
         })
     }
 
-    fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Socket, CallerAddress)>> {
+    fn poll_accept(
+        &self,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<(AcceptedSocket, CallerAddress)>> {
         // Relaxed: the counter affects only fairness.
         let first = self.turn.fetch_add(1, Ordering::Relaxed);
         for index in 0..self.sockets.len() {
             let accepted = match &self.sockets[first.wrapping_add(index) % self.sockets.len()] {
-                Listener::Tcp(socket) => socket
-                    .poll_accept(cx)
-                    .map_ok(|(stream, from)| (Socket::Tcp(stream), CallerAddress::Tcp(from))),
+                Listener::Tcp(socket) => socket.poll_accept(cx).map_ok(|(stream, from)| {
+                    (AcceptedSocket::Tcp(stream), CallerAddress::Tcp(from))
+                }),
                 Listener::Unix { socket, .. } => socket
                     .poll_accept(cx)
-                    .map_ok(|(stream, _)| (Socket::Unix(stream), CallerAddress::Unix)),
+                    .map_ok(|(stream, _)| (AcceptedSocket::Unix(stream), CallerAddress::Unix)),
             };
             if accepted.is_ready() {
                 return accepted;
@@ -226,15 +229,15 @@ impl Caller {
             stream: None,
         };
         match self.socket {
-            Socket::Unix(stream) => {
+            AcceptedSocket::Unix(stream) => {
                 let identity = unix::identity(&stream).map_err(failed)?;
                 Ok((Stream::unix(stream).map_err(failed)?, identity))
             }
             #[cfg(feature = "tls")]
-            Socket::Tcp(stream) if self.transport.answers_by_tls() => {
+            AcceptedSocket::Tcp(stream) if self.transport.answers_by_tls() => {
                 open_tls(stream, &self.transport).await
             }
-            Socket::Tcp(stream) => {
+            AcceptedSocket::Tcp(stream) => {
                 Ok((Stream::tcp(stream).map_err(failed)?, Identity::anonymous()))
             }
         }
