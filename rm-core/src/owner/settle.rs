@@ -225,6 +225,8 @@ impl<T: ResourceType> Owner<T> {
         walk: &Walk<T::Credit, T::Level>,
     ) -> bool {
         T::LENDING == Lending::Loaned
+            // The creditor would consider a later `try` covered, and never answer it.
+            && walk.tries == 0
             && walk.wanted.len() > WALKED_MAX
             && want.level.only_where(level) == want.level
             && want.level.reaches(level)

@@ -447,8 +447,12 @@ impl DebtorSession {
         if !data.items.is_empty() {
             live.on_activity();
         }
-        let is_uncovered = live.lease.deadline().is_none() || live.lease.is_idle();
-        let outcome = if is_uncovered && has_grant(&data.items) {
+        if live.lease.deadline().is_none() && has_grant(&data.items) {
+            // The answer to early data may have arrived too late. No credit has been used.
+            let why = EndReason::Misbehaved(Misbehaviour::GrantBeforeAck);
+            return self.terminate_with_bye(TerminationReason::Ended(why), fx);
+        }
+        let outcome = if live.lease.is_idle() && has_grant(&data.items) {
             Err(Misbehaviour::GrantBeforeAck)
         } else {
             self.link.on_data(now, data, fx)

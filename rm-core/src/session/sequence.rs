@@ -23,7 +23,7 @@
 //! * The retained items exceed the [`Window`], in count or in bytes, by at most one item. The items
 //!   in flight exceed their limit by at most one item.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use thiserror::Error;
 
@@ -394,7 +394,13 @@ impl Outgoing {
         let mut is_kept = vec![true; self.kept.len()];
         let mut superseded_registers: BTreeSet<(TypeId, &ResourceKey, Option<Order>)> =
             BTreeSet::new();
+        let mut next_of_resource = BTreeMap::new();
         for (index, item) in self.kept.iter().enumerate().skip(self.numbered).rev() {
+            let next = next_of_resource.insert((item.type_id, &item.key), index);
+            // A fragment is dropped together with the message that follows it.
+            if let (Message::Fragment(_), Some(next)) = (&item.message, next) {
+                is_kept[index] = is_kept[next];
+            }
             let (register, goes) = match &item.message {
                 Message::Recall { .. } => (None, true),
                 Message::Grant(_) => (None, false),

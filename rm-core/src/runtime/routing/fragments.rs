@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 
 use crate::credit::Opaque;
 use crate::error::PeerMisbehaved;
-use crate::id::{PeerId, ResourceKey};
+use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::message::{CREDIT_BYTES_MAX, FRAGMENTED_BYTES_MAX, Fragment, Message};
 use crate::number;
 use crate::session::packet::Item;
@@ -62,6 +62,19 @@ impl Reassembly {
         Ok(Some(item))
     }
 
+    /// Returns the fragments that restore this state when they are received again.
+    pub(in crate::runtime) fn save(&self, type_id: TypeId) -> Vec<(PeerId, Item)> {
+        let mut saved = Vec::new();
+        for (&peer, buffers) in &self.peers {
+            for (key, bytes) in buffers {
+                // Only a session checks the direction.
+                let items = fragments_of(bytes, type_id, key, false);
+                saved.extend(items.into_iter().map(|item| (peer, item)));
+            }
+        }
+        saved
+    }
+
     /// Discards the fragments from `peer`.
     pub(in crate::runtime) fn forget(&mut self, peer: PeerId) {
         let buffers = self.peers.remove(&peer).unwrap_or_default();
@@ -96,11 +109,15 @@ pub(in crate::runtime) fn split(item: &mut Item, escape: &[u8]) -> Vec<Item> {
         number::encode(amount.0.len() as u64, &mut reference);
         amount.0 = reference.into();
     }
+    fragments_of(&bytes, item.type_id, &item.key, item.message.is_downward())
+}
+
+fn fragments_of(bytes: &[u8], type_id: TypeId, key: &ResourceKey, is_downward: bool) -> Vec<Item> {
     let fragment = |(index, bytes): (usize, &[u8])| Item {
-        type_id: item.type_id,
-        key: item.key.clone(),
+        type_id,
+        key: key.clone(),
         message: Message::Fragment(Fragment {
-            is_downward: item.message.is_downward(),
+            is_downward,
             offset: (index * CREDIT_BYTES_MAX) as u32,
             bytes: bytes.into(),
         }),
@@ -154,7 +171,7 @@ fn amounts(message: &mut Message<Opaque>) -> impl Iterator<Item = &mut Opaque> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{LoanId, TypeId};
+    use crate::id::LoanId;
 
     const ESCAPE: &[u8] = &[0];
     const PEER: PeerId = PeerId(1);
@@ -198,6 +215,19 @@ mod tests {
         let mut items = split(&mut returning("a", 50_000), ESCAPE);
         items.extend(sent(returning("a", 40_000)));
         assert_eq!(received(items), Ok(vec![returning("a", 40_000)]));
+    }
+
+    #[test]
+    fn saved_fragments_complete_a_message_in_another_process() {
+        let (mut reassembly, mut items) = (Reassembly::default(), sent(returning("a", 40_000)));
+        for item in items.drain(..2) {
+            assert_eq!(reassembly.receive(PEER, item, ESCAPE), Ok(None));
+        }
+        let saved = reassembly.save(TypeId(3)).into_iter().map(|(_, item)| item);
+        assert_eq!(
+            received(saved.chain(items).collect()),
+            Ok(vec![returning("a", 40_000)])
+        );
     }
 
     #[test]

@@ -14,6 +14,7 @@ use crate::resource::{Lending, ResourceType};
 use crate::runtime::resource::Resource;
 use crate::runtime::resource::debtor_index::Concern;
 use crate::runtime::routing::routes::CreditorLink;
+use crate::runtime::table::erased::AnyTable as _;
 use crate::session::packet::Item;
 use crate::sync::Mutex;
 
@@ -86,6 +87,9 @@ impl<T: ResourceType> AnyLeases for Table<T> {
             }
             last = last.max(shard.lock().numbers.loan);
         }
+        if let Some(buffers) = &self.fragments {
+            saved.extend(buffers.lock().save(T::ID));
+        }
         Some(last)
     }
 
@@ -97,6 +101,22 @@ impl<T: ResourceType> AnyLeases for Table<T> {
     }
 
     fn load(&self, key: &ResourceKey, saved: &[(PeerId, Item)]) -> bool {
+        // Trailing fragments belong to messages that had only partly arrived.
+        let is_complete =
+            |(_, item): &(PeerId, Item)| !matches!(item.message, Message::Fragment(_));
+        let end = saved
+            .iter()
+            .rposition(is_complete)
+            .map_or(0, |last| last + 1);
+        let (saved, partial) = saved.split_at(end);
+        let deliver =
+            |(peer, item): &(PeerId, Item)| self.deliver(None, *peer, item.clone()).is_ok();
+        if !partial.iter().all(deliver) {
+            return false;
+        }
+        if saved.is_empty() {
+            return true;
+        }
         let resource = self.resource_ignoring_limit(key, &[]);
         let Some(resource) = resource.filter(|resource| resource.load(saved)) else {
             return false;

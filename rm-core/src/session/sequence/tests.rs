@@ -289,3 +289,18 @@ fn repeated_register_updates_never_fill_window() {
     let full = (0..5_000).find_map(|n| outgoing.push(grant(n)).err());
     assert_eq!(full.map(|full| full.items), Some(4_096));
 }
+
+#[test]
+fn fragments_are_dropped_only_with_their_message() {
+    let message = Message::Fragment(crate::message::Fragment {
+        is_downward: true,
+        offset: 0,
+        bytes: [1].into(),
+    });
+    let fragment = Item {
+        message,
+        ..recall()
+    };
+    let update = [fragment.clone(), fragment, recall()];
+    assert_eq!(merged([update.clone(), update.clone()].concat()), update);
+}

@@ -265,7 +265,8 @@ impl ClientBuilder {
     /// thread wakeup per request. The background thread takes over if that runtime is blocked.
     ///
     /// By default, the client does so if the runtime has an I/O driver. To find out, it briefly wraps
-    /// the panic hook, once per runtime. A program built with `panic = "abort"` cannot run that
+    /// the panic hook, once per runtime, so install your own hook before the first request.
+    /// A program built with `panic = "abort"` cannot run that
     /// check, so there the default is `false`.
     ///
     /// Passing `true` skips the check. Every runtime that makes requests must then have an I/O

@@ -276,6 +276,7 @@ impl Peer {
     /// Reads and delivers credit messages. Returns `true` if no work remains for the session's task.
     fn read_directly(&self, direct: &DirectReader, reading: &mut Reading) -> bool {
         if reading.is_paused() {
+            reading.connection.stream.socket().note_input();
             return false;
         }
         if reading.fill() {

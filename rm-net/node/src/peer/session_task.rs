@@ -281,7 +281,8 @@ impl Peer {
                     reading.fill();
                     reads += 1;
                 }
-                Ok(_) => {}
+                Ok(true) => connection.stream.socket().note_input(),
+                Ok(false) => {}
                 Err(failure) => reading.failure = reading.failure.take().or(Some(failure)),
             }
         }

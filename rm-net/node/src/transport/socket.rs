@@ -95,6 +95,11 @@ impl Socket {
         self.may_have_input.load(Ordering::Relaxed)
     }
 
+    /// Records an event from another runtime's poller.
+    pub(crate) fn note_input(&self) {
+        self.may_have_input.store(true, Ordering::Relaxed);
+    }
+
     /// Waits until the socket may be readable. Only one task may wait at a time. Cancel safe.
     pub(super) async fn readable(&self) -> io::Result<()> {
         poll_fn(|cx| self.poll_readable(cx)).await
