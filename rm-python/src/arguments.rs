@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pyo3::exceptions::PyTypeError;
+use pyo3::exceptions::{PyOverflowError, PyTypeError, PyUnicodeEncodeError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
 use rm_core::id::ResourceKey;
@@ -11,6 +11,27 @@ use crate::error::invalid;
 
 /// The longest duration in seconds, about 30 years. It stands in for larger values and infinity.
 const SECONDS_MAX: f64 = 1e9;
+
+/// Extracts an argument that contains text or a number.
+pub(crate) fn checked<'py, T: FromPyObjectOwned<'py>>(value: &Bound<'py, PyAny>) -> PyResult<T> {
+    value
+        .extract::<T>()
+        .map_err(|error| unrepresentable(value.py(), error.into()))
+}
+
+/// Replaces the error for a lone surrogate or an oversized number with `InvalidArgument`.
+fn unrepresentable(py: Python<'_>, error: PyErr) -> PyErr {
+    if error.is_instance_of::<PyUnicodeEncodeError>(py) {
+        invalid(format!(
+            "the text is not valid Unicode: {}",
+            error.value(py)
+        ))
+    } else if error.is_instance_of::<PyOverflowError>(py) {
+        invalid("the number of seconds or units is out of range")
+    } else {
+        error
+    }
+}
 
 /// Converts the value of the parameter `parameter` from seconds.
 pub(crate) fn duration(parameter: &str, seconds: f64) -> PyResult<Duration> {
@@ -30,7 +51,9 @@ pub(crate) fn timeout(seconds: Option<f64>) -> PyResult<Option<Duration>> {
 /// Converts a lock name. A `str` is encoded as UTF-8.
 pub(crate) fn name(name: &Bound<'_, PyAny>) -> PyResult<ResourceKey> {
     let bytes = if let Ok(text) = name.cast::<PyString>() {
-        text.to_str()?.as_bytes()
+        text.to_str()
+            .map_err(|error| unrepresentable(name.py(), error))?
+            .as_bytes()
     } else if let Ok(bytes) = name.cast::<PyBytes>() {
         bytes.as_bytes()
     } else {

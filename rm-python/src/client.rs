@@ -4,12 +4,13 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use pyo3::prelude::*;
+use pyo3::types::PyTuple;
 use rm_core::id::BadName;
 use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
 use rm_node::{Address, Client, ConnectError};
 use rm_process::Unpoisoned as _;
 
-use crate::arguments;
+use crate::arguments::{self, checked};
 use crate::connection::LazyClient;
 use crate::error::invalid;
 use crate::locks::{PyRwLock, PySemaphore};
@@ -38,23 +39,23 @@ impl PyClient {
     ))]
     #[expect(clippy::too_many_arguments, reason = "they are keyword arguments")]
     fn new(
-        endpoints: Vec<String>,
-        name: Option<String>,
+        endpoints: &Bound<'_, PyTuple>,
+        #[pyo3(from_py_with = checked)] name: Option<String>,
         tls: Option<&Bound<'_, PyTls>>,
         insecure: bool,
         cache: Option<bool>,
-        lease: Option<f64>,
-        connect_timeout: f64,
+        #[pyo3(from_py_with = checked)] lease: Option<f64>,
+        #[pyo3(from_py_with = checked)] connect_timeout: f64,
         reclaim_on_exit: bool,
     ) -> PyResult<Self> {
+        let endpoints: Vec<String> = checked(endpoints.as_any())?;
         let endpoints = endpoints.iter().flat_map(|list| list.split(','));
         let endpoints: Vec<_> = endpoints.map(|it| it.trim().to_owned()).collect();
         for endpoint in &endpoints {
             endpoint.parse::<Address>().map_err(invalid)?;
         }
-        let mut builder = Client::builder()
-            .connect_timeout(arguments::duration("connect_timeout", connect_timeout)?)
-            .reclaim_on_exit(reclaim_on_exit);
+        let connect_timeout = arguments::duration("connect_timeout", connect_timeout)?;
+        let mut builder = Client::builder().reclaim_on_exit(reclaim_on_exit);
         if let Some(name) = name {
             BadName::check(name.as_bytes()).map_err(|why| invalid(ConnectError::from(why)))?;
             builder = builder.name(name);
@@ -71,6 +72,7 @@ impl PyClient {
         }
         let client = Arc::new(LazyClient::new(ConnectSettings {
             builder,
+            connect_timeout,
             endpoints,
             tls: tls.map(|tls| tls.get().0.clone()),
             cache: cache.or((!reclaim_on_exit).then_some(false)),
@@ -87,7 +89,11 @@ impl PyClient {
     }
 
     /// Returns the semaphore called `name`. A different number of units is a different semaphore.
-    fn semaphore(&self, name: &Bound<'_, PyAny>, units: i128) -> PyResult<PySemaphore> {
+    fn semaphore(
+        &self,
+        name: &Bound<'_, PyAny>,
+        #[pyo3(from_py_with = checked)] units: i128,
+    ) -> PyResult<PySemaphore> {
         let units = arguments::units(units, u64::MAX)?;
         PySemaphore::new(&self.0, arguments::name(name)?, units)
     }
@@ -111,11 +117,12 @@ impl PyClient {
     fn _connect(&self) -> PyResult<PyOperation> {
         let connection = self.0.connection()?;
         Ok(PyOperation::new(None, async move {
-            connection.wait().await.map(|_| OperationOutput::Flag(true))
+            connection.wait().await?;
+            Ok(OperationOutput::Flag(true))
         }))
     }
 
-    fn _close(&self, timeout: f64) -> PyResult<PyOperation> {
+    fn _close(&self, #[pyo3(from_py_with = checked)] timeout: f64) -> PyResult<PyOperation> {
         let (client, within) = (
             Arc::clone(&self.0),
             arguments::duration("timeout", timeout)?,

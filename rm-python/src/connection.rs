@@ -6,13 +6,16 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, FutureExt as _, Shared};
+use futures_util::future::{AbortHandle, BoxFuture, FutureExt as _, Shared, abortable};
 use pyo3::prelude::*;
 use rm_node::Client;
 use rm_process::{ProcessBound, Unpoisoned as _};
 
-use crate::error::{ConnectFailure, Unavailable};
+use crate::error::ConnectFailure;
 use crate::settings::{ConnectSettings, ConnectedClient};
+
+/// Minimum timeout of a repeated attempt, so that a tiny `connect_timeout` causes no busy loop.
+const RETRY_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// A client that connects when it is first needed, and again after a `fork`.
 pub(crate) struct LazyClient {
@@ -29,7 +32,11 @@ struct LazyClientState {
 
 /// One process's connection attempt and its result. Any waiting request can drive the attempt, so a
 /// canceled request or a blocked event loop does not delay the others.
-pub(crate) struct ProcessConnection(ProcessBound<SharedAttempt>);
+pub(crate) struct ProcessConnection {
+    attempt: ProcessBound<SharedAttempt>,
+    /// A handle that fails an unfinished attempt and wakes its requests.
+    abort: AbortHandle,
+}
 
 type SharedAttempt = Shared<BoxFuture<'static, Result<ConnectedClient, ConnectFailure>>>;
 
@@ -41,22 +48,34 @@ impl LazyClient {
 
     /// Returns this process's connection. Starts a new attempt if there is none or it has failed.
     pub(crate) fn connection(&self) -> PyResult<Arc<ProcessConnection>> {
+        self.connection_within(self.settings.connect_timeout)
+    }
+
+    /// Returns this process's connection for a request whose previous attempt has timed out.
+    pub(crate) fn retry_connection(&self) -> PyResult<Arc<ProcessConnection>> {
+        self.connection_within(self.settings.connect_timeout.max(RETRY_TIMEOUT_MIN))
+    }
+
+    fn connection_within(&self, timeout: Duration) -> PyResult<Arc<ProcessConnection>> {
         let mut state = self.state.lock().unpoisoned();
         if state.is_closed {
-            return Err(closed());
+            return Err(ConnectFailure::closed().into());
         }
         if let Some(connection) = state.connection.as_ref().filter(|it| it.is_usable()) {
             return Ok(Arc::clone(connection));
         }
-        let attempt = Arc::clone(&self.settings).connect(state.is_exiting);
-        let connection = ProcessConnection(ProcessBound::new(attempt.boxed().shared()));
+        let (attempt, abort) =
+            abortable(Arc::clone(&self.settings).connect(timeout, state.is_exiting));
+        let attempt = attempt.map(|it| it.unwrap_or_else(|_| Err(ConnectFailure::closed())));
+        let attempt = ProcessBound::new(attempt.boxed().shared());
+        let connection = ProcessConnection { attempt, abort };
         Ok(Arc::clone(state.connection.insert(Arc::new(connection))))
     }
 
     /// Fails if the client was closed.
     pub(crate) fn check_open(&self) -> PyResult<()> {
         if self.state.lock().unpoisoned().is_closed {
-            return Err(closed());
+            return Err(ConnectFailure::closed().into());
         }
         Ok(())
     }
@@ -79,7 +98,9 @@ impl LazyClient {
             }
             client.close().await;
         }
-        self.state.lock().unpoisoned().connection = None;
+        if let Some(connection) = self.state.lock().unpoisoned().connection.take() {
+            connection.abort.abort();
+        }
         true
     }
 
@@ -124,8 +145,8 @@ impl ProcessConnection {
     }
 
     /// Waits for the attempt to finish.
-    pub(crate) async fn wait(&self) -> PyResult<Client> {
-        Ok(Shared::clone(&self.0).await?.client)
+    pub(crate) async fn wait(&self) -> Result<Client, ConnectFailure> {
+        Ok(Shared::clone(&self.attempt).await?.client)
     }
 
     /// Returns `true` if the attempt belongs to this process and has not failed.
@@ -136,10 +157,6 @@ impl ProcessConnection {
     }
 
     fn attempt(&self) -> Option<&SharedAttempt> {
-        (!ProcessBound::is_inherited(&self.0)).then(|| &*self.0)
+        (!ProcessBound::is_inherited(&self.attempt)).then(|| &*self.attempt)
     }
-}
-
-fn closed() -> PyErr {
-    Unavailable::new_err("the client is closed: create a new one")
 }

@@ -3,6 +3,7 @@
 use pyo3::prelude::*;
 use rm_core::id::ResourceKey;
 use rm_core::runtime::AcquireError;
+use rm_core::session::packet::RefuseCode;
 use rm_node::{ConnectError, TlsError};
 
 pub(crate) use self::exceptions::{Inherited, Lost, Unavailable, UsageError};
@@ -35,6 +36,8 @@ const FLAGS: [(&str, &str); 5] = [
 pub(crate) struct ConnectFailure {
     exception: fn(String) -> PyErr,
     message: String,
+    /// Whether the attempt ran out of time, so that another attempt may succeed.
+    pub(crate) is_temporary: bool,
 }
 
 impl ConnectFailure {
@@ -43,7 +46,18 @@ impl ConnectFailure {
         for (flag, argument) in FLAGS {
             message = message.replace(flag, argument);
         }
-        Self { exception, message }
+        Self {
+            exception,
+            message,
+            is_temporary: false,
+        }
+    }
+
+    pub(crate) fn closed() -> Self {
+        Self::new(
+            Unavailable::new_err,
+            "the client is closed: create a new one",
+        )
     }
 
     pub(crate) fn no_endpoint() -> Self {
@@ -66,7 +80,18 @@ impl From<ConnectError> for ConnectFailure {
             }
             _ => Unavailable::new_err,
         };
-        Self::new(exception, error)
+        let is_temporary = matches!(
+            error,
+            ConnectError::Unreachable { .. }
+                | ConnectError::Refused {
+                    code: RefuseCode::Stopping,
+                    ..
+                }
+        );
+        Self {
+            is_temporary,
+            ..Self::new(exception, error)
+        }
     }
 }
 

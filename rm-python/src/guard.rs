@@ -12,7 +12,7 @@ use rm_core::error::LostReason;
 use rm_process::{ProcessBound, Unpoisoned as _};
 use tokio::sync::watch;
 
-use crate::arguments;
+use crate::arguments::{self, checked};
 use crate::connection::ProcessConnection;
 use crate::error::{Lost, UsageError, inherited};
 use crate::operation::PyOperation;
@@ -173,7 +173,7 @@ impl PyGuard {
         format!("<rmlock.Guard for '{name}', {state}, fence={fence}>")
     }
 
-    fn _lost(&self, timeout: Option<f64>) -> PyResult<PyOperation> {
+    fn _lost(&self, #[pyo3(from_py_with = checked)] timeout: Option<f64>) -> PyResult<PyOperation> {
         let deadline = arguments::timeout(timeout)?.map(|timeout| Instant::now() + timeout);
         let mut state = self.state()?.lock().unpoisoned();
         let Some(hold) = &mut state.hold else {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pyo3::prelude::*;
 use rm_core::id::{BadName, ResourceKey};
 
-use crate::arguments;
+use crate::arguments::{self, checked};
 use crate::connection::LazyClient;
 use crate::error::invalid;
 use crate::request::PyRequest;
@@ -25,13 +25,21 @@ impl PyRwLock {
 impl PyRwLock {
     /// Returns a request for shared access, for use in `with` or `async with`.
     #[pyo3(signature = (*, timeout=None, label=None))]
-    fn read(&self, timeout: Option<f64>, label: Option<String>) -> PyResult<PyRequest> {
+    fn read(
+        &self,
+        #[pyo3(from_py_with = checked)] timeout: Option<f64>,
+        #[pyo3(from_py_with = checked)] label: Option<String>,
+    ) -> PyResult<PyRequest> {
         PyRequest::new(&self.0, RequestedAccess::Read, timeout, label)
     }
 
     /// Returns a request for exclusive access, for use in `with` or `async with`.
     #[pyo3(signature = (*, timeout=None, label=None))]
-    fn write(&self, timeout: Option<f64>, label: Option<String>) -> PyResult<PyRequest> {
+    fn write(
+        &self,
+        #[pyo3(from_py_with = checked)] timeout: Option<f64>,
+        #[pyo3(from_py_with = checked)] label: Option<String>,
+    ) -> PyResult<PyRequest> {
         PyRequest::new(&self.0, RequestedAccess::Write, timeout, label)
     }
 
@@ -71,9 +79,9 @@ impl PySemaphore {
     #[pyo3(signature = (units=1, *, timeout=None, label=None))]
     fn permit(
         &self,
-        units: i128,
-        timeout: Option<f64>,
-        label: Option<String>,
+        #[pyo3(from_py_with = checked)] units: i128,
+        #[pyo3(from_py_with = checked)] timeout: Option<f64>,
+        #[pyo3(from_py_with = checked)] label: Option<String>,
     ) -> PyResult<PyRequest> {
         let (units, total) = (arguments::units(units, self.units)?, self.units);
         let access = RequestedAccess::Units { units, total };

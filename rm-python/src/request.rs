@@ -8,9 +8,13 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use pyo3::prelude::*;
+use rm_core::error::LostReason;
+use rm_core::runtime::AcquireError;
+use rm_node::Client;
 use rm_process::Unpoisoned as _;
 
 use crate::arguments;
+use crate::connection::ProcessConnection;
 use crate::error::{Unavailable, UsageError, not_acquired};
 use crate::guard::PyGuard;
 use crate::operation::{OperationOutput, PyOperation, until};
@@ -75,8 +79,8 @@ impl PyRequest {
     /// Starts the request. The time needed to connect counts toward the timeout.
     fn _start(&self) -> PyResult<PyOperation> {
         let (resource, label) = (Arc::clone(&self.resource), self.label.clone());
-        let (access, mut timeout) = (self.access, self.timeout);
-        let connection = resource.client.connection()?;
+        let (access, timeout) = (self.access, self.timeout);
+        let mut connection = resource.client.connection()?;
         let started = Instant::now();
         let deadline = timeout.filter(|_| connection.connected().is_none());
         let deadline = deadline.map(|timeout| match timeout {
@@ -84,18 +88,27 @@ impl PyRequest {
             timeout => started + timeout,
         });
         Ok(PyOperation::new(deadline, async move {
+            let time_left = || timeout.map(|timeout| timeout.saturating_sub(started.elapsed()));
+            let mut left = timeout;
             let new_client;
             let client = if let Some(connected) = connection.connected() {
                 &connected.client
             } else {
-                let client = until(deadline, connection.wait()).await;
-                timeout = timeout.map(|timeout| timeout.saturating_sub(started.elapsed()));
-                resource.client.check_open()?;
-                new_client = client.ok_or_else(|| not_connected(&resource))??;
+                new_client = connect(&resource, &mut connection, deadline).await?;
+                left = time_left();
                 &new_client
             };
-            let acquired = resource.acquire(&connection, client, access, timeout, label);
-            let granted = (acquired.await).map_err(|error| not_acquired(&resource.name, &error))?;
+            let granted = loop {
+                let acquired = resource.acquire(&connection, client, access, left, label.clone());
+                let error = match acquired.await {
+                    Ok(granted) => break granted,
+                    Err(error) => error,
+                };
+                left = time_left();
+                if left == Some(Duration::ZERO) || !can_request_again(&error) {
+                    return Err(not_acquired(&resource.name, &error));
+                }
+            };
             Ok(OperationOutput::Guard(PyGuard::new(
                 resource, granted, connection,
             )))
@@ -143,6 +156,34 @@ impl PyRequest {
     fn __repr__(&self) -> String {
         format!("<rmlock.Request for '{}'>", self.resource.name)
     }
+}
+
+/// Waits for `connection`. With a `deadline`, replaces each attempt that times out before then.
+async fn connect(
+    resource: &NamedResource,
+    connection: &mut Arc<ProcessConnection>,
+    deadline: Option<Instant>,
+) -> PyResult<Client> {
+    let mut last_failure = None;
+    loop {
+        let outcome = until(deadline, connection.wait()).await;
+        resource.client.check_open()?;
+        let has_time = deadline.is_some_and(|deadline| Instant::now() < deadline);
+        match outcome {
+            Some(Err(failure)) if failure.is_temporary && has_time => last_failure = Some(failure),
+            Some(outcome) => return Ok(outcome?),
+            None => return Err(last_failure.map_or_else(|| not_connected(resource), PyErr::from)),
+        }
+        *connection = resource.client.retry_connection()?;
+    }
+}
+
+/// Returns `true` if a grant was lost before the caller received it, and the client is still usable.
+const fn can_request_again(error: &AcquireError) -> bool {
+    let AcquireError::SessionLost(why) = error else {
+        return false;
+    };
+    !matches!(why, LostReason::Inherited | LostReason::ShutDown)
 }
 
 fn not_connected(resource: &NamedResource) -> PyErr {

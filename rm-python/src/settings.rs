@@ -2,18 +2,21 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use pyo3::prelude::*;
 use rm_core::inspect::{Answer, NodeRole, Query};
 use rm_node::internal::discover_endpoints;
 use rm_node::{Address, Client, ClientBuilder, TlsConfig, TlsFiles};
 
+use crate::arguments::checked;
 use crate::error::{ConnectFailure, invalid};
 
 /// The validated arguments of a client.
 pub(crate) struct ConnectSettings {
     /// The settings that are not listed below.
     pub(crate) builder: ClientBuilder,
+    pub(crate) connect_timeout: Duration,
     /// The server addresses. If there are none, each connection attempt discovers them.
     pub(crate) endpoints: Vec<String>,
     /// Each process loads the files itself, because a loaded configuration contains mutexes.
@@ -33,13 +36,15 @@ impl ConnectSettings {
     /// Connects. A process that `is_exiting` caches nothing, because it will not return its credit.
     pub(crate) async fn connect(
         self: Arc<Self>,
+        timeout: Duration,
         is_exiting: bool,
     ) -> Result<ConnectedClient, ConnectFailure> {
         let endpoints = self.endpoints();
         if endpoints.is_empty() {
             return Err(ConnectFailure::no_endpoint());
         }
-        let mut builder = (endpoints.iter()).fold(self.builder.clone(), ClientBuilder::endpoint);
+        let builder = self.builder.clone().connect_timeout(timeout);
+        let mut builder = endpoints.iter().fold(builder, ClientBuilder::endpoint);
         if let Some(files) = &self.tls {
             builder = builder.tls(TlsConfig::load(files.clone())?);
         }
@@ -52,7 +57,7 @@ impl ConnectSettings {
             }
             client.close().await;
         }
-        let builder = builder.cache_for(std::time::Duration::ZERO);
+        let builder = builder.cache_for(Duration::ZERO);
         let (client, caches) = (builder.connect().await?, false);
         Ok(ConnectedClient { client, caches })
     }
@@ -100,10 +105,10 @@ impl PyTls {
     #[new]
     #[pyo3(signature = (ca, *, cert=None, key=None, server_name=None))]
     fn new(
-        ca: PathBuf,
-        cert: Option<PathBuf>,
-        key: Option<PathBuf>,
-        server_name: Option<String>,
+        #[pyo3(from_py_with = checked)] ca: PathBuf,
+        #[pyo3(from_py_with = checked)] cert: Option<PathBuf>,
+        #[pyo3(from_py_with = checked)] key: Option<PathBuf>,
+        #[pyo3(from_py_with = checked)] server_name: Option<String>,
     ) -> PyResult<Self> {
         let mut files = TlsFiles::default().ca(ca);
         match (cert, key) {

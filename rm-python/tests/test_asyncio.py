@@ -7,7 +7,7 @@ import os
 import pytest
 
 import rmlock
-from processes import DEADLINE, is_granted, until
+from processes import DEADLINE, is_granted, rmctl, until
 
 
 async def hold(request):
@@ -99,3 +99,33 @@ def test_timeout_covers_connecting(dead_address):
     lock = rmlock.Client(dead_address, connect_timeout=math.inf).rw_lock("a")
     with pytest.raises(rmlock.Unavailable, match=dead_address):
         asyncio.run(lock.write(timeout=0.05).acquire_async())
+
+
+def test_thousands_of_readers_are_all_granted(address, name, other):
+    async def main():
+        async with rmlock.Client(address) as client:
+            with other.write():
+                lock = client.rw_lock(name)
+                tasks = [asyncio.create_task(hold(lock.read())) for _ in range(5000)]
+                await asyncio.sleep(0)
+            await asyncio.gather(*tasks)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("timeout", [None, DEADLINE])
+def test_grant_that_is_lost_before_use_is_requested_again(lock, address, name, timeout):
+    async def main():
+        with lock.write():
+            task = asyncio.create_task(lock.read(timeout=timeout).acquire_async())
+            await asyncio.sleep(0)
+        # The loop is blocked, so the task cannot receive its grant, which precedes this one.
+        witness = lock.read().acquire()
+        rmctl(address, "release", "--force", "--now", "--reason", "test", name)
+        assert witness.wait_lost(DEADLINE)
+        with pytest.raises(rmlock.Lost):
+            witness.release()
+        with await task as guard:
+            assert guard.is_valid()
+
+    asyncio.run(main())

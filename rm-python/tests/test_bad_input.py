@@ -85,3 +85,33 @@ def test_request_in_two_blocks_keeps_the_first_guard(lock):
         with pytest.raises(rmlock.UsageError), request:
             pass
         assert guard.is_valid()
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "rmlock.Client(text)",
+        "rmlock.Client(address, name=text)",
+        "rmlock.Client(address, lease=number)",
+        "rmlock.Client(address, connect_timeout=number)",
+        "rmlock.Tls(text)",
+        "rmlock.Tls('ca', cert=text, key='key')",
+        "rmlock.Tls('ca', cert='cert', key=text)",
+        "rmlock.Tls('ca', server_name=text)",
+        "client.close(number)",
+        "client.rw_lock(text)",
+        "client.rw_lock('a').read(label=text)",
+        "client.rw_lock('a').write(timeout=number)",
+        "client.semaphore('a', number)",
+        "client.semaphore('a', 1).permit(-number)",
+        "guard.wait_lost(number)",
+    ],
+)
+def test_lone_surrogate_or_oversized_number(address, name, call):
+    values = {"rmlock": rmlock, "address": address, "text": "\ud800", "number": 10**400}
+    with (
+        rmlock.Client(address) as client,
+        client.rw_lock(name).write() as guard,
+        pytest.raises(rmlock.InvalidArgument, match=r"not valid Unicode|out of range"),
+    ):
+        eval(call, values | {"client": client, "guard": guard})

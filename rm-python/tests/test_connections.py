@@ -1,10 +1,12 @@
 """Endpoints, discovery, caching defaults, TLS and unreachable servers."""
 
+import asyncio
 import math
 import os
 import shutil
 import signal
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
@@ -20,6 +22,42 @@ def test_timeout_covers_connecting(dead_address, timeout):
     lock = rmlock.Client(dead_address, connect_timeout=math.inf).rw_lock("a")
     with pytest.raises(rmlock.Unavailable, match=dead_address):
         lock.write(timeout=timeout).acquire()
+
+
+@pytest.mark.parametrize("connect_timeout", [0, 0.05])
+def test_timeout_outlasts_connect_timeout(dead_address, connect_timeout):
+    lock = rmlock.Client(dead_address, connect_timeout=connect_timeout).rw_lock("a")
+    started = time.monotonic()
+    with pytest.raises(rmlock.Unavailable, match=dead_address):
+        lock.write(timeout=0.3).acquire()
+    assert time.monotonic() - started >= 0.3
+
+
+def test_request_reaches_a_server_that_starts_after_connect_timeout(folder):
+    async def main():
+        client = rmlock.Client(f"unix:{folder}/s", connect_timeout=0.05)
+        request = asyncio.create_task(client.rw_lock("a").write(timeout=DEADLINE).acquire_async())
+        with pytest.raises(rmlock.Unavailable):
+            await client.connect_async()
+        with rmd(listen=f"unix:{folder}/s"):
+            (await request).release()
+            client.close()
+
+    asyncio.run(main())
+
+
+def test_close_wakes_callers_that_are_connecting(dead_address):
+    async def main():
+        client = rmlock.Client(dead_address, connect_timeout=math.inf)
+        calls = [client.rw_lock("a").write(timeout=it).acquire_async() for it in (None, math.inf)]
+        tasks = [asyncio.create_task(call) for call in (*calls, client.connect_async())]
+        await asyncio.sleep(0)
+        assert client.close()
+        for task in tasks:
+            with pytest.raises(rmlock.Unavailable, match="closed"):
+                await asyncio.wait_for(task, DEADLINE)
+
+    asyncio.run(main())
 
 
 def test_request_after_a_failed_connection_tries_again(folder):

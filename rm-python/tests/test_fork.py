@@ -114,3 +114,19 @@ def test_preloaded_gunicorn_workers_lose_no_update(tmp_path, address, name):
             while len(set(workers)) < 3:
                 workers += pool.map(get, [listener.getsockname()] * 50)
     assert int((tmp_path / "counter").read_text()) == len(workers)
+
+
+def test_eventlet_waiter_survives_the_end_of_its_copy_in_a_child(script):
+    code = """
+        with lock.write():
+            waiter = eventlet.spawn(lambda: lock.write().acquire().release())
+            eventlet.sleep(0)
+            if (child := os.fork()) == 0:
+                waiter.kill()
+                os._exit(0)
+            os.waitpid(child, 0)
+        with eventlet.Timeout(20):
+            waiter.wait()
+    """
+    with script(code, before="import eventlet; eventlet.monkey_patch()") as parent:
+        finish(parent)

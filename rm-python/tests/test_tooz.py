@@ -97,3 +97,31 @@ def test_start_fails_without_a_server(dead_address):
 def test_invalid_option(address, option):
     with pytest.raises(tooz.ToozError, match="option"):
         coordination.get_coordinator(f"rm://{address}?{option}", b"test").start()
+
+
+def test_timeouts_of_other_drivers_are_accepted(address, name):
+    options = "timeout=20&lock_timeout=30&membership_timeout=5&leader_timeout=5"
+    with started(f"rm://{address}?{options}") as driver:
+        assert driver.get_lock(name).acquire()
+
+
+@pytest.mark.parametrize(
+    ("alias", "setting"), [("timeout", "connect_timeout"), ("lock_timeout", "lease")]
+)
+def test_alias_reaches_its_setting(address, alias, setting):
+    with pytest.raises(tooz.ToozError, match=f"{setting} must be"):
+        coordination.get_coordinator(f"rm://{address}?{alias}=-1", b"test").start()
+
+
+def test_heartbeat_reports_whether_the_lock_is_held(driver, name):
+    with driver.get_lock(name) as lock:
+        assert lock.heartbeat()
+    assert not lock.heartbeat()
+
+
+@pytest.mark.parametrize(
+    ("text", "blocking"), [("\ud800", True), ("a", 10**400)], ids=["name", "timeout"]
+)
+def test_unrepresentable_argument(driver, text, blocking):
+    with pytest.raises(tooz.ToozError):
+        driver.get_lock(text).acquire(blocking)

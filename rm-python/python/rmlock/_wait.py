@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import select
+import time
 from typing import TYPE_CHECKING, TypeVar
 
 from ._native import Notifier, Operation
@@ -12,21 +13,39 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
+# How often to poll an operation while the process has no free descriptor, in seconds.
+_POLL_INTERVAL = 0.05
+# The longest uninterrupted wait under eventlet, in seconds. A forked child shares eventlet's epoll
+# instance, and removes the parent's registration when its copy of the green thread stops waiting.
+_EVENTLET_WAIT_MAX = 1.0
+
 
 def wait(operation: Operation[_T]) -> _T:
     """Blocks the thread, or only the green thread if gevent or eventlet has patched `select`."""
     with operation:
         # The first poll sends the request, so the setup below overlaps with the round trip.
-        if not operation.poll():
-            notifier = Notifier()
-            while not operation.poll(notifier):
-                _wait_readable(notifier.fileno(), operation.delay())
-                if operation.poll(notifier):
-                    break
-                notifier.take()
-            # The traceback of a failed request would keep the descriptor open.
-            del notifier
+        while not operation.poll():
+            if not _wait_notified(operation):
+                time.sleep(_POLL_INTERVAL)
         return operation.result()
+
+
+def _wait_notified(operation: Operation[_T]) -> bool:
+    """Waits for the operation to finish. Returns `False` if no descriptor is available."""
+    try:
+        notifier = Notifier()
+    except OSError:
+        return False
+    try:
+        while not operation.poll(notifier):
+            _wait_readable(notifier.fileno(), operation.delay())
+            if operation.poll(notifier):
+                break
+            notifier.take()
+        return True
+    finally:
+        # A traceback that refers to this frame would keep the descriptor open.
+        del notifier
 
 
 def _wait_readable(descriptor: int, seconds: float | None) -> None:
@@ -36,18 +55,25 @@ def _wait_readable(descriptor: int, seconds: float | None) -> None:
         poller.register(descriptor, select.POLLIN)
         poller.poll(None if seconds is None else seconds * 1000)
     else:
+        if seconds is None or seconds > _EVENTLET_WAIT_MAX:
+            seconds = _EVENTLET_WAIT_MAX
         select.select([descriptor], [], [], seconds)
 
 
 async def wait_async(operation: Operation[_T]) -> _T:
     """Suspends the current asyncio task."""
     with operation:
-        if not operation.poll():
+        while not operation.poll():
             # Synchronous programs should not pay for this import.
             import asyncio
 
             loop = asyncio.get_running_loop()
-            await (_waiters.get(loop) or _LoopWaiters(loop)).wait(operation, asyncio.Event())
+            try:
+                waiters = _waiters.get(loop) or _LoopWaiters(loop)
+            except OSError:
+                await asyncio.sleep(_POLL_INTERVAL)
+            else:
+                await waiters.wait(operation, asyncio.Event())
         return operation.result()
 
 
@@ -80,6 +106,8 @@ class _LoopWaiters:
             if not self._events and not self._notifier.is_inherited():
                 del _waiters[self._loop]
                 self._loop.remove_reader(self._notifier.fileno())
+                # The traceback of a failed task would keep the descriptor open.
+                del self._notifier
 
     def _wake(self) -> None:
         for key in self._notifier.take():

@@ -28,6 +28,9 @@ _TLS_OPTIONS = ("tls_ca", "tls_cert", "tls_key", "tls_server_name")
 _FLAG_OPTIONS = ("cache", "insecure", "reclaim_on_exit")
 _DURATION_OPTIONS = ("connect_timeout", "lease")
 _OPTIONS = ("endpoint", "name", *_FLAG_OPTIONS, *_DURATION_OPTIONS, *_TLS_OPTIONS)
+# The URL options of other drivers, and their equivalents. This driver has no groups or leaders.
+_ALIASES = {"timeout": "connect_timeout", "lock_timeout": "lease"}
+_IGNORED_OPTIONS = ("membership_timeout", "leader_timeout")
 
 
 class _Hold(NamedTuple):
@@ -42,7 +45,10 @@ class Lock(locking.Lock):
     def __init__(self, driver: Driver, name: bytes) -> None:
         super().__init__(name)
         self._driver = driver
-        self._key = _key(name)
+        try:
+            self._key = _key(name)
+        except UnicodeEncodeError as error:
+            raise tooz.ToozError(f"the lock name is not valid Unicode: {error}") from error
         # Only atomic list operations are used, because a fork could leave a mutex locked.
         self._holds: list[_Hold] = []
 
@@ -67,7 +73,7 @@ class Lock(locking.Lock):
                 guard = (lock.read if shared else lock.write)(timeout=timeout).acquire()
         except rmlock.Timeout:
             return False
-        except (rmlock.Error, ValueError) as error:
+        except (rmlock.Error, ValueError, OverflowError) as error:
             raise _translate(error) from error
         self._holds.append(_Hold(thread, shared, guard))
         self._driver._guards.add(guard)
@@ -87,6 +93,10 @@ class Lock(locking.Lock):
         """Returns `True` if the lock is held and has not been lost."""
         hold = self._own_hold()
         return hold is not None and hold.guard.is_valid()
+
+    def heartbeat(self) -> bool:
+        """Returns `is_still_owner()`. The lease is renewed without this call."""
+        return self.is_still_owner()
 
     @property
     def fence(self) -> int | None:
@@ -128,7 +138,7 @@ class Driver(coordination.CoordinationDriver):
         try:
             client = _create_client(self._url, self._options)
             client.connect()
-        except (rmlock.Error, ValueError) as error:
+        except (rmlock.Error, ValueError, OverflowError) as error:
             raise _translate(error) from error
         self._client = client
 
@@ -173,19 +183,21 @@ def _key(name: str | bytes) -> bytes:
 
 
 def _create_client(url: SplitResult, options: dict[str, Any]) -> rmlock.Client:
+    given = {option: values[-1] for option, values in options.items()}
     # Services pass keyword arguments that are meant for other drivers, so check only the URL.
     for option, value in parse_qsl(url.query, keep_blank_values=True):
-        if option not in _OPTIONS:
+        if option not in (*_OPTIONS, *_ALIASES, *_IGNORED_OPTIONS):
             raise ValueError(f"unknown option '{option}': use {', '.join(_OPTIONS)}")
         if not value:
             raise ValueError(f"the option '{option}' needs a value")
+        if option in _ALIASES and _ALIASES[option] not in options:
+            given[_ALIASES[option]] = _seconds(option, value)
     endpoints = [url.netloc] if url.netloc else []
     if url.path.strip("/"):
         if endpoints:
             raise ValueError("the URL has a host and a path: use rm://HOST:PORT or rm:///SOCKET")
         endpoints.append(f"unix:{unquote(url.path)}")
 
-    given = {option: values[-1] for option, values in options.items()}
     settings: dict[str, Any] = {"name": given.get("name")}
     for names, parse in ((_FLAG_OPTIONS, _flag), (_DURATION_OPTIONS, _seconds)):
         settings |= {name: parse(name, str(given[name])) for name in names if name in given}
