@@ -143,13 +143,6 @@ fn live_view_requires_a_terminal_but_snapshot_does_not() {
     let refused = daemon.run(&["top"]);
     assert_eq!(code(&refused), Some(64));
     assert!(stderr(&refused).contains("--once"), "{}", stderr(&refused));
-    let once = daemon.run(&["top", "--once", "--interval", "50ms"]);
-    assert_eq!(code(&once), Some(0), "{}", stderr(&once));
-    let text = stdout(&once);
-    assert!(
-        text.contains("volumes/42") && text.contains("resize"),
-        "{text}"
-    );
     let start = std::time::Instant::now();
     loop {
         let top = &objects(&daemon.run(&["--json", "top", "--interval", "50ms"]))[0];
@@ -161,6 +154,13 @@ fn live_view_requires_a_terminal_but_snapshot_does_not() {
         }
         assert!(start.elapsed() < TIMEOUT, "{top}");
     }
+    let once = daemon.run(&["top", "--once", "--interval", "50ms"]);
+    assert_eq!(code(&once), Some(0), "{}", stderr(&once));
+    let text = stdout(&once);
+    assert!(
+        text.contains("volumes/42") && text.contains("resize"),
+        "{text}"
+    );
     let other = &objects(&daemon.run(&["--json", "top", "--interval", "50ms", "other"]))[0];
     assert_eq!(other["locks"], serde_json::json!([]));
 }

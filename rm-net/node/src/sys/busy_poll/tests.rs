@@ -163,6 +163,7 @@ fn no_thread_polls_while_disabled() {
 #[test]
 fn client_and_server_threads_poll_on_multiple_cpus() {
     let _alone = SWITCH.lock();
+    set_busy_poll(true);
     let dir = tempfile::tempdir().expect("a directory");
     let server = Node::builder().listen("127.0.0.1:0").data_dir(dir.path());
     let server = block_on(server.start()).expect("it starts");
