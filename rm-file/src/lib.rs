@@ -41,6 +41,7 @@
 //! waiters       requests in this process that can time out or be canceled
 //! acquire       the steps that acquire a lock
 //! queue         the wait queue shared between processes
+//! ticket        the order of arrival in the queue
 //! queue_file    the name and permissions of the queue's file
 //! kernel_wait   blocking lock calls that can be abandoned
 //! processes     information about holders and waiters
@@ -61,6 +62,7 @@ mod processes;
 mod queue;
 mod queue_file;
 mod system;
+mod ticket;
 mod waiters;
 
 pub use descriptor::DescriptorLock;

@@ -6,6 +6,9 @@
 //! leaves the queue. The last waiter removes the queue file. If that waiter is killed, the file
 //! remains until the lock is next used.
 //!
+//! A waiter that gets the `flock` out of turn, according to its [ticket](crate::ticket), releases
+//! the `flock` and waits again.
+//!
 //! # Invariants
 //!
 //! * The queue affects only ordering, never mutual exclusion. A request that cannot use the queue
@@ -27,6 +30,7 @@ use crate::kernel_wait::KernelWait;
 use crate::kind::{LockKind, Mode};
 use crate::ofd::{self, FileRegion, OnConflict};
 use crate::system::{self, FileId, LockableFile};
+use crate::ticket::{ArrivalTicket, PID_LIMIT};
 use crate::{processes, queue_file};
 
 /// The shortest interval at which a waiter checks whether it should bypass the queue.
@@ -72,6 +76,7 @@ struct BypassChecks {
     due: Instant,
     interval: Duration,
     times_free: u32,
+    was_head_stopped: bool,
     /// Whether the waiter is a reader that has not yet searched for an enclosing lock. The search
     /// is slow, so short waits skip it.
     may_be_nested: bool,
@@ -119,6 +124,7 @@ impl<'a> FileWaitQueue<'a> {
             due: Instant::now() + CHECK_INTERVAL_MIN,
             interval: CHECK_INTERVAL_MIN,
             times_free: 0,
+            was_head_stopped: false,
             may_be_nested: mode == Mode::Read,
         };
         for _ in 0..JOINS_MAX {
@@ -126,7 +132,20 @@ impl<'a> FileWaitQueue<'a> {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 joined => joined.ok()?,
             };
-            while let Some(conflict) = system::try_lock(&turn, LockKind::Flock, Mode::Write).ok()? {
+            let mut ticket = ArrivalTicket::take(&entry.file);
+            loop {
+                let Some(conflict) = system::try_lock(&turn, LockKind::Flock, Mode::Write).ok()?
+                else {
+                    let Some(pause) = ticket.as_mut().and_then(ArrivalTicket::next_pause) else {
+                        break;
+                    };
+                    turn.release();
+                    thread::sleep(pause);
+                    if is_canceled() || self.should_bypass(&entry.file, &mut checks) {
+                        return None;
+                    }
+                    continue;
+                };
                 let call =
                     KernelWait::start(turn, (LockKind::Flock, Mode::Write), conflict).ok()?;
                 turn = loop {
@@ -139,6 +158,7 @@ impl<'a> FileWaitQueue<'a> {
                     thread::park_timeout(checks.due.saturating_duration_since(Instant::now()));
                 };
             }
+            drop(ticket);
             // The previous head may have removed the queue file, in which case new waiters use a
             // different one.
             if entry.file.is_at(&self.path) {
@@ -178,8 +198,10 @@ impl<'a> FileWaitQueue<'a> {
         };
         checks.due = Instant::now() + checks.interval;
         let may_be_nested = std::mem::take(&mut checks.may_be_nested);
+        // Bypassing loses the order, so tolerate a brief suspension while the lock is held.
+        let was_stopped = std::mem::replace(&mut checks.was_head_stopped, is_head_stopped(file));
         checks.times_free >= FREE_CHECKS_MAX
-            || is_head_stopped(file)
+            || (checks.was_head_stopped && (was_stopped || checks.times_free > 0))
             || (may_be_nested && processes::may_run_under_lock(self.lock.id()))
     }
 
@@ -235,7 +257,11 @@ fn has_other_waiters(file: &LockableFile) -> bool {
 }
 
 fn head_pid(file: &LockableFile) -> Option<u32> {
-    let offset = ofd::find_conflict(file, Mode::Write, FileRegion::starting_at(1));
+    let pids = FileRegion {
+        start: 1,
+        length: PID_LIMIT - 1,
+    };
+    let offset = ofd::find_conflict(file, Mode::Write, pids);
     offset.ok()??.try_into().ok()
 }
 

@@ -167,6 +167,39 @@ fn a_file_lock_goes_to_the_process_that_has_waited_longest() {
 }
 
 #[test]
+fn file_lock_waiters_keep_their_order_when_some_are_killed_or_suspended() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let lock = directory.path().join("lock");
+    let start = |script: &str| {
+        let mut command = rmctl(&["lock", "--file", "lock", "--", "sh", "-c", script]);
+        command.current_dir(directory.path());
+        Running::start(command)
+    };
+    let queued = |count| wait_until("the requests wait", || queue_length(&lock) == count);
+    let mut holder = start("echo held; read line");
+    assert_eq!(holder.lines.next().as_deref(), Some("held"));
+    let mut waiters = Vec::new();
+    for index in 0..10 {
+        waiters.push(start(&format!("printf {index} >> order")));
+        queued(index + 1);
+    }
+
+    waiters[3].signal(Signal::STOP);
+    queued(9);
+    waiters[3].signal(Signal::CONT);
+    queued(10);
+    waiters[0].signal(Signal::KILL);
+    waiters[6].signal(Signal::KILL);
+    queued(8);
+    holder.close_stdin();
+    for waiter in &mut waiters {
+        waiter.end();
+    }
+    let order = fs::read_to_string(directory.path().join("order"));
+    assert_eq!(order.expect("the commands ran"), "12345789");
+}
+
+#[test]
 fn the_command_inherits_a_file_lock_unless_close_is_given() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("the-lock-file");

@@ -192,3 +192,16 @@ fn writer_of_a_program_waits_for_fcntl_readers_and_excludes_fcntl_writers() {
     let _guard = writer.join().expect("no panic").expect("granted");
     assert!(is_busy(&fcntl, Mode::Write));
 }
+
+#[test]
+fn frozen_waiter_does_not_keep_later_waiters_from_the_head() {
+    let (_folder, path) = file();
+    let frozen = File::open(leave_queue_file(&path)).expect("there");
+    for start in [0, 1 << 22] {
+        let byte = DescriptorLock::new(&frozen).kind(LockKind::Fcntl { start, length: 1 });
+        byte.try_lock(Mode::Read).expect("free");
+    }
+    let lock = FileLock::new(&path);
+    let _guard = lock.try_write().blocking().expect("free");
+    drop(blocked_writer(&lock));
+}
