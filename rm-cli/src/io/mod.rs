@@ -2,6 +2,7 @@
 
 pub(crate) mod escape;
 pub(crate) mod exit;
+pub(crate) mod inherited;
 pub(crate) mod output;
 pub(crate) mod runtime;
 pub(crate) mod signals;

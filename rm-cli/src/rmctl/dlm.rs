@@ -19,6 +19,7 @@ use crate::args::{DlmArgs, DlmCommand, default_dlm_socket};
 use crate::host::dlm_files::Files;
 use crate::host::dlm_socket::DlmCaller;
 use crate::io::exit::{Exit, Failure};
+use crate::io::inherited;
 use crate::io::output::{self, Output, hex, readable};
 
 /// The hint shown when the daemon is unreachable.
@@ -186,7 +187,7 @@ fn exec(socket: &Path, library: &Path, command: &[OsString]) -> Failure {
     let before = env::var_os(LIBRARIES).filter(|dirs| !dirs.is_empty());
     let libraries = [Some(library.as_os_str()), before.as_deref()];
     let libraries: Vec<&OsStr> = libraries.into_iter().flatten().collect();
-    let error = Command::new(&command[0])
+    let error = inherited::pass_all(&mut Command::new(&command[0]))
         .args(&command[1..])
         .env(LIBRARIES, libraries.join(OsStr::new(":")))
         .env(SOCKET_VARIABLE, socket)

@@ -231,6 +231,9 @@ fn descriptors_are_locked_in_the_same_way() {
         ),
         ("exec 9>f; rm f; $L 9", "0"),
         ("$L 3 3>&-", "65"),
+        ("$L 0 <&-", "65"),
+        ("$L 1 >&-", "65"),
+        ("$L -u 0 <&-", "65"),
     ]);
 }
 
@@ -259,4 +262,27 @@ fn differences_are_those_in_the_manual() {
             "exclusive 0",
         ),
     ]);
+}
+
+#[test]
+fn command_inherits_the_same_process_state() {
+    for flag in ["-x", "-o", "-F"] {
+        let pipe = format!("$L {flag} f -c 'kill -PIPE $$'");
+        let mask = format!("env --block-signal=HUP,TERM $L {flag} f $S cat /proc/self/status");
+        assert_same(&[
+            (&pipe, "141"),
+            (&format!("trap '' PIPE; {pipe}"), "0"),
+            (&format!("{mask} | grep -c 'SigBlk.*4001$'"), "1 0"),
+            (&format!("$L {flag} f $S echo a >&-"), "1"),
+        ]);
+    }
+}
+
+#[test]
+fn executing_a_new_lock_file_needs_flock_only() {
+    let script = "$L f -c 'cat /bin/sh >f; chmod +x f; ./f -c :'";
+    assert_eq!(
+        [FLOCK, OURS[0], OURS[1]].map(|tool| run(tool, script)),
+        ["0", "126", "0"]
+    );
 }

@@ -20,6 +20,7 @@ use super::watchdog::Watchdog;
 use crate::args::OnLost;
 use crate::host::lease_watch::{LeaseWatch, WatchAction};
 use crate::io::exit::{Exit, Failure};
+use crate::io::inherited;
 use crate::io::output::Output;
 use crate::io::signals::{ENDING, Signals};
 
@@ -197,6 +198,12 @@ fn start(
     let program = &command[0];
     let mut command = exec::tied(command, report, output);
     command.process_group(0);
+    if taken.valid_for().is_some() {
+        // The caller's signal mask could block the warning that the lease is about to expire.
+        inherited::pass_sigpipe(&mut command);
+    } else {
+        inherited::pass_all(&mut command);
+    }
     environment::export(taken, &mut command);
     let child = Command::from(command).kill_on_drop(true).spawn();
     child.map_err(|error| exec::cannot_run(program, &error))

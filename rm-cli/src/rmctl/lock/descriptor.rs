@@ -20,6 +20,7 @@ use rm_file::{DescriptorLock, FileLockError};
 use super::files;
 use crate::args::LockArgs;
 use crate::io::exit::{Exit, Failure};
+use crate::io::inherited::is_closed_stream;
 
 /// The interval at which the alarm repeats, because a signal may arrive between two lock calls.
 const ALARM_INTERVAL: Duration = Duration::from_millis(10);
@@ -74,6 +75,9 @@ pub(super) fn apply(args: &LockArgs) -> Result<(), Failure> {
     reason = "an inherited descriptor is known only by its number"
 )]
 fn inherited(number: RawFd) -> io::Result<ManuallyDrop<File>> {
+    if is_closed_stream(number) {
+        return Err(io::Error::from_raw_os_error(libc::EBADF));
+    }
     // SAFETY: `F_GETFD` accesses no memory, and fails if the descriptor is not open.
     if unsafe { libc::fcntl(number, libc::F_GETFD) } == -1 {
         return Err(io::Error::last_os_error());

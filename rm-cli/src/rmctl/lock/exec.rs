@@ -33,6 +33,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 
 use crate::io::exit::{Exit, Failure};
+use crate::io::inherited;
 use crate::io::output::{Output, readable};
 
 /// The first argument of the copy of `rmctl` that executes the command. It is followed by `text` or
@@ -129,7 +130,7 @@ pub(crate) fn run(parent: i32, report: RawFd, command: &[OsString]) -> Failure {
         Ok(report) => report,
         Err(error) => return Failure::system("cannot report the start of the command", &error),
     };
-    let error = Command::new(program).args(args).exec();
+    let error = inherited::pass_all(Command::new(program).args(args)).exec();
     // If this write fails, `rmctl` has exited.
     let _ = report.write_all(FAILED);
     cannot_run(program, &error)

@@ -26,6 +26,7 @@ use rustix::process::Signal;
 
 use crate::args::LockArgs;
 use crate::io::exit::{Exit, Failure};
+use crate::io::inherited;
 use crate::io::output::{Output, duration, readable};
 use crate::io::runtime::one_thread;
 use crate::io::signals::Signals;
@@ -118,6 +119,7 @@ async fn run_with_files(
     if args.no_fork && !args.close {
         let mut program = Command::new(&command[0]);
         environment::export(&taken, program.args(&command[1..]));
+        inherited::pass_all(&mut program);
         return Err(cannot_run(&command[0], &program.exec()));
     }
     child::run(
