@@ -60,10 +60,15 @@ pub(crate) const NO_BLOCK: u64 = 1;
 /// **Invariant.** The block stays valid until the last call on its lock completes, as `libdlm`
 /// requires of programs. The block may be unaligned, because `lvmlockd` keeps some in packed
 /// structs.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StatusBlock(*mut Lksb);
 
+// SAFETY: `libdlm` allows any thread to complete a call, and thus to write its status block.
+unsafe impl Send for StatusBlock {}
+
 impl StatusBlock {
+    pub(crate) const NONE: Self = Self(ptr::null_mut());
+
     /// Wraps an address supplied by the program.
     ///
     /// # Safety

@@ -12,16 +12,15 @@ use rustix::io::Errno;
 
 use crate::block::{Lksb, NO_BLOCK, StatusBlock, address};
 use crate::handles;
+use crate::outstanding::{CANCEL, CONVERT, is_adoption};
 use crate::packet::{Callback, Lock, NAME_MAX, Name, Request, Unlock};
-use crate::space::{EINPROG, EUNLOCK, OpenSpace, PendingStatus, STILL_PENDING};
+use crate::socket::{EINPROG, EUNLOCK, STILL_PENDING};
+use crate::space::OpenSpace;
 use crate::threads::{NoCancel, pthread_testcancel};
 
 /// The flags that this library interprets itself, rather than only passing them to the agent.
-pub(crate) const CANCEL: u32 = 0x2;
-const CONVERT: u32 = 0x4;
 pub(crate) const VALBLK: u32 = 0x8;
 pub(crate) const IVVALBLK: u32 = 0x20;
-const ORPHAN: u32 = 0x4000;
 pub(crate) const FORCEUNLOCK: u32 = 0x2_0000;
 /// Makes a call wait for its outcome. This library implements the flag, so the agent never sees it.
 pub(crate) const WAIT: u32 = 0x8000_0000;
@@ -99,12 +98,12 @@ pub(crate) fn wait(
     pending_statuses: &[c_int],
     timeout: Option<Duration>,
 ) -> Result<(), Errno> {
-    let status = || {
-        let _blocks = space.blocks();
-        block.status()
-    };
+    let status = || space.exchange.status(block, timeout);
     space.wait_while(timeout, || pending_statuses.contains(&status()))?;
     let status = status();
+    if status == Errno::NOTCONN.raw_os_error() && space.exchange.is_disconnected() {
+        return Err(Errno::NOTCONN);
+    }
     if cfg!(feature = "lt") {
         errno::set_errno(errno::Errno(status));
         if status != 0 && status != EUNLOCK {
@@ -124,33 +123,68 @@ pub(crate) unsafe fn lock(
     call: Lock,
 ) -> Result<(), Errno> {
     // SAFETY: the caller follows the requirements of `libdlm.h`.
-    let Some(block) = unsafe { submit_lock(handle, lksb, name, call) }? else {
-        return Ok(());
+    let (request, block) = unsafe { prepare_lock(handle, lksb, name, call) }?;
+    let waits = call.flags & WAIT != 0;
+    // On a shared handle, another process could receive the answer to a canceled call.
+    let timeout =
+        (waits && !handles::is_shared(handle.addr())).then_some(2 * CANCEL_CHECK_INTERVAL);
+    let send = |space: &OpenSpace| {
+        space
+            .exchange
+            .send(space.socket()?, &request, block, timeout)
+    };
+    // SAFETY: neither this frame nor its callers have a destructor to run.
+    unsafe {
+        let sequence = repeat(handle, block, send)?;
+        repeat(handle, block, |space| {
+            space.exchange.result(sequence, timeout)
+        })?;
+        if !waits || is_adoption(&call) {
+            return Ok(());
+        }
+        repeat(handle, block, |space| {
+            wait(space, block, &[EINPROG], Some(CANCEL_CHECK_INTERVAL))
+        })
+    }
+}
+
+/// Repeats a step of a call while it fails with [`STILL_PENDING`].
+///
+/// Each repetition is a cancellation point, so the callers must own no value that has a destructor.
+unsafe fn repeat<T: Copy>(
+    handle: *mut c_void,
+    block: StatusBlock,
+    step: impl Fn(&OpenSpace) -> Result<T, Errno> + Copy,
+) -> Result<T, Errno> {
+    let attempt = || {
+        let _no_cancel = NoCancel::new();
+        step(&*handles::find(handle.addr())?)
     };
     loop {
-        match wait_briefly(handle, block) {
+        match attempt() {
             // SAFETY: neither this frame nor its callers have a destructor to run. Inside a
             // callback, the outer call has disabled cancellation.
             Err(STILL_PENDING) => unsafe { pthread_testcancel() },
-            outcome => return outcome,
+            outcome => return record_disconnect(block, outcome),
         }
     }
 }
 
-fn wait_briefly(handle: *mut c_void, block: StatusBlock) -> Result<(), Errno> {
-    let _no_cancel = NoCancel::new();
-    let space = handles::find(handle.addr())?;
-    wait(&space, block, &[EINPROG], Some(CANCEL_CHECK_INTERVAL))
+/// Stores `ENOTCONN` in the block of a call that fails with that error.
+fn record_disconnect<T>(block: StatusBlock, outcome: Result<T, Errno>) -> Result<T, Errno> {
+    if matches!(outcome, Err(Errno::NOTCONN)) {
+        block.set_status(Errno::NOTCONN.raw_os_error());
+    }
+    outcome
 }
 
-/// Fills in `call` from the program's pointers and sends the lock request. Returns the status block
-/// if the caller must wait for it.
-unsafe fn submit_lock(
+/// Fills in `call` from the program's pointers. Returns the request and its status block.
+unsafe fn prepare_lock(
     handle: *mut c_void,
     lksb: *mut c_void,
     (name, len): (*const c_void, c_uint),
     mut call: Lock,
-) -> Result<Option<StatusBlock>, Errno> {
+) -> Result<(Request, StatusBlock), Errno> {
     let _no_cancel = NoCancel::new();
     let space = find(handle)?;
     let waits = call.flags & WAIT != 0;
@@ -181,18 +215,7 @@ unsafe fn submit_lock(
         call.has_value = value.is_some().into();
         call.value = value.unwrap_or_default();
     }
-    let blocks = space.blocks();
-    let begun = PendingStatus::with(block);
-    let made = space.call(&Request::Lock(call));
-    let number = made.inspect_err(|&error| begun.refused(error))?;
-    block.set_lock(u32::try_from(number).unwrap_or_default());
-    if call.flags & (ORPHAN | CONVERT) == ORPHAN {
-        block.set_status(0);
-        return Ok(None);
-    }
-    // After this point, the completion may arrive and the program may free the block.
-    drop(blocks);
-    Ok(waits.then_some(block))
+    Ok((Request::Lock(call), block))
 }
 
 pub(crate) unsafe fn unlock(
@@ -242,17 +265,8 @@ pub(crate) unsafe fn unlock(
         has_value: value.is_some().into(),
         value: value.unwrap_or_default(),
     };
-    let blocks = space.blocks();
-    let begun = PendingStatus::with(block);
-    let made = space.call(&Request::Unlock(call));
-    let follows = made.inspect_err(|&error| begun.refused(error))?;
-    if follows == 0 {
-        // There was nothing to cancel.
-        block.set_status(begun.before);
-        return Ok(());
-    }
-    drop(blocks);
-    if !waits || lksb.is_null() {
+    let follows = record_disconnect(block, space.call_for(&Request::Unlock(call), block))?;
+    let outcome = if follows == 0 || !waits || lksb.is_null() {
         Ok(())
     } else if flags & CANCEL != 0 {
         wait(&space, block, &[EINPROG], None)
@@ -260,7 +274,8 @@ pub(crate) unsafe fn unlock(
         // Also wait through status 0, because an earlier grant may be delivered before the unlock
         // completes.
         wait(&space, block, &[EINPROG, 0], None)
-    }
+    };
+    record_disconnect(block, outcome)
 }
 
 /// Builds a lock request from the C arguments.

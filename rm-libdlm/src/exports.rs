@@ -19,14 +19,15 @@ use rustix::io::Errno;
 #[cfg(not(feature = "lt"))]
 use crate::block::Lksb;
 use crate::calls::{
-    CANCEL, FORCEUNLOCK, IVVALBLK, VALBLK, WAIT, answer, call, default_handle, default_or_null,
-    find, handle, lock, name_of, supervised, unlock,
+    FORCEUNLOCK, IVVALBLK, VALBLK, WAIT, answer, call, default_handle, default_or_null, find,
+    handle, lock, name_of, supervised, unlock,
 };
 use crate::handles;
+use crate::outstanding::CANCEL;
 use crate::packet::{Leave, Name, Purge, Request};
-use crate::space;
 #[cfg(not(feature = "lt"))]
-use crate::space::EUNLOCK;
+use crate::socket::EUNLOCK;
+use crate::space;
 use crate::threads::NoCancel;
 
 /// Makes creating a lockspace fail if it already exists. The other flags have no effect.
@@ -77,7 +78,9 @@ pub unsafe extern "C-unwind" fn dlm_ls_lockx(
     let mut call = call(mode, flags, astaddr, astarg, bastaddr);
     if !timeout.is_null() {
         // SAFETY: the caller follows the requirements of `libdlm.h`.
-        call.timeout = unsafe { timeout.read_unaligned() };
+        let hundredths = unsafe { timeout.read_unaligned() };
+        // The agent takes 0 to mean that there is no timeout.
+        call.timeout = hundredths.max(1);
     }
     if !xid.is_null() {
         // SAFETY: as above.

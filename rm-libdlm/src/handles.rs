@@ -214,6 +214,8 @@ pub(crate) fn is_shared(handle: usize) -> bool {
 
 /// Closes this process's copy of a handle.
 pub(crate) fn close(handle: usize) -> Result<(), Errno> {
+    // A waiting call returns, and may free its status block, as soon as the handle is gone.
+    find(handle)?.exchange.close();
     let space = handles().spaces.remove(&handle);
     space.ok_or(Errno::NOTCONN)?.close();
     Ok(())

@@ -32,6 +32,9 @@
 //! extensions   counters, groups and deadlock detection between processes
 //! handles      the table of open lockspaces, and fork handling
 //! space        an open lockspace: calls and notice dispatch
+//! exchange     requests, their answers and their effects on status blocks
+//! outstanding  the completions that the agent still owes
+//! socket       packet I/O and status codes
 //! block        lock status blocks in the program's memory
 //! kill_switch  lets an unprivileged agent kill a process whose locks are lost
 //! threads      thread cancellation and stack sizes
@@ -54,10 +57,13 @@
 
 mod block;
 mod calls;
+mod exchange;
 pub mod exports;
 pub mod extensions;
 mod handles;
 mod kill_switch;
+mod outstanding;
+mod socket;
 mod space;
 mod threads;
 

@@ -1,9 +1,6 @@
 //! An open lockspace, with its two sockets and notice dispatch.
 
-use core::ffi::c_int;
-use std::io::IoSlice;
-use std::mem::MaybeUninit;
-use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -12,26 +9,20 @@ use std::time::{Duration, Instant};
 
 use rm_process::Unpoisoned as _;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
-use rustix::io::{Errno, retry_on_intr};
-use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType};
-use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, connect, recv, sendmsg};
-use rustix::net::{socket_with, socketpair};
+use rustix::io::Errno;
+use rustix::net::RecvFlags;
 use rustix::process::{Pid, getpid};
 
-use crate::block::{StatusBlock, tell};
-use crate::kill_switch;
+use crate::block::StatusBlock;
+use crate::exchange::CallExchange;
 use crate::packet::{
-    ACCEPTS_COUNT, ACCEPTS_REGISTER, Answer, COUNTER_IS_STALE, COUNTER_OUT_OF_RANGE, Code, Count,
-    Extension, Name, Notice, Open, OpenGroup, PACKET_MAX, REGISTER, Request, SOCKET,
-    SOCKET_VARIABLE, VERSION,
+    ACCEPTS_COUNT, ACCEPTS_REGISTER, Count, Extension, Name, Notice, Open, OpenGroup, PACKET_MAX,
+    Request, SOCKET, SOCKET_VARIABLE, VERSION,
 };
-
-/// Status codes specific to `libdlm`.
-pub(crate) const ECANCEL: c_int = 0x10001;
-pub(crate) const EUNLOCK: c_int = 0x10002;
-pub(crate) const EINPROG: c_int = 0x10003;
-/// The internal error of a wait that has reached its timeout. Programs never see it.
-pub(crate) const STILL_PENDING: Errno = Errno::INPROGRESS;
+use crate::socket::{
+    STILL_PENDING, call, call_with_reply_socket, dial, receive, receive_result, register, result,
+    send,
+};
 
 /// An open lockspace in one process.
 #[derive(Debug)]
@@ -53,9 +44,7 @@ pub(crate) struct OpenSpace {
     /// that mutex.
     calls_fd: RawFd,
     notices: OwnedFd,
-    /// Guards access to status blocks. It is held for a whole call, so that a completion cannot be
-    /// written partway through.
-    blocks: Mutex<()>,
+    pub(crate) exchange: CallExchange,
     turn: Mutex<ReadTurn>,
     /// Signaled after each notice is read, because another thread may be waiting for that notice.
     changed: Condvar,
@@ -117,117 +106,6 @@ pub(crate) fn call_once(path: &Path, request: &Request) -> Result<u64, Errno> {
     call(&dial(path)?, request)
 }
 
-fn dial(path: &Path) -> Result<OwnedFd, Errno> {
-    let flags = SocketFlags::CLOEXEC;
-    let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
-    let address = SocketAddrUnix::new(path)?;
-    retry_on_intr(|| connect(&socket, &address))?;
-    Ok(socket)
-}
-
-/// Sends a request and returns the result.
-fn call(calls: &OwnedFd, request: &Request) -> Result<u64, Errno> {
-    send(calls, &request.encode(), &[])?;
-    receive_answer(calls).and_then(result)
-}
-
-/// Registers this process with the agent, and returns this process's end of the kill switch.
-fn register(calls: &OwnedFd) -> Result<OwnedFd, Errno> {
-    let (switch, agents_switch) = kill_switch::create()?;
-    call_with_reply_socket(calls, REGISTER, Some(agents_switch))
-        .and_then(result)
-        .map(|_| switch)
-}
-
-/// Sends a packet with a socket for the answer and the descriptor `extra`, and returns the answer.
-fn call_with_reply_socket(
-    calls: &OwnedFd,
-    packet: &[u8],
-    extra: Option<OwnedFd>,
-) -> Result<Answer, Errno> {
-    let flags = SocketFlags::CLOEXEC;
-    let (reply, agents_reply) =
-        socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
-    let fds = [&agents_reply].into_iter().chain(&extra);
-    send(calls, packet, &fds.map(|fd| fd.as_fd()).collect::<Vec<_>>())?;
-    drop((agents_reply, extra));
-    // A concurrent fork may keep `agents_reply` open, so also watch the call socket in case the
-    // agent disconnects.
-    let mut fds = [
-        PollFd::new(&reply, PollFlags::IN),
-        PollFd::new(calls, PollFlags::empty()),
-    ];
-    retry_on_intr(|| poll(&mut fds, None))?;
-    if fds[0].revents().is_empty() {
-        return Err(Errno::NOTCONN);
-    }
-    receive_answer(&reply)
-}
-
-/// Maps the errors of a closed connection to `ENOTCONN`.
-fn disconnected(error: Errno) -> Errno {
-    match error {
-        Errno::PIPE | Errno::CONNRESET => Errno::NOTCONN,
-        error => error,
-    }
-}
-
-/// Sends a packet with up to two descriptors.
-fn send(socket: &OwnedFd, packet: &[u8], fds: &[BorrowedFd<'_>]) -> Result<(), Errno> {
-    let mut control = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
-    let mut control = SendAncillaryBuffer::new(&mut control);
-    if !fds.is_empty() {
-        control.push(SendAncillaryMessage::ScmRights(fds));
-    }
-    let packet = [IoSlice::new(packet)];
-    let sent = retry_on_intr(|| sendmsg(socket, &packet, &mut control, SendFlags::NOSIGNAL));
-    sent.map(drop).map_err(disconnected)
-}
-
-fn receive_answer(socket: &OwnedFd) -> Result<Answer, Errno> {
-    let mut room = [0; PACKET_MAX];
-    let len = receive(socket, &mut room, RecvFlags::empty()).map_err(disconnected)?;
-    Answer::decode(&room[..len]).ok_or(Errno::NOTCONN)
-}
-
-fn result(answer: Answer) -> Result<u64, Errno> {
-    match Code::of(answer.code) {
-        Some(Code::Done) => Ok(answer.result),
-        Some(Code::Invalid) if answer.result == COUNTER_IS_STALE => Err(Errno::STALE),
-        Some(Code::Invalid) if answer.result == COUNTER_OUT_OF_RANGE => Err(Errno::RANGE),
-        code => Err(Errno::from_raw_os_error(status(code))),
-    }
-}
-
-fn receive(socket: &OwnedFd, room: &mut [u8], flags: RecvFlags) -> Result<usize, Errno> {
-    loop {
-        match recv(socket, &mut *room, flags) {
-            Err(Errno::INTR) => {}
-            received => return received.map(|(len, _)| len),
-        }
-    }
-}
-
-/// Converts a protocol code to the status that C programs expect.
-fn status(code: Option<Code>) -> c_int {
-    let known = match code {
-        Some(Code::Done) => return 0,
-        Some(Code::Unlocked) => return EUNLOCK,
-        Some(Code::Cancelled) => return ECANCEL,
-        Some(Code::WouldBlock) => Errno::AGAIN,
-        Some(Code::TimedOut) => Errno::TIMEDOUT,
-        Some(Code::Deadlock) => Errno::DEADLK,
-        Some(Code::Busy) => Errno::BUSY,
-        Some(Code::Invalid) => Errno::INVAL,
-        Some(Code::NotFound) => Errno::NOENT,
-        Some(Code::Exists) => Errno::EXIST,
-        Some(Code::TooMany) => Errno::NOLCK,
-        Some(Code::NotAllowed) => Errno::ACCESS,
-        Some(Code::NotConnected) | None => Errno::NOTCONN,
-    };
-    known.raw_os_error()
-}
-
 impl OpenSpace {
     /// Opens a lockspace. `how` is the open mode described in [`Open`].
     pub(crate) fn open(name: &[u8], how: u32) -> Result<Self, Errno> {
@@ -258,7 +136,7 @@ impl OpenSpace {
         let path = agent_path();
         let (calls, notices) = (dial(&path)?, dial(&path)?);
         send(&calls, open, &[])?;
-        let number = receive_answer(&calls).and_then(result)?;
+        let number = receive_result(&calls, None)?;
         let features = call(&notices, &Request::Attach(number))?;
         Ok(Self {
             features,
@@ -270,6 +148,7 @@ impl OpenSpace {
     pub(crate) fn inherit(&self, sockets: [OwnedFd; 2]) -> Self {
         Self {
             is_inherited: true,
+            exchange: self.exchange.inherit(),
             features: self.features,
             is_group: self.is_group,
             ..Self::new(self.path.clone(), sockets)
@@ -290,7 +169,7 @@ impl OpenSpace {
                 kill_switch: None,
             })),
             notices,
-            blocks: Mutex::default(),
+            exchange: CallExchange::default(),
             turn: Mutex::default(),
             changed: Condvar::new(),
             thread: Mutex::default(),
@@ -359,8 +238,19 @@ impl OpenSpace {
 
     /// Sends a request and returns its result.
     pub(crate) fn call(&self, request: &Request) -> Result<u64, Errno> {
+        self.call_for(request, StatusBlock::NONE)
+    }
+
+    /// Sends a request whose outcome goes to `block`, and returns its result.
+    pub(crate) fn call_for(&self, request: &Request, block: StatusBlock) -> Result<u64, Errno> {
+        let sequence = self.exchange.send(self.socket()?, request, block, None)?;
+        self.exchange.result(sequence, None)
+    }
+
+    /// Returns the call socket.
+    pub(crate) fn socket(&self) -> Result<Arc<OwnedFd>, Errno> {
         let calls = lock(&self.calls);
-        call(&calls.as_ref().ok_or(Errno::NOTCONN)?.socket, request)
+        Ok(Arc::clone(&calls.as_ref().ok_or(Errno::NOTCONN)?.socket))
     }
 
     /// Performs an operation on a counter, without delaying the calls of other threads.
@@ -368,20 +258,11 @@ impl OpenSpace {
         if self.features & ACCEPTS_COUNT == 0 {
             return Err(Errno::NOSYS);
         }
-        let calls = lock(&self.calls)
-            .as_ref()
-            .map(|calls| Arc::clone(&calls.socket));
         let packet = Extension::Count(count).encode();
-        let answer = call_with_reply_socket(&*calls.ok_or(Errno::NOTCONN)?, &packet, None)?;
+        let answer = call_with_reply_socket(&*self.socket()?, &packet, None)?;
         result(answer)?;
         let bytes = answer.name.as_slice().try_into();
         bytes.map(u128::from_ne_bytes).map_err(|_| Errno::NOTCONN)
-    }
-
-    /// Locks access to this lockspace's status blocks. Callbacks must not run while the guard is
-    /// held.
-    pub(crate) fn blocks(&self) -> MutexGuard<'_, ()> {
-        lock(&self.blocks)
     }
 
     /// Returns the descriptor on which notices arrive.
@@ -475,10 +356,10 @@ impl OpenSpace {
         let notice = self.read(until);
         // Update the status block before waking other threads, which may be waiting for this
         // notice.
-        let routine = notice.map(|notice| {
-            let _blocks = self.blocks();
-            tell(&notice, status(Code::of(notice.code)))
-        });
+        let routine = match notice {
+            Err(error @ (Errno::AGAIN | STILL_PENDING)) => Err(error),
+            notice => self.exchange.deliver(notice.ok()),
+        };
         let mut turn = lock(&self.turn);
         turn.is_taken = false;
         turn.is_over |=
@@ -519,31 +400,5 @@ impl OpenSpace {
             Ok(_) | Err(Errno::INTR) => Ok(()),
             Err(error) => Err(error),
         }
-    }
-}
-
-/// The status block of a call that is being submitted.
-#[derive(Debug)]
-pub(crate) struct PendingStatus {
-    block: StatusBlock,
-    pub(crate) before: c_int,
-}
-
-impl PendingStatus {
-    pub(crate) fn with(block: StatusBlock) -> Self {
-        let before = block.status();
-        block.set_status(EINPROG);
-        Self { block, before }
-    }
-
-    /// Records that the call was rejected. If an earlier call is still in flight on the same block,
-    /// the status stays `EINPROG` until that call completes.
-    pub(crate) fn refused(&self, error: Errno) {
-        let is_resumed = self.before == EINPROG && error != Errno::NOTCONN;
-        self.block.set_status(if is_resumed {
-            EINPROG
-        } else {
-            error.raw_os_error()
-        });
     }
 }

@@ -26,6 +26,21 @@ fn run(case: &str) {
     run_on(case, &host(&server), &host(&server));
 }
 
+/// Runs one case of `interruptions.c`.
+fn run_interruption(case: &str) {
+    let server = Daemon::start();
+    let host = host(&server);
+    let dir = tempfile::tempdir().expect("a directory");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/libdlm/interruptions.c");
+    let program = Library::Threads.compile_file(source, dir.path());
+    let output = finish(run_at(
+        &host,
+        &program,
+        &[case, &host.child.id().to_string()],
+    ));
+    assert_eq!(code(&output), Some(0), "{output:?}");
+}
+
 /// Returns the output of `rmctl why` for the lock `disk`.
 fn why(server: &Daemon) -> String {
     let listed = stdout(&server.run(&["ls", "default/"]));
@@ -128,4 +143,24 @@ fn lost_lockspace_is_neither_listed_nor_in_the_files() {
     ]);
     eventually("the files are removed", || !files.exists());
     assert!(objects(&rmctl_dlm(&host, &["ls"])).is_empty());
+}
+
+#[test]
+fn pending_calls_complete_when_the_agent_dies() {
+    run_interruption("killed");
+}
+
+#[test]
+fn closing_a_handle_sets_the_status_of_a_waiting_call() {
+    run_interruption("closed");
+}
+
+#[test]
+fn timeout_of_zero_expires() {
+    run_interruption("zero");
+}
+
+#[test]
+fn pthread_cancel_ends_calls_that_the_agent_has_not_answered() {
+    run_interruption("stopped");
 }

@@ -25,6 +25,8 @@
 mod block;
 #[path = "../../src/calls.rs"]
 mod calls;
+#[path = "../../src/exchange.rs"]
+mod exchange;
 #[path = "../../src/exports.rs"]
 pub mod exports;
 #[path = "../../src/extensions.rs"]
@@ -33,6 +35,10 @@ pub mod extensions;
 mod handles;
 #[path = "../../src/kill_switch.rs"]
 mod kill_switch;
+#[path = "../../src/outstanding.rs"]
+mod outstanding;
+#[path = "../../src/socket.rs"]
+mod socket;
 #[path = "../../src/space.rs"]
 mod space;
 #[path = "../../src/threads.rs"]
