@@ -15,7 +15,7 @@ use thiserror::Error;
 use super::call::{LockId, NAME_MAX};
 use super::events::EventCount;
 use super::incarnation::{self, IncarnationId, JoinError, Presence};
-use super::linux::NameTable;
+use super::linux::{NameTable, UnansweredNames};
 use super::lock::ManagedLock;
 use super::lockspace::Lockspace;
 use super::orphans::OrphanedLocks;
@@ -288,7 +288,7 @@ impl Manager {
         Ok(())
     }
 
-    /// Tells the other nodes in a lockspace that this node has left, so that their [`Census`]
+    /// Tells the other nodes in a lockspace that this node has left, so that their census
     /// immediately becomes outdated. Takes up to 100 ms.
     ///
     /// Call this after [`leave`](Self::leave), once the lockspace's handles and sessions have been
@@ -382,6 +382,7 @@ pub(super) struct Space {
     incarnation: IncarnationId,
     pub(super) presence: Presence,
     pub(super) names: NameTable,
+    pub(super) unanswered: UnansweredNames,
     ids: Mutex<LockIds>,
     /// Its reference count tracks the number of locks, because each lock holds a clone.
     count: Arc<()>,
@@ -409,6 +410,7 @@ impl Space {
             incarnation,
             presence,
             names: NameTable::default(),
+            unanswered: UnansweredNames::default(),
             ids: Mutex::default(),
             count: Arc::default(),
             orphans: Mutex::default(),

@@ -3,6 +3,9 @@
 //! **Cancellation.** Dropping a future withdraws its request. A conversion that was already granted
 //! stays in effect, so the caller must check the mode of the hold.
 
+use core::future::poll_fn;
+use core::pin::pin;
+use core::task::Poll;
 use core::time::Duration;
 
 use rm_core::id::Stamp;
@@ -22,6 +25,9 @@ pub(super) const TRANSIENT_LABEL: &str = "check (libdlm)";
 pub(super) const TRIES_MAX: u32 = 8;
 
 pub(super) type DlmHold = Held<DlmType, Handle<DlmType>>;
+
+/// A request that stays queued, or keeps its grant, until it is dropped.
+pub(super) type DlmAcquire = Acquire<DlmType, Handle<DlmType>>;
 
 /// A request for credit.
 #[derive(Clone, Copy)]
@@ -72,7 +78,7 @@ impl<'a> CreditRequest<'a> {
         (&mut convert.0).await
     }
 
-    fn acquire(&self, level: Level) -> Acquire<DlmType, Handle<DlmType>> {
+    pub(super) fn acquire(&self, level: Level) -> DlmAcquire {
         let mut ask = Ask::new(level).wait_mode(self.wait_mode);
         ask.options().label = Some(self.label.into());
         let acquire = Acquire::new(self.resource.clone(), ask);
@@ -110,6 +116,21 @@ pub(super) fn is_lasting(blocker: &Holder) -> bool {
 /// Returns the pause after the failed attempt with this number, from 1 ms to about 0.5 s.
 pub(super) fn backoff(attempt: u32) -> Duration {
     Duration::from_millis(1 << attempt.min(9))
+}
+
+/// Waits for `future`. Returns `None` if `timeout` elapses first.
+pub(super) async fn within<F: Future>(
+    space: &Space,
+    timeout: Option<Duration>,
+    future: F,
+) -> Option<F::Output> {
+    let mut timer = timeout.map(|timeout| space.sleep(timeout));
+    let mut future = pin!(future);
+    poll_fn(|cx| match (future.as_mut().poll(cx), &mut timer) {
+        (Poll::Pending, Some(timer)) => timer.as_mut().poll(cx).map(|()| None),
+        (poll, _) => poll.map(Some),
+    })
+    .await
 }
 
 /// Returns the mode of a hold. A lost hold is in NL.

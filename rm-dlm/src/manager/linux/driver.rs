@@ -3,13 +3,12 @@
 use core::future::poll_fn;
 use core::pin::pin;
 use core::task::Poll;
-use core::time::Duration;
 use std::sync::Arc;
 
 use rm_core::runtime::{QueueWatch, WaitMode};
 use rm_core::value::Value;
 
-use super::credit::mode_of;
+use super::credit::{mode_of, within};
 use super::names::NameUse;
 use super::request::{GrantState, LinuxCall};
 use super::value;
@@ -21,9 +20,6 @@ use crate::manager::notice::{GrantFlags, Status};
 use crate::manager::rules::LINUX_LABEL_SUFFIX;
 use crate::manager::transfer::Transfer;
 use crate::mode::Mode;
-
-/// How long a `NOQUEUE` call waits for a node that has the credit and does not answer.
-const NOQUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Acquires a lock, then executes its owner's calls until the lock is released or lost.
 ///
@@ -161,20 +157,26 @@ async fn execute(call: &LinuxCall<'_>, state: &mut GrantState) -> StepOutcome {
 }
 
 async fn run_with_timeout(call: &LinuxCall<'_>, state: &mut GrantState) -> Status {
-    let (timeout, if_late) = match call.call.wait_mode {
-        _ if call.has(Flags::NOQUEUE) => (Some(NOQUEUE_TIMEOUT), Status::Busy),
-        WaitMode::AtMost(timeout) => (Some(timeout), Status::TimedOut),
-        _ => (None, Status::TimedOut),
+    let (space, name) = (call.lock.space(), call.lock.name());
+    let timeout = match call.call.wait_mode {
+        _ if call.has(Flags::NOQUEUE) => Some(space.unanswered.timeout(name, call.call.mode)),
+        WaitMode::AtMost(timeout) => Some(timeout),
+        _ => None,
     };
-    let mut timer = timeout.map(|timeout| call.lock.space().sleep(timeout));
-    let mut run = pin!(call.run(state));
-    poll_fn(|cx| match (run.as_mut().poll(cx), &mut timer) {
-        (Poll::Ready(Ok(())), _) => Poll::Ready(Status::Granted),
-        (Poll::Ready(Err(error)), _) => Poll::Ready(Status::from(&error)),
-        (Poll::Pending, Some(timer)) => timer.as_mut().poll(cx).map(|()| if_late),
-        (Poll::Pending, None) => Poll::Pending,
-    })
-    .await
+    match within(space, timeout, call.run(state)).await {
+        Some(outcome) => {
+            // A grant of NL needs no answer from another node.
+            if call.call.mode != Mode::Nl {
+                space.unanswered.remove(name);
+            }
+            outcome.map_or_else(|error| Status::from(&error), |()| Status::Granted)
+        }
+        None if call.has(Flags::NOQUEUE) => {
+            space.unanswered.insert(name);
+            Status::Busy
+        }
+        None => Status::TimedOut,
+    }
 }
 
 /// Reads the value block after a grant of `mode`. Returns the value for the caller's buffer, or

@@ -11,12 +11,14 @@
 //! | `waiters` | Blocking notices and conversion deadlocks |
 //! | `value` | Reading, writing and discarding value blocks |
 //! | `names` | The state that this node's locks on one name share |
+//! | `noqueue` | The time limit of `NOQUEUE` calls |
 //! | `request` | The steps of one lock call |
 //! | `driver` | The background task of one lock |
 
 mod credit;
 mod driver;
 mod names;
+mod noqueue;
 mod position;
 mod request;
 mod value;
@@ -24,4 +26,5 @@ mod waiters;
 
 pub(super) use self::driver::drive;
 pub(super) use self::names::NameTable;
+pub(super) use self::noqueue::UnansweredNames;
 pub use self::position::is_conversion;

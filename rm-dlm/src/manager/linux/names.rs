@@ -10,7 +10,8 @@ use std::sync::Mutex;
 
 use rm_process::Unpoisoned as _;
 
-use super::credit::DlmHold;
+use super::value::Reference;
+use crate::mode::Mode;
 
 /// The names on which this node has a lock or a request.
 #[derive(Debug, Default)]
@@ -19,8 +20,8 @@ pub(in crate::manager) struct NameTable(Mutex<BTreeMap<Box<[u8]>, NameState>>);
 #[derive(Debug, Default)]
 struct NameState {
     locks: usize,
-    /// The hold that keeps the value block. See [`value`](super::value).
-    reference: Option<DlmHold>,
+    /// Keeps the value block. See [`value`](super::value).
+    reference: Option<Reference>,
     /// The calls that have a turn or wait for one, by sequence number. Each lock has at most one.
     turns: BTreeMap<u64, Option<Waker>>,
 }
@@ -52,12 +53,17 @@ impl<'a> NameUse<'a> {
         )
     }
 
-    pub(super) fn has_reference(&self) -> bool {
-        self.with(|state| state.reference.is_some())
+    /// Returns `true` if this node's reference allows it to grant `mode`.
+    pub(super) fn has_reference_for(&self, mode: Mode) -> bool {
+        self.with(|state| match state.reference {
+            Some(Reference::Held { .. }) => true,
+            Some(Reference::Queued { .. }) => mode == Mode::Nl,
+            None => false,
+        })
     }
 
-    pub(super) fn set_reference(&self, reference: Option<DlmHold>) {
-        self.with(|state| state.reference = reference);
+    pub(super) fn set_reference(&self, reference: Reference) {
+        drop(self.with(|state| state.reference.replace(reference)));
     }
 
     /// Waits until the earlier calls on this name have dropped their turns. Cancel safe.

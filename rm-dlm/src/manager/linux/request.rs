@@ -78,9 +78,9 @@ impl LinuxCall<'_> {
         }
         let turn = self.name.turn().await;
         let may_wait = !self.has(Flags::NOQUEUE);
-        if !self.name.has_reference() {
+        if !self.name.has_reference_for(mode) {
             let (space, name) = (self.lock.space(), self.lock.name());
-            let reference = value::acquire_reference(space, name, self.resource, may_wait);
+            let reference = value::acquire_reference(space, name, self.resource, mode, may_wait);
             self.name.set_reference(Box::pin(reference).await?);
         }
         let needs_try = Flags::NOQUEUE | Flags::NOORDER | Flags::ALTPR | Flags::ALTCW;

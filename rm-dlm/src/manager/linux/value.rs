@@ -5,16 +5,23 @@
 //! also holds the name's *reference lock* in CR. A node that starts to use the name and can get the
 //! reference lock in EX is the only user, and discards the old value.
 //!
+//! An unresponsive node may have cached all credit of the reference lock. NL must not wait for that
+//! node, so a queued request for the reference lock is sufficient for NL. Any other mode needs the
+//! grant, because the unresponsive node could otherwise discard a newer value.
+//!
 //! Nodes with other rules take no reference locks, so no value is discarded while such a node is in
 //! the lockspace.
 
+use core::time::Duration;
 use std::sync::Arc;
 
 use rm_core::id::Stamp;
 use rm_core::runtime::{AcquireError, Handle, WaitMode};
 use rm_core::value::Value;
 
-use super::credit::{CreditRequest, DlmHold, TRIES_MAX, backoff, is_lasting};
+use super::credit::{
+    CreditRequest, DlmAcquire, DlmHold, TRIES_MAX, backoff, is_lasting, mode_of, within,
+};
 use super::position::FRONT;
 use crate::credit::{DlmType, Level, Shares};
 use crate::manager::machine::Release;
@@ -23,6 +30,16 @@ use crate::mode::{Mode, PROTECTED_READ};
 
 /// The label of the holds on reference locks.
 const REFERENCE_LABEL: &str = "keeps the value block";
+
+/// How long a request for NL waits for the reference lock.
+const NULL_REFERENCE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// This node's claim on a reference lock. Dropping it releases the lock.
+#[derive(Debug)]
+pub(super) enum Reference {
+    Held { _hold: DlmHold },
+    Queued { _request: Box<DlmAcquire> },
+}
 
 /// Returns this node's copy of the value block, which is current if a local lock is above CR.
 pub(super) fn local(resource: &Handle<DlmType>) -> Arc<Value> {
@@ -93,15 +110,17 @@ pub(super) fn update(hold: &DlmHold, update: &Release) {
     }
 }
 
-/// Acquires the reference lock of `name`, and discards the value block if the name was unused.
+/// Acquires the reference lock of `name` for a lock in `mode`, and discards the value block if the
+/// name was unused.
 ///
 /// If no server is available, waits for one only if `may_wait` is set.
 pub(super) async fn acquire_reference(
     space: &Space,
     name: &[u8],
     resource: &Handle<DlmType>,
+    mode: Mode,
     may_wait: bool,
-) -> Result<Option<DlmHold>, AcquireError> {
+) -> Result<Reference, AcquireError> {
     let keeps_value = match peek(resource, None).await {
         Err(AcquireError::Unavailable) if !may_wait => return Err(AcquireError::Unavailable),
         Err(AcquireError::Busy { holders }) => holders.iter().any(is_lasting),
@@ -130,8 +149,19 @@ pub(super) async fn acquire_reference(
             update(&writer, &Release::Write(Box::default()));
         }
     }
-    request(Mode::Cr, WaitMode::Forever)
-        .submit(&mut reference)
-        .await?;
-    Ok(reference)
+    let shared = request(Mode::Cr, WaitMode::Forever);
+    if reference.as_ref().map(mode_of) == Some(Mode::Ex) {
+        shared.submit(&mut reference).await?;
+        if let Some(hold) = reference {
+            return Ok(Reference::Held { _hold: hold });
+        }
+    }
+    let mut queued = shared.acquire(shared.level);
+    let timeout = (mode == Mode::Nl).then_some(NULL_REFERENCE_TIMEOUT);
+    Ok(match within(space, timeout, &mut queued).await {
+        Some(hold) => Reference::Held { _hold: hold? },
+        None => Reference::Queued {
+            _request: Box::new(queued),
+        },
+    })
 }

@@ -122,6 +122,43 @@ fn calls_with_a_time_limit_give_up_on_a_host_that_stays_paused() {
     }
 }
 
+/// Pauses the only user of the lock, and then takes an NL lock on the other host.
+fn null_lock_next_to_paused_host() -> (Hosts, Session, Session, LockId) {
+    let (mut hosts, one, other) = two_hosts();
+    let held = hold(&mut hosts, &other, Ex);
+    hosts.paused = Some(1);
+    let id = request(&one, Nl, Flags::EXPEDITE);
+    hosts.settle();
+    assert_eq!(statuses(&mut hosts, &one), [(id, Status::Granted)]);
+    (hosts, one, other, held)
+}
+
+#[test]
+fn null_lock_that_did_not_wait_for_a_paused_host_keeps_the_value() {
+    let (mut hosts, _one, other, held) = null_lock_next_to_paused_host();
+    hosts.paused = None;
+    let write = Unlock::release().flags(Flags::VALBLK).value("v");
+    other.unlock(held, write).unwrap();
+    assert_eq!(statuses(&mut hosts, &other), [(held, Status::Unlocked)]);
+    assert_eq!(read(&mut hosts, &other), b"v");
+}
+
+#[test]
+fn noqueue_retries_fail_sooner_until_the_paused_host_answers() {
+    let (mut hosts, one, _other, _) = null_lock_next_to_paused_host();
+    for _ in 0..2 {
+        hosts.paused = Some(1);
+        let first = request(&one, Ex, Flags::NOQUEUE);
+        assert_eq!(statuses(&mut hosts, &one), []);
+        assert_eq!(statuses(&mut hosts, &one), [(first, Status::Busy)]);
+        for paused in [Some(1), Some(1), None] {
+            hosts.paused = paused;
+            let retry = request(&one, Ex, Flags::NOQUEUE);
+            assert_eq!(statuses(&mut hosts, &one), [(retry, Status::Busy)]);
+        }
+    }
+}
+
 #[test]
 fn calls_on_one_name_take_effect_in_order() {
     let (mut hosts, one, other) = two_hosts();
