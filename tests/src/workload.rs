@@ -108,6 +108,7 @@ pub fn workloads(seed: u64) -> Vec<Workload> {
         migrating(&mut random),
         phases(&mut random),
         mixed(&mut random),
+        random_access(&mut random),
     ]
 }
 
@@ -261,6 +262,24 @@ fn mixed(random: &mut Random) -> Workload {
     Workload {
         name: "mixed",
         locks: shared + 5,
+        clients,
+    }
+}
+
+/// Builds a workload in which 4 nodes choose among 8 locks at random, and 5 % of uses are writes.
+fn random_access(random: &mut Random) -> Workload {
+    let locks = 8;
+    let clients = by_node(4, |_| {
+        every(8, 4 * JOBS, |_, due| Job {
+            lock: random.index(locks),
+            ask: read_or_write(random, 5),
+            due: due + jitter(random),
+            hold: DELAY / 2,
+        })
+    });
+    Workload {
+        name: "random access",
+        locks,
         clients,
     }
 }

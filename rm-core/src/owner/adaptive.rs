@@ -6,8 +6,8 @@
 //! an extra slice, until several consecutive grants have gone to a sole debtor.
 //!
 //! **A debtor** initially caches unused credit, and answers a recall by returning all but a slice
-//! of it. If credit is recalled before it has been reused, caching it was pointless. After several
-//! such recalls in a row, the debtor returns all credit as soon as its last hold is released. This
+//! of it. If credit is recalled before it has been reused, caching it was pointless. If such
+//! recalls prevail, the debtor returns all credit as soon as its last hold is released. This
 //! saves the recall, because the next requester finds the credit at the creditor. After a number of
 //! such returns, the debtor tries caching again. It keeps caching if the credit is reused, and goes
 //! back to returning if the credit is recalled unused. The debtor thus detects the end of
@@ -36,9 +36,13 @@ use crate::resource::{Lending, ResourceType};
 /// resource had only one debtor.
 const SHARED_GRANTS: u8 = 2;
 
-/// Number of consecutive recalls that must find the credit unused before a debtor stops caching and
-/// returns credit on release.
-const UNUSED_MAX: u8 = 2;
+/// A debtor's initial caching score. A recall of unused credit lowers the score by one, and a recall
+/// of reused credit raises it by one. At zero, the debtor returns credit on release.
+const SCORE_START: u8 = 2;
+
+/// The highest caching score. It exceeds the initial score, so that two unlucky recalls do not end
+/// caching that usually pays.
+const SCORE_MAX: u8 = 6;
 
 /// Number of times that a debtor returns credit on release before it tries caching again.
 const RETURNS_MAX: u8 = 8;
@@ -60,8 +64,8 @@ pub(super) struct Learned {
 enum Habit {
     /// Keep the credit cached. It was requested once and has never been recalled.
     FirstUse,
-    /// Keep the credit cached. `unused` counts consecutive recalls that found it unused.
-    Cache { unused: u8 },
+    /// Keep the credit cached. See [`SCORE_START`].
+    Cache { score: u8 },
     /// Return the credit when the last hold is released. `times` counts how often this has happened
     /// in a row.
     Return { times: u8 },
@@ -76,7 +80,7 @@ impl Default for Learned {
     fn default() -> Self {
         Self {
             shared: 0,
-            habit: Habit::Cache { unused: 0 },
+            habit: Habit::Cache { score: SCORE_START },
             was_used: false,
         }
     }
@@ -107,9 +111,9 @@ impl Learned {
     const fn note_release(&mut self) -> bool {
         self.habit = match self.habit {
             Habit::Return { times } if times < RETURNS_MAX => Habit::Return { times: times + 1 },
-            Habit::Cache { .. } | Habit::FirstUse | Habit::Return { .. } => Habit::Cache {
-                unused: UNUSED_MAX - 1,
-            },
+            Habit::Cache { .. } | Habit::FirstUse | Habit::Return { .. } => {
+                Habit::Cache { score: 1 }
+            }
         };
         self.returns_with_release()
     }
@@ -117,10 +121,10 @@ impl Learned {
     /// Records a recall of idle credit.
     fn note_idle_recall(&mut self) {
         self.habit = match self.habit {
-            Habit::Cache { .. } if self.was_used => Habit::Cache { unused: 0 },
-            Habit::Cache { unused } if unused + 1 < UNUSED_MAX => {
-                Habit::Cache { unused: unused + 1 }
-            }
+            Habit::Cache { score } if self.was_used => Habit::Cache {
+                score: SCORE_MAX.min(score + 1),
+            },
+            Habit::Cache { score } if score > 1 => Habit::Cache { score: score - 1 },
             Habit::Cache { .. } => Habit::Return { times: 0 },
             habit @ (Habit::FirstUse | Habit::Return { .. }) => habit,
         };
@@ -147,7 +151,7 @@ impl<T: ResourceType> Owner<T> {
         if self.learned.habit != Habit::FirstUse {
             return false;
         }
-        self.learned.habit = Habit::Cache { unused: 0 };
+        self.learned.habit = Habit::Cache { score: SCORE_START };
         !self.learned.was_used && self.is_unused()
     }
 
