@@ -9,20 +9,23 @@
 //!
 //! **Watchdog.** In exclusive mode, the session's task reads the socket once per
 //! [`WATCHDOG_INTERVAL`]. It returns to shared mode if the direct reader has read nothing in that
-//! time. A blocked runtime therefore delays a recall by at most one interval. Timers, renewals and
-//! all packets except credit messages remain with the session's task.
+//! time, unless the client is waiting for its turn on a contended lock. A blocked runtime therefore
+//! delays a recall by at most one interval. Timers, renewals and all packets except
+//! credit messages remain with the session's task.
 //!
 //! **Ordering.** The direct reader works only while the session's task has lent it the read state.
 //! See [`SharedReader`].
 
 use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rm_core::id::PeerId;
+use rm_core::message::Message;
 use rm_core::session::packet::{Body, Packet};
 use rm_core::session::{SessionEffect, SessionEffects, SharedReader};
 use rm_core::time::Time;
@@ -121,7 +124,8 @@ impl DirectReader {
             if !socket.may_have_input() {
                 tokio::time::sleep(WATCHDOG_INTERVAL).await;
                 if !self.has_progressed.swap(false, Ordering::Relaxed) {
-                    self.control().is_exclusive = false;
+                    let mut control = self.control();
+                    control.is_exclusive &= control.pattern.is_taking_turns(read_lease_clock());
                 }
             }
             Ok(())
@@ -212,7 +216,7 @@ impl Peer {
         defers
     }
 
-    /// Records that this thread has finished a release that returned credit.
+    /// Records that this thread has written or deferred a return.
     pub(super) fn note_return(&self) {
         if let Some(direct) = self.direct.as_ref() {
             direct.control().pattern.on_return(read_lease_clock());
@@ -266,15 +270,44 @@ impl Peer {
         if should_read {
             direct.state.read(|reading| {
                 // In exclusive mode, the watchdog updates the session's timer often enough.
-                self.read_directly(direct, reading)
+                self.read_directly(direct, reading, cx)
                     && (is_exclusive || self.state().session.next_tick() >= Some(reading.wakes_at))
             });
         }
         Poll::Pending
     }
 
+    /// Writes the responses to the input that the direct reader has read.
+    ///
+    /// A task that keeps reacquiring a cached lock requests it again right after a recall. In that
+    /// case the return waits for the tasks that are ready, so that it shares the request's packet.
+    fn write_responses(&self, direct: &DirectReader, cx: &mut Context<'_>) {
+        // Relaxed: the flag only selects which task writes.
+        let has_return = self.ends_with_return.load(Ordering::Relaxed)
+            && self.as_debtor(|session| session.has_unsent()) == Some(true);
+        if !has_return || direct.control().pattern.awaits_grant() {
+            return self.write_now();
+        }
+        let mut control = direct.control();
+        let defers = control.is_exclusive && control.pattern.expects_request();
+        control.due.write |= defers;
+        drop(control);
+        if defers {
+            // Unlike a direct wakeup, this does not wake another worker that would write first.
+            let _pending = pin!(tokio::task::yield_now()).poll(cx);
+        } else {
+            self.write_now();
+        }
+        self.note_return();
+    }
+
     /// Reads and delivers credit messages. Returns `true` if no work remains for the session's task.
-    fn read_directly(&self, direct: &DirectReader, reading: &mut Reading) -> bool {
+    fn read_directly(
+        &self,
+        direct: &DirectReader,
+        reading: &mut Reading,
+        cx: &mut Context<'_>,
+    ) -> bool {
         if reading.is_paused() {
             reading.connection.stream.socket().note_input();
             return false;
@@ -285,11 +318,13 @@ impl Peer {
                 node_state: &self.node_state,
                 peer: self.id,
                 deferred: SessionEffects::new(),
+                direct,
             };
             if let Err(why) = self.on_input(reading, &mut handler) {
                 reading.failure = Some(InputFailure::Offense(why));
             }
             reading.deferred = (!handler.deferred.is_empty()).then(|| Box::new(handler.deferred));
+            self.write_responses(direct, cx);
         }
         !reading.is_paused() && !reading.connection.stream.socket().may_have_input()
     }
@@ -318,6 +353,7 @@ struct DirectHandler<'a> {
     node_state: &'a SharedNodeState,
     peer: PeerId,
     deferred: SessionEffects,
+    direct: &'a DirectReader,
 }
 
 impl Handler for DirectHandler<'_> {
@@ -345,6 +381,9 @@ impl Handler for DirectHandler<'_> {
         let mut conduct = Ok(());
         for effect in fx.drain() {
             if let (Some(domain), SessionEffect::Deliver(item)) = (&domain, effect) {
+                if matches!(item.message, Message::Grant(_)) {
+                    self.direct.control().pattern.on_grant();
+                }
                 conduct = domain.deliver(self.peer, item).and(conduct);
             }
         }

@@ -96,7 +96,7 @@ impl Peer {
         }
     }
 
-    /// Processes all received packets, then writes the responses.
+    /// Processes all received packets. The caller must write the responses.
     ///
     /// Processing stops at a packet that the handler does not accept, or that belongs to a cluster
     /// view that this node has not adopted yet.
@@ -162,7 +162,6 @@ impl Peer {
             }
         }
         self.is_reading.store(false, Ordering::Relaxed);
-        self.write_now();
         conduct
     }
 }

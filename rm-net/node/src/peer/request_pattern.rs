@@ -15,6 +15,14 @@ const STREAK: u32 = 4;
 const FREQUENT: Duration = Duration::from_millis(2);
 /// The longest interval between a return and a request that counts as prompt.
 const PROMPT: Duration = Duration::from_micros(25);
+/// The highest score for prompt requests. Each prompt request adds one.
+const PROMPT_SCORE_MAX: u32 = 16;
+/// The amount that a late or missing request subtracts from that score. A thread that is preempted
+/// once must not lose the prediction, because a separate return invites further preemptions.
+const LATE_PENALTY: u32 = 6;
+/// The longest interval between the requests of a client that takes turns with other clients. It
+/// covers a few time slices of the scheduler.
+const TURN_MAX: Duration = Duration::from_millis(16);
 /// How long the direct reader stays after the last request.
 const IDLE: Duration = Duration::from_secs(2);
 
@@ -26,9 +34,10 @@ pub(super) struct RequestPattern<R> {
     requests: u32,
     /// The number of consecutive requests that closely followed the previous one.
     frequent: u32,
-    /// The number of consecutive returns that a request promptly followed.
+    /// A score for how reliably a request has promptly followed a return.
     prompt: u32,
     requested_at: Time,
+    awaits_grant: bool,
     /// The time of the last return, unless a request has followed it.
     returned_at: Option<Time>,
 }
@@ -41,6 +50,7 @@ impl<R> Default for RequestPattern<R> {
             frequent: 0,
             prompt: 0,
             requested_at: Time::ZERO,
+            awaits_grant: false,
             returned_at: None,
         }
     }
@@ -55,16 +65,35 @@ impl<R: PartialEq> RequestPattern<R> {
             };
         }
         extend(&mut self.requests, true);
-        extend(&mut self.frequent, now.since(self.requested_at) <= FREQUENT);
-        if let Some(returned_at) = self.returned_at.take() {
-            extend(&mut self.prompt, now.since(returned_at) <= PROMPT);
+        let (mut interval_max, pause) = (FREQUENT, self.returned_at.take().map(|at| now.since(at)));
+        match pause {
+            Some(pause) if pause <= PROMPT => {
+                self.prompt = PROMPT_SCORE_MAX.min(self.prompt + 1);
+                interval_max = TURN_MAX;
+            }
+            Some(_) => self.prompt = self.prompt.saturating_sub(LATE_PENALTY),
+            None => {}
         }
+        extend(
+            &mut self.frequent,
+            now.since(self.requested_at) <= interval_max,
+        );
         self.requested_at = now;
+        self.awaits_grant = true;
+    }
+
+    pub(super) const fn on_grant(&mut self) {
+        self.awaits_grant = false;
+    }
+
+    /// Returns `true` if no grant has followed the last request, so no new request is imminent.
+    pub(super) const fn awaits_grant(&self) -> bool {
+        self.awaits_grant
     }
 
     pub(super) const fn on_return(&mut self, now: Time) {
         if self.returned_at.replace(now).is_some() {
-            self.prompt = 0;
+            self.prompt = self.prompt.saturating_sub(LATE_PENALTY);
         }
     }
 
@@ -85,6 +114,11 @@ impl<R: PartialEq> RequestPattern<R> {
 
     pub(super) const fn is_frequent(&self) -> bool {
         self.frequent >= STREAK
+    }
+
+    /// Returns `true` if the client passes a lock back and forth, and its next turn is due soon.
+    pub(super) fn is_taking_turns(&self, now: Time) -> bool {
+        self.prompt >= STREAK && now.since(self.requested_at) <= TURN_MAX
     }
 
     pub(super) fn is_idle(&self, now: Time) -> bool {
@@ -127,6 +161,32 @@ mod tests {
     fn return_waits_only_if_requests_followed_promptly() {
         assert!(pattern(&[1], PROMPT).expects_request());
         assert!(!pattern(&[1], 2 * PROMPT).expects_request());
+    }
+
+    #[test]
+    fn prediction_survives_one_late_request_but_not_two() {
+        let mut pattern = pattern(&[1], PROMPT);
+        let predictions = [(); 2].map(|()| {
+            let now = pattern.requested_at;
+            pattern.on_return(now);
+            pattern.on_request(Some(1), now.after(PROMPT));
+            pattern.on_return(now.after(PROMPT));
+            pattern.on_request(Some(1), now.after(FREQUENT));
+            pattern.expects_request()
+        });
+        assert_eq!(predictions, [true, false]);
+    }
+
+    #[test]
+    fn prompt_requests_are_frequent_even_if_a_turn_takes_a_time_slice() {
+        let (mut pattern, mut now) = (RequestPattern::default(), Time::ZERO);
+        for _ in 0..10 {
+            now = now.after(TURN_MAX / 2);
+            pattern.on_return(now);
+            pattern.on_request(Some(1), now);
+        }
+        assert!(pattern.is_frequent() && pattern.is_taking_turns(now.after(TURN_MAX)));
+        assert!(!pattern.is_taking_turns(now.after(2 * TURN_MAX)));
     }
 
     #[test]

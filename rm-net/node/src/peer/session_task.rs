@@ -302,9 +302,11 @@ impl Peer {
                 Some(Close::Over)
             }
             Some(InputFailure::Offense(why)) => Some(Close::Offense(why)),
-            None => self
-                .check_requests(handler)
-                .or_else(|| self.on_input(reading, handler).err().map(Close::Offense)),
+            None => self.check_requests(handler).or_else(|| {
+                let conduct = self.on_input(reading, handler);
+                self.write_now();
+                conduct.err().map(Close::Offense)
+            }),
         }
     }
 
