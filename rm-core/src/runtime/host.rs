@@ -68,7 +68,7 @@ pub trait Host: Send + Sync + 'static {
     }
 
     /// Returns how long `creditor` has sent nothing, or `Duration::MAX` if there is no connection
-    /// to it. Called under a resource's lock.
+    /// to it. Silence counts only if an answer is overdue. Called under a resource's lock.
     fn silence_of(&self, creditor: PeerId) -> Duration {
         let _ = creditor;
         Duration::ZERO

@@ -427,8 +427,7 @@ impl Host for NodeContext {
 
     fn silence_of(&self, creditor: PeerId) -> Duration {
         let peer = self.peers.get(creditor);
-        let silence = peer.and_then(|peer| peer.as_debtor(|it| it.silent_for(self.now())));
-        silence.unwrap_or(Duration::MAX)
+        peer.map_or(Duration::MAX, |peer| peer.overdue_silence(self.now()))
     }
 
     fn accepts_fragments(&self, creditor: PeerId) -> bool {

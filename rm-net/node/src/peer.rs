@@ -85,6 +85,8 @@ struct SessionState {
     session: Session,
     /// The number of the current or most recent connection, or 0 before the first.
     connection: u64,
+    /// The time since which a creditor has owed an acknowledgment or the answer to a renewal.
+    unanswered_since: Option<Time>,
     /// Whether any messages were still unacknowledged when this side sent its `Bye` packet.
     is_bye_early: bool,
 }
@@ -162,6 +164,7 @@ impl Peer {
             state: Mutex::new(SessionState {
                 session,
                 connection: 0,
+                unanswered_since: None,
                 is_bye_early: false,
             }),
             connection: RwLock::default(),

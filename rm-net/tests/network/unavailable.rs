@@ -62,3 +62,25 @@ async fn an_unresponsive_first_endpoint_does_not_hide_the_next() {
         .await;
     assert!(client.expect("connected").is_connected());
 }
+
+#[tokio::test]
+async fn timeout_behind_a_local_waiter_does_not_make_a_healthy_server_unavailable() {
+    let cluster = Cluster::new(Duration::from_secs(600)).await;
+    let (holder, client) = (cluster.client("a").await, cluster.client("b").await);
+    let _held = holder.rw_lock("x").write_owned().await.expect("free");
+    let mut waiters = tokio::task::JoinSet::new();
+    // The first request has the only want, so the server has no reason to send anything.
+    for seconds in [600, 1] {
+        let (lock, timeout) = (client.rw_lock("x"), Duration::from_secs(seconds));
+        waiters.spawn(async move { lock.write().timeout(timeout).await.map(drop) });
+    }
+    let outcome = waiters
+        .join_next()
+        .await
+        .expect("a task")
+        .expect("no panic");
+    assert!(
+        matches!(outcome, Err(AcquireError::Timeout { .. })),
+        "{outcome:?}"
+    );
+}

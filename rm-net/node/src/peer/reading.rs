@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use rm_core::session::packet::{Body, EarlyData, Packet};
@@ -18,6 +19,9 @@ use crate::sys::clock::read_lease_clock;
 
 /// Maximum number of bytes per read.
 pub(super) const READ_BYTES: usize = 64 << 10;
+
+/// How long a creditor may take to acknowledge a message or to answer a renewal.
+const ANSWER_TIME: Duration = Duration::from_millis(500);
 
 /// The read state of a connection. The session's task owns it, and lends it to the direct reader.
 pub(super) struct Reading {
@@ -80,6 +84,22 @@ impl Reading {
 }
 
 impl Peer {
+    /// Returns how long the creditor has sent nothing, or `Duration::MAX` if it is disconnected.
+    /// Returns zero if no answer is overdue, because a healthy creditor is silent too.
+    pub(crate) fn overdue_silence(&self, now: Time) -> Duration {
+        let state = self.state();
+        let Session::Debtor(session) = &state.session else {
+            return Duration::MAX;
+        };
+        let is_overdue = state
+            .unanswered_since
+            .is_some_and(|at| now.since(at) >= ANSWER_TIME);
+        match session.silent_for(now) {
+            silence if is_overdue || silence == Duration::MAX => silence,
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Processes the early data from a debtor's hello, before the session runs.
     pub(crate) fn on_early_data(&self, early: EarlyData, handler: &mut dyn Handler) {
         if self.is_dismissed() || self.is_superseded() {
@@ -147,6 +167,9 @@ impl Peer {
             self.note_batch(&packet.body);
             self.input(|state| {
                 state.session.on_packet(now, packet.body, &mut fx);
+                if state.session.in_flight() == 0 {
+                    state.unanswered_since = None;
+                }
             });
             let stands = |effect: &_| {
                 matches!(

@@ -228,6 +228,10 @@ impl Peer {
             }
             let next = state.session.transmit(read_lease_clock, membership);
             let tells = matches!(state.session, Session::Creditor(_));
+            let renews = matches!(next, Some(Body::Renew { .. } | Body::RenewIdle { .. }));
+            if !tells && (renews || state.session.in_flight() > 0) {
+                state.unanswered_since.get_or_insert_with(read_lease_clock);
+            }
             drop(state);
             let next = next.or_else(|| self.aside().pop_front());
             // Check the view after dequeuing, so that a response produced under a new view is sent
