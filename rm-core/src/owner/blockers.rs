@@ -78,7 +78,13 @@ struct ClassedCredit<C> {
 impl<T: ResourceType> Owner<T> {
     /// Returns the blockers that definitely prevent a request from being granted. The result is
     /// empty if the request is expected in this owner's queue but is not there.
-    pub(crate) fn find_blockers(&self, of: Blocked<'_, T::Level>) -> OwnerBlockers {
+    ///
+    /// Holds for which `may_be_in_cycle` returns `false` are omitted, so they do not use up the limit.
+    pub(crate) fn find_blockers(
+        &self,
+        of: Blocked<'_, T::Level>,
+        may_be_in_cycle: impl Fn(Token) -> bool,
+    ) -> OwnerBlockers {
         let mut found = OwnerBlockers::default();
         // Consumable credit is never returned, so no request waits for a holder.
         if T::LENDING == Lending::UsedUp || self.is_shut || self.is_inactive() {
@@ -111,7 +117,11 @@ impl<T: ResourceType> Owner<T> {
                 && hold.yields_within().is_none()
                 && self.exclude(&held, &asked)
         });
-        found.holds = holds.map(|(token, _)| token).take(HOLDS_MAX).collect();
+        found.holds = holds
+            .map(|(token, _)| token)
+            .filter(|token| may_be_in_cycle(*token))
+            .take(HOLDS_MAX)
+            .collect();
         // Older requests in this queue can block the request too. For a request from the creditor's
         // side, that is so only if credit is being recalled for it, or for an older request that
         // takes all the credit.

@@ -62,6 +62,26 @@ async fn opposite_lock_order_denies_one_client_and_grants_the_other() {
     assert_no_panics();
 }
 
+#[tokio::test]
+async fn cycle_through_one_of_many_readers_is_detected() {
+    let cluster = Cluster::new(LONG).await;
+    let (a, b) = (cluster.client("a").await, cluster.client("b").await);
+    let (shared, mut readers) = (a.rw_lock("x"), Vec::new());
+    for _ in 0..300 {
+        let transaction = a.lock_transaction();
+        let guard = shared.read_owned().transaction(&transaction).await;
+        readers.push((transaction, guard.expect("free")));
+    }
+    let (youngest, x, y) = (b.lock_transaction(), b.rw_lock("x"), b.rw_lock("y"));
+    let _held = y.write().transaction(&youngest).await.expect("free");
+    let wanted = a.rw_lock("y");
+    let writer = async { x.write().transaction(&youngest).await };
+    tokio::select! {
+        outcome = wanted.write().transaction(&readers[150].0) => panic!("{outcome:?}"),
+        outcome = within("the deadlock ends", writer) => assert!(is_victim(&outcome)),
+    }
+}
+
 /// Runs a task for each pair of lock numbers, spread over `clients` clients. Returns the total
 /// number of denials that the tasks report.
 async fn count_denials<F: Future<Output = usize> + Send + 'static>(

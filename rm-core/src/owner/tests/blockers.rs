@@ -13,12 +13,15 @@ const DEBTORS: [PeerId; 3] = [PeerId(1), PeerId(2), PeerId(3)];
 
 /// Returns the blockers of request `number`, which asks for `units`.
 fn blocking(owner: &UnitsOwner, number: u64, units: u64, from: AskedFrom) -> OwnerBlockers {
-    owner.find_blockers(Blocked {
-        level: &Units(units),
-        want: order(number),
-        from,
-        turn: 0,
-    })
+    owner.find_blockers(
+        Blocked {
+            level: &Units(units),
+            want: order(number),
+            from,
+            turn: 0,
+        },
+        |_| true,
+    )
 }
 
 fn numbers(orders: &[Order]) -> Vec<u64> {

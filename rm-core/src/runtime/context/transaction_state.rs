@@ -68,6 +68,12 @@ impl TransactionState {
         (present.given_back, waits.collect())
     }
 
+    /// Returns `true` if the transaction has a waiting request.
+    pub(in crate::runtime) fn is_waiting(&self) -> bool {
+        let present = self.present.lock();
+        present.waits.iter().any(|wait| wait.strong_count() > 0)
+    }
+
     /// Returns `true` if the transaction has more than one request or hold.
     pub(in crate::runtime) fn has_several_members(&self) -> bool {
         self.present.lock().members > 1

@@ -29,7 +29,7 @@ impl<T: ResourceType> Resource<T> {
         };
         let inner = self.lock();
         let creditor = inner.owner.creditor();
-        let found = inner.owner.find_blockers(Blocked {
+        let blocked = Blocked {
             level: &level,
             want: probe.want,
             from: match from {
@@ -38,7 +38,14 @@ impl<T: ResourceType> Resource<T> {
                 None => AskedFrom::Here,
             },
             turn: probe.number,
-        });
+        };
+        let waits = |token| {
+            inner
+                .slots
+                .transaction(token)
+                .is_some_and(|it| it.is_waiting())
+        };
+        let found = inner.owner.find_blockers(blocked, waits);
         let mut holders: Vec<Arc<TransactionState>> = Vec::new();
         for transaction in found
             .holds

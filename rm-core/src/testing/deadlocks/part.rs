@@ -135,16 +135,19 @@ impl<T: ResourceType> Part<T> {
     ) -> OwnerBlockers {
         let level = probe.level.read_level::<T::Credit, T::Level>();
         let level = level.expect("the probe carries a valid level");
-        self.owners[node].find_blockers(Blocked {
-            level: &level,
-            want: probe.want,
-            from: match from {
-                Some(ROOT) => AskedFrom::Creditor,
-                Some(peer) => AskedFrom::Debtor(peer),
-                None => AskedFrom::Here,
+        self.owners[node].find_blockers(
+            Blocked {
+                level: &level,
+                want: probe.want,
+                from: match from {
+                    Some(ROOT) => AskedFrom::Creditor,
+                    Some(peer) => AskedFrom::Debtor(peer),
+                    None => AskedFrom::Here,
+                },
+                turn: probe.number,
             },
-            turn: probe.number,
-        })
+            |_| true,
+        )
     }
 
     pub(super) fn asker_of(&self, node: usize, request: Order) -> Option<Result<Token, PeerId>> {
