@@ -22,7 +22,7 @@
 //!
 //! **Cost.** Acquiring or releasing a range takes time logarithmic in the number of held ranges.
 //! The time is linear in the number of different ranges that are waiting, and in the number of held
-//! ranges that those overlap.
+//! ranges that this range or those ranges overlap.
 
 mod credit;
 mod guard;
