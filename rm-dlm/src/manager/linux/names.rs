@@ -10,7 +10,7 @@ use std::sync::Mutex;
 
 use rm_process::Unpoisoned as _;
 
-use super::value::Reference;
+use super::value::ValueReference;
 use crate::mode::Mode;
 
 /// The names on which this node has a lock or a request.
@@ -21,7 +21,7 @@ pub(in crate::manager) struct NameTable(Mutex<BTreeMap<Box<[u8]>, NameState>>);
 struct NameState {
     locks: usize,
     /// Keeps the value block. See [`value`](super::value).
-    reference: Option<Reference>,
+    reference: Option<ValueReference>,
     /// The calls that have a turn or wait for one, by sequence number. Each lock has at most one.
     turns: BTreeMap<u64, Option<Waker>>,
 }
@@ -56,13 +56,13 @@ impl<'a> NameUse<'a> {
     /// Returns `true` if this node's reference allows it to grant `mode`.
     pub(super) fn has_reference_for(&self, mode: Mode) -> bool {
         self.with(|state| match state.reference {
-            Some(Reference::Held { .. }) => true,
-            Some(Reference::Queued { .. }) => mode == Mode::Nl,
+            Some(ValueReference::Held { .. }) => true,
+            Some(ValueReference::Queued { .. }) => mode == Mode::Nl,
             None => false,
         })
     }
 
-    pub(super) fn set_reference(&self, reference: Reference) {
+    pub(super) fn set_reference(&self, reference: ValueReference) {
         drop(self.with(|state| state.reference.replace(reference)));
     }
 

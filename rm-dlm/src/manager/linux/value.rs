@@ -36,7 +36,7 @@ const NULL_REFERENCE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// This node's claim on a reference lock. Dropping it releases the lock.
 #[derive(Debug)]
-pub(super) enum Reference {
+pub(super) enum ValueReference {
     Held { _hold: DlmHold },
     Queued { _request: Box<DlmAcquire> },
 }
@@ -120,7 +120,7 @@ pub(super) async fn acquire_reference(
     resource: &Handle<DlmType>,
     mode: Mode,
     may_wait: bool,
-) -> Result<Reference, AcquireError> {
+) -> Result<ValueReference, AcquireError> {
     let keeps_value = match peek(resource, None).await {
         Err(AcquireError::Unavailable) if !may_wait => return Err(AcquireError::Unavailable),
         Err(AcquireError::Busy { holders }) => holders.iter().any(is_lasting),
@@ -153,14 +153,14 @@ pub(super) async fn acquire_reference(
     if reference.as_ref().map(mode_of) == Some(Mode::Ex) {
         shared.submit(&mut reference).await?;
         if let Some(hold) = reference {
-            return Ok(Reference::Held { _hold: hold });
+            return Ok(ValueReference::Held { _hold: hold });
         }
     }
     let mut queued = shared.acquire(shared.level);
     let timeout = (mode == Mode::Nl).then_some(NULL_REFERENCE_TIMEOUT);
     Ok(match within(space, timeout, &mut queued).await {
-        Some(hold) => Reference::Held { _hold: hold? },
-        None => Reference::Queued {
+        Some(hold) => ValueReference::Held { _hold: hold? },
+        None => ValueReference::Queued {
             _request: Box::new(queued),
         },
     })
