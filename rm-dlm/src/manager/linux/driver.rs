@@ -158,8 +158,11 @@ async fn execute(call: &LinuxCall<'_>, state: &mut GrantState) -> StepOutcome {
 
 async fn run_with_timeout(call: &LinuxCall<'_>, state: &mut GrantState) -> Status {
     let (space, name) = (call.lock.space(), call.lock.name());
+    let now = || call.resource.next_stamp();
     let timeout = match call.call.wait_mode {
-        _ if call.has(Flags::NOQUEUE) => Some(space.unanswered.timeout(name, call.call.mode)),
+        _ if call.has(Flags::NOQUEUE) => {
+            Some(space.unanswered.timeout(name, call.call.mode, now()))
+        }
         WaitMode::AtMost(timeout) => Some(timeout),
         _ => None,
     };
@@ -172,7 +175,7 @@ async fn run_with_timeout(call: &LinuxCall<'_>, state: &mut GrantState) -> Statu
             outcome.map_or_else(|error| Status::from(&error), |()| Status::Granted)
         }
         None if call.has(Flags::NOQUEUE) => {
-            space.unanswered.insert(name);
+            space.unanswered.insert(name, now());
             Status::Busy
         }
         None => Status::TimedOut,

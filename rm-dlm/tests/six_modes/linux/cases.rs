@@ -160,6 +160,17 @@ fn noqueue_retries_fail_sooner_until_the_paused_host_answers() {
 }
 
 #[test]
+fn noqueue_long_after_an_unanswered_call_waits_for_the_full_time() {
+    let (mut hosts, one, _other, _) = null_lock_next_to_paused_host();
+    for _ in 0..2 {
+        let id = request(&one, Ex, Flags::NOQUEUE);
+        assert_eq!(statuses(&mut hosts, &one), []);
+        assert_eq!(statuses(&mut hosts, &one), [(id, Status::Busy)]);
+        hosts.advance(Duration::from_secs(11));
+    }
+}
+
+#[test]
 fn calls_on_one_name_take_effect_in_order() {
     let (mut hosts, one, other) = two_hosts();
     let held = hold(&mut hosts, &other, Ex);
