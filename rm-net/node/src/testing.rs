@@ -226,6 +226,8 @@ fn spawn(dir: &Path, scheme: &str, flags: &[OsString], client: u16, peer: u16) -
     Command::new(program())
         .args(["--name", "one", "--logger", "zap", "--log-level", "error"])
         .args(["--heartbeat-interval", "20", "--election-timeout", "200"])
+        // With the default cost, a login can outlast a short request timeout on a busy machine.
+        .args(["--bcrypt-cost", "4"])
         .arg("--data-dir")
         .arg(dir.join("data"))
         .args(["--listen-client-urls", &client])
