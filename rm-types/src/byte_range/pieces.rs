@@ -5,8 +5,10 @@
 //! differ. The heights of a branch's children differ by at most one.
 //!
 //! **Cost.** Cloning takes constant time, because maps share subtrees. An operation on two maps
-//! skips each subtree of the larger map that it keeps or replaces as a whole. Adding, removing or
-//! finding one range therefore takes logarithmic time.
+//! skips each subtree of the larger map that it keeps, replaces or shifts as a whole. A *shift* adds
+//! the same number to every count, and is recorded in the subtree's root. Adding, removing or
+//! finding one range therefore takes logarithmic time, plus the time for any gaps that it opens or
+//! closes.
 
 use core::hash::{Hash, Hasher};
 use std::borrow::Cow;
@@ -30,12 +32,17 @@ pub(super) enum Pieces {
 }
 
 /// Two subtrees that are not empty, and a summary of their pieces.
+#[derive(Clone)]
 pub(super) struct PieceBranch {
-    left: Pieces,
-    right: Pieces,
+    /// The subtrees, whose counts do not include `shift`.
+    unshifted: [Pieces; 2],
+    /// The number to add to every count in the subtrees, modulo 2^64. The summary includes it.
+    shift: u64,
     ends: (Piece, Piece),
     len: usize,
     height: u32,
+    /// The lowest count between the two ends, which is 0 if there is a gap.
+    shares_min: u64,
     shares_max: u64,
 }
 
@@ -76,26 +83,58 @@ impl Pieces {
         }
     }
 
+    /// Returns the lowest share count of any byte in `span`, which must include all pieces.
+    fn shares_min(&self, span: ByteSpan) -> u64 {
+        let fills_span = |(a, z): (Piece, Piece)| (a.first, z.last) == (span.first, span.last);
+        let has_gap = |pair: &[Piece]| pair[0].last + 1 < pair[1].first;
+        match self {
+            _ if !self.ends().is_some_and(fills_span) => 0,
+            Self::Branch(branch) => branch.shares_min,
+            leaf if leaf.leaf().windows(2).any(has_gap) => 0,
+            leaf => leaf.leaf().iter().map(|it| it.shares).min().unwrap_or(0),
+        }
+    }
+
     /// Returns the pieces in ascending order.
     pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = Piece> {
-        let mut pending: SmallVec<[&Self; 4]> = SmallVec::from_slice(&[self]);
-        let mut leaf = [].iter();
+        let mut pending: SmallVec<[(&Self, u64); 4]> = SmallVec::from_slice(&[(self, 0)]);
+        let (mut leaf, mut leaf_shift) = (<&[Piece]>::default().iter(), 0);
         (0..self.len()).map(move |_| {
             loop {
                 if let Some(piece) = leaf.next() {
-                    return *piece;
+                    return piece.shifted(leaf_shift);
                 }
                 match pending.pop().expect("the length counts the pieces") {
-                    Self::Branch(branch) => pending.extend([&branch.right, &branch.left]),
-                    next => leaf = next.leaf().iter(),
+                    (Self::Branch(branch), shift) => {
+                        let shift = shift.wrapping_add(branch.shift);
+                        pending.extend(branch.unshifted.iter().rev().map(|it| (it, shift)));
+                    }
+                    (next, shift) => (leaf, leaf_shift) = (next.leaf().iter(), shift),
                 }
             }
         })
     }
 
+    /// Adds `shift` to every count, modulo 2^64. Unless `shift` is 0, the map must have no gaps.
+    fn shifted(&self, shift: u64) -> Cow<'_, Self> {
+        Cow::Owned(match self {
+            _ if shift == 0 => return Cow::Borrowed(self),
+            Self::Empty => Self::Empty,
+            Self::One(piece) => Self::One(piece.shifted(shift)),
+            Self::Leaf(pieces) => Self::Leaf(pieces.iter().map(|it| it.shifted(shift)).collect()),
+            Self::Branch(branch) => Self::Branch(Arc::new(PieceBranch {
+                shift: branch.shift.wrapping_add(shift),
+                ends: (branch.ends.0.shifted(shift), branch.ends.1.shifted(shift)),
+                shares_min: branch.shares_min.wrapping_add(shift),
+                shares_max: branch.shares_max.wrapping_add(shift),
+                ..PieceBranch::clone(branch)
+            })),
+        })
+    }
+
     /// Combines two maps byte by byte. `count` must map `(0, 0)` to 0, and must be monotonic in
-    /// each argument. If it leaves the counts 0, 1 and `n` of one argument unchanged, it must leave
-    /// all counts up to `n` unchanged.
+    /// each argument. If it adds the same number to the counts `m`, `m + 1` and `n` of one argument,
+    /// it must add that number to all counts between them.
     pub(super) fn combine(&self, other: &Self, count: impl Fn(u64, u64) -> u64) -> Self {
         if self.len() >= other.len() {
             self.combine_in(ByteSpan::ALL, &other.to_slice(), &count)
@@ -122,13 +161,16 @@ impl Pieces {
         count: &impl Fn(u64, u64) -> u64,
     ) -> Self {
         if let Some(shares) = uniform(span, other) {
-            let most = self.shares_max();
-            let (low, high) = (count(0, shares), count(most, shares));
+            let (least, most) = (self.shares_min(span), self.shares_max());
+            let (low, high) = (count(least, shares), count(most, shares));
             if low == high {
                 return Self::of(Piece::new(span, low).as_slice());
             }
-            if (low, count(1, shares), high) == (0, 1, most) {
-                return self.clone();
+            let is_shift =
+                high.checked_sub(low) == Some(most - least) && count(least + 1, shares) == low + 1;
+            let keeps_gaps = (least == 0) == (low == 0);
+            if is_shift && keeps_gaps {
+                return self.shifted(low.wrapping_sub(least)).into_owned();
             }
         }
         let Self::Branch(branch) = self else {
@@ -140,8 +182,8 @@ impl Pieces {
         };
         let [left, right] = branch.divide(span, other);
         Self::concat(
-            branch.left.combine_in(left.0, left.1, count),
-            branch.right.combine_in(right.0, right.1, count),
+            branch.left().combine_in(left.0, left.1, count),
+            branch.right().combine_in(right.0, right.1, count),
         )
     }
 
@@ -149,11 +191,12 @@ impl Pieces {
         let Self::Branch(branch) = self else {
             return runs(span, self.leaf(), other).all(|run| test(run.a, run.b));
         };
-        if uniform(span, other).is_some_and(|it| test(0, it) && test(branch.shares_max, it)) {
+        let accepts_all = |it| test(self.shares_min(span), it) && test(branch.shares_max, it);
+        if uniform(span, other).is_some_and(accepts_all) {
             return true;
         }
         let [left, right] = branch.divide(span, other);
-        branch.left.all_in(left.0, left.1, test) && branch.right.all_in(right.0, right.1, test)
+        branch.left().all_in(left.0, left.1, test) && branch.right().all_in(right.0, right.1, test)
     }
 
     /// Concatenates two maps, and merges the pieces at the boundary if possible.
@@ -169,7 +212,7 @@ impl Pieces {
     /// Returns a copy whose last piece ends at the byte `last`.
     fn extended_to(&self, last: u64) -> Self {
         if let Self::Branch(branch) = self {
-            return Self::branch(branch.left.clone(), branch.right.extended_to(last));
+            return Self::branch(branch.left().into_owned(), branch.right().extended_to(last));
         }
         let mut pieces = self.leaf().to_vec();
         pieces.last_mut().expect("the map is not empty").last = last;
@@ -178,7 +221,9 @@ impl Pieces {
 
     fn without_first(&self) -> Self {
         match self {
-            Self::Branch(branch) => Self::join(branch.left.without_first(), branch.right.clone()),
+            Self::Branch(branch) => {
+                Self::join(branch.left().without_first(), branch.right().into_owned())
+            }
             leaf => Self::of(&leaf.leaf()[1..]),
         }
     }
@@ -188,12 +233,14 @@ impl Pieces {
         match (&left, &right) {
             (Self::Empty, _) => right,
             (_, Self::Empty) => left,
-            (Self::Branch(tall), _) if tall.height > right.height() + 1 => {
-                Self::rotated(tall.left.clone(), Self::join(tall.right.clone(), right))
-            }
-            (_, Self::Branch(tall)) if tall.height > left.height() + 1 => {
-                Self::rotated(Self::join(left, tall.left.clone()), tall.right.clone())
-            }
+            (Self::Branch(tall), _) if tall.height > right.height() + 1 => Self::rotated(
+                tall.left().into_owned(),
+                Self::join(tall.right().into_owned(), right),
+            ),
+            (_, Self::Branch(tall)) if tall.height > left.height() + 1 => Self::rotated(
+                Self::join(left, tall.left().into_owned()),
+                tall.right().into_owned(),
+            ),
             _ if left.height() + right.height() == 0 && left.len() + right.len() <= LEAF_MAX => {
                 Self::Leaf(left.leaf().iter().chain(right.leaf()).copied().collect())
             }
@@ -206,17 +253,19 @@ impl Pieces {
     fn rotated(left: Self, right: Self) -> Self {
         let pair = |left: &Self, right: &Self| Self::branch(left.clone(), right.clone());
         match (&left, &right) {
-            (Self::Branch(tall), _) if tall.height > right.height() + 1 => match &tall.right {
-                Self::Branch(inner) if inner.height > tall.left.height() => {
-                    Self::branch(pair(&tall.left, &inner.left), pair(&inner.right, &right))
-                }
-                inner => Self::branch(tall.left.clone(), pair(inner, &right)),
+            (Self::Branch(tall), _) if tall.height > right.height() + 1 => match &*tall.right() {
+                Self::Branch(inner) if inner.height > tall.left().height() => Self::branch(
+                    pair(&tall.left(), &inner.left()),
+                    pair(&inner.right(), &right),
+                ),
+                inner => Self::branch(tall.left().into_owned(), pair(inner, &right)),
             },
-            (_, Self::Branch(tall)) if tall.height > left.height() + 1 => match &tall.left {
-                Self::Branch(inner) if inner.height > tall.right.height() => {
-                    Self::branch(pair(&left, &inner.left), pair(&inner.right, &tall.right))
-                }
-                inner => Self::branch(pair(&left, inner), tall.right.clone()),
+            (_, Self::Branch(tall)) if tall.height > left.height() + 1 => match &*tall.left() {
+                Self::Branch(inner) if inner.height > tall.right().height() => Self::branch(
+                    pair(&left, &inner.left()),
+                    pair(&inner.right(), &tall.right()),
+                ),
+                inner => Self::branch(pair(&left, inner), tall.right().into_owned()),
             },
             _ => Self::branch(left, right),
         }
@@ -225,13 +274,17 @@ impl Pieces {
     fn branch(left: Self, right: Self) -> Self {
         debug_assert!(left.height().abs_diff(right.height()) <= 1);
         let ends = |tree: &Self| tree.ends().expect("a subtree is not empty");
+        let ((start, _), (middle, end)) = (ends(&left), ends(&right));
+        let least = |tree: &Self, first, last| tree.shares_min(ByteSpan { first, last });
+        let left_min = least(&left, start.first, middle.first - 1);
         Self::Branch(Arc::new(PieceBranch {
-            ends: (ends(&left).0, ends(&right).1),
+            ends: (start, end),
             len: left.len() + right.len(),
             height: left.height().max(right.height()) + 1,
+            shares_min: left_min.min(least(&right, middle.first, end.last)),
             shares_max: left.shares_max().max(right.shares_max()),
-            left,
-            right,
+            unshifted: [left, right],
+            shift: 0,
         }))
     }
 
@@ -260,9 +313,21 @@ impl Pieces {
 }
 
 impl PieceBranch {
+    fn left(&self) -> Cow<'_, Pieces> {
+        self.unshifted[0].shifted(self.shift)
+    }
+
+    fn right(&self) -> Cow<'_, Pieces> {
+        self.unshifted[1].shifted(self.shift)
+    }
+
     /// Divides `span`, and the pieces that overlap it, between the two subtrees.
     fn divide<'a>(&self, span: ByteSpan, other: &'a [Piece]) -> [(ByteSpan, &'a [Piece]); 2] {
-        let first = self.right.ends().expect("a subtree is not empty").0.first;
+        let first = self.unshifted[1]
+            .ends()
+            .expect("a subtree is not empty")
+            .0
+            .first;
         let last = first - 1;
         let left = &other[..other.partition_point(|piece| piece.first < first)];
         let right = &other[other.partition_point(|piece| piece.last < first)..];

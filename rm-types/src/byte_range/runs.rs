@@ -22,6 +22,12 @@ impl Piece {
         })
     }
 
+    /// Adds `shift` to the share count, modulo 2^64.
+    pub(super) const fn shifted(mut self, shift: u64) -> Self {
+        self.shares = self.shares.wrapping_add(shift);
+        self
+    }
+
     /// Returns `true` if `next` directly follows this piece and has the same share count.
     pub(super) fn merges_with(self, next: Self) -> bool {
         self.shares == next.shares && self.last.checked_add(1) == Some(next.first)
