@@ -155,6 +155,36 @@ fn crowded_range_lock_serves_every_request() {
     run_crowded(&FILE, busy_clients().asking(ask));
 }
 
+/// One debtor blocks enough requests that recall steps are merged and inputs are batched.
+#[test]
+fn range_lock_serves_more_distinct_ranges_than_a_recall_can_list() {
+    const FILE: ByteRangeType = ByteRangeType::with_shares(1 << 20);
+    let ask = |random: &mut Random| {
+        let first = random.below(600);
+        match random.below(4) {
+            0 => ByteRangeType::read(first..first + 6),
+            _ => FILE.write(first..first + 2),
+        }
+    };
+    let clients = busy_clients().asking(ask).each(110).rounds(1);
+    let clients = clients.thinking(DurationRange::between(20 * MS, 30 * MS));
+    // This client first blocks all others, so its node receives every recall.
+    let first = Clients::at(1).asking(|_| FILE.write(..)).rounds(1);
+    let first = first.holding(DurationRange::between(30 * MS, 40 * MS));
+    for seed in seeds(1) {
+        for tree in [Tree::star(2), Tree::chain(2)] {
+            let simulation = Simulation::new(&FILE, tree).policy(Policy::Max);
+            let simulation = simulation.delay(DurationRange::between(MS / 10, 3 * MS));
+            let run = simulation
+                .clients(first.clone())
+                .clients(clients.clone())
+                .seed(seed)
+                .run();
+            assert!(run.unwrap_or_else(|failure| panic!("{failure}")).granted() > 150);
+        }
+    }
+}
+
 /// Each loan has enough ranges that its recalls are simplified.
 #[test]
 fn range_lock_invariants_hold_with_fragmented_loans() {

@@ -15,6 +15,11 @@ pub struct Intervals<C> {
     /// Returns a credit with few intervals that equals `keep` at the positions of `recalled`, and
     /// covers `keep` everywhere else.
     pub simplify: fn(keep: &C, recalled: &C, capital: &C) -> C,
+    /// Returns a single interval that spans `wanted`, and is large enough for many more shared
+    /// requests. It must not be large enough for an exclusive request.
+    pub round_up: fn(wanted: &C, capital: &C) -> C,
+    /// Returns the intervals of `credit` that contain more than half of the capital.
+    pub majority: fn(credit: &C, capital: &C) -> C,
     /// Bytes with which no valid encoding starts. They mark an amount that was sent in fragments.
     pub escape: &'static [u8],
 }

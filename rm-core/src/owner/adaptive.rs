@@ -254,7 +254,7 @@ impl<T: ResourceType> Owner<T> {
                 if !kept.is_empty() {
                     fx.decided(Decision::SliceKept);
                 }
-                walk.free.less(&kept)
+                self.without_rounding(&walk.free.less(&kept))
             }
             Policy::Adaptive(_) | Policy::Exact | Policy::Max | Policy::Slice(_) => {
                 T::Credit::empty()

@@ -32,6 +32,7 @@
 
 use std::collections::VecDeque;
 
+use super::intervals::is_fragmented;
 use super::notice::Missed;
 use super::walk::{Asking, PendingGrant, Walk};
 use super::{Asker, Owner, RecallStep, Spare, Waiting, sum};
@@ -50,7 +51,7 @@ const SERVED_MAX: usize = 128;
 impl<T: ResourceType> Owner<T> {
     /// Makes every decision that is currently possible. Called at the end of every input.
     pub(super) fn balance(&mut self, now: Time, spare: Spare, fx: &mut Effects<T>) {
-        self.batch = None;
+        self.end_batch();
         if self.is_shut {
             return;
         }
@@ -67,12 +68,14 @@ impl<T: ResourceType> Owner<T> {
                 let mut walk = self.walk(now, fx);
                 let missed = core::mem::take(&mut walk.missed);
                 let (gave_back, is_cut) = (walk.gave_back, walk.is_cut);
-                self.note_work(walk.intervals);
+                let groups = core::mem::take(&mut walk.groups);
+                self.note_walk(&walk);
                 self.settle(now, walk, spare, fx);
-                if is_cut {
+                let has_promoted = self.promote_groups(&groups, fx);
+                if is_cut && !has_promoted {
                     break;
                 }
-                if !self.promote_groups(fx) && !gave_back {
+                if !has_promoted && !gave_back {
                     self.notify_holders(now, &missed, fx);
                     break;
                 }
@@ -466,8 +469,9 @@ impl<T: ResourceType> Owner<T> {
         plan.laid = plan.laid.less(tail);
         plan.serve(level, T::LENDING);
         plan.keep = sum(&plan.keep, delta);
-        for step in &mut plan.steps {
-            step.keep = sum(&step.keep, delta);
+        if T::Credit::INTERVALS.is_some() {
+            plan.uneven
+                .extend(Some(level.draw(&self.capital)).filter(is_fragmented));
         }
         self.add_to_loan(grant.peer, delta);
         walk.grants.push(grant);
@@ -506,6 +510,7 @@ impl<T: ResourceType> Owner<T> {
         fx: &mut Effects<T>,
     ) {
         self.cached = self.cached.less(taken);
+        walk.groups.extend(self.group_of(&item));
         let fence = if self.ticks(&credit) {
             self.fence.tick()
         } else {

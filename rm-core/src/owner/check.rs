@@ -184,7 +184,7 @@ impl<T: ResourceType> Owner<T> {
         }
         let waits = |order| self.waiting.find(order).is_ok();
         assert!(
-            self.wants.iter().all(|w| waits(w.order)),
+            self.batch_due().is_some() || self.wants.iter().all(|w| waits(w.order)),
             "every want must belong to a waiting request"
         );
         let sorted = self
@@ -224,7 +224,7 @@ impl<T: ResourceType> Owner<T> {
     pub(super) fn check_nothing_to_decide(&self, now: Time) {
         // Skip the check for long queues. A recall lists only a limited number of requests, and
         // checking after each input would take quadratic time.
-        if self.waiting.len() > WALKED_MAX || !self.is_small() {
+        if self.waiting.len() > WALKED_MAX || !self.is_small() || self.batch_due().is_some() {
             return;
         }
         let fx = self.effects_of_full_walk(now);

@@ -133,11 +133,11 @@ impl<T: ResourceType> Owner<T> {
             return;
         }
         let had_intruder = self.insert(waiting, fx);
-        if self.waiting.is_parked(order) && !had_intruder {
+        let is_promoted = self.promote_groups(group.as_slice(), fx);
+        if self.waiting.is_parked(order) && !had_intruder && !is_promoted {
             return self.decide_nothing(now);
         }
-        self.promote_groups(fx);
-        self.balance(now, Spare::Keep, fx);
+        self.balance_soon(now, fx);
     }
 
     /// Returns how long a local `try` request waits for answers. A debtor waits twice as long as
@@ -231,7 +231,7 @@ impl<T: ResourceType> Owner<T> {
             )
         });
         self.insert(waiting, fx);
-        self.balance(now, Spare::Keep, fx);
+        self.balance_soon(now, fx);
     }
 
     /// Immediately reduces a hold to `keep`. Returns the hold's new fencing token.
@@ -248,7 +248,7 @@ impl<T: ResourceType> Owner<T> {
         fx: &mut Effects<T>,
     ) -> u64 {
         let fence = self.shrink(token, keep);
-        self.balance(now, Spare::Keep, fx);
+        self.balance_soon(now, fx);
         fence
     }
 
@@ -376,7 +376,7 @@ impl<T: ResourceType> Owner<T> {
             .expect("its presence was checked above");
         hold.merge(other, fence);
         // No credit was freed, but the supply of fencing tokens may now be running low.
-        self.balance(now, Spare::Keep, fx);
+        self.balance_soon(now, fx);
         Some(fence)
     }
 
@@ -390,12 +390,9 @@ impl<T: ResourceType> Owner<T> {
             self.holds.get(token).is_some(),
             "the token to release must have a hold"
         );
-        let was_converting = self.waiting.take_conversion(token).is_some();
+        self.waiting.take_conversion(token);
         self.end_hold(token);
-        if !was_converting && !self.holds.is_empty() && self.joins_batch(now, 1) {
-            return;
-        }
-        self.balance(now, Spare::Keep, fx);
+        self.balance_soon(now, fx);
     }
 
     /// Moves credit released by a hold back into the cache. Consumable credit is discarded instead.
@@ -424,7 +421,7 @@ impl<T: ResourceType> Owner<T> {
         if is_in_tail || is_parked {
             self.decide_nothing(now);
         } else {
-            self.balance(now, Spare::Keep, fx);
+            self.balance_soon(now, fx);
         }
         true
     }
@@ -475,6 +472,10 @@ impl<T: ResourceType> Owner<T> {
     /// Handles expired deadlines, and denies the requests that have timed out. Calling this early
     /// has no effect.
     pub fn on_deadline(&mut self, now: Time, fx: &mut Effects<T>) {
+        if self.batch_due().is_some() && self.waiting.next_due().is_some_and(|at| at <= now) {
+            // A request must not time out only because its grant was batched.
+            self.balance(now, Spare::Keep, fx);
+        }
         // Any remaining expired requests are handled by the next call.
         for mut waiting in self.waiting.take_due(now, DUE_MAX) {
             if self.extend_for_blockers(now, &mut waiting) {

@@ -10,7 +10,9 @@
 //! the group's hold. As with conversions, if two such requests wait for each other, the newer one
 //! is denied.
 
-use super::{Asker, Hold, Owner, Waiting, sum};
+use std::collections::BTreeSet;
+
+use super::{Asker, Owner, Waiting, sum};
 use crate::credit::Credit;
 use crate::effect::Effects;
 use crate::id::{Class, GroupId, Token};
@@ -19,8 +21,7 @@ use crate::resource::ResourceType;
 impl<T: ResourceType> Owner<T> {
     /// Returns the total credit held by the members of a group.
     pub(super) fn held_by(&self, group: GroupId) -> T::Credit {
-        let members = self.holds.iter().map(|(_, hold)| hold);
-        let parts = members.filter(|hold| hold.group() == Some(group));
+        let parts = self.holds.of_group(group).map(|(_, hold)| hold);
         parts.fold(T::Credit::empty(), |total, hold| sum(&total, &hold.credit))
     }
 
@@ -50,18 +51,15 @@ impl<T: ResourceType> Owner<T> {
     /// credit that no member needs any longer, which is removed from the holds.
     pub(super) fn share_out(&mut self, group: GroupId) -> T::Credit {
         let total = self.held_by(group);
-        let asked = |hold: &Hold<T::Credit>| {
-            let (id, asked) = hold.ties()?.group.clone()?;
-            (id == group).then_some(asked)
-        };
-        let needs = self.holds.iter().filter_map(|(_, hold)| asked(hold));
-        let needs = needs.fold(T::Credit::empty(), |all, asked| all.sup(&asked));
+        let (mut needs, mut members) = (T::Credit::empty(), Vec::new());
+        for (token, hold) in self.holds.of_group(group) {
+            needs = needs.sup(hold.asked());
+            members.push(token);
+        }
         let mut rest = total.meet(&needs);
         let back = total.less(&rest);
-        for (_, hold) in self.holds.iter_mut() {
-            if hold.group() == Some(group) {
-                hold.credit = core::mem::replace(&mut rest, T::Credit::empty());
-            }
+        for token in members {
+            *self.holds.share_mut(token) = core::mem::replace(&mut rest, T::Credit::empty());
         }
         back
     }
@@ -83,29 +81,27 @@ impl<T: ResourceType> Owner<T> {
     /// Passes `left`, the credit of a departing member, to the remaining members of its group.
     /// Returns the part that they do not need.
     fn leave_group(&mut self, group: GroupId, left: T::Credit) -> T::Credit {
-        let is_member = |(_, other): &(Token, &mut Hold<T::Credit>)| other.group() == Some(group);
-        match self.holds.iter_mut().find(is_member) {
-            Some((_, successor)) => successor.credit = sum(&successor.credit, &left),
-            None => return left,
-        }
+        let Some((successor, _)) = self.holds.of_group(group).next() else {
+            return left;
+        };
+        let share = self.holds.share_mut(successor);
+        *share = sum(share, &left);
         self.share_out(group)
     }
 
-    /// Moves waiting requests ahead of new requests if their group now holds credit. Returns `true`
-    /// if any request was moved.
-    pub(super) fn promote_groups(&mut self, fx: &mut Effects<T>) -> bool {
-        if !self.waiting.has_grouped() {
-            return false;
+    /// Moves the waiting requests of `groups` ahead of new requests if their group now holds credit.
+    /// Returns `true` if any request was moved.
+    pub(super) fn promote_groups(&mut self, groups: &[GroupId], fx: &mut Effects<T>) -> bool {
+        let mut behind = BTreeSet::new();
+        for &group in groups {
+            if self
+                .holds
+                .of_group(group)
+                .any(|(_, hold)| !hold.credit.is_empty())
+            {
+                behind.extend(self.waiting.unpromoted(group));
+            }
         }
-        let is_behind = |w: &Waiting<T::Level>| {
-            let members = || {
-                let holds = self.holds.iter();
-                holds.filter(|(_, hold)| hold.group() == w.group && !hold.credit.is_empty())
-            };
-            w.order.class == Class::New && w.group.is_some() && members().next().is_some()
-        };
-        let behind = self.waiting.iter().filter(|w| is_behind(w));
-        let behind: Vec<_> = behind.map(|w| w.order).collect();
         for order in &behind {
             let Some(mut waiting) = self.waiting.take(*order) else {
                 continue;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::hold_index::{EVERYWHERE, Extent, HoldBucket, HoldIndex, extent_of};
+use super::hold_index::{EVERYWHERE, Extent, HoldBucket, HoldIndex, HoldKeys, extent_of};
 use super::parking::fixed_hash;
 use super::sum;
 use crate::credit::Credit;
@@ -150,12 +150,15 @@ impl<C: Credit> Hold<C> {
         self.ties.as_ref()?.gives_way
     }
 
-    /// Returns the hold's bucket and its deadline for yielding.
-    fn index_entry(&self) -> (HoldBucket, Option<Time>) {
+    fn index_entry(&self) -> HoldKeys {
         let told = self.ties().map(|ties| &ties.told);
         let hash = fixed_hash(&(self.asked(), self.group(), told));
         let bucket = HoldBucket::new(self.is_wanted(), extent_of(self.asked()), hash);
-        (bucket, self.ties().and_then(|ties| ties.overdue_at))
+        (
+            bucket,
+            self.ties().and_then(|ties| ties.overdue_at),
+            self.group(),
+        )
     }
 
     pub(super) fn ties(&self) -> Option<&Ties<C>> {
@@ -246,10 +249,12 @@ impl<C: Credit> HoldMap<C> {
 
     fn members(&self, bucket: HoldBucket) -> impl Iterator<Item = (Token, &Hold<C>)> {
         let keys = self.index.iter().flat_map(move |it| it.members(bucket));
-        keys.map(|key| {
-            let hold = &self.holds[&key];
-            (hold.token(key), hold)
-        })
+        keys.map(|key| self.entry(key))
+    }
+
+    fn entry(&self, key: u32) -> (Token, &Hold<C>) {
+        let hold = &self.holds[&key];
+        (hold.token(key), hold)
     }
 }
 
@@ -372,14 +377,28 @@ impl<C: Credit> Holds<C> {
         all.map(|(index, hold)| (hold.token(index), hold))
     }
 
-    /// Returns all holds, so that the caller can move credit between the members of a group. Any
-    /// other change would invalidate the index.
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (Token, &mut Hold<C>)> {
-        let slots = self.slots.iter_mut().enumerate();
-        let slots = slots.filter_map(|(index, hold)| Some((index as u32, hold.as_mut()?)));
-        let others = self.others.iter_mut().flat_map(|others| &mut others.holds);
-        let all = slots.chain(others.map(|(&index, hold)| (index, hold)));
-        all.map(|(index, hold)| (hold.token(index), hold))
+    /// Returns the holds of the members of `group`.
+    pub(super) fn of_group(&self, group: GroupId) -> impl Iterator<Item = (Token, &Hold<C>)> {
+        let indexed = self.others.iter().flat_map(move |others| {
+            let keys = others.index.iter().flat_map(move |it| it.of_group(group));
+            keys.map(|key| others.entry(key))
+        });
+        let unindexed = self
+            .unindexed()
+            .filter(move |(_, hold)| hold.group() == Some(group));
+        unindexed.chain(indexed)
+    }
+
+    /// Returns a group member's share of the group's credit, which the index does not depend on.
+    pub(super) fn share_mut(&mut self, member: Token) -> &mut C {
+        let hold = match self.slots.get_mut(member.index as usize) {
+            Some(slot) => slot.as_mut(),
+            None => self
+                .others
+                .as_mut()
+                .and_then(|it| it.holds.get_mut(&member.index)),
+        };
+        &mut hold.expect("a member has a hold").credit
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -8,6 +8,7 @@ use core::ops::Bound;
 use std::collections::BTreeSet;
 
 use crate::credit::Credit;
+use crate::id::GroupId;
 use crate::time::Time;
 
 /// The first and last position of a credit.
@@ -16,12 +17,16 @@ pub(super) type Extent = (u64, u64);
 /// The extent that overlaps every credit.
 pub(super) const EVERYWHERE: Extent = (0, u64::MAX);
 
+/// A hold's bucket, its deadline for yielding and its group.
+pub(super) type HoldKeys = (HoldBucket, Option<Time>, Option<GroupId>);
+
 /// An index of holds, which are identified by the index of their token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct HoldIndex {
     holds: BTreeSet<(HoldBucket, u32)>,
     /// The deadlines by which holders have promised to yield.
     due: BTreeSet<(Time, u32)>,
+    groups: BTreeSet<(GroupId, u32)>,
 }
 
 /// The key of all holds that have the same credit, group and last notice.
@@ -47,16 +52,25 @@ impl HoldBucket {
 }
 
 impl HoldIndex {
-    pub(super) fn add(&mut self, hold: u32, (bucket, due): (HoldBucket, Option<Time>)) {
+    pub(super) fn add(&mut self, hold: u32, (bucket, due, group): HoldKeys) {
         self.holds.insert((bucket, hold));
         self.due.extend(due.map(|at| (at, hold)));
+        self.groups.extend(group.map(|group| (group, hold)));
     }
 
-    pub(super) fn remove(&mut self, hold: u32, (bucket, due): (HoldBucket, Option<Time>)) {
+    pub(super) fn remove(&mut self, hold: u32, (bucket, due, group): HoldKeys) {
         self.holds.remove(&(bucket, hold));
         if let Some(at) = due {
             self.due.remove(&(at, hold));
         }
+        if let Some(group) = group {
+            self.groups.remove(&(group, hold));
+        }
+    }
+
+    pub(super) fn of_group(&self, group: GroupId) -> impl Iterator<Item = u32> {
+        let members = self.groups.range((group, 0)..=(group, u32::MAX));
+        members.map(|(_, hold)| *hold)
     }
 
     /// Returns `true` if any hold is contended.
@@ -140,7 +154,10 @@ mod tests {
         let extents: Vec<_> = pairs.filter(|(a, b)| a <= b).collect();
         let mut index = HoldIndex::default();
         for (hold, &extent) in (0..).zip(&extents) {
-            index.add(hold, (HoldBucket::new(false, extent, hold.into()), None));
+            index.add(
+                hold,
+                (HoldBucket::new(false, extent, hold.into()), None, None),
+            );
         }
         for &query in &extents {
             let buckets = index.buckets(false, query);
@@ -157,7 +174,10 @@ mod tests {
         let mut index = HoldIndex::default();
         for hold in 0..1_000 {
             let first = u64::from(hold) * 16;
-            index.add(hold, (HoldBucket::new(false, (first, first + 7), 0), None));
+            index.add(
+                hold,
+                (HoldBucket::new(false, (first, first + 7), 0), None, None),
+            );
         }
         assert_eq!(index.buckets(false, (8_000, 8_007)).count(), 1);
     }

@@ -2,42 +2,25 @@
 //! [intervals](crate::credit::Intervals). They do not affect other credit types.
 //!
 //! * A request examines only the positions that it asks for.
-//! * A recall describes only the recalled positions precisely, so its size does not depend on the
-//!   size of the loan.
-//! * A request that overlaps many intervals makes each pass over the queue expensive. While such a
-//!   request waits, releases and returns are *batched*: one pass handles many of them. Batching
-//!   delays decisions by about the duration of one pass, and does not change their order.
+//! * A [recall](super::recall) describes only the recalled positions precisely, so its size does not
+//!   depend on the size of the loan.
+//! * Overlapping shared requests would make a loan uneven, and each want would have to describe all
+//!   of those intervals. The creditor therefore *rounds up* such a loan, and the debtor keeps the
+//!   surplus until it is recalled.
+//! * Inputs are [batched](super::batch) while passes over the queue are expensive.
 
-use core::time::Duration;
-
-use super::walk::DebtorPlan;
-use super::{Owner, sum};
+use super::hold_index::{EVERYWHERE, Extent, extent_of};
+use super::{Owner, STEPS_MAX};
 use crate::credit::{Credit, Level as _, interval_count};
+use crate::id::PeerId;
+use crate::policy::Policy;
 use crate::resource::ResourceType;
-use crate::time::Time;
 
 /// Maximum number of intervals in a credit that is cheap to process as a whole.
 const SMALL_MAX: usize = 32;
 
-/// Maximum number of intervals that a waiting request can overlap before releases are batched.
-const UNBATCHED_MAX: usize = 256;
-
-/// A batch ends once it has freed this fraction of the intervals that the last pass examined.
-const BATCH_DIVISOR: usize = 4;
-
-/// Maximum duration of a batch, per interval that the last pass examined.
-const DELAY_PER_INTERVAL: Duration = Duration::from_micros(2);
-
-/// The releases and returns since an expensive pass over the queue.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct ReleaseBatch {
-    /// The number of intervals that the pass examined.
-    work: usize,
-    /// The number of intervals that have been freed since the pass.
-    freed: usize,
-    /// The time of the next pass, if any credit has been freed.
-    pub(super) due: Option<Time>,
-}
+/// Maximum number of waiting requests for intervals that one debtor or the local holders learn of.
+const ANNOUNCED_MAX: usize = 4_096;
 
 impl<T: ResourceType> Owner<T> {
     /// Returns the number of local holds.
@@ -56,25 +39,31 @@ impl<T: ResourceType> Owner<T> {
         )
     }
 
-    /// Records that the current pass has examined `work` intervals for a request that keeps
-    /// waiting.
-    pub(super) fn note_work(&mut self, work: usize) {
-        if T::Credit::INTERVALS.is_some() && work > UNBATCHED_MAX {
-            let batch = self.batch.get_or_insert_default();
-            batch.work = batch.work.max(work);
+    /// Returns the part of `free` that rounds up the loan of `peer` at the positions of `wanted`.
+    pub(super) fn rounding(&self, peer: PeerId, wanted: &T::Credit, free: &T::Credit) -> T::Credit {
+        match T::Credit::INTERVALS {
+            Some(intervals) if self.policy != Policy::Exact => {
+                let rounded = (intervals.round_up)(wanted, &self.capital);
+                rounded.less(&self.debtors[peer].loan).meet(free)
+            }
+            _ => T::Credit::empty(),
         }
     }
 
-    /// Adds `freed` intervals to the current batch. Returns `true` if `balance` can be skipped.
-    pub(super) fn joins_batch(&mut self, now: Time, freed: usize) -> bool {
-        let Some(batch) = &mut self.batch else {
-            return false;
-        };
-        batch.freed += freed;
-        let delay = DELAY_PER_INTERVAL.saturating_mul(batch.work as u32);
-        batch.due.get_or_insert(now.after(delay));
-        self.waiting.set_tail(None);
-        batch.freed < batch.work / BATCH_DIVISOR
+    /// Returns `free` without the surplus of a loan that was rounded up for the current holds.
+    pub(super) fn without_rounding(&self, free: &T::Credit) -> T::Credit {
+        let is_loan_compact = || interval_count(&self.borrowed) < interval_count(free);
+        match T::Credit::INTERVALS {
+            Some(intervals) if is_fragmented(free) && is_loan_compact() => {
+                (intervals.majority)(free, &self.capital)
+            }
+            _ => free.clone(),
+        }
+    }
+
+    /// Returns the first and last position that a request for `level` can concern.
+    pub(super) fn extent_of(&self, level: &T::Level) -> Extent {
+        T::Credit::INTERVALS.map_or(EVERYWHERE, |_| extent_of(&level.draw(&self.capital)))
     }
 
     /// Returns `level`, possibly without the positions that `scope` does not include.
@@ -91,22 +80,11 @@ pub(super) fn is_fragmented<C: Credit>(credit: &C) -> bool {
     interval_count(credit) > SMALL_MAX
 }
 
-impl<C: Credit, L> DebtorPlan<C, L> {
-    /// Replaces each large amount in the recall with a small one that recalls the same credit. The
-    /// two remain equivalent until the loan grows, and every grant carries a new recall.
-    pub(super) fn simplify_steps(&mut self, capital: &C) {
-        let Some(intervals) = C::INTERVALS else {
-            return;
-        };
-        let mut recalled = C::empty();
-        for (step, conceded) in self.steps.iter_mut().zip(&self.conceded) {
-            recalled = sum(&recalled, conceded);
-            if is_fragmented(&step.keep) {
-                let simple = (intervals.simplify)(&step.keep, &recalled, capital);
-                if interval_count(&simple) < interval_count(&step.keep) {
-                    step.keep = simple;
-                }
-            }
-        }
+/// Returns the maximum number of waiting requests that one debtor or the local holders learn of.
+/// Without intervals, further requests usually have to wait behind those anyway.
+pub(super) const fn announced_max<C: Credit>() -> usize {
+    match C::INTERVALS {
+        Some(_) => ANNOUNCED_MAX,
+        None => STEPS_MAX,
     }
 }

@@ -8,11 +8,10 @@ use std::sync::Arc;
 
 use super::value::check_size;
 use super::{
-    Asker, Decides, LoanName, Owner, PendingWant, RecallStep, STEPS_MAX, Spare, Upstream, Waiting,
-    sum,
+    Asker, Decides, LoanName, Owner, PendingWant, RecallStep, STEPS_MAX, Upstream, Waiting, sum,
 };
 use crate::access::Access;
-use crate::credit::{CompatibilityClass, Credit, Level, interval_count};
+use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::effect::Effects;
 use crate::error::{LostReason, PeerMisbehaved};
 use crate::fence::ROOM_MAX;
@@ -116,7 +115,7 @@ impl<T: ResourceType> Owner<T> {
             } => {
                 self.on_return(from, loan, &delta, (fence, value, class))?;
                 self.return_revoked(fx);
-                if self.after_return(now, from, &delta) == Decides::Nothing {
+                if self.after_return(now, from) == Decides::Nothing {
                     return Ok(());
                 }
             }
@@ -135,7 +134,7 @@ impl<T: ResourceType> Owner<T> {
                 }
             }
         }
-        self.balance(now, Spare::Keep, fx);
+        self.balance_soon(now, fx);
         Ok(())
     }
 
@@ -291,15 +290,13 @@ impl<T: ResourceType> Owner<T> {
         Ok(())
     }
 
-    /// Decides whether `balance` must run after the debtor `from` has returned `delta`.
-    fn after_return(&mut self, now: Time, from: PeerId, delta: &T::Credit) -> Decides {
+    /// Decides whether `balance` must run after the debtor `from` has returned credit.
+    fn after_return(&mut self, now: Time, from: PeerId) -> Decides {
         if self.is_collecting(from) {
             self.waiting.reserve_for_first();
             if cfg!(debug_assertions) {
                 self.check_nothing_to_decide(now);
             }
-            Decides::Nothing
-        } else if self.recalling > 0 && self.joins_batch(now, interval_count(delta)) {
             Decides::Nothing
         } else {
             Decides::Anything

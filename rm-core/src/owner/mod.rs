@@ -34,6 +34,7 @@
 mod adaptive;
 mod balance;
 mod barrier;
+mod batch;
 mod blockers;
 mod check;
 mod claim;
@@ -55,6 +56,7 @@ mod notice;
 mod obtainable;
 mod parking;
 mod queue;
+mod recall;
 mod relay;
 mod request;
 mod revoke;
@@ -78,6 +80,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use self::adaptive::Learned;
+use self::batch::InputBatch;
 #[cfg(feature = "testing")]
 pub(crate) use self::blockers::OwnerBlockers;
 pub(crate) use self::blockers::{AskedFrom, Blocked};
@@ -88,7 +91,6 @@ use self::debtors::Debtors;
 pub(crate) use self::first_loan::FirstLoan;
 pub use self::hold::Hold;
 use self::hold::Holds;
-use self::intervals::ReleaseBatch;
 pub use self::messages::Origin;
 use self::queue::WaitQueue;
 use self::request::{Asker, Waiting};
@@ -135,8 +137,8 @@ pub struct Owner<T: ResourceType> {
     holds: Holds<T::Credit>,
     /// Whether any holder may have been notified of contention.
     is_wanted: bool,
-    /// Present while releases and returns are batched. See `intervals`.
-    batch: Option<Box<ReleaseBatch>>,
+    /// Present while passes over the queue are expensive. See `batch`.
+    batch: Option<Box<InputBatch>>,
     waiting: WaitQueue<T::Level>,
     /// The unsatisfied entries of the creditor's latest recall, sorted by request order. Each entry
     /// asks for credit back on behalf of one request.
@@ -576,8 +578,7 @@ impl<T: ResourceType> Owner<T> {
         let requests = self.waiting.next_due();
         let holds = self.next_yield_deadline();
         let bars = self.next_unbarring();
-        let batch = T::Credit::INTERVALS.and_then(|_| self.batch.as_ref()?.due);
-        let others = holds.into_iter().chain(bars).chain(batch);
+        let others = holds.into_iter().chain(bars).chain(self.batch_due());
         others.chain(requests).min()
     }
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::hold_index::{EVERYWHERE, extent_of, merged};
+use super::hold_index::{EVERYWHERE, Extent, extent_of, merged};
 use super::{Hold, Owner};
 use crate::credit::{Credit, Level};
 use crate::effect::{Conflict, Effect, Effects};
@@ -25,10 +25,6 @@ use crate::error::LostReason;
 use crate::id::{GroupId, Note, Order, Token};
 use crate::resource::ResourceType;
 use crate::time::Time;
-
-/// Maximum number of waiting requests that holders are notified about, oldest first. Newer requests
-/// wait behind the older ones anyway.
-pub(super) const MISSED_MAX: usize = 64;
 
 /// The credit that a waiting request, or the creditor's recall, still lacks after a pass over the
 /// queue.
@@ -65,21 +61,28 @@ impl<T: ResourceType> Owner<T> {
         let all = missed
             .iter()
             .fold(nothing, |all, one| all.at_least(&one.level));
+        let extents: SmallVec<[_; 4]> = missed
+            .iter()
+            .map(|one| self.extent_of(&one.level))
+            .collect();
+        let near = |(first, last): Extent| {
+            let pairs = missed.iter().zip(&extents);
+            pairs.filter_map(move |(one, at)| (at.0 <= last && first <= at.1).then_some(one))
+        };
         let is_kin = |one: &Missed<_>| one.converts.is_some() || one.group.is_some();
         let has_kin = missed.iter().any(is_kin);
         let wanted_of = |token: Option<Token>, hold: &Hold<T::Credit>| {
             if !has_kin {
                 return all.draw(hold.asked());
             }
-            let others = missed
-                .iter()
-                .filter(|one| one.may_wait_for(token, hold.group()));
+            let others =
+                near(extent_of(hold.asked())).filter(|one| one.may_wait_for(token, hold.group()));
             others.fold(T::Credit::empty(), |wanted, one| {
                 wanted.sup(&one.level.draw(hold.asked()))
             })
         };
         self.is_wanted = false;
-        for token in self.holds_to_notify(missed, |hold| wanted_of(None, hold)) {
+        for token in self.holds_to_notify(missed, &extents, |hold| wanted_of(None, hold)) {
             let Some(hold) = self.holds.get_mut(token) else {
                 continue;
             };
@@ -98,7 +101,7 @@ impl<T: ResourceType> Owner<T> {
                 let part = one.level.draw(asked);
                 !part.is_empty() && !told.is_some_and(|told| told.covers(&part))
             };
-            let news = missed.iter().filter(is_other).find(is_news);
+            let news = near(extent_of(asked)).filter(is_other).find(is_news);
             if let Some(one) = news {
                 fx.push(Effect::Wanted {
                     token,
@@ -125,16 +128,14 @@ impl<T: ResourceType> Owner<T> {
     fn holds_to_notify(
         &mut self,
         missed: &[Missed<T::Level>],
+        extents: &[Extent],
         wanted_of: impl Fn(&Hold<T::Credit>) -> T::Credit,
     ) -> SmallVec<[Token; 4]> {
         let mut tokens: SmallVec<_> = self.holds.unindexed().map(|(token, _)| token).collect();
         let Some(index) = self.holds.index() else {
             return tokens;
         };
-        let extents = missed
-            .iter()
-            .map(|one| extent_of(&one.level.draw(&self.capital)));
-        let extents = merged(extents.collect()).into_iter();
+        let extents = merged(extents.to_vec()).into_iter();
         let uncontended = extents.flat_map(|extent| index.buckets(false, extent));
         let is_current = |hold: &Hold<T::Credit>| match hold.ties() {
             Some(ties) => ties.told == wanted_of(hold),

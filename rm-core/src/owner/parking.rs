@@ -3,8 +3,8 @@
 //!
 //! Local requests for the same amount form a *line*, and are granted strictly in order. Only the
 //! oldest [`UNPARKED_MAX`] requests of a line take part in a pass. The others are *parked*: they
-//! reserve no credit and cause no wants. Conversions, group requests, `try` requests and debtors'
-//! wants are never parked.
+//! reserve no credit and cause no wants. Conversions, `try` requests, debtors' wants and requests
+//! whose group holds credit are never parked.
 //!
 //! **Invariant.** A parked request cannot be granted. An older request of its line lacks some
 //! credit, and has reserved all free credit of that kind.
@@ -20,7 +20,7 @@ use std::hash::DefaultHasher;
 use hashbrown::HashTable;
 
 use super::request::{Asker, Waiting};
-use crate::id::Order;
+use crate::id::{Class, Order};
 
 /// Maximum number of local requests for the same amount that take part in a pass over the queue.
 pub(super) const UNPARKED_MAX: usize = 64;
@@ -144,7 +144,7 @@ pub(super) const fn may_park<L>(item: &Waiting<L>) -> bool {
     matches!(item.asker, Asker::Local(_))
         && !item.try_only
         && !item.is_empty
-        && item.group.is_none()
+        && (item.group.is_none() || matches!(item.order.class, Class::New))
 }
 
 /// Returns a hash that is the same in every run. Use it only for local data, because a peer could

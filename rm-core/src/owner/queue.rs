@@ -15,7 +15,7 @@ use smallvec::SmallVec;
 
 use super::parking::{Parking, UNPARKED_MAX, may_park};
 use super::{Asker, Waiting};
-use crate::id::{Class, Order, PeerId, Token};
+use crate::id::{Class, GroupId, Order, PeerId, Token};
 use crate::time::Time;
 
 /// Minimum length at which a queue gets an index. It is lower for the test kit, so that small
@@ -44,9 +44,8 @@ struct Index {
     due: BTreeSet<(Time, Order)>,
     /// The number of `try` requests.
     tries: u32,
-    /// The number of group requests that still have normal priority, because their group holds no
-    /// credit yet.
-    grouped: u32,
+    /// The group requests that still have normal priority, because their group holds no credit yet.
+    grouped: BTreeMap<GroupId, BTreeSet<Order>>,
     /// The number of requests that ask for zero credit.
     empty: u32,
     /// Debtors whose last request has ended since the previous call to `take_done`.
@@ -86,7 +85,9 @@ impl Index {
         }
         self.due.extend(item.due().map(|at| (at, item.order)));
         self.tries += u32::from(item.try_only);
-        self.grouped += u32::from(is_grouped(item));
+        if let Some(group) = unpromoted_group(item) {
+            self.grouped.entry(group).or_default().insert(item.order);
+        }
         self.empty += u32::from(item.is_empty);
     }
 
@@ -112,7 +113,13 @@ impl Index {
             self.due.remove(&(at, item.order));
         }
         self.tries -= u32::from(item.try_only);
-        self.grouped -= u32::from(is_grouped(item));
+        if let Some(group) = unpromoted_group(item)
+            && let Some(members) = self.grouped.get_mut(&group)
+            && members.remove(&item.order)
+            && members.is_empty()
+        {
+            self.grouped.remove(&group);
+        }
         self.empty -= u32::from(item.is_empty);
     }
 }
@@ -125,9 +132,9 @@ fn position_in<L>(items: &VecDeque<Box<Waiting<L>>>, order: Order) -> usize {
     }
 }
 
-/// Returns `true` if the request will move ahead of new requests once its group holds credit.
-fn is_grouped<L>(item: &Waiting<L>) -> bool {
-    item.group.is_some() && item.order.class == Class::New
+/// Returns the request's group, if the request will move ahead once that group holds credit.
+fn unpromoted_group<L>(item: &Waiting<L>) -> Option<GroupId> {
+    item.group.filter(|_| item.order.class == Class::New)
 }
 
 impl<L: Clone + Eq + Hash> WaitQueue<L> {
@@ -329,12 +336,22 @@ impl<L: Clone + Eq + Hash> WaitQueue<L> {
         Some(core::mem::take(&mut index.done))
     }
 
-    /// Returns `true` if the queue contains a group request that has not yet been moved ahead of
-    /// new requests. Such a request moves once its group holds credit.
-    pub(super) fn has_grouped(&self) -> bool {
+    /// Returns the requests of `group` that have not yet been moved ahead of new requests.
+    pub(super) fn unpromoted(&self, group: GroupId) -> Vec<Order> {
         match &self.index {
-            Some(index) => index.grouped > 0,
-            None => self.iter().any(is_grouped),
+            Some(index) => index
+                .grouped
+                .get(&group)
+                .into_iter()
+                .flatten()
+                .copied()
+                .collect(),
+            None => {
+                let members = self
+                    .iter()
+                    .filter(|item| unpromoted_group(item) == Some(group));
+                members.map(|item| item.order).collect()
+            }
         }
     }
 
@@ -487,8 +504,8 @@ impl<L: Clone + Eq + Hash> WaitQueue<L> {
             index.count == again.count
                 && index.due == again.due
                 && index.debtors == again.debtors
-                && (index.tries, index.grouped, index.empty)
-                    == (again.tries, again.grouped, again.empty)
+                && (index.tries, &index.grouped, index.empty)
+                    == (again.tries, &again.grouped, again.empty)
                 && tokens(index) == tokens(&again),
             "the index must match the queue"
         );

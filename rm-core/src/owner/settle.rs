@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 
 use super::check::WALKED_MAX;
 use super::intervals::is_fragmented;
+use super::recall::recall_steps;
 use super::walk::{PendingGrant, Walk};
 use super::{Owner, PendingWant, Spare, Upstream, sum};
 use crate::credit::{Credit, Level};
@@ -41,10 +42,6 @@ impl<T: ResourceType> Owner<T> {
     /// Adds the policy's extra credit to the grants, using only credit that no request is waiting
     /// for.
     fn add_extra(&mut self, walk: &mut Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
-        if is_fragmented(&walk.free) {
-            // The next recall would return all of these intervals again.
-            return;
-        }
         // Add the extra credit to each debtor's last grant. The number of grants per pass is
         // bounded.
         for index in 0..walk.grants.len() {
@@ -55,25 +52,37 @@ impl<T: ResourceType> Owner<T> {
             {
                 continue;
             }
-            let extra = self.extra_for(peer, &walk.free);
-            if extra.is_empty() {
-                continue;
+            if T::Credit::INTERVALS.is_some() {
+                for wanted in core::mem::take(&mut walk.plan(self, peer).uneven) {
+                    let extra = self.rounding(peer, &wanted, &walk.free);
+                    self.enlarge_grant(walk, index, &extra, fx);
+                }
             }
-            fx.decided(Decision::ExtraGranted);
-            walk.free = walk.free.less(&extra);
-            let grant = &mut walk.grants[index];
-            grant.class = grant.class.or(self.class_for(&extra));
-            grant.delta = sum(&grant.delta, &extra);
-            for step in walk
-                .plans
-                .get_mut(&peer)
-                .into_iter()
-                .flat_map(|plan| &mut plan.steps)
-            {
-                step.keep = sum(&step.keep, &extra);
+            // The next recall would return all intervals of a fragmented extra again.
+            if !is_fragmented(&walk.free) {
+                let extra = self.extra_for(peer, &walk.free);
+                self.enlarge_grant(walk, index, &extra, fx);
             }
-            self.add_to_loan(peer, &extra);
         }
+    }
+
+    /// Adds the free credit `extra` to the grant at `index`.
+    fn enlarge_grant(
+        &mut self,
+        walk: &mut Walk<T::Credit, T::Level>,
+        index: usize,
+        extra: &T::Credit,
+        fx: &mut Effects<T>,
+    ) {
+        if extra.is_empty() {
+            return;
+        }
+        fx.decided(Decision::ExtraGranted);
+        walk.free = walk.free.less(extra);
+        let grant = &mut walk.grants[index];
+        grant.class = grant.class.or(self.class_for(extra));
+        grant.delta = sum(&grant.delta, extra);
+        self.add_to_loan(grant.peer, extra);
     }
 
     /// Returns recalled credit that is free, plus any spare credit that the policy adds.
@@ -280,8 +289,7 @@ impl<T: ResourceType> Owner<T> {
         let mut grants = core::mem::take(&mut walk.grants);
         grants.sort_by_key(|grant| grant.peer);
         let mut grants = grants.into_iter().peekable();
-        for (peer, mut plan) in walk.plans {
-            plan.simplify_steps(&self.capital);
+        for (peer, plan) in walk.plans {
             let to_peer = || grants.next_if(|grant| grant.peer <= peer);
             let mine: SmallVec<[_; 1]> = core::iter::from_fn(to_peer).collect();
             let Some(debtor) = self.debtors.get_mut(peer) else {
@@ -297,23 +305,18 @@ impl<T: ResourceType> Owner<T> {
             if debtor.absent.is_some() {
                 continue;
             }
+            let steps = recall_steps(plan.steps, &debtor.loan, &self.capital);
             // `sent` contains only the unsatisfied entries of the last recall, so an empty list is
             // sent only to withdraw a recall that is still in effect.
-            if mine.is_empty() && (walk.is_cut || plan.steps == debtor.sent) {
+            if mine.is_empty() && (walk.is_cut || steps == debtor.sent) {
                 continue;
             }
-            self.learned.note_asked(&plan.steps);
+            self.learned.note_asked(&steps);
             self.recalling -= u32::from(!debtor.sent.is_empty());
-            self.recalling += u32::from(!plan.steps.is_empty());
-            debtor.sent = plan.steps.clone();
+            self.recalling += u32::from(!steps.is_empty());
+            debtor.sent = steps.clone();
             if mine.is_empty() {
-                fx.send(
-                    peer,
-                    Message::Recall {
-                        loan,
-                        steps: plan.steps,
-                    },
-                );
+                fx.send(peer, Message::Recall { loan, steps });
                 continue;
             }
             let fence = self.fence.now();
@@ -337,7 +340,7 @@ impl<T: ResourceType> Owner<T> {
                         order,
                         version,
                         delta,
-                        steps: plan.steps.clone(),
+                        steps: steps.clone(),
                         fence,
                         limit: debtor.limit,
                         value,

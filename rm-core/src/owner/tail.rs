@@ -11,6 +11,7 @@
 //! assertions verify it. In longer queues, credit for the last requests is requested after earlier
 //! requests have been served.
 
+use super::intervals::announced_max;
 use super::queue::Tail;
 use super::walk::Walk;
 use super::{Owner, STEPS_MAX, Waiting};
@@ -58,7 +59,9 @@ impl<T: ResourceType> Owner<T> {
             && walk.waits.is_power_of_two()
             && self.debtors.loan_holders().all(|(peer, _)| {
                 let plan = walk.plans.get(&peer);
-                plan.is_some_and(|plan| plan.keep.is_empty() || plan.steps.len() >= STEPS_MAX)
+                plan.is_some_and(|plan| {
+                    plan.keep.is_empty() || plan.steps.len() >= announced_max::<T::Credit>()
+                })
             })
     }
 

@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::notice::{MISSED_MAX, Missed};
-use super::{Owner, STEPS_MAX, sum};
+use super::intervals::announced_max;
+use super::notice::Missed;
+use super::recall::{PlannedStep, PlannedSteps};
+use super::{Owner, sum};
 use crate::credit::{CompatibilityClass, Credit, Level, interval_count};
 use crate::id::{Class, GroupId, Note, Order, PeerId, Version};
-use crate::message::{Blockers, Step, Steps};
+use crate::message::Blockers;
 use crate::resource::{Lending, ResourceType};
 
 /// The working state of one pass over the wait queue.
@@ -58,8 +60,10 @@ pub(super) struct Walk<C, L> {
     pub(super) tries: usize,
     /// Debtors for which credit is reserved.
     pub(super) reserved_for: SmallVec<[PeerId; 2]>,
-    /// The largest number of intervals that were reserved or recalled for one request.
+    /// The number of intervals that were reserved or recalled, beyond one for each amount.
     pub(super) intervals: usize,
+    /// The groups of the granted local requests.
+    pub(super) groups: Vec<GroupId>,
 }
 
 /// The planned state of one debtor during a pass over the wait queue.
@@ -73,9 +77,9 @@ pub(super) struct DebtorPlan<C, L> {
     /// The number of the debtor's requests that were processed in this pass and keep waiting.
     pub(super) wants: usize,
     /// The entries of the recall to send to the debtor.
-    pub(super) steps: Steps<C>,
-    /// The credit that each entry recalls. Recorded only for credit that consists of intervals.
-    pub(super) conceded: Vec<C>,
+    pub(super) steps: PlannedSteps<C>,
+    /// The granted wants that consisted of many intervals.
+    pub(super) uneven: Vec<C>,
 }
 
 impl<C: Credit, L: Level<C>> DebtorPlan<C, L> {
@@ -152,12 +156,13 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
             tries: 0,
             reserved_for: SmallVec::new(),
             intervals: 0,
+            groups: Vec::new(),
         }
     }
 
     /// Records the size of credit that is reserved or recalled for a request that keeps waiting.
     pub(super) fn note_size(&mut self, credit: &C) {
-        self.intervals = self.intervals.max(interval_count(credit));
+        self.intervals += interval_count(credit).saturating_sub(1);
     }
 
     /// Records the credit that a waiting request or recall lacks.
@@ -165,7 +170,7 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         if missed.converts.is_none() && missed.group.is_none() {
             self.missed_by_new = self.missed_by_new.at_least(&missed.level);
         }
-        if self.missed.len() < MISSED_MAX {
+        if self.missed.len() < announced_max::<C>() {
             self.missed.push(missed);
         }
     }
@@ -174,7 +179,7 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
     /// holder. That is the case once they ask for all credit between them, or their maximum number
     /// is reached.
     pub(super) fn is_missed_enough(&self, capital: &C) -> bool {
-        self.missed.len() >= MISSED_MAX || self.missed_by_new.reaches(&L::of(capital))
+        self.missed.len() >= announced_max::<C>() || self.missed_by_new.reaches(&L::of(capital))
     }
 
     /// Records that a debtor's request keeps waiting, and reserves the credit `have` for it.
@@ -209,8 +214,8 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
                 keep: loan,
                 laid: C::empty(),
                 wants: 0,
-                steps: Steps::new(),
-                conceded: Vec::new(),
+                steps: PlannedSteps::new(),
+                uneven: Vec::new(),
             }
         })
     }
@@ -293,17 +298,14 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
             }
             plan.keep = plan.keep.less(&conceded);
             plan.projected = plan.projected.beyond(&L::of(&conceded));
-            if plan.steps.len() < STEPS_MAX {
-                plan.steps.push(Step {
+            if plan.steps.len() < announced_max::<C>() {
+                plan.steps.push(PlannedStep {
                     order: asking.order,
-                    keep: plan.keep.clone(),
+                    recalled: conceded.clone(),
                     try_only: asking.try_only,
                     whole: asking.whole,
                     note: asking.note.cloned(),
                 });
-                if C::INTERVALS.is_some() {
-                    plan.conceded.push(conceded.clone());
-                }
             }
             self.keep_total = self.keep_total.less(&conceded);
             self.note_size(&conceded);

@@ -4,6 +4,8 @@ use core::future::IntoFuture;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 
+use rm_core::id::GroupId;
+
 use crate::net::Net;
 
 fn start<R: IntoFuture>(request: R) -> Pin<Box<R::IntoFuture>> {
@@ -82,4 +84,27 @@ fn writer_behind_parked_requests_blocks_newer_readers() {
     let _writer = start(lock.write());
     let _reader = start(lock.read());
     net.check("hot");
+}
+
+#[test]
+fn readers_in_distinct_groups_send_few_wants() {
+    let net = Net::chain(2);
+    let lock = net.lock(1, "hot");
+    let mut readers: Vec<_> = (0..500)
+        .map(|it| start(lock.read().group(GroupId(it))))
+        .collect();
+    assert_eq!(net.sent().0, 64);
+    readers.reverse();
+}
+
+#[test]
+fn parked_member_joins_the_hold_of_its_group() {
+    let mut net = Net::chain(2);
+    let lock = net.lock(1, "hot");
+    let mut writers: Vec<_> = (0..=200)
+        .map(|it| start(lock.write().group(GroupId(it % 200))))
+        .collect();
+    net.settle();
+    let _guards = [0, 200].map(|it| granted(&mut writers[it]));
+    assert!(poll(&mut writers[1]).is_pending());
 }

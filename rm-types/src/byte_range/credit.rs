@@ -41,8 +41,13 @@ pub const WAITING_MAX: usize = 1_024;
 const SHOWN_MAX: usize = 64;
 
 /// Maximum number of borrowed pieces (runs of bytes) that a node keeps cached. Above this limit,
-/// the node returns its unused pieces before it requests another range.
+/// the node returns its unused pieces before it requests another range. With 128 or more guards and
+/// requests, the limit grows by two pieces for each.
 pub const CACHED_PIECES_MAX: usize = 64;
+
+/// A loan that is rounded up receives at least this fraction of the shares. By default, that is more
+/// than all guards of a node can use.
+const ROUNDING_DIVISOR: u64 = SHARES / (2 * GUARDS_MAX as u64);
 
 /// An amount of a byte-range lock's credit, which is a number of shares for each byte.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
@@ -88,6 +93,24 @@ impl RangeCredit {
         Self {
             pieces: self.pieces.combine(&other.pieces, count),
         }
+    }
+
+    /// Returns one piece that spans this credit and has shares for many more readers.
+    fn round_up(&self, capital: &Self) -> Self {
+        let all = capital.pieces.shares_max();
+        let doubled = self.pieces.shares_max().saturating_mul(2);
+        let shares = doubled.clamp(all / ROUNDING_DIVISOR, all / 2);
+        self.span()
+            .map_or_else(Self::default, |span| Self::of(span, shares))
+    }
+
+    /// Returns the pieces that have more than half of all shares.
+    fn majority(&self, capital: &Self) -> Self {
+        let half = capital.pieces.shares_max() / 2;
+        self.combine(
+            &Self::default(),
+            |shares, _| if shares > half { shares } else { 0 },
+        )
     }
 
     /// Returns a credit with few pieces that equals `self` in the bytes of `recalled`, and covers
@@ -137,6 +160,8 @@ impl Credit for RangeCredit {
         count: |credit| credit.pieces.len(),
         extent: |credit| credit.span().map(|span| (span.first, span.last)),
         simplify: Self::simplify,
+        round_up: Self::round_up,
+        majority: Self::majority,
         // A piece without shares is invalid.
         escape: &[0, 0, 0],
     });
@@ -331,19 +356,20 @@ impl ByteRangeType {
     /// format.
     ///
     /// Each hold adds at most two range boundaries to the loan, and unused credit is returned once
-    /// the loan exceeds [`CACHED_PIECES_MAX`] pieces. Each waiting request that a recall lists adds
-    /// two more boundaries, but the loan still stays below [`PIECES_MAX`] pieces.
+    /// the loan has [`CACHED_PIECES_MAX`] further pieces. Each waiting request that a recall lists
+    /// adds two more boundaries, but the loan still stays below [`PIECES_MAX`] pieces.
     pub(super) fn admit(resource: &Resource<Self>) -> Result<(), AcquireError> {
         let (used, waiting, has_excess, creditor) = resource.with_owner(|owner| {
-            let is_large = owner.borrowed().pieces.len() > CACHED_PIECES_MAX;
             let (waiting, unparked) = owner.local_waiting();
+            let used = owner.hold_count() + waiting;
+            let in_use = if used < OLD_CREDITOR_GUARDS_MAX {
+                0
+            } else {
+                2 * used
+            };
+            let is_large = owner.borrowed().pieces.len() > CACHED_PIECES_MAX + in_use;
             let has_excess = is_large && !owner.cached().is_empty();
-            (
-                owner.hold_count() + waiting,
-                unparked,
-                has_excess,
-                owner.creditor(),
-            )
+            (used, unparked, has_excess, owner.creditor())
         });
         let is_old = |creditor| !resource.accepts_fragments(creditor);
         if used >= OLD_CREDITOR_GUARDS_MAX && creditor.is_some_and(is_old) {

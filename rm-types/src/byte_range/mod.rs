@@ -17,12 +17,11 @@
 //!
 //! **Limits.** A node can have at most [`GUARDS_MAX`] guards and waiting requests per lock, or 128
 //! if its server runs an older release. At most [`WAITING_MAX`] requests for different ranges can
-//! wait. A node caches up to [`CACHED_PIECES_MAX`] pieces (runs of bytes), and returns unused
-//! ranges beyond that.
+//! wait. [`CACHED_PIECES_MAX`] limits the unused ranges that a node keeps.
 //!
 //! **Cost.** Acquiring or releasing a range takes time logarithmic in the number of held ranges.
-//! The time is linear in the number of different ranges that are waiting, and in the number of held
-//! ranges that this range or those ranges overlap.
+//! While requests wait, a decision also takes time linear in the number of different waiting ranges
+//! and of the held ranges that they overlap. A burst of requests or releases shares one decision.
 
 mod credit;
 mod guard;

@@ -4,6 +4,7 @@ mod byte_range;
 mod conflict_tables;
 mod guards;
 mod journal_example;
+mod many_ranges;
 mod numbers;
 mod paths;
 mod pool_example;

@@ -40,11 +40,28 @@ impl<T: ResourceType> Cluster<T> {
     pub fn settle(&mut self) -> usize {
         for count in 0..MESSAGES_MAX {
             if self.in_flight.is_empty() {
+                self.end_batches();
+            }
+            if self.in_flight.is_empty() {
                 return count;
             }
             self.arrive(0);
         }
         panic!("the cluster did not settle after {MESSAGES_MAX} messages:\n{self}");
+    }
+
+    /// Makes the decisions that owners have postponed to handle several inputs together.
+    fn end_batches(&mut self) {
+        for node in 0..self.owners.len() {
+            let mut is_due = self.owners[node].batch_due().is_some();
+            while is_due {
+                self.input(node, Owner::on_deadline);
+                // One pass over the queue grants only a limited number of requests.
+                is_due = self.owners[node]
+                    .next_deadline()
+                    .is_some_and(|at| at <= self.now);
+            }
+        }
     }
 
     fn arrive(&mut self, index: usize) {

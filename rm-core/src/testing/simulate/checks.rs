@@ -43,7 +43,10 @@ impl<T: ResourceType> World<'_, T> {
         if self.event - self.summed_at >= self.world_size() {
             self.check_sum()?;
         }
-        if self.is_quiet() && self.event - self.checked_at >= self.world_size() {
+        if self.is_quiet()
+            && self.event - self.checked_at >= self.world_size()
+            && !self.is_batching()
+        {
             self.checked_at = self.event;
             self.check_progress()?;
             self.check_nothing_left_over()?;
@@ -100,6 +103,12 @@ impl<T: ResourceType> World<'_, T> {
             "the total credit adds up to {total:?}, not to {:?}",
             self.issued
         )))
+    }
+
+    /// Returns `true` if an owner has inputs whose decisions wait for a timer.
+    fn is_batching(&self) -> bool {
+        let mut owners = self.nodes.iter().filter_map(|node| node.owner.as_ref());
+        owners.any(|owner| owner.batch_due().is_some())
     }
 
     /// Checks progress when no message is in flight. Every `try` request must be decided. Handing

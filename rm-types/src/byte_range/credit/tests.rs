@@ -127,6 +127,26 @@ proptest! {
     }
 
     #[test]
+    fn overlapping_readers_match_an_array_after_every_change(
+        changes in vec((0..3_usize, 0..60_u64, 1..60_u64), 0..60),
+    ) {
+        let mut counts = [3; 120];
+        let (mut credit, capital) = (from_counts(&counts), RangeCredit::new(.., 12));
+        for (operation, first, length) in changes {
+            let count = if operation == 0 { u64::saturating_sub } else { u64::saturating_add };
+            let part = &mut counts[first as usize..(first + length) as usize];
+            part.iter_mut().for_each(|it| *it = count(*it, 1));
+            credit = credit.combine(&RangeCredit::new(first..first + length, 1), count);
+            let four = RangeCredit::new(first..first + length, 4);
+            prop_assert_eq!(credit.covers(&four), part.iter().all(|&it| it >= 4));
+            prop_assert_eq!(&credit, &from_counts(&counts));
+        }
+        let majority = counts.map(|it| if it > 6 { it } else { 0 });
+        prop_assert_eq!(credit.majority(&capital), from_counts(&majority));
+        prop_assert_eq!(capital.less(&capital.less(&credit)), credit.meet(&capital));
+    }
+
+    #[test]
     fn simplified_recall_asks_for_the_same_credit(
         loan in few_bytes(4),
         asked in few_bytes(4),
@@ -168,6 +188,18 @@ fn changing_one_range_examines_few_pieces() {
     });
     assert_eq!(changed.pieces().len(), 10_001);
     assert!(calls.get() < 60, "{calls:?}");
+}
+
+#[test]
+fn adding_a_reader_of_many_pieces_examines_few_of_them() {
+    let (credit, calls) = (from_counts(&[1, 2].repeat(10_000)), Cell::new(0));
+    let changed = credit.combine(&RangeCredit::new(2..19_998, 1), |a, b| {
+        calls.set(calls.get() + 1);
+        a + b
+    });
+    let expected = [vec![1, 2], [2, 3].repeat(9_998), vec![1, 2]].concat();
+    assert_eq!(changed, from_counts(&expected));
+    assert!(calls.get() < 250, "{calls:?}");
 }
 
 #[test]
