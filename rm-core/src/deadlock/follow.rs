@@ -7,12 +7,12 @@
 
 use std::sync::Arc;
 
-use super::{DEBTORS_MAX, Link, PATH_MAX, Probe, REPEAT, path};
+use super::{DEBTORS_MAX, HOLDERS_MAX, Link, PATH_MAX, Probe, REPEAT, path};
 use crate::credit::Opaque;
 use crate::id::{Incarnation, Note, Order, PeerId, ResourceKey, TypeId};
 
 /// Maximum number of copies of one probe that a node sends in one step.
-const COPIES_MAX: usize = DEBTORS_MAX + PATH_MAX;
+const COPIES_MAX: usize = DEBTORS_MAX + HOLDERS_MAX + PATH_MAX;
 
 /// The view of a node's state that is used to route deadlock probes.
 pub trait NodeView {

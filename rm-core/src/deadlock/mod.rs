@@ -56,6 +56,10 @@ pub const PATH_MAX: usize = 16;
 /// selects different debtors.
 pub const DEBTORS_MAX: usize = 64;
 
+/// Maximum number of a resource's local holders that one probe follows. The next probe selects
+/// different holders.
+pub(crate) const HOLDERS_MAX: usize = 256;
+
 /// Number of deadlock probes per second that a node may send to its creditors. Beyond this number,
 /// each session is limited to its fair share.
 pub const PROBES_MAX: u32 = 4_000;
@@ -135,10 +139,19 @@ impl Probe {
 
     /// Returns the transaction and number that a probe shares with its confirmation probe.
     fn search_id(&self) -> (Order, u64) {
-        (
-            self.initiator().unwrap_or(self.at().request),
-            self.number & !REPEAT,
-        )
+        (self.initiator().unwrap_or(self.at().request), self.turn())
+    }
+
+    /// Returns the number that selects among too many blockers. A confirmation probe selects the same
+    /// blockers as its search.
+    pub(crate) const fn turn(&self) -> u64 {
+        self.number & !REPEAT
+    }
+
+    /// Returns `false` if the probe is confirming a cycle that continues with another transaction.
+    pub(crate) fn may_visit(&self, transaction: Order) -> bool {
+        self.expected()
+            .is_none_or(|next| next.transaction == Some(transaction))
     }
 
     /// Returns the index of the current edge in the path.

@@ -4,19 +4,22 @@
 //! is a conflicting *hold*: together with the request it exceeds the resource's total credit, or it
 //! is in a different compatibility class. The second is a conflicting *older request*, for which
 //! free credit is reserved. A hold does not count if other holders could supply the same units, or
-//! if its holder has promised to yield.
+//! if its holder has promised to yield. The holds of one transaction count together.
 //!
 //! Conflicts are determined from requested amounts, never from loans. A loan only indicates that
 //! the debtor may have a conflicting hold.
 //!
-//! **Limits.** Only the oldest [`ITEMS_MAX`] requests are examined. At most [`OLDER_MAX`] requests
-//! and [`HOLDS_MAX`] holds are reported.
+//! **Limits.** At most [`ITEMS_MAX`] requests are examined. At most [`OLDER_MAX`] requests and
+//! [`HOLDERS_MAX`] transactions are reported. Successive probes select different ones.
+
+use core::ops::Range;
+use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
-use super::{Asker, Owner, Upstream, Waiting, WaitingView};
+use super::{Asker, Owner, Upstream, Waiting, WaitingView, sum};
 use crate::credit::{CompatibilityClass, Credit, Level};
-use crate::deadlock::DEBTORS_MAX;
+use crate::deadlock::{DEBTORS_MAX, HOLDERS_MAX};
 use crate::id::{GroupId, Order, PeerId, Token};
 use crate::resource::{Lending, ResourceType};
 
@@ -25,9 +28,6 @@ const ITEMS_MAX: usize = 1_024;
 
 /// Maximum number of older requests to report.
 const OLDER_MAX: usize = 16;
-
-/// Maximum number of holds to report.
-const HOLDS_MAX: usize = 64;
 
 /// A request whose blockers are being queried.
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +39,7 @@ pub(crate) struct Blocked<'a, L> {
     pub(crate) want: Order,
     /// The origin of the query.
     pub(crate) from: AskedFrom,
-    /// Selects which debtors to report if there are too many. Each value selects a different
+    /// Selects which blockers to report if there are too many. Each value selects a different
     /// subset.
     pub(crate) turn: u64,
 }
@@ -58,7 +58,7 @@ pub(crate) enum AskedFrom {
 /// The blockers of a request at one owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OwnerBlockers {
-    /// Local holds that block the request.
+    /// One hold of each local transaction that blocks the request.
     pub(crate) holds: SmallVec<[Token; 2]>,
     /// Older requests in this queue: local requests that block the request, and debtors' wants that
     /// may block it.
@@ -79,11 +79,11 @@ impl<T: ResourceType> Owner<T> {
     /// Returns the blockers that definitely prevent a request from being granted. The result is
     /// empty if the request is expected in this owner's queue but is not there.
     ///
-    /// Holds for which `may_be_in_cycle` returns `false` are omitted, so they do not use up the limit.
-    pub(crate) fn find_blockers(
+    /// `transaction_of` returns the transaction of a hold, or `None` to ignore the hold.
+    pub(crate) fn find_blockers<K: Ord>(
         &self,
         of: Blocked<'_, T::Level>,
-        may_be_in_cycle: impl Fn(Token) -> bool,
+        transaction_of: impl Fn(Token) -> Option<K>,
     ) -> OwnerBlockers {
         let mut found = OwnerBlockers::default();
         // Consumable credit is never returned, so no request waits for a holder.
@@ -105,23 +105,7 @@ impl<T: ResourceType> Owner<T> {
         let asked = self.asked_for(of.level);
         let group = own.and_then(|item| self.group_of(item));
         let own_token = own.and_then(|item| item.asker.token());
-        let holds = self.holds.iter().filter(|(token, hold)| {
-            let is_kin = group.is_some() && hold.group() == group;
-            let held = hold.asked();
-            let held = ClassedCredit {
-                credit: held.clone(),
-                class: T::colour_of(&self.level_held(held)),
-            };
-            Some(*token) != own_token
-                && !is_kin
-                && hold.yields_within().is_none()
-                && self.exclude(&held, &asked)
-        });
-        found.holds = holds
-            .map(|(token, _)| token)
-            .filter(|token| may_be_in_cycle(*token))
-            .take(HOLDS_MAX)
-            .collect();
+        found.holds = self.holding_blockers(&of, &asked, (group, own_token), transaction_of);
         // Older requests in this queue can block the request too. For a request from the creditor's
         // side, that is so only if credit is being recalled for it, or for an older request that
         // takes all the credit.
@@ -129,16 +113,10 @@ impl<T: ResourceType> Owner<T> {
         if of.from != AskedFrom::Creditor || is_recalled() {
             found.older = self.older_blockers(&of, &asked, (group, asks_debtor));
         }
-        let loan_holders = || {
-            let loan_holders = self.debtors.loan_holders().filter(|(peer, debtor)| {
-                Some(*peer) != asks_debtor && self.may_exclude(&debtor.loan, &asked)
-            });
-            loan_holders.map(|(peer, _)| peer)
-        };
-        let count = loan_holders().count().max(1);
-        let first = (of.turn as usize).wrapping_mul(DEBTORS_MAX) % count;
-        let turned = loan_holders().skip(first).chain(loan_holders().take(first));
-        found.debtors = turned.take(DEBTORS_MAX).collect();
+        let loan_holders = self.debtors.loan_holders().filter(|(peer, debtor)| {
+            Some(*peer) != asks_debtor && self.may_exclude(&debtor.loan, &asked)
+        });
+        found.debtors = select(loan_holders.map(|(peer, _)| peer), of.turn, DEBTORS_MAX);
         if of.from != AskedFrom::Creditor
             && matches!(self.upstream, Upstream::Debtor { peer: Some(_), .. })
         {
@@ -150,6 +128,43 @@ impl<T: ResourceType> Owner<T> {
         found
     }
 
+    /// Returns one hold of each transaction whose holds block the request `of`, alone or together.
+    fn holding_blockers<K: Ord>(
+        &self,
+        of: &Blocked<'_, T::Level>,
+        asked: &ClassedCredit<T::Credit>,
+        (group, own_token): (Option<GroupId>, Option<Token>),
+        transaction_of: impl Fn(Token) -> Option<K>,
+    ) -> SmallVec<[Token; 2]> {
+        let (mut blocking, mut totals) = (BTreeMap::new(), BTreeMap::new());
+        for (token, hold) in self.holds.near(self.extent_of(of.level)) {
+            let is_kin = group.is_some() && hold.group() == group;
+            let counts = Some(token) != own_token && !is_kin && hold.yields_within().is_none();
+            let is_new = |it: &K| counts && !blocking.contains_key(it);
+            let Some(transaction) = transaction_of(token).filter(is_new) else {
+                continue;
+            };
+            let held = ClassedCredit {
+                credit: hold.asked().clone(),
+                class: T::colour_of(&self.level_held(hold.asked())),
+            };
+            if self.exclude(&held, asked) {
+                blocking.insert(transaction, token);
+            } else if hold.group().is_none() {
+                let (_, total) = totals
+                    .entry(transaction)
+                    .or_insert((token, T::Credit::empty()));
+                *total = sum(total, &hold.credit);
+            }
+        }
+        for (transaction, (token, total)) in totals {
+            if of.level.draw_all(&self.capital.less(&total)).is_none() {
+                blocking.insert(transaction, token);
+            }
+        }
+        select(blocking.into_values(), of.turn, HOLDERS_MAX).into()
+    }
+
     /// Returns the older requests that conflict with the request `of`. An older request is omitted
     /// if all of its blockers also block `of`.
     fn older_blockers(
@@ -158,7 +173,14 @@ impl<T: ResourceType> Owner<T> {
         asked: &ClassedCredit<T::Credit>,
         (group, debtor): (Option<GroupId>, Option<PeerId>),
     ) -> SmallVec<[Order; 1]> {
-        let items = self.waiting.iter().take(ITEMS_MAX);
+        // Examine the oldest requests, and one of the later sections of the queue.
+        let (ahead, length) = (self.waiting.ahead_of(of.want), ITEMS_MAX / 2);
+        let sections = ahead.saturating_sub(length).div_ceil(length).max(1) as u64;
+        let start = length * (1 + (of.turn % sections) as usize);
+        let places = (0..length).chain(start..start + length);
+        let items = places
+            .take_while(|at| *at < ahead)
+            .map(|at| &self.waiting[at]);
         // A debtor asks only for the credit that it lacks, which may be less than the original
         // request. Only the debtor's node can determine whether the original request conflicts.
         let is_partial = |item: &Waiting<T::Level>| {
@@ -177,16 +199,8 @@ impl<T: ResourceType> Owner<T> {
                 && !self.covers(of.level, &item.level)
                 && (self.exclude(&self.asked_for(&item.level), asked) || is_partial(item))
         };
-        let older = items
-            .take_while(|item| item.order < of.want)
-            .filter(is_blocking);
-        let older: SmallVec<[Order; 4]> = older.map(|item| item.order).collect();
-        // Report a different subset of the older requests to each deadlock probe. Always reporting
-        // the same ones could miss a cycle, because a probe stops at any transaction that is
-        // younger than its sender.
-        let first = (of.turn as usize).wrapping_mul(OLDER_MAX) % older.len().max(1);
-        let turned = older[first..].iter().chain(&older[..first]);
-        turned.copied().take(OLDER_MAX).collect()
+        let older = items.filter(is_blocking).map(|item| item.order);
+        select(older, of.turn / sections, OLDER_MAX).into()
     }
 
     /// Returns the origin of a waiting request: its token if it is local, or else the debtor that
@@ -199,10 +213,14 @@ impl<T: ResourceType> Owner<T> {
         })
     }
 
-    /// Returns the waiting local requests that are older than `request` and conflict with it.
-    pub(crate) fn older_conflicts(&self, request: Order, level: &T::Level) -> SmallVec<[Token; 1]> {
-        let items = self.waiting.iter().take(ITEMS_MAX);
-        let older = items.take_while(|item| item.order < request);
+    /// Returns the waiting local requests in `orders` that conflict with a request for `level`.
+    pub(crate) fn older_conflicts(
+        &self,
+        orders: Range<Order>,
+        level: &T::Level,
+    ) -> SmallVec<[Token; 1]> {
+        let places = self.waiting.ahead_of(orders.start)..self.waiting.ahead_of(orders.end);
+        let older = places.take(ITEMS_MAX).map(|at| &self.waiting[at]);
         let rivals = older.filter(|item| !item.try_only && self.do_conflict(&item.level, level));
         let tokens = rivals.filter_map(|item| item.asker.token());
         tokens.take(OLDER_MAX).collect()
@@ -248,4 +266,14 @@ impl<T: ResourceType> Owner<T> {
         let class = T::colour_of(other);
         level.reaches(other) && (class.is_none() || class == T::colour_of(level))
     }
+}
+
+/// Returns at most `most` of the blockers. Consecutive turns cover all of them, because always
+/// reporting the same ones could miss a cycle.
+fn select<B>(blockers: impl Iterator<Item = B>, turn: u64, most: usize) -> Vec<B> {
+    let mut blockers: Vec<_> = blockers.collect();
+    let first = (turn as usize).wrapping_mul(most) % blockers.len().max(1);
+    blockers.rotate_left(first);
+    blockers.truncate(most);
+    blockers
 }

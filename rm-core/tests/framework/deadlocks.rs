@@ -1,6 +1,7 @@
 //! Tests of deadlock detection between domains in one process: which cycles are found, which
 //! request is denied, and how many messages are sent.
 
+mod crowds;
 mod load;
 
 use std::pin::{Pin, pin};

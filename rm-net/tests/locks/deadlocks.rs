@@ -179,6 +179,17 @@ async fn same_lock_twice_ends_the_retry_loop() {
     );
 }
 
+#[tokio::test]
+async fn permits_of_one_transaction_block_its_request_together() {
+    let cluster = Cluster::new(LONG).await;
+    let client = cluster.client("a").await;
+    let (units, transaction) = (client.semaphore("units", 3), client.lock_transaction());
+    let acquire = async |count| units.acquire(count).transaction(&transaction).await;
+    let _permits = [acquire(1).await, acquire(1).await].map(|it| it.expect("free"));
+    let outcome = within("the request fails", acquire(2)).await;
+    assert!(matches!(outcome, Err(AcquireError::SelfDeadlock { .. })));
+}
+
 const FOUR_TYPES_ERROR: &str = "deadlock: a \"first\" holds rw-lock lock and waits for semaphore units#4; b \
     \"second\" holds semaphore units#4 and waits for byte-range bytes; c \"third\" \
     holds byte-range bytes and waits for dlm volume, which this transaction holds; \

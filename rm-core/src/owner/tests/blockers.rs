@@ -20,7 +20,7 @@ fn blocking(owner: &UnitsOwner, number: u64, units: u64, from: AskedFrom) -> Own
             from,
             turn: 0,
         },
-        |_| true,
+        |token| Some(token.index),
     )
 }
 

@@ -99,14 +99,17 @@ impl LockTransaction {
 
     /// Creates the transaction for the next attempt after a deadlock.
     ///
-    /// The new transaction has the same label and age as this one. With each retry it is less
-    /// likely to be the youngest in a cycle, so it cannot starve.
+    /// The new transaction has the same label and age as this one, but counts as older than every
+    /// first attempt. With each retry it is less likely to be the youngest in a cycle, so it cannot
+    /// starve. Between its first lock and its first release, its requests also go ahead of those
+    /// that were made after its first attempt began.
     ///
     /// Drop this transaction's guards first. Otherwise the next attempt will wait for them.
     #[must_use]
     pub fn retry(&self) -> Self {
         let LabeledTransaction { label, context, .. } = &**self.0;
-        let next = context.next_order(Class::New, Duration::ZERO);
+        // This class sorts ahead of all first attempts.
+        let next = context.next_order(Class::Convert, Duration::ZERO);
         let stamp = self.state().born.stamp;
         Self::born(context, Order { stamp, ..next }, label)
     }

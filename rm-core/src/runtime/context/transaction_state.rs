@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 
 use super::timers::{Due, TimerKey, Timers};
 use crate::deadlock::schedule::{ProbeBackoff, ProbeCounter};
-use crate::id::{Order, ResourceKey, Token, TypeId};
+use crate::id::{Class, Order, ResourceKey, Token, TypeId};
 use crate::sync::Mutex;
 use crate::time::Time;
 
@@ -31,7 +31,7 @@ const BURST: Duration = Duration::from_millis(32);
 /// The state that all handles, requests and holds of a transaction share.
 pub(in crate::runtime) struct TransactionState {
     /// The transaction's creation time, as a position in the global request order. It serves as
-    /// both ID and age, and a smaller value is older.
+    /// both ID and age, and a smaller value is older. A retry has the class `Convert`.
     pub(in crate::runtime) born: Order,
     timers: Arc<Timers>,
     probes: Arc<DueProbes>,
@@ -77,6 +77,22 @@ impl TransactionState {
     /// Returns `true` if the transaction has more than one request or hold.
     pub(in crate::runtime) fn has_several_members(&self) -> bool {
         self.present.lock().members > 1
+    }
+
+    /// Returns the queue position of a request that has just joined the transaction.
+    ///
+    /// Once a retry has its first lock, its requests are as old as the transaction. At the back of a
+    /// long queue, they would almost certainly deadlock again. The advantage ends with the first
+    /// release, so a long-lived transaction cannot starve other requests.
+    pub(in crate::runtime) fn position(&self, mut request: Order) -> Order {
+        let mut present = self.present.lock();
+        let is_retry = self.born.class == Class::Convert;
+        if is_retry && present.members > 1 && present.given_back == 0 {
+            // Probes are numbered from the actual time of the request.
+            present.counter.advance_to(request.stamp.0);
+            request.stamp = request.stamp.min(self.born.stamp);
+        }
+        request
     }
 
     /// Allocates the number of a new probe for `request`.

@@ -37,25 +37,17 @@ impl<T: ResourceType> Resource<T> {
                 Some(peer) => AskedFrom::Debtor(peer),
                 None => AskedFrom::Here,
             },
-            turn: probe.number,
+            turn: probe.turn(),
         };
-        let waits = |token| {
-            inner
-                .slots
-                .transaction(token)
-                .is_some_and(|it| it.is_waiting())
-        };
-        let found = inner.owner.find_blockers(blocked, waits);
-        let mut holders: Vec<Arc<TransactionState>> = Vec::new();
-        for transaction in found
+        let found = inner.owner.find_blockers(blocked, |token| {
+            let holder = inner.slots.transaction(token)?;
+            (probe.may_visit(holder.born) && holder.is_waiting()).then_some(holder.born)
+        });
+        let holders = found
             .holds
             .iter()
-            .filter_map(|&token| inner.slots.transaction(token))
-        {
-            if !holders.iter().any(|one| one.born == transaction.born) {
-                holders.push(Arc::clone(transaction));
-            }
-        }
+            .filter_map(|&token| inner.slots.transaction(token));
+        let holders = holders.cloned().collect();
         self.unlock(inner);
         ProbeBlockers {
             holders,
@@ -79,7 +71,9 @@ impl<T: ResourceType> Resource<T> {
         let found = match inner.owner.asker_of(request) {
             Some(Err(peer)) => Older::Below(peer),
             Some(Ok(_)) => {
-                let tokens = inner.owner.older_conflicts(probe.at().request, &level);
+                let tokens = inner
+                    .owner
+                    .older_conflicts(request..probe.at().request, &level);
                 let found = tokens.into_iter().filter_map(|token| {
                     let transaction = inner.slots.transaction(token).cloned();
                     Some((transaction, self.wait_of(&inner, token)?))

@@ -90,8 +90,10 @@ impl<T: ResourceType> Resource<T> {
             inner.slots.join(token, transaction.state());
         }
         let mut note = self.note(&ask.level, ask.label(), trace);
+        let mut order = self.context.next_order(Class::New, ask.priority());
         if let Some(transaction) = transaction {
             note = note.part_of(transaction.state().born);
+            order = transaction.state().position(order);
         }
         let request = Request {
             try_only: ask.patience == WaitMode::Try,
@@ -99,11 +101,7 @@ impl<T: ResourceType> Resource<T> {
             note: Some(note),
             group: ask.options.as_ref().and_then(|options| options.group),
             gives_way: ask.options.as_ref().and_then(|options| options.gives_way),
-            ..Request::new(
-                token,
-                self.context.next_order(Class::New, ask.priority()),
-                ask.level.clone(),
-            )
+            ..Request::new(token, order, ask.level.clone())
         };
         inner.owner.acquire(now, request, &mut inner.fx);
         let is_cached = matches!(inner.fx.as_slice(), [Effect::Grant { .. }]);

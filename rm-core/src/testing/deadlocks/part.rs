@@ -146,7 +146,7 @@ impl<T: ResourceType> Part<T> {
                 },
                 turn: probe.number,
             },
-            |_| true,
+            |token| Some(token.index),
         )
     }
 

@@ -105,6 +105,16 @@ fn contended_transfers_end_within_ten_seconds() {
 }
 
 #[test]
+fn denials_per_transfer_stay_few_with_a_hundred_transfers_per_account() {
+    let mut random = fastrand::Rng::with_seed(1);
+    let pairs = (0..1_000).map(|_| {
+        let from = random.usize(..10);
+        [from, (from + random.usize(1..10)) % 10]
+    });
+    assert!(run("1,000 transfers over 10 accounts, seed 1", 4, 20, pairs) < 3_000);
+}
+
+#[test]
 fn a_thousand_simultaneous_deadlocks_end_within_five_seconds() {
     for clients in [1, 2, 10] {
         let title = format!("1,000 deadlocks on {clients} clients");
