@@ -46,6 +46,9 @@ const NAP: Duration = Duration::from_millis(250);
 /// much the peer sends.
 const READS_IN_A_ROW: u32 = 16;
 
+/// If the input of one read takes this long to process, the task yields before it reads again.
+const SLOW_INPUT: Duration = Duration::from_millis(10);
+
 /// The reason why a session stopped using a connection.
 enum Close {
     /// The session no longer needs the connection, or the connection broke.
@@ -231,8 +234,14 @@ impl Peer {
         let mut changed = pin!(self.changed.notified());
         let (mut reads, mut is_tick_due) = (0, false);
         loop {
+            let started = recent();
             if let Some(close) = self.process(&mut reading, handler) {
                 return close;
+            }
+            if connection.stream.socket().may_have_input()
+                && read_lease_clock().since(started) > SLOW_INPUT
+            {
+                reads = READS_IN_A_ROW;
             }
             if std::mem::take(&mut is_tick_due) || reads == READS_IN_A_ROW {
                 self.on_tick(handler);
