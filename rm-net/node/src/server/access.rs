@@ -62,9 +62,14 @@ impl Server {
             return Ok(());
         }
         let rules = self.context.rules.present();
-        let mut checked = rules.admit(identity);
+        let mut checked = rules.admit(identity).map_err(|why| why.to_string());
         if checked.is_ok() && self.is_name_of_member(NodeId::of_name(&hello.name)) {
-            checked = rules.check(identity, Action::Member, Target::Node);
+            checked = rules.check(identity, Action::Member, Target::Node).map_err(|why| {
+                format!(
+                    "{why}, and the caller has the name of a server: give the client or agent its \
+                     own name (--name)"
+                )
+            });
         }
         checked.map_err(|why| {
             if let Some(suppressed) = self.unadmitted.note(self.context.now()) {

@@ -249,6 +249,7 @@ async fn using_a_members_name_requires_the_member_right() {
     let (code, text) = raw.refusal().await;
     assert_eq!(code, RefuseCode::Denied);
     assert!(text.contains("lets anonymous member"), "{text}");
+    assert!(text.contains("its own name"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
