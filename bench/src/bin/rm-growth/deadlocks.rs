@@ -19,7 +19,7 @@ pub(crate) async fn run(size: usize) -> Outcome {
     let fixture = Fixture::start(10, "15s").await?;
     let clients = &fixture.clients;
     table::print_header("| Deadlocks | Transactions finished | Elapsed time |");
-    for (transfers, accounts) in [(100, 10), (300, 100)] {
+    for (transfers, accounts) in [(100, 10), (300, 100), (size, 10)] {
         let mut random = Random::new(1);
         let tasks = (0..transfers).map(|index| {
             let from = random.below(accounts);

@@ -7,6 +7,9 @@ use rm_bench::table;
 use rm_net::Client;
 use rm_test_support::cli::Daemon;
 
+/// A lease that shows whether a workload delays renewals. A debug build is too slow for that check.
+pub(crate) const SHORT_LEASE: &str = if cfg!(debug_assertions) { "60s" } else { "2s" };
+
 pub(crate) type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// The phases of a workload, each with the CPU time of the clients and of the server.

@@ -2,7 +2,7 @@
 
 use rm_rwlock::RwLock;
 
-use crate::fixture::{Fixture, Outcome, Phases, compare, print_header, submit};
+use crate::fixture::{Fixture, Outcome, Phases, SHORT_LEASE, compare, print_header, submit};
 
 /// The kinds of queues. In each, one of this many requests is a writer.
 const QUEUES: [(&str, usize); 3] = [("readers", usize::MAX), ("writers", 1), ("10% writers", 10)];
@@ -17,10 +17,7 @@ pub(crate) async fn run(size: usize) -> Outcome {
 }
 
 async fn measure(count: usize, period: usize) -> Outcome<Phases> {
-    // The short lease shows whether the queue delays another client's renewals. A debug
-    // build is too slow for it.
-    let lease = if cfg!(debug_assertions) { "60s" } else { "2s" };
-    let mut fixture = Fixture::start(2, lease).await?;
+    let mut fixture = Fixture::start(2, SHORT_LEASE).await?;
     let [lock, other] = [0, 1].map(|client| fixture.clients[client].rw_lock("hot"));
     let bystander = fixture.clients[1].rw_lock("other").write_owned().await?;
     let holder = other.write().await?;
