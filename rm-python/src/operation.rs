@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::mem;
+use std::os::fd::{AsFd as _, AsRawFd as _, RawFd};
 use std::pin::pin;
 use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
@@ -10,6 +11,7 @@ use std::time::Instant;
 use futures_util::future::BoxFuture;
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
+use rm_node::internal::AnswerReader;
 use rm_process::{ProcessBound, Unpoisoned as _};
 
 use crate::error::{UsageError, inherited};
@@ -26,6 +28,8 @@ enum PyOperationState {
         future: BoxFuture<'static, PyResult<OperationOutput>>,
         /// The time at which to poll the future even if it was not woken.
         alarm: Option<Instant>,
+        /// Present while the waiting thread reads the answer itself.
+        reader: Option<AnswerReader>,
     },
     Finished(PyResult<OperationOutput>),
     Taken,
@@ -44,7 +48,11 @@ impl PyOperation {
         future: impl Future<Output = PyResult<OperationOutput>> + Send + 'static,
     ) -> Self {
         let future = Box::pin(future);
-        let state = PyOperationState::Running { future, alarm };
+        let state = PyOperationState::Running {
+            future,
+            alarm,
+            reader: None,
+        };
         Self(ProcessBound::new(Mutex::new(state)))
     }
 
@@ -66,6 +74,18 @@ impl PyOperation {
         Ok(&self.0)
     }
 
+    fn update_reader(
+        &self,
+        update: impl FnOnce(Option<AnswerReader>) -> Option<AnswerReader>,
+    ) -> PyResult<Option<RawFd>> {
+        let mut state = self.state()?.lock().unpoisoned();
+        let PyOperationState::Running { reader, .. } = &mut *state else {
+            return Ok(None);
+        };
+        *reader = update(reader.take());
+        Ok(reader.as_ref().map(|it| it.as_fd().as_raw_fd()))
+    }
+
     fn take(&self) -> PyResult<PyOperationState> {
         let mut state = self.state()?.lock().unpoisoned();
         Ok(mem::replace(&mut state, PyOperationState::Taken))
@@ -81,7 +101,7 @@ impl PyOperation {
         let waker = notifier.map(|notifier| notifier.get().waker(key));
         let mut cx = Context::from_waker(waker.as_ref().unwrap_or(Waker::noop()));
         let mut state = self.state()?.lock().unpoisoned();
-        if let PyOperationState::Running { future, alarm } = &mut *state {
+        if let PyOperationState::Running { future, alarm, .. } = &mut *state {
             // Read the clock first, so that the future sees every deadline that is cleared here.
             alarm.take_if(|alarm| *alarm <= Instant::now());
             let Poll::Ready(output) = future.as_mut().poll(&mut cx) else {
@@ -90,6 +110,21 @@ impl PyOperation {
             *state = PyOperationState::Finished(output);
         }
         Ok(true)
+    }
+
+    /// Starts the operation for a thread that will block. If this returns a socket, the thread must
+    /// call `read` whenever that socket is readable.
+    fn start_blocking(&self) -> PyResult<Option<RawFd>> {
+        let (polled, accepted) = AnswerReader::offer(|| self.poll(None, 0));
+        polled?;
+        self.update_reader(|_| accepted)
+    }
+
+    /// Reads the server's messages. Returns the socket if the thread must keep watching it.
+    fn read(&self) -> PyResult<Option<RawFd>> {
+        // The caller polls next, so replace the waker to save a system call.
+        self.poll(None, 0)?;
+        self.update_reader(|reader| reader?.read())
     }
 
     /// Returns the number of seconds after which to poll even without a notification.

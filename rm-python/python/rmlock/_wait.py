@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import select
 import time
+from types import BuiltinFunctionType
 from typing import TYPE_CHECKING, TypeVar
 
 from ._native import Notifier, Operation
@@ -23,14 +24,16 @@ _EVENTLET_WAIT_MAX = 1.0
 def wait(operation: Operation[_T]) -> _T:
     """Blocks the thread, or only the green thread if gevent or eventlet has patched `select`."""
     with operation:
-        # The first poll sends the request, so the setup below overlaps with the round trip.
+        # The request is sent first, so that the setup below overlaps with the round trip.
+        is_native = isinstance(getattr(select, "poll", None), BuiltinFunctionType)
+        socket = operation.start_blocking() if is_native else None
         while not operation.poll():
-            if not _wait_notified(operation):
+            if not _wait_notified(operation, socket):
                 time.sleep(_POLL_INTERVAL)
         return operation.result()
 
 
-def _wait_notified(operation: Operation[_T]) -> bool:
+def _wait_notified(operation: Operation[_T], socket: int | None) -> bool:
     """Waits for the operation to finish. Returns `False` if no descriptor is available."""
     try:
         notifier = Notifier()
@@ -38,7 +41,9 @@ def _wait_notified(operation: Operation[_T]) -> bool:
         return False
     try:
         while not operation.poll(notifier):
-            _wait_readable(notifier.fileno(), operation.delay())
+            _wait_readable(notifier.fileno(), socket, operation.delay())
+            if socket is not None:
+                socket = operation.read()
             if operation.poll(notifier):
                 break
             notifier.take()
@@ -48,11 +53,13 @@ def _wait_notified(operation: Operation[_T]) -> bool:
         del notifier
 
 
-def _wait_readable(descriptor: int, seconds: float | None) -> None:
+def _wait_readable(descriptor: int, socket: int | None, seconds: float | None) -> None:
     # eventlet removes `poll`. An unpatched `select` rejects descriptors above 1023.
     if hasattr(select, "poll"):
         poller = select.poll()
         poller.register(descriptor, select.POLLIN)
+        if socket is not None:
+            poller.register(socket, select.POLLIN)
         poller.poll(None if seconds is None else seconds * 1000)
     else:
         if seconds is None or seconds > _EVENTLET_WAIT_MAX:

@@ -1,4 +1,4 @@
-//! The interface for `rm-cli`: everything that `rmd` and `rmctl` need beyond the public API.
+//! Everything that `rmd`, `rmctl` and the Python package need beyond the public API.
 //!
 //! `rm-net` does not re-export this module, and any release may change it. If other programs could
 //! use an item, add it to the public API instead.
@@ -15,6 +15,9 @@ pub use self::methods::TlsConfigExt;
 pub use self::methods::{
     ClientBuilderExt, ConnectErrorExt, NodeBuilderExt, NodeExt, OperatorExt, TransportExt,
 };
+
+// The way in which a blocked Python thread reads its own answer.
+pub use crate::peer::direct_reader::blocking::AnswerReader;
 
 // The resource types of a daemon, and their names in access rules.
 pub use crate::context::types::{OBJECT_TYPE_NAME, TypeList};

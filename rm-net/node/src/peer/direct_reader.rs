@@ -13,6 +13,8 @@
 //! delays a recall by at most one interval. Timers, renewals and all packets except
 //! credit messages remain with the session's task.
 //!
+//! A thread without a runtime can take the place of the task. See [`blocking`].
+//!
 //! **Ordering.** The direct reader works only while the session's task has lent it the read state.
 //! See [`SharedReader`].
 
@@ -42,6 +44,8 @@ use crate::sys::executor::AbortOnDrop;
 use crate::sys::io_driver::has_io_driver;
 use crate::transport::socket::Registration;
 
+pub(crate) mod blocking;
+
 /// How often the session's task reads the socket in exclusive mode.
 pub(super) const WATCHDOG_INTERVAL: Duration = Duration::from_millis(4);
 
@@ -57,12 +61,21 @@ pub(super) struct DirectReader {
 
 #[derive(Default)]
 struct ReaderControl {
-    pattern: RequestPattern<Id>,
+    pattern: RequestPattern<RequestOrigin>,
     /// The reader's runtime and its task.
     task: Option<(Id, AbortOnDrop<()>)>,
     waker: Option<Waker>,
     due: ReaderWork,
     is_exclusive: bool,
+    /// Whether a [`blocking::AnswerReader`] exists.
+    has_blocked_thread: bool,
+}
+
+/// The place where a request waits for its answer.
+#[derive(PartialEq)]
+enum RequestOrigin {
+    Runtime(Id),
+    BlockedThread,
 }
 
 /// The work that the reader performs when it next runs.
@@ -169,7 +182,9 @@ impl Peer {
         let Some(direct) = &self.direct else { return };
         let id = runtime.map(Handle::id);
         let mut control = direct.control();
-        control.pattern.on_request(id, read_lease_clock());
+        control
+            .pattern
+            .on_request(id.map(RequestOrigin::Runtime), read_lease_clock());
         if control.runs_on(id) {
             if !control.is_exclusive && control.pattern.is_frequent() {
                 schedule(control, |due| due.enter_exclusive = true);
@@ -270,7 +285,7 @@ impl Peer {
         if should_read {
             direct.state.read(|reading| {
                 // In exclusive mode, the watchdog updates the session's timer often enough.
-                self.read_directly(direct, reading, cx)
+                self.read_directly(direct, reading, || self.write_responses(direct, cx))
                     && (is_exclusive || self.state().session.next_tick() >= Some(reading.wakes_at))
             });
         }
@@ -306,7 +321,7 @@ impl Peer {
         &self,
         direct: &DirectReader,
         reading: &mut Reading,
-        cx: &mut Context<'_>,
+        write_responses: impl FnOnce(),
     ) -> bool {
         if reading.is_paused() {
             reading.connection.stream.socket().note_input();
@@ -324,7 +339,7 @@ impl Peer {
                 reading.failure = Some(InputFailure::Offense(why));
             }
             reading.deferred = (!handler.deferred.is_empty()).then(|| Box::new(handler.deferred));
-            self.write_responses(direct, cx);
+            write_responses();
         }
         !reading.is_paused() && !reading.connection.stream.socket().may_have_input()
     }

@@ -73,7 +73,7 @@ impl Peer {
         let is_application = !self.is_reading.load(Ordering::Relaxed)
             && !runtime.as_ref().is_some_and(|it| home.is_on(it));
         // Do not count the time of a write as part of the pause between a return and a request.
-        if is_application && !is_return {
+        if is_application && !is_return && (caches || !self.expect_blocking_answer()) {
             self.expect_answer(runtime.as_ref());
         }
         if !caches {
