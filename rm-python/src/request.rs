@@ -104,6 +104,9 @@ impl PyRequest {
                     Ok(granted) => break granted,
                     Err(error) => error,
                 };
+                if matches!(error, AcquireError::ShuttingDown) {
+                    resource.client.check_open()?;
+                }
                 left = time_left();
                 if left == Some(Duration::ZERO) || !can_request_again(&error) {
                     return Err(not_acquired(&resource.name, &error));

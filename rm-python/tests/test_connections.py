@@ -203,3 +203,14 @@ def test_tooz_url_configures_tls(tls_address):
     driver.start()
     assert driver.get_lock(b"open/a").acquire()
     driver.stop()
+
+
+def test_request_that_close_interrupts_reports_the_closed_client(client, lock, other):
+    async def main():
+        waiter = asyncio.create_task(lock.write().acquire_async())
+        await asyncio.sleep(0)
+        await client.close_async()
+        await waiter
+
+    with other.write(), pytest.raises(rmlock.Unavailable, match="client is closed"):
+        asyncio.run(main())
