@@ -109,7 +109,9 @@ impl<T: ResourceType> Owner<T> {
         // Older requests in this queue can block the request too. For a request from the creditor's
         // side, that is so only if credit is being recalled for it, or for an older request that
         // takes all the credit.
-        let is_recalled = || self.recall.iter().any(|step| step.step.order <= of.want);
+        // A merged step for intervals has the order of a newer request.
+        let mut steps = self.recall.iter().map(|recalled| recalled.step.order);
+        let mut is_recalled = || steps.any(|at| at <= of.want || T::Credit::INTERVALS.is_some());
         if of.from != AskedFrom::Creditor || is_recalled() {
             found.older = self.older_blockers(&of, &asked, (group, asks_debtor));
         }
@@ -183,6 +185,8 @@ impl<T: ResourceType> Owner<T> {
             .map(|at| &self.waiting[at]);
         // A debtor asks only for the credit that it lacks, which may be less than the original
         // request. Only the debtor's node can determine whether the original request conflicts.
+        // Wants for other intervals are too numerous to check. If such a request conflicts, the
+        // probe reaches it through the debtor's loan or an older want for the common positions.
         let is_partial = |item: &Waiting<T::Level>| {
             item.asker.debtor().is_some() && item.level.only_where(of.level).is_zero()
         };
@@ -199,6 +203,7 @@ impl<T: ResourceType> Owner<T> {
                 && !self.covers(of.level, &item.level)
                 && (self.exclude(&self.asked_for(&item.level), asked) || is_partial(item))
         };
+        let items = items.filter(|item| Self::may_overlap(&item.level, of.level));
         let older = items.filter(is_blocking).map(|item| item.order);
         select(older, of.turn / sections, OLDER_MAX).into()
     }
@@ -228,7 +233,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns `true` if two requests conflict.
     pub(crate) fn do_conflict(&self, one: &T::Level, other: &T::Level) -> bool {
-        self.exclude(&self.asked_for(one), &self.asked_for(other))
+        Self::may_overlap(one, other) && self.exclude(&self.asked_for(one), &self.asked_for(other))
     }
 
     /// Returns the waiting local request or conversion with this token, if any.

@@ -66,6 +66,11 @@ impl<T: ResourceType> Owner<T> {
         T::Credit::INTERVALS.map_or(EVERYWHERE, |_| extent_of(&level.draw(&self.capital)))
     }
 
+    /// Returns `false` if the two amounts are intervals without a common position.
+    pub(super) fn may_overlap(one: &T::Level, other: &T::Level) -> bool {
+        T::Credit::INTERVALS.is_none() || !one.only_where(other).is_zero()
+    }
+
     /// Returns `level`, possibly without the positions that `scope` does not include.
     pub(super) fn narrowed(level: &T::Level, scope: &T::Level) -> T::Level {
         match T::Credit::INTERVALS {

@@ -130,3 +130,53 @@ async fn client_of_an_old_server_keeps_the_old_limit() {
         .expect_err("refused");
     assert!(error.to_string().contains("upgrade the server"), "{error}");
 }
+
+#[tokio::test]
+async fn deadlock_probes_skip_requests_for_other_ranges() {
+    let cluster = Cluster::new(LEASE).await;
+    let (a, b) = (cluster.client("a").await, cluster.client("b").await);
+    let (ours, theirs) = (a.byte_range("file"), b.byte_range("file"));
+    let _rest = ours.write(2..).await.expect("free");
+    let crowd = cluster.client("crowd").await;
+    for byte in 2..22 {
+        tokio::spawn(
+            crowd
+                .byte_range("file")
+                .write_owned(byte..=byte)
+                .into_future(),
+        );
+    }
+    until("the crowd waits", || cluster.server.totals().waiting == 20).await;
+    let (one, other) = (a.lock_transaction(), b.lock_transaction());
+    let _first = ours.write(0..1).transaction(&one).await.expect("free");
+    let _second = theirs.write(1..2).transaction(&other).await.expect("free");
+    let outcome = tokio::select! {
+        outcome = ours.write(1..2).transaction(&one).timeout(LEASE) => outcome,
+        outcome = theirs.write(0..1).transaction(&other) => outcome,
+    };
+    assert!(matches!(outcome, Err(AcquireError::WouldDeadlock { .. })));
+    assert!(cluster.server.totals().looks <= a.totals().looks + b.totals().looks);
+}
+
+/// The wide request asks the server only for byte 1, but reserves its cached byte 0 too.
+#[tokio::test]
+async fn cycle_through_a_partly_cached_request_is_detected() {
+    let cluster = Cluster::new(LEASE).await;
+    let (a, b) = (cluster.client("a").await, cluster.client("b").await);
+    let (ours, theirs) = (a.byte_range("file"), b.byte_range("file"));
+    let transaction = a.lock_transaction();
+    let held = ours
+        .write(1..2)
+        .transaction(&transaction)
+        .await
+        .expect("free");
+    drop(theirs.write(0..1).await.expect("free"));
+    tokio::spawn(theirs.write_owned(0..2).into_future());
+    until("the wide request waits", || held.is_wanted()).await;
+    let outcome = ours
+        .write(0..1)
+        .transaction(&transaction)
+        .timeout(LEASE)
+        .await;
+    assert!(matches!(outcome, Err(AcquireError::WouldDeadlock { .. })));
+}

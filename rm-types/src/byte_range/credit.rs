@@ -204,6 +204,11 @@ impl Credit for RangeCredit {
     /// Keeps only the bytes that `to` includes. Bytes are independent, so a request for one range
     /// never recalls another range.
     fn restrict(&self, to: &Self) -> Self {
+        // Scans of a wait queue mostly compare distant ranges.
+        let spans = self.span().zip(to.span());
+        if spans.is_none_or(|(a, b)| a.last < b.first || b.last < a.first) {
+            return Self::default();
+        }
         self.combine(to, |shares, wanted| if wanted > 0 { shares } else { 0 })
     }
 
