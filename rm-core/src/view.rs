@@ -12,7 +12,7 @@
 //! * Members are sorted by name, and no two have the same name or the same registration.
 //! * The resources of a member depend only on its name, its weight and whether it is leaving. Its
 //!   registration distinguishes its incarnations, which never share ledgers.
-//! * Each epoch has at most one view.
+//! * Each epoch has at most one view. Only the lease of a view without members can change.
 
 use core::fmt;
 use core::time::Duration;
@@ -223,6 +223,12 @@ impl View {
     #[must_use]
     pub const fn founded_in(mut self, founded: u32) -> Self {
         self.founded = founded;
+        self
+    }
+
+    /// Replaces the cluster's lease terms.
+    pub(crate) const fn with_lease(mut self, lease: LeaseTerms) -> Self {
+        self.lease = lease;
         self
     }
 

@@ -97,6 +97,38 @@ fn server_with_promises_creates_a_cluster_only_after_a_confirmation() {
     until_active(&server, 1);
 }
 
+/// Starts a server, and checks that it needs a new confirmation although etcd has one.
+fn assert_confirmation_is_ignored(etcd: &Etcd, confirm_again: impl Fn()) {
+    let server = start(etcd, "a", &["--member-promises"]);
+    until(&server, &["members"], |output| {
+        stderr(output).contains("run 'rmd --confirm-stopped' again")
+    });
+    // The server may not have sent its first heartbeat yet.
+    until(&server, &["members"], |output| {
+        confirm_again();
+        code(output) == Some(0)
+    });
+}
+
+#[test]
+fn confirmation_does_not_outlive_a_restart_of_etcd() {
+    let Some(mut etcd) = Etcd::start() else {
+        return;
+    };
+    confirm_stopped(&etcd);
+    etcd.kill();
+    etcd.start_again();
+    assert_confirmation_is_ignored(&etcd, || confirm_stopped(&etcd));
+}
+
+#[test]
+fn confirmation_of_an_older_release_counts_only_for_a_waiting_server() {
+    let Some(etcd) = Etcd::start() else { return };
+    let confirm = || drop(etcd.ctl(&["put", "/rm/default/confirmed-stopped", r#"{"format":1}"#]));
+    confirm();
+    assert_confirmation_is_ignored(&etcd, confirm);
+}
+
 #[test]
 fn member_without_promises_restores_the_format_of_older_releases() {
     let Some(etcd) = Etcd::start() else { return };

@@ -54,6 +54,9 @@
 //! ones ([`Refusal::WentBack`]), because its peers could otherwise confuse two registrations. It
 //! registers repeatedly until the number is high enough, which takes seconds in a young cluster.
 
+mod cold_start;
+mod confirmation;
+mod lease_change;
 mod liveness;
 mod plan;
 mod promises;
@@ -71,6 +74,8 @@ use crate::session::lease::{GUARD, LeaseTerms};
 use crate::time::Time;
 use crate::view::View;
 
+pub use self::confirmation::CONFIRMATION_LIMIT;
+pub use self::lease_change::{LeaseChange, LeaseChangeRefusal};
 pub use self::promises::PromiseMessage;
 pub use self::recovery::{EPOCH_MARGIN, Remembered, SeenView};
 pub use self::refusal::{LOST_PAST, Refusal};
@@ -79,6 +84,8 @@ pub use self::store::{
     Transaction,
 };
 
+use self::cold_start::ColdStart;
+use self::confirmation::Confirmation;
 use self::liveness::Liveness;
 use self::promises::Promises;
 use self::recovery::Recovery;
@@ -189,6 +196,8 @@ pub struct Coordination {
     useless: Option<RecordKey>,
     recovery: Recovery,
     promises: Promises,
+    confirmation: Confirmation,
+    cold_start: ColdStart,
 }
 
 impl Coordination {
@@ -221,6 +230,8 @@ impl Coordination {
             useless: None,
             recovery: Recovery::default(),
             promises: Promises::default(),
+            confirmation: Confirmation::default(),
+            cold_start: ColdStart::default(),
         })
     }
 
@@ -351,6 +362,8 @@ impl Coordination {
         self.check_deadlines(now);
         self.is_connected = true;
         self.revision = 0;
+        self.forget_confirmation();
+        self.cold_start.interrupt();
         self.liveness.restart(now);
         if let MembershipPhase::In(life) = &mut self.phase {
             life.beat_at = now;
@@ -390,10 +403,11 @@ impl Coordination {
         if snapshot.revision < self.revision {
             return;
         }
+        self.read_confirmation(now, snapshot);
         self.revision = snapshot.revision;
         let was_valid = self.good_until() > Some(now);
         self.check_history(now, snapshot);
-        self.check_confirmation(now, snapshot, was_valid);
+        self.allow_reset(now, snapshot, was_valid);
         if let Some(stored) = &snapshot.view
             && !self.take_view(now, stored)
         {
@@ -480,6 +494,7 @@ impl Coordination {
             self.liveness.restart(now);
         }
         self.checked_at = self.checked_at.max(now);
+        self.expire_confirmation(now);
     }
 
     /// Returns the heartbeat interval.
@@ -518,13 +533,14 @@ impl Coordination {
     /// a member of that view's cluster.
     fn take_view(&mut self, now: Time, stored: &Stored<View>) -> bool {
         let (ours, cluster) = (self.record.lease.length(), stored.value.lease().length());
-        if ours != cluster {
+        if ours != cluster && !self.predates_lease_change(&stored.value) {
             self.refusal = Some(Refusal::OtherLease { ours, cluster });
             return false;
         }
         if self.stored.as_ref() != Some(stored) {
             self.stored = Some(stored.clone());
             self.stored_since = now;
+            self.cold_start.interrupt();
         }
         let epoch = stored.value.epoch();
         if self.recovery.needs_reset || self.view().is_some_and(|view| view.epoch() >= epoch) {

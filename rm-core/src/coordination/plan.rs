@@ -39,6 +39,7 @@ impl Coordination {
         self.check_seal(now);
         let Some(plan) = self.plan(now).filter(|it| self.may_propose(&it.members)) else {
             self.proposing.due_since = None;
+            self.cold_start.interrupt();
             return None;
         };
         let due = *self.proposing.due_since.get_or_insert(now);
@@ -47,6 +48,9 @@ impl Coordination {
         if self.stored.is_some() {
             let pause = LeaseTerms::wait(EPOCH_EVERY).max(self.reset_wait().unwrap_or_default());
             at = at.max(self.stored_since.after(pause));
+        }
+        if self.stored.is_none() {
+            at = at.max(self.founding_at(now, first_epoch));
         }
         if now < at {
             self.proposing.at = Some(at);
@@ -118,7 +122,7 @@ impl Coordination {
         let is_too_low = epoch.is_some_and(|epoch| epoch <= self.recovery.epoch_floor);
         let differs = members.len() > stays.len() || stays != before;
         // A new view ends an operator's confirmation, which must not apply to a later failure.
-        let is_confirmed = epoch.is_some() && self.promises.is_confirmed;
+        let is_confirmed = epoch.is_some() && self.confirmation.is_pending();
         let is_due = differs || is_wanted || is_too_low || is_confirmed;
         is_due.then_some(ViewChange { members, evicted })
     }
@@ -200,7 +204,8 @@ impl Coordination {
         }
         let stored = self.stored.as_ref().map(|stored| &stored.value);
         let next = stored.map_or(Some(first_epoch), |view| view.epoch().checked_add(1))?;
-        let epoch = next.max(self.recovery.epoch_floor.checked_add(1)?);
+        let lost = self.lost_epoch(&plan.members, first_epoch);
+        let epoch = next.max(self.recovery.epoch_floor.max(lost).checked_add(1)?);
         // Creating the view cannot fail, because each member was validated and all names and
         // registrations are distinct.
         let view = View::new(epoch, self.record.lease.length(), plan.members).ok()?;

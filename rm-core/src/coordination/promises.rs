@@ -61,12 +61,10 @@ pub(super) struct Promises {
     /// The registration with which this node was last a member.
     last_membership: Option<RootId>,
     /// Whether this node, which is not a member, knows that the stored view is sealed.
-    knows_seal: bool,
+    pub(super) knows_seal: bool,
     /// The time by which the promises of sealed views without this node have run out.
     others_until: Time,
-    /// Whether an operator's confirmation applies to the stored view, or to the lack of one.
-    pub(super) is_confirmed: bool,
-    /// The time until which this node may reset the cluster.
+    /// The time until which this node may reset the cluster without a confirmation.
     may_reset_until: Time,
 }
 
@@ -194,7 +192,7 @@ impl Coordination {
                 || self.promises.last_membership == Some(member.id())
         };
         let mut members = self.stored.iter().flat_map(|it| it.value.members());
-        if members.any(has_stopped) || (self.stored.is_some() && self.promises.is_confirmed) {
+        if members.any(has_stopped) || (self.stored.is_some() && self.confirmation.is_accepted()) {
             self.promises.knows_seal = true;
             self.promises.others_until = now.after(self.wait());
         }
@@ -214,7 +212,7 @@ impl Coordination {
             Some(stored) => {
                 !stored.value.has_promises() || self.is_member() || self.promises.knows_seal
             }
-            None => !self.record.wants_promises || self.promises.is_confirmed,
+            None => !self.record.wants_promises || self.confirmation.is_accepted(),
         }
     }
 
@@ -224,22 +222,24 @@ impl Coordination {
         given.unwrap_or(Time::ZERO).max(self.promises.others_until)
     }
 
-    /// Reads the operator's confirmation from `snapshot`, and decides whether this node may reset
-    /// the cluster. `was_valid` is `true` if the membership was valid when the snapshot arrived.
-    pub(super) fn check_confirmation(&mut self, now: Time, snapshot: &Snapshot, was_valid: bool) {
+    /// Decides whether this node may reset the cluster without a confirmation. `was_valid` is
+    /// `true` if the membership was valid when `snapshot` arrived.
+    pub(super) fn allow_reset(&mut self, now: Time, snapshot: &Snapshot, was_valid: bool) {
         let stored = snapshot.view.as_ref();
-        self.promises.is_confirmed = snapshot.confirmed_stopped > stored.map(|it| it.modified);
         // A member can seal only the views of its own cluster.
         let origin = self.view().and_then(View::origin);
         let is_foreign =
             stored.is_some_and(|it| it.value.has_promises() && it.value.origin() != origin);
-        if self.recovery.needs_reset && (self.promises.is_confirmed || (was_valid && !is_foreign)) {
+        if self.recovery.needs_reset && was_valid && !is_foreign {
             self.promises.may_reset_until = now.after(self.record.lease.length());
         }
     }
 
     /// Returns `true` if rule 5 allows this node to reset the cluster.
     pub(super) fn may_reset(&self, now: Time) -> bool {
+        if self.confirmation.is_accepted() {
+            return true;
+        }
         let mut views = self.stored.iter().map(|it| &it.value).chain(self.view());
         let may_have_promises = self.record.wants_promises || views.any(View::has_promises);
         !may_have_promises || now < self.promises.may_reset_until

@@ -18,7 +18,8 @@
 //!
 //! A node that remembers no cluster cannot distinguish a coordinator that has lost its data from a
 //! new one. It founds a cluster and grants locks until a node that remembers the old cluster
-//! connects. `promises.rs` restricts founding and resetting for nodes that want promises.
+//! connects. `cold_start.rs` makes such a node wait first, and `promises.rs` restricts founding and
+//! resetting for nodes that want promises.
 
 use core::time::Duration;
 
@@ -149,6 +150,8 @@ pub(super) struct Recovery {
     remembered: Option<Remembered>,
     /// Whether `remembered` was read from a data directory.
     is_from_disk: bool,
+    /// The epoch that the data directory recorded when this process started.
+    pub(super) epoch_on_disk: Option<u32>,
     /// Whether the cluster must be reset by writing a view without members. Set when the stored
     /// view does not descend from `remembered`.
     pub(super) needs_reset: bool,
@@ -176,6 +179,7 @@ impl Coordination {
     pub const fn remembering(mut self, remembered: Remembered) -> Self {
         self.recovery.remembered = Some(remembered);
         self.recovery.is_from_disk = true;
+        self.recovery.epoch_on_disk = Some(remembered.epoch());
         self
     }
 
@@ -230,6 +234,19 @@ impl Coordination {
                 self.fall_out(now);
             }
         }
+    }
+
+    /// Returns `true` if `stored` is an old view of this node's cluster, and the node remembers a
+    /// later view with its own lease. A backup from before a change of the lease was then restored,
+    /// and the node resets the cluster instead of being refused.
+    pub(super) fn predates_lease_change(&self, stored: &View) -> bool {
+        let Some(Remembered::View(seen)) = self.recovery.remembered else {
+            return false;
+        };
+        self.recovery.needs_reset
+            && seen.origin.is_some()
+            && seen.origin == stored.origin()
+            && seen.lease == self.record.lease.length()
     }
 
     /// Returns the time at which to write the view that resets the cluster after data loss, if a

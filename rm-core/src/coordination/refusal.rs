@@ -15,13 +15,13 @@ pub enum Refusal {
     /// The cluster uses a different lease duration.
     #[error(
         "this node has a lease of {ours:?}, but its cluster has a lease of {cluster:?}: \
-         start the node with the cluster's lease (--lease {cluster:?}), or stop all nodes \
-         and create a new cluster"
+         start the node with the cluster's lease (--lease {cluster:?}), or stop all members \
+         and run 'rmd --lease {ours:?} --change-lease' with this server's settings"
     )]
     OtherLease {
         /// The lease that this node is configured with.
         ours: Duration,
-        /// The lease stored in the cluster's first view.
+        /// The lease stored in the cluster's view.
         cluster: Duration,
     },
     /// The cluster coordinator assigned a registration number that is not higher than an earlier
@@ -44,6 +44,23 @@ pub enum Refusal {
          earlier members have stopped, run 'rmd --confirm-stopped' with this server's settings"
     )]
     NeedsConfirmation,
+    /// The node needs a confirmation, and cannot use the stored one.
+    #[error(
+        "the confirmation that the earlier members have stopped has expired, or its age is \
+         unknown because etcd restarted or changed its leader, the clocks disagree, or an older \
+         release wrote it: if the members are still stopped, run 'rmd --confirm-stopped' again \
+         while this server is waiting"
+    )]
+    StaleConfirmation,
+    /// The node founds the cluster only after the leases of a lost cluster would have expired.
+    #[error(
+        "the coordinator has no record of this cluster: because of --wait-if-empty, this server \
+         waits for up to {wait:.0?} in case clients still hold locks, and then creates the cluster"
+    )]
+    Founding {
+        /// The longest possible wait.
+        wait: Duration,
+    },
     /// The cluster was reset and admits no members until the old leases have expired.
     #[error(
         "{LOST_PAST}: the cluster admits no members for {wait:.1?}, because clients may \

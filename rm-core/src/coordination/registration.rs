@@ -87,7 +87,9 @@ impl Coordination {
             life.beating = None;
         }
         match answer {
-            Answer::Done { .. } => {
+            Answer::Done { revision } => {
+                self.confirmation
+                    .on_heartbeat(beat.sent, revision, self.revision);
                 let until = beat
                     .sent
                     .after(LeaseTerms::local_validity(terms.member_length()));

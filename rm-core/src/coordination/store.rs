@@ -13,6 +13,7 @@
 //! * The store changes only through a [`Transaction`], which is atomic. If all its comparisons
 //!   hold, all its changes are applied. Otherwise none are.
 
+use core::time::Duration;
 use std::collections::BTreeMap;
 
 use thiserror::Error;
@@ -137,6 +138,9 @@ pub struct Snapshot {
     /// The revision at which an operator last confirmed that all unreachable members have stopped.
     /// The confirmation applies until the next view is written.
     pub confirmed_stopped: Option<u64>,
+    /// How much of the confirmation's time limit remained when the driver first reported it. Zero
+    /// if the driver cannot verify the confirmation's age.
+    pub confirmed_for: Duration,
 }
 
 /// A key in the store.

@@ -11,7 +11,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::coordination::{Answer, Change, Compare, Key, RecordKey, Snapshot, Stored, Transaction};
+use crate::coordination::{
+    Answer, CONFIRMATION_LIMIT, Change, Compare, Key, RecordKey, Snapshot, Stored, Transaction,
+};
 use crate::time::Time;
 
 use super::random::Random;
@@ -59,6 +61,12 @@ impl Store {
     pub const fn confirm_stopped(&mut self) {
         self.now.revision += 1;
         self.now.confirmed_stopped = Some(self.now.revision);
+        self.now.confirmed_for = CONFIRMATION_LIMIT;
+    }
+
+    /// Makes the age of the confirmation unknown, as a restart of the coordinator does.
+    pub const fn forget_confirmation_age(&mut self) {
+        self.now.confirmed_for = Duration::ZERO;
     }
 
     /// Discards all data and resets the revision counter.

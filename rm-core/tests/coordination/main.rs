@@ -19,6 +19,7 @@
 //!
 //! `world/data_loss.rs` adds a coordinator that loses its data, and has checks of its own.
 //! `world/promises.rs` adds members that extend each other's membership.
+//! `world/lease_change.rs` and `world/cold_start.rs` add restarts of the whole cluster.
 //!
 //! A run is determined by its seed, which is printed on failure. `RM_SEED=n` runs only that seed,
 //! and `RM_SEEDS=n` runs the first `n` seeds.
@@ -92,12 +93,36 @@ fn coordinator_outage_evicts_no_member() {
     }
 }
 
-fn lose_data(loss: Loss) {
-    for seed in seeds_up_to(SEEDS / 3) {
-        if let Err(what) = World::new(seed).lose_data(loss) {
+fn simulate(count: u64, scenario: impl Fn(&mut World) -> Result<(), String>) {
+    for seed in seeds_up_to(count) {
+        if let Err(what) = scenario(&mut World::new(seed)) {
             panic!("seed {seed}: {what}; run it alone with RM_SEED={seed}");
         }
     }
+}
+
+fn lose_data(loss: Loss) {
+    simulate(SEEDS / 3, |world| world.lose_data(loss));
+}
+
+#[test]
+fn members_wait_out_old_leases_after_the_lease_is_changed() {
+    simulate(SEEDS / 3, World::change_leases);
+}
+
+#[test]
+fn members_reset_a_backup_from_before_a_change_of_the_lease() {
+    simulate(4, World::restore_former_lease);
+}
+
+#[test]
+fn wait_if_empty_outlasts_a_cluster_that_no_node_remembers() {
+    simulate(12, |world| world.start_without_witness(Loss::Emptied));
+}
+
+#[test]
+fn wait_if_empty_skips_the_epochs_that_a_backup_lacks() {
+    simulate(12, |world| world.start_without_witness(Loss::Restored));
 }
 
 #[test]
@@ -143,6 +168,16 @@ fn promises_end_for_a_member_that_alone_cannot_reach_the_coordinator() {
 #[test]
 fn promises_require_proof_or_confirmation_after_all_members_failed() {
     with_promises(8, World::restart_after_total_failure);
+}
+
+#[test]
+fn confirmation_of_unknown_age_counts_only_for_a_node_that_saw_it_appear() {
+    with_promises(8, World::confirm_with_unknown_age);
+}
+
+#[test]
+fn confirmation_is_not_used_after_its_limit() {
+    with_promises(8, World::outlast_confirmation);
 }
 
 #[test]

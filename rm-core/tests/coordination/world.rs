@@ -1,6 +1,6 @@
 //! The simulated cluster: the nodes, their clocks and the injected faults.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use rm_core::coordination::{
@@ -12,7 +12,9 @@ use rm_core::testing::random::Random;
 use rm_core::time::Time;
 use rm_core::view::View;
 
+mod cold_start;
 mod data_loss;
+mod lease_change;
 mod promises;
 
 pub(crate) use self::data_loss::Loss;
@@ -34,6 +36,10 @@ const CALM: Network = Network {
     lost_percent: 0,
     patience: Duration::from_secs(2),
 };
+
+fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
+    holds.then_some(()).ok_or_else(|| otherwise.into())
+}
 
 /// A fault or operator command that the simulation can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,6 +135,12 @@ pub(crate) struct World {
     events: u32,
     /// The lease duration with which nodes start.
     lease: Duration,
+    /// The time on the wall clocks, in minutes since 2020.
+    minute: u32,
+    /// Whether nodes start with `wait_if_empty`.
+    waits_if_empty: bool,
+    /// For each lease duration, the time until which a client's lease may be valid.
+    lent_until: BTreeMap<Duration, Time>,
     /// Set when the coordinator has lost data.
     lost: Option<data_loss::LostCluster>,
     /// The network between the nodes, which only promises use.
@@ -176,6 +188,9 @@ impl World {
             repair_at: Vec::new(),
             events: 0,
             lease: LEASE,
+            minute: FIRST_EPOCH,
+            waits_if_empty: false,
+            lent_until: BTreeMap::new(),
             lost: None,
             links: promises::Links::default(),
         };
@@ -260,6 +275,10 @@ impl World {
             return Err(format!("{view} does not match the running nodes {regs:?}"));
         }
         Ok(())
+    }
+
+    fn pass(&mut self, duration: Duration) -> Result<(), String> {
+        self.go_on(self.now.after(duration), &[])
     }
 
     fn go_on(&mut self, until: Time, faults: &[Fault]) -> Result<(), String> {
@@ -357,7 +376,7 @@ impl World {
         }
         node.directory = machine.seen_view().map(Remembered::View).or(node.directory);
         let process = node.process;
-        while let Some(command) = machine.poll(local, FIRST_EPOCH) {
+        while let Some(command) = machine.poll(local, self.minute) {
             let (ticket, transaction): (_, Transaction) = match command {
                 Command::Register(it) => (Ticket::Register(process), it),
                 Command::Heartbeat(beat, it) => (Ticket::Beat(process, beat), it),
@@ -372,6 +391,7 @@ impl World {
         if self.lost.is_some() {
             return self.check_after_loss();
         }
+        self.check_former_leases()?;
         let stored = self.coordinator.store().snapshot().view.as_ref();
         let view = stored.map(|stored| &stored.value);
         if view != self.last_view.as_ref() {
@@ -426,7 +446,10 @@ impl World {
         let (now, name) = (node.clock(self.now), format!("n{index}"));
         node.process += 1;
         node.inbox.clear();
-        let machine = Coordination::new(now, name.as_bytes(), run, record).expect("a record");
+        let mut machine = Coordination::new(now, name.as_bytes(), run, record).expect("a record");
+        if self.waits_if_empty {
+            machine = machine.wait_if_empty();
+        }
         node.machine = Some(match node.directory {
             Some(remembered) => machine.remembering(remembered),
             None => machine,

@@ -96,7 +96,7 @@ impl World {
         Ok(())
     }
 
-    fn believed_until(&self) -> Time {
+    pub(super) fn believed_until(&self) -> Time {
         let ends = self.nodes.iter().filter_map(|node| {
             let until = node.machine.as_ref()?.good_until()?;
             Some(node.true_time(until))

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use rm_core::coordination::{Coordination, PromiseMessage};
+use rm_core::coordination::{CONFIRMATION_LIMIT, Coordination, PromiseMessage};
 use rm_core::id::NodeId;
 use rm_core::time::Time;
 use rm_core::view::RootId;
 
-use super::{Fault, HEALED_AFTER, LEASE, M, World};
+use super::{Fault, HEALED_AFTER, LEASE, M, World, ensure};
 
 /// The network between the nodes.
 #[derive(Default)]
@@ -31,10 +31,6 @@ impl Links {
 
 fn node_id(index: usize) -> NodeId {
     NodeId::of_name(format!("n{index}").as_bytes())
-}
-
-fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
-    holds.then_some(()).ok_or_else(|| otherwise.into())
 }
 
 impl World {
@@ -103,6 +99,45 @@ impl World {
         self.check_all_members_healthy()
     }
 
+    /// Checks that a node ignores a confirmation of unknown age, unless it saw the confirmation
+    /// appear.
+    pub(crate) fn confirm_with_unknown_age(&mut self) -> Result<(), String> {
+        (0..self.nodes.len()).for_each(|index| self.kill(index));
+        if self.random.percent(50) {
+            self.expect_data_loss(0)?;
+            self.coordinator.store_mut().lose_all();
+        }
+        for is_waiting in [false, true] {
+            self.coordinator.store_mut().confirm_stopped();
+            self.coordinator.store_mut().forget_confirmation_age();
+            self.coordinator.news(self.now);
+            if !is_waiting {
+                self.start(0);
+            }
+            self.pass(LEASE)?;
+            ensure(
+                self.are_valid(0..1) == is_waiting,
+                "wrong use of the confirmation",
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Pauses a waiting node beyond the limit of a confirmation, just before or after the node
+    /// receives it.
+    pub(crate) fn outlast_confirmation(&mut self) -> Result<(), String> {
+        (0..self.nodes.len()).for_each(|index| self.kill(index));
+        self.start(0);
+        self.pass(LEASE)?;
+        self.confirm_stopped();
+        if self.random.percent(50) {
+            self.pass(M / 4)?;
+        }
+        self.nodes[0].paused_until = self.now.after(CONFIRMATION_LIMIT);
+        self.pass(CONFIRMATION_LIMIT + LEASE)?;
+        ensure(self.needs_confirmation(), "the node used the confirmation")
+    }
+
     /// Cuts off all members from the coordinator at about the time at which node 0 joins.
     pub(crate) fn join_during_partition(&mut self) -> Result<(), String> {
         self.remove_first_node()?;
@@ -152,11 +187,7 @@ impl World {
         self.check_all_members_healthy()
     }
 
-    fn pass(&mut self, duration: Duration) -> Result<(), String> {
-        self.go_on(self.now.after(duration), &[])
-    }
-
-    fn are_valid(&self, nodes: Range<usize>) -> bool {
+    pub(super) fn are_valid(&self, nodes: Range<usize>) -> bool {
         self.nodes[nodes].iter().all(|node| {
             node.machine.as_ref().and_then(Coordination::good_until) > Some(node.clock(self.now))
         })

@@ -4,7 +4,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rm_core::coordination::{BadRecord, Refusal};
+use rm_core::coordination::{BadRecord, LeaseChangeRefusal, Refusal};
+use rm_core::session::lease::BadLease;
 use thiserror::Error;
 
 /// Maximum number of etcd endpoints.
@@ -42,6 +43,9 @@ pub enum CoordinatorError {
         /// The rejected endpoint.
         endpoint: String,
     },
+    /// The lease duration is out of range.
+    #[error(transparent)]
+    BadLease(#[from] BadLease),
     /// Member promises are configured, but the node has no data directory.
     #[error(
         "--member-promises needs a data directory, so that a restarted server can prove that its \
@@ -104,6 +108,9 @@ pub enum CoordinatorError {
         /// The error message from the operating system.
         what: String,
     },
+    /// The cluster's lease was not changed, because of the state of the cluster.
+    #[error(transparent)]
+    LeaseChange(#[from] LeaseChangeRefusal),
     /// The lease duration is not a whole number of milliseconds.
     #[error("a lease of {0:?} cannot be stored: use whole milliseconds")]
     LeaseGrain(Duration),

@@ -222,22 +222,24 @@ impl EtcdConnection {
         })
     }
 
-    /// Writes a key unconditionally and attaches it to `lease`. An empty value deletes the key.
+    /// Writes keys unconditionally in one revision, each with its value and its etcd lease. An
+    /// empty value deletes the key.
     pub(super) async fn write(
         &self,
-        key: String,
-        value: Bytes,
-        lease: i64,
+        pairs: Vec<(String, Bytes, i64)>,
     ) -> Result<(), CoordinatorError> {
         use pb::request_op::Request;
-        let key = key.into();
-        let request = Some(match value.is_empty() {
-            true => Request::RequestDeleteRange(pb::DeleteRangeRequest { key }),
-            false => Request::RequestPut(pb::PutRequest { key, value, lease }),
+        let success = pairs.into_iter().map(|(key, value, lease)| {
+            let key = key.into();
+            let request = Some(match value.is_empty() {
+                true => Request::RequestDeleteRange(pb::DeleteRangeRequest { key }),
+                false => Request::RequestPut(pb::PutRequest { key, value, lease }),
+            });
+            pb::RequestOp { request }
         });
         let request = pb::TxnRequest {
             compare: Vec::new(),
-            success: vec![pb::RequestOp { request }],
+            success: success.collect(),
         };
         let _: pb::TxnResponse = self.call(TXN, request).await?;
         Ok(())

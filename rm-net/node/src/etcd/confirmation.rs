@@ -1,52 +1,87 @@
-//! The operator's confirmation that no member is running without contact with etcd.
+//! The record of an operator's confirmation that no member is running without contact with etcd.
+//!
+//! A node that was not registered when the confirmation was written must verify its age. Neither
+//! of the two available clocks is enough, so both must agree that the confirmation is recent:
+//!
+//! * The key's etcd lease. etcd restarts the lease whenever it elects a leader, which includes
+//!   every restart. The record therefore names etcd's Raft term, and is valid only in that term.
+//! * The wall clocks of the writer and the reader. They cover an etcd that was restored from a
+//!   backup and has the same term again. A record from the future is invalid.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use bytes::Bytes;
+use rm_core::coordination::CONFIRMATION_LIMIT;
+use serde::{Deserialize, Serialize};
 
-use super::client::EtcdClient;
-use super::config::EtcdConfig;
-use crate::error::etcd::CoordinatorError;
+use super::generated::ResponseHeader;
+use super::value::{FORMAT, from_json, to_json};
 
-/// The timeout for each request.
-const TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a confirmation stays in etcd.
-const LIFETIME: Duration = Duration::from_secs(600);
+/// How far the reader's wall clock may be behind the writer's.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
 
-impl EtcdConfig {
-    /// Confirms that every member of the cluster has stopped or can reach etcd.
-    ///
-    /// Nodes with [member promises](Self::with_member_promises) wait for this confirmation before
-    /// they create a cluster, and before they replace members of which none is proved dead. The
-    /// confirmation applies to the next view only, and expires after ten minutes.
-    ///
-    /// If members are still running without etcd, a confirmation lets two clusters grant the same
-    /// lock. Never call this method automatically at startup. If the future is dropped, the
-    /// confirmation may or may not have been recorded.
-    ///
-    /// # Errors
-    ///
-    /// Returns the last endpoint's error if no endpoint recorded the confirmation.
-    ///
-    /// # Panics
-    ///
-    /// Panics if called outside a tokio runtime.
-    pub async fn confirm_stopped(&self) -> Result<(), CoordinatorError> {
-        let mut client = EtcdClient::new(self.clone(), TIMEOUT);
-        for _ in 1..client.count() {
-            if confirm(&mut client).await.is_ok() {
-                return Ok(());
-            }
-        }
-        confirm(&mut client).await
-    }
+#[derive(Serialize, Deserialize)]
+struct ConfirmationValue {
+    format: u32,
+    unix_seconds: u64,
+    etcd_cluster: u64,
+    etcd_term: u64,
 }
 
-async fn confirm(client: &mut EtcdClient) -> Result<(), CoordinatorError> {
-    let connection = client.connect().await?;
-    let lease = connection.grant(LIFETIME).await?;
-    let value = Bytes::from_static(br#"{"format":1}"#);
-    connection
-        .write(connection.keys().confirmation(), value, lease)
-        .await
+/// Encodes a confirmation that is given at `now`, to the etcd that responded with `header`.
+pub(super) fn encode(now: SystemTime, header: ResponseHeader) -> Vec<u8> {
+    to_json(&ConfirmationValue {
+        format: FORMAT,
+        unix_seconds: since_1970(now).as_secs(),
+        etcd_cluster: header.cluster_id,
+        etcd_term: header.raft_term,
+    })
+}
+
+/// Returns how long the confirmation in `value` remains valid, or `None` if that cannot be
+/// verified. `header` belongs to the response that contained the value.
+pub(super) fn remaining(value: &[u8], now: SystemTime, header: ResponseHeader) -> Option<Duration> {
+    let value: ConfirmationValue = from_json(value, FORMAT).ok()?;
+    if (value.etcd_cluster, value.etcd_term) != (header.cluster_id, header.raft_term) {
+        return None;
+    }
+    let written = Duration::from_secs(value.unix_seconds);
+    let age = (since_1970(now) + CLOCK_TOLERANCE).checked_sub(written)?;
+    CONFIRMATION_LIMIT.checked_sub(age)
+}
+
+fn since_1970(time: SystemTime) -> Duration {
+    let since = time.duration_since(SystemTime::UNIX_EPOCH);
+    since.unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HEADER: ResponseHeader = ResponseHeader {
+        cluster_id: 7,
+        member_id: 1,
+        revision: 1,
+        raft_term: 2,
+    };
+
+    fn remaining_at(seconds: u64, header: ResponseHeader) -> Option<u64> {
+        let time = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+        remaining(&encode(time(1_000), HEADER), time(seconds), header).map(|it| it.as_secs())
+    }
+
+    #[test]
+    fn confirmation_is_valid_from_its_time_until_its_limit() {
+        let remaining = [994, 995, 1_300, 1_600].map(|seconds| remaining_at(seconds, HEADER));
+        assert_eq!(remaining, [None, Some(600), Some(295), None]);
+    }
+
+    #[test]
+    fn confirmation_is_invalid_in_another_term_or_etcd_cluster() {
+        let (mut elected, mut replaced) = (HEADER, HEADER);
+        elected.raft_term += 1;
+        replaced.cluster_id += 1;
+        assert_eq!(remaining_at(1_000, elected), None);
+        assert_eq!(remaining_at(1_000, replaced), None);
+    }
 }

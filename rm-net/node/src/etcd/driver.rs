@@ -17,6 +17,7 @@
 //! node is permanently refused membership. In the last case, [`State::problem`] has the reason.
 
 use std::collections::BTreeMap;
+use std::mem::discriminant;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,7 @@ use super::compaction::Compaction;
 use super::config::EtcdConfig;
 use super::detour::DetourQueue;
 use super::state::State;
+use super::value;
 use crate::data_dir::MemberDir;
 use crate::error::etcd::CoordinatorError;
 use crate::sys::clock::BootClock;
@@ -104,10 +106,7 @@ impl EtcdCoordinator {
         config: EtcdConfig,
         node: NodeRecord,
     ) -> Result<(EtcdHandle, watch::Receiver<State>), CoordinatorError> {
-        let length = node.lease.length();
-        if !length.subsec_nanos().is_multiple_of(1_000_000) {
-            return Err(CoordinatorError::LeaseGrain(length));
-        }
+        value::check_lease(node.lease)?;
         if config.wants_promises && dir.is_none() {
             return Err(CoordinatorError::PromisesNeedDataDir);
         }
@@ -330,15 +329,25 @@ impl Core {
         self.machine.has_left() || self.machine.is_refused_permanently()
     }
 
+    /// Returns the reason why the node is not a member, unless the connection is the reason.
+    fn refusal(&self) -> Option<Refusal> {
+        let machine = &self.machine;
+        if machine.needs_confirmation(self.clock.now()) {
+            return Some(match machine.ignores_confirmation() {
+                true => Refusal::StaleConfirmation,
+                false => Refusal::NeedsConfirmation,
+            });
+        }
+        let reset = machine.reset_wait().map(|wait| Refusal::Reset { wait });
+        let founding = machine
+            .founding_wait()
+            .map(|wait| Refusal::Founding { wait });
+        let waiting = reset.or(founding).filter(|_| self.problem.is_none());
+        machine.refusal().cloned().or(waiting)
+    }
+
     fn publish(&mut self) {
-        let reset = self.machine.reset_wait().filter(|_| self.problem.is_none());
-        let reset = reset.map(|wait| Refusal::Reset { wait });
-        let is_blocked = self.machine.needs_confirmation(self.clock.now());
-        let blocked = is_blocked.then_some(Refusal::NeedsConfirmation);
-        let refusal = blocked
-            .or_else(|| self.machine.refusal().cloned())
-            .or(reset);
-        let problem = match refusal {
+        let problem = match self.refusal() {
             Some(refusal) => Some(Arc::new(CoordinatorError::Refused(refusal))),
             None => self.problem.clone(),
         };
@@ -347,14 +356,7 @@ impl Core {
         self.state.send_if_modified(|state| {
             let epoch = state.view.as_ref().map(|view| view.epoch());
             let has_new_view = machine.view().map(View::epoch) != epoch;
-            let is_refused = |problem: &Option<Arc<CoordinatorError>>| {
-                matches!(problem.as_deref(), Some(CoordinatorError::Refused(_)))
-            };
-            if let Some(why) = problem.as_ref().filter(|_| is_refused(&problem))
-                && !is_refused(&state.problem)
-            {
-                tracing::error!(target: LOG_TARGET, %why, "not a member of the cluster");
-            }
+            log_refusal(problem.as_deref(), state.problem.as_deref());
             let text = |problem: &Option<Arc<CoordinatorError>>| {
                 problem.as_ref().map(|problem| problem.to_string())
             };
@@ -389,6 +391,23 @@ impl Core {
             state.problem = problem;
             true
         });
+    }
+}
+
+/// Logs `problem` if it is a refusal, unless the `former` problem was the same kind of refusal.
+fn log_refusal(problem: Option<&CoordinatorError>, former: Option<&CoordinatorError>) {
+    let Some(CoordinatorError::Refused(why)) = problem else {
+        return;
+    };
+    if let Some(CoordinatorError::Refused(former)) = former
+        && discriminant(former) == discriminant(why)
+    {
+        return;
+    }
+    if let Refusal::Founding { .. } = why {
+        tracing::warn!(target: LOG_TARGET, %why, "not a member yet");
+    } else {
+        tracing::error!(target: LOG_TARGET, %why, "not a member of the cluster");
     }
 }
 

@@ -48,6 +48,11 @@ impl KeyLayout {
 
     /// Returns the key of the operator's confirmation that unreachable members have stopped.
     pub(super) fn confirmation(&self) -> String {
+        format!("{}confirmed-stopped-at", self.prefix)
+    }
+
+    /// Returns the key of the confirmation in release `6f68bc45`, which does not record its time.
+    pub(super) fn undated_confirmation(&self) -> String {
         format!("{}confirmed-stopped", self.prefix)
     }
 

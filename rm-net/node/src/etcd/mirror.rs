@@ -9,12 +9,15 @@
 //!   block the other members.
 //! * A view that cannot be parsed is an error, because every decision depends on the view.
 
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
 use rm_core::coordination::{Key, Snapshot, Stored};
 
 use super::generated::event::EventType;
-use super::generated::{Event, KeyValue, RangeResponse, WatchResponse};
+use super::generated::{Event, KeyValue, RangeResponse, ResponseHeader, WatchResponse};
 use super::keys::KeyLayout;
-use super::{CoordinatorError, value};
+use super::{CoordinatorError, confirmation, value};
 
 const LOG_TARGET: &str = "rm_net::etcd::mirror";
 
@@ -23,6 +26,8 @@ const LOG_TARGET: &str = "rm_net::etcd::mirror";
 pub(super) struct Mirror {
     keys: KeyLayout,
     snapshot: Snapshot,
+    /// The key that contains the snapshot's confirmation.
+    confirmed_by: Bytes,
 }
 
 impl Mirror {
@@ -31,13 +36,14 @@ impl Mirror {
         let revision = read.header.as_ref().map_or(0, |header| header.revision);
         let mut mirror = Self {
             keys,
+            confirmed_by: Bytes::new(),
             snapshot: Snapshot {
                 revision: number(revision),
                 ..Snapshot::default()
             },
         };
         for pair in &read.kvs {
-            mirror.put(pair)?;
+            mirror.put(pair, read.header.unwrap_or_default())?;
         }
         Ok(mirror)
     }
@@ -62,7 +68,7 @@ impl Mirror {
                 if *kind == i32::from(EventType::Delete) {
                     self.delete(&pair.key);
                 } else {
-                    self.put(pair)?;
+                    self.put(pair, news.header.unwrap_or_default())?;
                 }
             }
             on_revision(&self.snapshot);
@@ -70,9 +76,10 @@ impl Mirror {
         Ok(())
     }
 
-    fn put(&mut self, pair: &KeyValue) -> Result<(), CoordinatorError> {
+    fn put(&mut self, pair: &KeyValue, header: ResponseHeader) -> Result<(), CoordinatorError> {
         let created = number(pair.create_revision);
         let modified = number(pair.mod_revision);
+        let confirmed = self.snapshot.confirmed_stopped;
         match self.keys.parse(&pair.key) {
             Some(Key::View) => {
                 let view = value::to_view(&pair.value);
@@ -106,8 +113,17 @@ impl Mirror {
                     );
                 }
             },
-            None if pair.key == self.keys.confirmation() => {
+            // One command writes both keys in the same revision, and the dated key then applies.
+            None if pair.key == self.keys.confirmation() && Some(modified) >= confirmed => {
+                let remaining = confirmation::remaining(&pair.value, SystemTime::now(), header);
                 self.snapshot.confirmed_stopped = Some(modified);
+                self.snapshot.confirmed_for = remaining.unwrap_or_default();
+                self.confirmed_by = pair.key.clone();
+            }
+            None if pair.key == self.keys.undated_confirmation() && Some(modified) > confirmed => {
+                self.snapshot.confirmed_stopped = Some(modified);
+                self.snapshot.confirmed_for = Duration::ZERO;
+                self.confirmed_by = pair.key.clone();
             }
             None => {}
         }
@@ -120,9 +136,7 @@ impl Mirror {
             Some(Key::Record(key)) => {
                 self.snapshot.records.remove(&key);
             }
-            None if key == self.keys.confirmation().as_bytes() => {
-                self.snapshot.confirmed_stopped = None
-            }
+            None if key == self.confirmed_by => self.snapshot.confirmed_stopped = None,
             None => {}
         }
     }

@@ -15,7 +15,8 @@
 //! | `view` | the members in the current epoch, and the cluster's lease |
 //! | `members/<node>/<run>-<attempt>` | one registration, rewritten by its node every `M / 4` |
 //! | `detour/<reg>` | a member's latest messages to members that it cannot reach, in binary |
-//! | `confirmed-stopped` | an operator's [confirmation](EtcdConfig::confirm_stopped) |
+//! | `confirmed-stopped-at` | an operator's [confirmation](EtcdConfig::confirm_stopped) |
+//! | `confirmed-stopped` | the same confirmation for older servers, for 15 s |
 //!
 //! `M` is the length of the membership lease. Other values are JSON objects (see [`value`]), and
 //! `etcdctl get --prefix /rm/` shows all of them. Nothing else is stored, so no backup is needed.
@@ -23,13 +24,11 @@
 //! The load on etcd is one write per node every `M / 4` (1 s by default), which the watches deliver
 //! to every other node. It does not depend on the number of locks in use.
 //!
-//! The etcd user needs only read and write permission for the prefix. The cluster's lease is fixed
-//! by the first view. To change it, stop all nodes, delete the prefix, and start the nodes again.
-//! Nodes that remember the earlier cluster wait for its leases to expire, as they do after etcd was
-//! emptied or restored from a backup.
+//! The etcd user needs only read and write permission for the prefix. The first view sets the
+//! cluster's lease, and [`EtcdConfig::change_lease`] changes it.
 //!
-//! etcd leases are used only to clean up the records of nodes that never return (after 60 s, or
-//! `4 M` if that is longer). No decision depends on these leases or on the clocks of etcd's
+//! etcd leases clean up confirmations and the records of nodes that never return (after 60 s, or
+//! `4 M` if that is longer). No membership depends on these leases or on the clocks of etcd's
 //! machines. The reason is that etcd before 3.5.13 may revoke a lease that was renewed, and etcd
 //! before 3.5.23 and 3.6.5 may confirm the renewal of a lease that was revoked.
 //! [`EtcdCoordinator::check`] reports such versions. The record of a member that uses promises has
@@ -64,6 +63,7 @@
 //!   attaches the record to it.
 
 mod client;
+mod commands;
 mod compaction;
 mod config;
 mod confirmation;

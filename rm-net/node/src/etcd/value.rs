@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use super::keys::{escape, unescape};
 use crate::data_dir::OriginValue;
+use crate::error::etcd::CoordinatorError;
 
 /// The format version that this module writes.
 pub const FORMAT: u32 = 1;
@@ -177,16 +178,28 @@ pub fn to_record(value: &[u8]) -> Result<Record, String> {
     })
 }
 
+/// Checks that `lease` can be stored without rounding.
+pub(super) fn check_lease(lease: LeaseTerms) -> Result<(), CoordinatorError> {
+    let length = lease.length();
+    let is_whole = length.subsec_nanos().is_multiple_of(1_000_000);
+    is_whole
+        .then_some(())
+        .ok_or(CoordinatorError::LeaseGrain(length))
+}
+
 fn millis(lease: LeaseTerms) -> u64 {
     // No lease is longer than an hour.
     u64::try_from(lease.length().as_millis()).unwrap_or(u64::MAX)
 }
 
-fn to_json(value: &impl Serialize) -> Vec<u8> {
+pub(super) fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("strings and numbers always serialize")
 }
 
-fn from_json<T: for<'de> Deserialize<'de>>(value: &[u8], newest: u32) -> Result<T, String> {
+pub(super) fn from_json<T: for<'de> Deserialize<'de>>(
+    value: &[u8],
+    newest: u32,
+) -> Result<T, String> {
     if value.len() > VALUE_BYTES_MAX {
         return Err(format!("it is too large ({} bytes)", value.len()));
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rm_net::dlm::CounterError;
 use rm_net::{Client, Node};
@@ -96,6 +96,28 @@ async fn orderly_cluster_shutdown_keeps_counters() {
     };
     trio.join("b").await;
     trio.join("a").await;
+    trio.until_members().await;
+    let client = trio.client("y", "a").await;
+    assert_eq!(add_to_all(&client, "orders").await, all(Some(2)));
+    assert_eq!(add_to_all(&client, "new").await, all(Some(1)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn changes_of_the_lease_keep_counters() {
+    let Some(mut trio) = count_and_stop_all().await else {
+        return;
+    };
+    let (config, shorter) = (trio.config(), 2 * LONG - Duration::from_millis(300));
+    assert_eq!(config.change_lease(2 * LONG).await.ok(), Some(LONG));
+    let start = Instant::now();
+    assert_eq!(config.change_lease(shorter).await.ok(), Some(2 * LONG));
+    assert!(
+        start.elapsed() >= 2 * LONG - shorter,
+        "the old lease may be valid"
+    );
+    for name in ["b", "a"] {
+        trio.join_with(name, |member| member.lease(shorter)).await;
+    }
     trio.until_members().await;
     let client = trio.client("y", "a").await;
     assert_eq!(add_to_all(&client, "orders").await, all(Some(2)));

@@ -49,6 +49,10 @@ impl Trio {
         })
     }
 
+    pub(crate) fn config(&self) -> EtcdConfig {
+        EtcdConfig::new("test", &self.etcd.endpoint()).expect("a configuration")
+    }
+
     /// Starts a new member, or restarts one that was stopped.
     pub(crate) async fn join(&mut self, name: &str) {
         self.join_with(name, |builder| builder).await;
@@ -60,10 +64,9 @@ impl Trio {
         name: &str,
         configure: impl FnOnce(NodeBuilder) -> NodeBuilder,
     ) {
-        let config = EtcdConfig::new("test", &self.etcd.endpoint()).expect("a configuration");
         let builder = Node::builder().name(name).listen("127.0.0.1:0");
         let builder = builder.data_dir(self.dir.path().join(name));
-        let builder = builder.etcd(config).lease(self.lease);
+        let builder = builder.etcd(self.config()).lease(self.lease);
         let incarnation = NodeIncarnation::start(configure(builder)).await;
         self.members.insert(name.to_owned(), incarnation);
     }

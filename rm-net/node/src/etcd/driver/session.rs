@@ -145,7 +145,7 @@ impl EtcdSession {
             let (connection, lease) = (self.connection.clone(), self.lease);
             let key = connection.keys().detour(from);
             self.tasks.spawn(async move {
-                TaskOutcome::DetourWritten(connection.write(key, batch, lease).await)
+                TaskOutcome::DetourWritten(connection.write(vec![(key, batch, lease)]).await)
             });
         }
     }
